@@ -1,4 +1,4 @@
-//! Under which name or address others reach this manager, where nobody has said it.
+//! Chooses the name or address that this manager advertises when `advertise` is not set.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -11,11 +11,11 @@ use tokio::net::lookup_host;
 
 use crate::settings::ManagerConfig;
 
-/// A resolver that is down takes half a minute to say so.
+/// Without this timeout, a lookup takes half a minute to fail when the resolver is down.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The host's own name is for others only where it leads somewhere: a host that was renamed, or that no DNS knows, is
-/// reached at its address. A name that somebody wrote stays, in `advertise` as in `peers`: it may be known later.
+/// Advertises the host's IP address if its host name does not resolve, for example after a rename or without a DNS record. A name
+/// configured in `advertise` or `peers` is never replaced, because it may resolve later.
 pub(crate) async fn choose_address(settings: &mut ManagerConfig) {
     let manager = settings.advertised(&settings.listen_managers);
     if !settings.advertises_host_name || settings.peers.contains(&manager) {
@@ -38,13 +38,13 @@ pub(crate) async fn choose_address(settings: &mut ManagerConfig) {
     }
 }
 
-/// As it stands before a port. `None` where nothing but loopback is there.
+/// This machine's IP address, formatted as the host of `host:port`. `None` if it only has loopback.
 async fn local_address(settings: &ManagerConfig) -> Option<String> {
     let listen: SocketAddr = settings.listen_nodes.parse().ok()?;
     let peers = resolve_all(&settings.peers);
     let found = AdvertiseResolver::new(listen, None).find(None, peers).await;
     let found = found.map(|it| it.ip()).ok().filter(|ip| !ip.is_loopback());
-    // Without a way to anybody it is certain only where there is no choice.
+    // Without a route to any peer, the address is unambiguous only if the machine has exactly one.
     let listens_on_all = listen.ip().is_unspecified();
     let sole_address =
         || sole_local_address().filter(|ip| listens_on_all && (ip.is_ipv4() || listen.is_ipv6()));
@@ -54,7 +54,7 @@ async fn local_address(settings: &ManagerConfig) -> Option<String> {
     }
 }
 
-/// Where `host:port` leads, or why that is not known.
+/// Resolves `host:port`, or returns the reason why the lookup failed.
 pub(crate) async fn resolve(name: &str) -> Result<Vec<SocketAddr>, String> {
     match tokio::time::timeout(RESOLVE_TIMEOUT, lookup_host(name)).await {
         Ok(Ok(found)) => Ok(found.collect()),
@@ -63,7 +63,7 @@ pub(crate) async fn resolve(name: &str) -> Result<Vec<SocketAddr>, String> {
     }
 }
 
-/// Where these lead, as far as that is known.
+/// Resolves all names concurrently and skips those that fail.
 pub(crate) async fn resolve_all(names: &[String]) -> Vec<SocketAddr> {
     let found = join_all(names.iter().map(|name| resolve(name))).await;
     found.into_iter().flatten().flatten().collect()

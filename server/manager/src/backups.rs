@@ -1,5 +1,5 @@
-//! Backups that the leader writes by itself, each manager into a directory of its own. What came of them is in the
-//! state, so every manager can tell, and a new leader goes on where the last one stopped.
+//! Scheduled backups. The leader writes them into its own backup directory. The result is recorded in the replicated state, so
+//! every manager can report it and a new leader continues the schedule.
 
 use std::{
     fs,
@@ -25,14 +25,14 @@ use crate::{
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// After a failure it is tried again this soon, or sooner where backups are more frequent.
+/// Delay before a failed backup is retried. The backup interval applies instead if it is shorter.
 const RETRY_DELAY_MS: Millis = 60_000;
 const PREFIX: &str = "krakend-";
 const SUFFIX: &str = ".backup";
-/// What a crash left half written is removed when it is this old; a younger one may be somebody's at work.
+/// Partial files left by a crash are removed at this age. A younger one may still be being written.
 const MAX_PARTIAL_FILE_AGE: Duration = Duration::from_secs(3600);
 
-/// `krakend-<time of the newest entry>-<index>.backup`: in the order of their names they are in the order of time.
+/// Returns `krakend-<time of the newest entry>-<index>.backup`, so that sorting by name sorts by time.
 pub fn file_name(meta: &BackupMeta) -> String {
     let time: String = clock::rfc3339(meta.time_ms)
         .chars()
@@ -113,7 +113,7 @@ async fn write(
     manager: &ManagerConfig,
     settings: &BackupSettings,
 ) -> anyhow::Result<(BackupMeta, u64)> {
-    // A leader that was deposed unnoticed must not write what is old.
+    // The linearizable read stops a leader that was deposed without noticing from backing up stale state.
     group
         .linearizable(Instant::now() + READ_TIMEOUT)
         .await
@@ -123,7 +123,7 @@ async fn write(
     let data_dir = manager.data_dir.clone();
     let reserve_bytes = manager.disk_reserve_bytes;
     let write_task = move || {
-        // A directory that is not there is told in better words below.
+        // `write_file` reports a missing directory with a clearer message.
         let headroom = match dir.is_dir() {
             true => DiskHeadroom::if_same_disk(&data_dir, &dir, reserve_bytes)?,
             false => None,
@@ -145,7 +145,7 @@ fn write_file(
     );
     let meta = snapshot.meta().context("the group is not initialised")?;
     remove_abandoned(dir)?;
-    // The same index has the same content, so replacing it changes nothing.
+    // Backups at the same log index have the same content, so overwriting is safe.
     let file = BackupFile::create(&dir.join(file_name(&meta)), true)?;
     let (out, written) = snapshot
         .write(
@@ -169,7 +169,7 @@ fn write_file(
     Ok((meta, written.bytes))
 }
 
-/// Names of the backups in `dir`, oldest first. Other files are not ours.
+/// Returns the names of the backups in `dir`, oldest first. Other files are ignored.
 fn list_backups(dir: &Path) -> std::io::Result<Vec<String>> {
     let mut list_backups = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -182,7 +182,8 @@ fn list_backups(dir: &Path) -> std::io::Result<Vec<String>> {
     Ok(list_backups)
 }
 
-/// Returns the backups of groups outside `lineage`. They stay: after a loss of the managers' data, they are all that is left.
+/// Removes all but the newest `keep` backups, and returns those of groups outside `lineage`. These are never removed: if the
+/// managers have lost their data, they are the only copy.
 fn remove_oldest(dir: &Path, keep: usize, lineage: &[Uuid]) -> anyhow::Result<Vec<String>> {
     let names = list_backups(dir).with_context(|| format!("listing {}", dir.display()))?;
     let (foreign, names): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| {
@@ -225,7 +226,7 @@ pub fn last_backup(state: &ClusterState) -> Option<api::LastBackup> {
     })
 }
 
-/// Backups that fail or do not come, as this manager's settings expect them.
+/// Returns an alarm if backups are failing, or are overdue according to this manager's settings.
 pub fn alarm(manager: &ManagerConfig, state: &ClusterState) -> Option<api::Alarm> {
     alarm_at(
         state.backup(),

@@ -5,7 +5,8 @@ pub fn now_ms() -> u64 {
     u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or(0)
 }
 
-/// The time to decide by: the state's, as this manager's clock moves it. A clock that has jumped moves it nowhere.
+/// The time to base decisions on: the replicated state's time, advanced by this manager's wall clock. A clock jump does not
+/// advance it.
 pub fn group_time_ms(state: &krakend_domain::ClusterState) -> u64 {
     state.time_at(now_ms())
 }
@@ -18,7 +19,7 @@ pub fn rfc3339(ms: u64) -> String {
     }
 }
 
-/// Reads RFC 3339. What was before 1970 is its beginning.
+/// Parses RFC 3339 into Unix milliseconds. Times before 1970 are clamped to 0.
 pub fn parse_rfc3339(text: &str) -> Option<u64> {
     let time: jiff::Timestamp = text.parse().ok()?;
     Some(u64::try_from(time.as_millisecond()).unwrap_or(0))

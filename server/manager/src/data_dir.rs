@@ -1,10 +1,10 @@
-//! The manager's data directory: what lies in it is for its account alone.
+//! Restricts the manager's data directory to its own user account.
 
 use std::{io::ErrorKind, path::Path};
 
 use krakend_proto::private_files;
 
-/// What this program keeps there.
+/// Patterns of the files and directories that the manager stores in its data directory.
 const MANAGED_FILES: [&str; 19] = [
     "admin-token*",
     "backup-*",
@@ -27,10 +27,10 @@ const MANAGED_FILES: [&str; 19] = [
     "state",
 ];
 
-/// Makes it where it is missing, and closes what others may open in it. Everything that this process makes from now on is
-/// closed as well.
+/// Creates the directory if it is missing, and removes other users' access to the manager's files in it. Files that this process
+/// creates afterwards are private too.
 pub fn restrict_permissions(dir: &Path) {
-    // Whoever needs it says why it cannot be made.
+    // Ignore the error: the code that needs the directory reports it later.
     let _ = private_files::create_dir(dir);
     private_files::set_umask();
     match private_files::restrict_permissions(dir, &MANAGED_FILES) {

@@ -1,5 +1,5 @@
-//! Notices a group that nodes do not obey, because they have obeyed a newer epoch: an old backup was restored after a
-//! later restore or recovery, or this is the wrong one of two recovered managers.
+//! Detects that nodes ignore this group because they have applied orders of a newer epoch. This happens when an old backup is
+//! restored after a later restore or recovery, or when two managers were recovered separately and this is the wrong one.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -14,7 +14,7 @@ use crate::clock;
 fn advice(state: &ClusterState, newer: u64) -> String {
     let epoch = newer.saturating_add(1);
     if state.lineage().next().is_none() {
-        // A group that was never restored may have formed on empty disks, and then its own backups lack everything.
+        // A group that was never restored may have formed on empty disks. Its own backups then contain none of the earlier data.
         return format!(
             "if the managers have lost their data, stop them and restore the earlier group's newest backup into an empty directory with `--epoch {epoch}`. Newer files are this group's: `snapshot inspect` shows the group, and any manager's `backup_dir` may hold the newest. Do nothing here if another group with the newer epoch is the one to keep"
         );
@@ -24,7 +24,7 @@ fn advice(state: &ClusterState, newer: u64) -> String {
     )
 }
 
-/// The newest order, as epoch and generation, that a node said it has carried out.
+/// The epoch and generation of the newest order that any node has reported as applied.
 #[derive(Debug, Default)]
 pub struct NewestAppliedOrder(Mutex<(u64, u64)>);
 
@@ -39,7 +39,7 @@ impl NewestAppliedOrder {
     }
 }
 
-/// Says so when a node has carried out an order that is newer than every order of this group.
+/// Logs a warning if a node has applied an order that is newer than every order of this group.
 pub fn warn_if_node_is_ahead(
     group: &GroupHandle,
     newest_applied: &NewestAppliedOrder,
@@ -66,7 +66,7 @@ pub fn warn_if_node_is_ahead(
     }
 }
 
-/// An alarm while gossip or a node speaks of newer orders than this group has given.
+/// Returns an alarm while gossip or a node reports a newer order than this group has issued.
 pub fn alarm(
     group: &GroupHandle,
     gossip: &GossipHandle,
@@ -76,7 +76,7 @@ pub fn alarm(
     let reported = gossip.hint().borrow().generation;
     let reported = reported.max(newest_applied.get());
     let ours = (state.meta().epoch, state.meta().generation);
-    // A follower may be some entries behind what its leader has told.
+    // A follower may lag behind the generation that its leader has announced, so it compares only the epoch.
     let is_leader = group.leadership().borrow().is_me;
     let is_behind = reported.0 > ours.0 || (is_leader && reported > ours);
     (is_behind && state.meta().group_id.is_some()).then(|| api::Alarm {
@@ -94,8 +94,8 @@ pub fn alarm(
     })
 }
 
-/// A node takes leases from another group only if that has a newer epoch. After the same backup was restored twice, or the managers
-/// lost their data, this group has not.
+/// Returns the epoch of the node's lease if that makes the node reject this group's leases. A node accepts another group's leases
+/// only with a newer epoch, which this group lacks if the same backup was restored twice or the managers lost their data.
 pub fn foreign_epoch(state: &ClusterState, hello: &Hello) -> Option<u64> {
     let theirs: uuid::Uuid = hello.lease_group_id.parse().ok()?;
     let meta = state.meta();

@@ -1,16 +1,16 @@
-//! Reasons for which a manager ends in a special way.
+//! Errors that make the manager exit with a specific code, or restart.
 
-/// Settings that turned out wrong once they were used: the process ends with 78.
+/// A setting turned out to be invalid when it was used. The process exits with code 78.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct StartupSettingsError(pub String);
 
-/// Files of this manager are damaged and nobody can give back what they held: the process ends with 74.
+/// This manager's files are damaged and no peer can restore their content. The process exits with code 74.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct DamagedFilesError(pub String);
 
-/// The manager stopped cleanly and is to begin anew: the program takes its own place.
+/// The manager stopped cleanly and must restart. The process re-executes itself.
 #[derive(Debug, thiserror::Error)]
 #[error("this manager must restart")]
 pub struct RestartRequiredError;

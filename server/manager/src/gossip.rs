@@ -1,4 +1,4 @@
-//! This manager's place in gossip, and under which address others reach it there.
+//! Joins this manager to gossip and keeps its advertised gossip address up to date.
 
 use std::{
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -19,10 +19,10 @@ use crate::{
     trust::{self, TrustStore},
 };
 
-/// How often the address is looked at again.
+/// How often the advertised address is checked for changes.
 const ADDRESS_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Joins gossip on a socket that is bound.
+/// Starts gossip on an already bound socket.
 pub(crate) async fn start(
     settings: &ManagerConfig,
     trust: &TrustStore,
@@ -74,7 +74,7 @@ fn loopback(listen: SocketAddr) -> SocketAddr {
     }
 }
 
-/// Tells the others when this machine's address has changed, until the manager stops.
+/// Announces changes of this machine's address to the other members, until the manager stops.
 pub(crate) async fn refresh_address(
     settings: Arc<ManagerConfig>,
     group: GroupHandle,
@@ -99,13 +99,13 @@ pub(crate) async fn refresh_address(
     Ok(())
 }
 
-/// Others are told loopback, and the name that would lead them here is not resolved.
+/// Whether gossip advertises a loopback address and the `advertise` name does not resolve.
 async fn is_stuck_on_loopback(settings: &ManagerConfig, gossip: &GossipHandle) -> bool {
     let name = settings.advertised(&settings.listen_nodes);
     gossip.identity().addr.ip().is_loopback() && resolve(&name).await.is_err()
 }
 
-/// Where other managers may be.
+/// Resolves the addresses of the other managers, from the settings and the Raft membership.
 async fn peer_addresses(settings: &ManagerConfig, group: &GroupHandle) -> Vec<SocketAddr> {
     let members = group.status().members;
     let members = members.into_iter().map(|it| it.node.raft_address);
@@ -113,7 +113,7 @@ async fn peer_addresses(settings: &ManagerConfig, group: &GroupHandle) -> Vec<So
     let port = port.and_then(|(_, port)| port.parse().ok());
     let names: Vec<String> = settings.peers.iter().cloned().chain(members).collect();
     let mut found = resolve_all(&names).await;
-    // The list has this manager, too, and its hosts file may have that on loopback.
+    // The list includes this manager, whose hosts file may map its own name to loopback.
     found.retain(|it| !it.ip().is_loopback() || Some(it.port()) != port);
     found
 }

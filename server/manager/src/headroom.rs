@@ -1,4 +1,4 @@
-//! Room on a disk for what is written beside the group's log.
+//! Keeps backups from filling the disk that holds the Raft log.
 
 use std::{
     io::{self, Write},
@@ -9,18 +9,19 @@ use std::{
 use krakend_storage::DiskSpace;
 
 const MIB: u64 = 1024 * 1024;
-/// How much is written between two looks at the disk's room.
+/// Number of bytes written between two checks of the free disk space.
 const CHECK_INTERVAL_BYTES: u64 = 4 * MIB;
 
-/// What a backup may take where the log is written, too: a manager whose log finds no room ends.
+/// Limits the space that a backup may use on the Raft log's disk, because a manager exits when its log runs out of space.
 pub struct DiskHeadroom {
     dir: PathBuf,
-    /// What stays free.
+    /// Number of bytes that must stay free.
     reserved_bytes: u64,
 }
 
 impl DiskHeadroom {
-    /// The reserve stays free, below which a leader takes no writes. Of a disk that has less a small backup can be had, too.
+    /// Protects the disk reserve, below which a leader rejects writes. At most 90% of the available space is reserved, so that a
+    /// small backup still works on a nearly full disk.
     pub fn measure(dir: PathBuf, reserve_bytes: Option<u64>) -> io::Result<Self> {
         let space = DiskSpace::of(&dir)?;
         let reserve = reserve_bytes.unwrap_or_else(|| space.default_reserve());
@@ -34,7 +35,7 @@ impl DiskHeadroom {
         &self.dir
     }
 
-    /// The same for a directory that may lie on another disk: `None` where it does.
+    /// Like `measure`, but returns `None` if `dir` is on a different disk than `data_dir`.
     pub fn if_same_disk(
         data_dir: &Path,
         dir: &Path,
@@ -63,7 +64,8 @@ impl DiskHeadroom {
     }
 }
 
-/// Looks at the room again and again: the size is a guess beforehand, and others write, too.
+/// A writer that rechecks the free space periodically, because the size is only estimated beforehand and other writers share the
+/// disk.
 pub struct SpaceCheckedWriter<W> {
     file: W,
     headroom: Option<DiskHeadroom>,
@@ -71,7 +73,7 @@ pub struct SpaceCheckedWriter<W> {
 }
 
 impl<W> SpaceCheckedWriter<W> {
-    /// Without a room it only writes: what another disk has is not the log's.
+    /// Without `headroom` nothing is checked, because filling another disk cannot affect the Raft log.
     pub fn new(file: W, headroom: Option<DiskHeadroom>) -> Self {
         Self {
             file,
@@ -125,7 +127,7 @@ mod tests {
             "{message}"
         );
 
-        // The guess was too low: it ends at the next look.
+        // If the size estimate was too low, the write fails at the next space check.
         let headroom = DiskHeadroom {
             dir: dir.path().into(),
             reserved_bytes: u64::MAX,

@@ -1,7 +1,7 @@
-//! A new manager's way into a group that exists: a join token buys the group secret and the others' addresses.
+//! Joins a new manager to an existing group by exchanging a join token for the group secret and the peers' addresses.
 //!
-//! The token is good once, for an hour unless somebody asks otherwise, over TLS that it pins. Only admins make one, and copying a
-//! secret by hand is the more dangerous way.
+//! The token is single-use, expires after an hour by default, and pins the CA of the TLS connection. Only admins can create one,
+//! and it is safer than copying the secret by hand.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -17,15 +17,15 @@ use zeroize::Zeroizing;
 
 use crate::{exit::StartupSettingsError, settings::ManagerConfig, trust::GroupSecret};
 
-/// Where the others' addresses are kept until this manager is a member.
+/// Stores the peers' addresses until this manager is a member.
 const PEERS_FILE: &str = "join-peers";
-/// What this manager is known by when it asks again, because an answer was lost after it had used up the token.
+/// Stores the nonce that identifies this manager when it retries, in case the response was lost after the token was used up.
 const NONCE_FILE: &str = "join-nonce";
 const NONCE_BYTES: usize = 32;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// With `join` set: obtains secret and peers once, and fills in `peers`. Without: nothing.
+/// If `join` is set, fetches the group secret and the peers once, and fills in `peers`. Otherwise does nothing.
 pub async fn prepare(mut settings: ManagerConfig) -> anyhow::Result<ManagerConfig> {
     if settings.join.is_empty() {
         return Ok(settings);
@@ -38,7 +38,7 @@ pub async fn prepare(mut settings: ManagerConfig) -> anyhow::Result<ManagerConfi
         let nonce = nonce(&settings.data_dir)?;
         let response = enroll(&settings, &token, &nonce).await?;
         save_enrollment(&settings, response, &peers_file)?;
-        // With the token it would buy the group secret once more.
+        // Remove the nonce, because together with the token it could fetch the group secret again.
         if let Err(error) = fs::remove_file(settings.data_dir.join(NONCE_FILE)) {
             tracing::debug!("{NONCE_FILE} stays: {error}");
         }
@@ -54,7 +54,7 @@ pub async fn prepare(mut settings: ManagerConfig) -> anyhow::Result<ManagerConfi
     Ok(settings)
 }
 
-/// From the environment, else from the token's file.
+/// Reads the join token from the environment, or else from the token file.
 pub(crate) fn join_token(path: &Path) -> anyhow::Result<JoinToken> {
     const ADVICE: &str =
         "create one with `krakend-cluster-manager managers add` on a manager of the group";
@@ -80,7 +80,7 @@ pub(crate) fn join_token(path: &Path) -> anyhow::Result<JoinToken> {
     }
 }
 
-/// The same one until this manager has enrolled, over restarts, too.
+/// Loads or creates the nonce. It stays the same across restarts until this manager has enrolled.
 fn nonce(data_dir: &Path) -> anyhow::Result<Vec<u8>> {
     let path = data_dir.join(NONCE_FILE);
     match fs::read(&path) {
@@ -92,8 +92,8 @@ fn nonce(data_dir: &Path) -> anyhow::Result<Vec<u8>> {
     Ok(nonce.into())
 }
 
-/// Asks one manager after the other until one answers. One that lags may not know a new token yet: a refusal counts when
-/// nobody took the token in two rounds.
+/// Tries the managers in sequence until one accepts the token. A lagging manager may not know a new token yet, so a rejection is
+/// final only if none accepted it in two rounds.
 async fn enroll(
     settings: &ManagerConfig,
     token: &JoinToken,
@@ -155,7 +155,7 @@ async fn enroll_at(
     }
 }
 
-/// The secret last: with it the enrolment counts as done.
+/// Writes the peers first and the secret last, because the secret file marks the enrolment as complete.
 fn save_enrollment(
     settings: &ManagerConfig,
     mut response: EnrollManagerResponse,
@@ -192,7 +192,7 @@ mod tests {
         let file = dir.path().join(NONCE_FILE);
         let mode = fs::metadata(&file).expect("a file").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
-        // Half written by an earlier program, or by nobody.
+        // A truncated nonce file, for example from an interrupted write, is replaced.
         fs::write(&file, &first[1..]).expect("written");
         assert_ne!(nonce(dir.path()).expect("another"), first);
     }

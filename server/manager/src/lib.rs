@@ -1,6 +1,6 @@
-//! `krakend-cluster-manager`: one manager of the group that keeps a fleet of KrakenD gateways.
+//! `krakend-cluster-manager`: one member of the Raft group that manages fleets of KrakenD gateways.
 
-// They panic where nobody reads, and where the disk is full: `krakend_log::console` prints.
+// `println!` and `eprintln!` panic on a closed pipe or a full disk. Print through `krakend_log::console` instead.
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
 mod advertise;

@@ -1,5 +1,5 @@
-//! Every manager verifies the installed licence with its own key: at its start, daily, and when licence or keys change. One
-//! whose key does not verify it says so and hands the leadership to one whose key does.
+//! Every manager verifies the installed licence with its own key: at startup, daily, and when the licence or keys change. If that
+//! fails, it reports the error and transfers leadership to a manager that can verify it.
 
 mod voting;
 
@@ -31,20 +31,20 @@ pub use voting::{LicenseVoteError, collect_votes, handle_vote_request};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RECHECK_INTERVAL: Duration = Duration::from_secs(86_400);
-/// A key that does not fit is tried again, and the key file is read again: it may be another one.
+/// How often a failed verification is retried and the key file is checked for changes.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 const DAY_MS: u64 = 86_400_000;
 
-/// What checks licences on this manager.
+/// Verifies licences on this manager.
 pub struct LicenseService {
-    /// This manager's.
+    /// This manager's name.
     pub name: String,
     pub group: GroupHandle,
     pub trust: Arc<TrustStore>,
     pub verifier: LicenseVerifier,
 }
 
-/// This manager's keys for licences and what it found with them.
+/// This manager's licence keys and its latest verification result.
 #[derive(Default)]
 pub struct LicenseVerifier {
     /// `None`: the keys derive from the group secrets.
@@ -57,18 +57,18 @@ struct KeyFile {
     keys: Mutex<Vec<LicenseKey>>,
 }
 
-/// What this manager found when it verified the installed licence.
+/// The result of verifying the installed licence on this manager.
 #[derive(Clone, PartialEq, Eq)]
 struct VerificationResult {
     license: Digest,
     at_ms: u64,
     problem: Option<String>,
-    /// Name of the key that verifies its signature.
+    /// Name of the key that verifies the licence's signature.
     signed_with: Option<String>,
 }
 
 impl LicenseVerifier {
-    /// Reads the key file, which must be right at the start.
+    /// Reads the key file, which must be valid at startup.
     pub fn open(path: Option<PathBuf>) -> Result<Self, LicenseKeyError> {
         let read = |path: PathBuf| -> Result<KeyFile, LicenseKeyError> {
             let keys = Mutex::new(LicenseKey::read_all(&path)?);
@@ -84,7 +84,7 @@ impl LicenseVerifier {
         lock(&self.result).clone()
     }
 
-    /// Digest of the key file as it stands; `None` without one that can be read.
+    /// Digest of the key file's current content; `None` without a readable file.
     fn file_digest(&self) -> Option<Digest> {
         let read = |file: &KeyFile| krakend_settings::read(&file.path).ok();
         let text = self.file.as_ref().and_then(read).map(Zeroizing::new)?;
@@ -96,8 +96,8 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// What this manager verifies licences with: the configured keys, read anew, or one for each group secret that it holds,
-/// so that a licence which was issued before a rotation can be installed after it.
+/// Returns the verification keys: those in the key file, which is reread, or else one per group secret, so that a licence issued
+/// before a rotation can be installed after it.
 pub fn keys(licensing: &LicenseService) -> Vec<LicenseKey> {
     let Some(file) = &licensing.verifier.file else {
         let ring = licensing.trust.ring();
@@ -113,12 +113,12 @@ pub fn keys(licensing: &LicenseService) -> Vec<LicenseKey> {
     lock(&file.keys).clone()
 }
 
-/// Name of a licence: SHA-256 of its text.
+/// Identifies a licence by the SHA-256 of its text.
 pub fn digest(token: &str) -> Digest {
     Digest(sha2::Sha256::digest(token.as_bytes()).into())
 }
 
-/// Looks after the licence until the manager stops.
+/// Monitors the installed licence until the manager stops.
 pub async fn run(
     licensing: Arc<LicenseService>,
     watch: Arc<TopicWatch>,
@@ -140,7 +140,7 @@ pub async fn run(
     Ok(())
 }
 
-/// What the answer to a check depends on.
+/// The inputs that a verification result depends on.
 #[derive(PartialEq, Eq)]
 struct VerificationInputs {
     license: Digest,
@@ -163,7 +163,7 @@ impl KeyFileWatch {
     }
 }
 
-/// What the task remembers from look to look.
+/// The state that the licence task retains between polls.
 #[derive(Default)]
 struct LicenseMonitor {
     checked: Option<(VerificationInputs, Instant)>,
@@ -197,7 +197,7 @@ impl LicenseMonitor {
         }
     }
 
-    /// Says in the log where the licence stands: at the start, and at each step that the group has told.
+    /// Logs the licence status at startup and whenever the group records a change.
     fn log_status(&mut self, state: &ClusterState) {
         let recorded = state.meta().license_state.unwrap_or(LicenseState::Free);
         let now = (recorded, state.license_tracking().notified_days);
@@ -271,7 +271,7 @@ fn own_id(licensing: &LicenseService) -> ManagerId {
     licensing.group.identity().manager_id
 }
 
-/// Why the installed licence does not verify here. Its dates are the state's matter.
+/// Why the installed licence fails to verify here. The state machine checks its dates.
 fn problem(
     licensing: &LicenseService,
     state: &ClusterState,
@@ -289,7 +289,7 @@ fn problem(
     verified.err().map(|error| error.to_string())
 }
 
-/// Whether the group does not know it yet, or has not heard it for a day.
+/// Whether the result differs from the recorded one, or that is a day old.
 fn needs_report(
     licensing: &LicenseService,
     state: &ClusterState,
@@ -301,7 +301,7 @@ fn needs_report(
             && it.problem == result.problem
             && result.at_ms < it.at_ms.saturating_add(DAY_MS)
     });
-    // Who is not registered yet has no name in the trail.
+    // Wait for registration, so that the event trail can name this manager.
     !is_known && state.manager(own_id(licensing)).is_some()
 }
 
@@ -316,8 +316,8 @@ async fn report(licensing: &LicenseService, result: &VerificationResult) {
     }
 }
 
-/// Who cannot verify the licence should not decide about it. While nobody can, what was verified when it was installed
-/// goes on: a lost key stops nobody's traffic.
+/// A manager that cannot verify the licence should not enforce it. If none can, the claims verified at installation stay in
+/// force, so a lost key stops no traffic.
 async fn transfer_leadership(
     licensing: &LicenseService,
     state: &ClusterState,
@@ -357,7 +357,7 @@ pub fn signed_with(licensing: &LicenseService, state: &ClusterState) -> Option<S
     result?.signed_with
 }
 
-/// What each manager found, for the API.
+/// Each manager's verification result, for the API.
 pub fn checks(state: &ClusterState) -> Vec<api::LicenseCheck> {
     let Some(installed) = state.license().map(|record| digest(&record.token)) else {
         return Vec::new();
@@ -378,7 +378,7 @@ pub fn checks(state: &ClusterState) -> Vec<api::LicenseCheck> {
     checks
 }
 
-/// What of the licence wants an operator.
+/// Returns an alarm for each manager that cannot verify the installed licence.
 pub fn alarms(licensing: &LicenseService, view: &StateView) -> Vec<api::Alarm> {
     let alarm = |kind: &str, message: String, since: String| api::Alarm {
         kind: kind.into(),
@@ -408,7 +408,7 @@ pub fn alarms(licensing: &LicenseService, view: &StateView) -> Vec<api::Alarm> {
     alarms
 }
 
-/// For the metrics: whether this manager's key verifies what is installed; 1 without a licence.
+/// For metrics: whether this manager verifies the installed licence; true without one.
 pub fn verifies(licensing: &LicenseService) -> bool {
     licensing
         .verifier
@@ -426,7 +426,7 @@ mod tests {
         license::{IssuerKey, SignedLicense},
     };
 
-    /// One that this group issued itself.
+    /// A licence signed with this group's own secret.
     fn self_issued_license(licensing: &LicenseService) -> LicenseRecord {
         let claims = LicenseClaims {
             subscriber: "Acme".into(),

@@ -1,4 +1,4 @@
-//! This program's log lines: `CM  2017/02/13 - 18:18:23.290 ▶ INFO message`.
+//! Sets up the manager's logging. A line looks like `CM  2017/02/13 - 18:18:23.290 ▶ INFO message`.
 
 pub use krakend_log::LogFormat;
 use krakend_log::LoggerOptions;
@@ -10,8 +10,9 @@ const MANAGER: LoggerOptions = LoggerOptions {
     is_queued: false,
 };
 
-/// Libraries speak of their inner life at `info`; a plain level means this program's own. Why a membership was not changed is for
-/// whoever asked for it to say: it is tried many times a second while a leader is not sure that it leads.
+/// A plain level applies only to this project's crates, because libraries log their internals at `info`. The Raft library's logs
+/// of failed membership changes are off, and the caller reports the error: a change is retried many times a second while
+/// leadership is unconfirmed.
 fn filter_directives(level: &str) -> String {
     format!(
         "warn,openraft=error,openraft::raft::api::management=off,raft_log=warn,krakend={level},krakend_cluster_manager={level},krakend_raft={level},krakend_storage={level},krakend_gossip={level}"

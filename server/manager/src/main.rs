@@ -1,29 +1,28 @@
-//! `krakend-cluster-manager`: without a command one manager of the group, with one the operator's command line.
+//! `krakend-cluster-manager`: runs a manager, or acts as the operator's CLI when given a subcommand.
 
 use std::process::ExitCode;
 
 use krakend_cluster_manager::{app, cli, exit, log, settings};
 use krakend_log::{console, print_stderr};
 
-/// A manager makes and drops many small values on several threads; the system's allocator takes a third of its time.
+/// A manager allocates and frees many small values on several threads. With the system allocator, that takes a third of its time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Exit code for settings that cannot hold (sysexits' EX_CONFIG).
+/// Exit code for invalid settings (sysexits' EX_CONFIG).
 const EXIT_SETTINGS: u8 = 78;
-/// Exit code for damaged files that only an operator can give back (sysexits' EX_IOERR).
+/// Exit code for damaged files that only an operator can restore (sysexits' EX_IOERR).
 const EXIT_DAMAGED: u8 = 74;
 
-/// Has the kernel clear memory by the page. The allocator asks for pages of 2 MiB where the kernel offers them, and what is
-/// allocated and given back all the time then costs a third of Raft's thread, and a good part of what this program
-/// occupies is not in use.
+/// Disables transparent huge pages. The allocator requests 2 MiB pages where the kernel offers them. Zeroing those for
+/// short-lived allocations costs a third of the Raft thread's time, and much of the resident memory goes unused.
 fn disable_huge_pages() {
-    // A kernel that has no such pages does not know the question either.
+    // The call fails on kernels without transparent huge pages, which is harmless.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
 
-/// In this process's place, with the same arguments and settings: whoever supervises it notices nothing, and none is
-/// needed. Returns where the program is not there any more.
+/// Restarts by `exec` with the same arguments and settings, so no supervisor is needed and an existing one notices nothing.
+/// Returns only on failure, for example if the binary was removed.
 fn restart_process() -> ExitCode {
     use std::os::unix::process::CommandExt as _;
     let mut arguments = std::env::args_os();
@@ -42,7 +41,7 @@ fn restart_process() -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Each reason on a line of its own.
+/// Prints each reason on its own line and returns the exit code for invalid settings.
 fn reject_settings(reasons: &str) -> ExitCode {
     for reason in reasons.lines() {
         print_stderr!("krakend-cluster-manager: {reason}");
@@ -94,7 +93,7 @@ fn main() -> ExitCode {
         }
     };
     let result = runtime.block_on(app::run(settings));
-    // What still waits for a disk is left behind.
+    // Do not wait for tasks that are still blocked on disk I/O.
     runtime.shutdown_background();
     match result {
         Ok(()) => ExitCode::SUCCESS,

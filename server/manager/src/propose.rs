@@ -1,4 +1,4 @@
-//! Writes that a manager makes on its own account.
+//! Proposals that a manager makes itself, rather than for an API caller.
 
 use std::time::{Duration, Instant};
 

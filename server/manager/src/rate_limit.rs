@@ -1,4 +1,4 @@
-//! What one token and one address may ask for: rates, requests at a time, and guesses.
+//! Limits the request rate and concurrency of each token, and the token guesses from each address.
 
 use std::{
     collections::HashMap,
@@ -10,27 +10,27 @@ use std::{
 use krakend_domain::{TokenId, TokenScope};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Tokens with limits that are remembered; those that rest are forgotten first.
+/// Maximum number of tokens whose usage is tracked. Idle ones are evicted first.
 const MAX_TOKENS: usize = 10_000;
-/// Addresses that are remembered.
+/// Maximum number of client addresses that are tracked.
 const MAX_ADDRESSES: usize = 4_096;
-/// Wrong tokens that an address may show in a row.
+/// Number of invalid tokens that an address may present in a burst.
 const GUESS_BURST: f64 = 20.0;
-/// Time after which it may show one more.
+/// An address is allowed one more guess after each such interval.
 const GUESS_REFILL_INTERVAL: Duration = Duration::from_secs(3);
-/// Tokens that an address has shown before, so that guesses from there do not lock them out.
+/// Number of valid tokens remembered per address, so that guesses from the same address do not lock them out.
 const MAX_KNOWN_TOKENS: usize = 32;
 
-/// A caller has to wait.
+/// The caller exceeded a limit and must retry later.
 #[derive(Debug)]
 pub struct RateLimitError {
-    /// The problem's type in the API.
+    /// The problem type that the API reports.
     pub kind: &'static str,
     pub detail: String,
     pub retry_after_s: u64,
 }
 
-/// Bounds for callers, on this manager.
+/// Enforces the limits on callers. The counts are local to this manager.
 #[derive(Debug, Default)]
 pub struct RateLimiter {
     tokens: Mutex<HashMap<TokenId, TokenUsage>>,
@@ -50,7 +50,7 @@ struct AddressHistory {
     known_tokens: Vec<TokenId>,
 }
 
-/// Fills evenly up to its size; each use takes one.
+/// A token bucket that refills at a constant rate up to its capacity. Each use takes one unit.
 #[derive(Debug)]
 struct TokenBucket {
     level: f64,
@@ -73,7 +73,7 @@ impl TokenBucket {
         self.refilled_at = now;
     }
 
-    /// Takes one, or says after how long there is one.
+    /// Takes one unit, or returns the time until one is available.
     fn take(&mut self, now: Instant, capacity: f64, per_s: f64) -> Result<(), Duration> {
         self.refill(now, capacity, per_s);
         if self.level >= 1.0 {
@@ -85,10 +85,10 @@ impl TokenBucket {
 }
 
 impl RateLimiter {
-    /// A token's request begins. The place is held until it ends.
+    /// Admits a request made with this token. The caller holds the permit until the request ends.
     ///
     /// # Errors
-    /// The time to wait.
+    /// A limit is exceeded. The error has the time to wait.
     pub fn acquire(
         &self,
         id: TokenId,
@@ -126,11 +126,11 @@ impl RateLimiter {
         Ok(Some(Arc::new(permit)))
     }
 
-    /// Whether a token from this address may be looked at: an address that guesses waits, except for a token that
-    /// was right before.
+    /// Checks whether this address may attempt to authenticate. An address with too many wrong guesses must wait, unless it
+    /// presents a token that it has used successfully before.
     ///
     /// # Errors
-    /// The time to wait; whether the token is right is not said.
+    /// The address is throttled. The error has the time to wait, and does not reveal whether the token is valid.
     pub fn check_guess(
         &self,
         address: Option<IpAddr>,
@@ -163,7 +163,7 @@ impl RateLimiter {
         }
     }
 
-    /// A token that was taken for a guess was none: the group knows it, or could not be asked.
+    /// Refunds a guess, because the group turned out to know the token or could not be queried.
     pub fn refund_guess(&self, address: Option<IpAddr>, id: Option<TokenId>, now: Instant) {
         let Some(address) = address.map(address_key) else {
             return;
@@ -195,7 +195,7 @@ fn entry(
     now: Instant,
 ) -> &mut AddressHistory {
     if addresses.len() >= MAX_ADDRESSES && !addresses.contains_key(&address) {
-        // The one that has rested longest: what it may do is what a new one may.
+        // Evict the address that has been idle longest. Its refilled bucket allows the same as a new one.
         let oldest = addresses
             .iter()
             .min_by_key(|(_, it)| it.guesses.refilled_at);
@@ -209,7 +209,7 @@ fn entry(
     })
 }
 
-/// A subscriber of IPv6 has a /64 at least.
+/// Groups IPv6 addresses by /64, because a subscriber has at least that many.
 fn address_key(address: IpAddr) -> IpAddr {
     match address {
         IpAddr::V6(v6) => {

@@ -1,4 +1,5 @@
-//! Questions from one manager to another, mostly to the leader, which has the nodes' sessions. `app/relayed.rs` answers them.
+//! Requests from one manager to another, mostly to the leader, which has the nodes' sessions. `app/relay_dispatch.rs` handles
+//! them.
 
 use std::time::Duration;
 
@@ -7,17 +8,18 @@ use krakend_raft::{GroupHandle, RelayError};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// What is left for the way between two managers.
+/// Extra time allowed for the network hop between two managers.
 pub const TRANSIT_MARGIN: Duration = Duration::from_secs(1);
 
-/// Ids that are no node's: what the manager itself is asked. An earlier version knows no such node, and says so.
+/// Reserved subject ids that address the manager itself instead of a node. An earlier release treats them as unknown nodes and
+/// returns an error.
 pub const GROUP_METRICS: Uuid = Uuid::nil();
 pub const LIVE_STATISTICS: Uuid = Uuid::max();
 pub const PEER_STATUS: Uuid = Uuid::from_u128(u128::MAX - 1);
 pub const LICENSE_VOTE: Uuid = Uuid::from_u128(u128::MAX - 2);
 pub const CANDIDATE_CHECK: Uuid = Uuid::from_u128(u128::MAX - 3);
 
-/// A node gave no answer. Whether it did something is known for those only that say so.
+/// A request to a node got no response. The node may still have executed it, unless the variant's message rules that out.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum NodeRequestError {
     #[error(
@@ -36,7 +38,7 @@ pub enum NodeRequestError {
     Leader(String),
 }
 
-/// A question as it travels.
+/// The wire format of a request between managers.
 #[derive(Serialize, Deserialize)]
 pub struct RelayRequest {
     /// A node's id, or one of the constants above.
@@ -56,7 +58,7 @@ impl RelayRequest {
         }
     }
 
-    /// The leader's answer, if it comes in time.
+    /// Sends the request to the leader and waits up to `timeout` for its response.
     pub async fn send(&self, group: &GroupHandle, timeout: Duration) -> RelayResponse {
         let codec_error = |error: postcard::Error| NodeRequestError::Leader(error.to_string());
         let body = postcard::to_stdvec(self).map_err(codec_error)?;
@@ -71,7 +73,7 @@ impl RelayRequest {
     }
 }
 
-/// `None`: there is no leader, it does not answer, or its version does not know the subject.
+/// Sends a request to the leader. `None` if there is no leader, it does not respond, or its release does not know the subject.
 pub async fn call_leader(
     group: &GroupHandle,
     subject: Uuid,
@@ -82,7 +84,7 @@ pub async fn call_leader(
     relayed.send(group, timeout).await.ok()
 }
 
-/// Has another manager, whether it leads or not, say what it finds in a licence; `None` as for [`ask_leader`].
+/// Has another manager, leader or not, verify a licence. Returns `None` in the same cases as [`call_leader`].
 pub async fn request_license_vote(
     group: &GroupHandle,
     manager: ManagerId,
@@ -94,7 +96,7 @@ pub async fn request_license_vote(
     postcard::from_bytes::<RelayResponse>(&response).ok()?.ok()
 }
 
-/// For a question that cannot be decoded.
+/// Builds the error for a request that cannot be decoded.
 pub fn decode_error(reason: impl std::fmt::Display) -> NodeRequestError {
     NodeRequestError::Leader(format!("the question is unreadable: {reason}"))
 }

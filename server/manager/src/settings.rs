@@ -1,4 +1,4 @@
-//! Settings: flag, then environment (`KRAKEND_CM_<KEY>`), then file. Read in this one place.
+//! Loads all of the manager's settings. A flag overrides the environment (`KRAKEND_CM_<KEY>`), which overrides the file.
 
 use std::{
     net::IpAddr,
@@ -35,7 +35,7 @@ const SOURCES: SettingsSources = SettingsSources {
     program: "krakend-cluster-manager",
     prefix: "KRAKEND_CM_",
     file: "/etc/krakend/cluster-manager.yml",
-    // Those of the command line, and secrets.
+    // Variables that are not settings: those of the CLI client, and secrets.
     other_variables: &[
         "server",
         "token",
@@ -61,7 +61,7 @@ const SOURCES: SettingsSources = SettingsSources {
         ("influx_token", "influx_token_file"),
     ],
 };
-/// Largest document that can be set.
+/// Upper bound for the `max_document_bytes` setting.
 const MAX_DOCUMENT_BYTES: usize = 16 << 20;
 const HTTP_PORT: u16 = 9897;
 pub const NODE_PORT: u16 = 7000;
@@ -76,7 +76,7 @@ pub enum TimersProfile {
     Wan,
 }
 
-/// Settings that hold.
+/// The manager's validated settings, with defaults applied.
 #[derive(Clone, Debug)]
 pub struct ManagerConfig {
     pub name: String,
@@ -86,7 +86,7 @@ pub struct ManagerConfig {
     pub listen_managers: String,
     pub listen_dns: Option<String>,
     pub advertise: String,
-    /// Nobody has written `advertise`.
+    /// Whether `advertise` was not configured and defaults to the host name.
     pub advertises_host_name: bool,
     pub peers: Vec<String>,
     pub bootstrap_expect: usize,
@@ -117,7 +117,7 @@ pub struct ManagerConfig {
     pub metrics_open: bool,
     pub log_format: LogFormat,
     pub log_level: String,
-    /// What was given and does nothing.
+    /// Warnings about settings that were given but have no effect.
     pub warnings: Vec<String>,
 }
 
@@ -132,10 +132,10 @@ impl ManagerConfig {
         }
     }
 
-    /// Reads and merges. `file`: named by the user, so it must exist; otherwise the default file may be missing.
+    /// Reads and merges all sources. An explicit `file` must exist, while the default file may be missing.
     ///
     /// # Errors
-    /// All that is wrong.
+    /// Reports all invalid settings together.
     pub fn load(
         flags: PartialSettings,
         environment: impl IntoIterator<Item = (String, String)>,
@@ -158,7 +158,7 @@ impl ManagerConfig {
 }
 
 impl PartialSettings {
-    /// What cannot hold is found, and something stands in for it.
+    /// Validates the settings and applies defaults. An invalid value is recorded in `diagnostics` and replaced by a placeholder.
     fn resolve(self, diagnostics: &mut SettingsDiagnostics) -> ManagerConfig {
         let host_name = gethostname::gethostname().to_string_lossy().into_owned();
         let listen = self.listen.clone().filter(|it| !it.trim().is_empty());
@@ -278,7 +278,7 @@ fn invalid_value(key: &'static str, value: &str, reason: String) -> SettingsErro
     SettingsError::Value { key, value, reason }
 }
 
-/// As it stands before a port.
+/// Parses a host and formats it for use in `host:port`.
 fn parse_host(key: &'static str, configured: &str) -> Result<String, SettingsError> {
     krakend_settings::host(configured).map_err(|reason| invalid_value(key, configured, reason))
 }
@@ -298,7 +298,7 @@ fn addresses(
     addresses.collect()
 }
 
-/// Shorter lives would be renewed all the time, longer ones bound nothing.
+/// Validates the certificate lifetime. A shorter one would cause constant renewals, and a longer one would make expiry pointless.
 fn certificate_life(configured: Option<u64>) -> Result<u64, SettingsError> {
     match configured {
         None => Ok(krakend_domain::CertificateLifetime::DEFAULT_MS),
@@ -328,7 +328,7 @@ fn document_bytes(configured: Option<usize>) -> Result<usize, SettingsError> {
     }
 }
 
-/// A group is formed with the peers that are expected, or joined.
+/// Checks that the settings either form a group with the expected number of peers, or join an existing one.
 fn check_group(expect: usize, peers: &[String], join: &[String]) -> Result<(), SettingsError> {
     let invalid_expect = |reason| {
         Err(invalid_value(
@@ -353,7 +353,7 @@ fn check_group(expect: usize, peers: &[String], join: &[String]) -> Result<(), S
     Ok(())
 }
 
-/// As `host:port` begins.
+/// The wildcard listen address, formatted for use in `host:port`.
 fn wildcard_host() -> String {
     match krakend_gossip::wildcard_address() {
         IpAddr::V4(ip) => ip.to_string(),

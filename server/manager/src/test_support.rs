@@ -1,4 +1,4 @@
-//! A small group's state for tests: one node, and what it counts.
+//! A test fixture: the state of a small group with one node and its statistics.
 
 use krakend_domain::{
     BackendSample, ClusterState, Command, Digest, EndpointSample, FEATURE_LEVEL, GatewayKind,

@@ -1,4 +1,4 @@
-//! Who waits for what: one follower of the applied index wakes the readers of the topics that changed.
+//! Change notifications: one task follows the applied index and wakes the subscribers of the topics that changed.
 
 use std::{
     future::Future,
@@ -12,7 +12,7 @@ use krakend_raft::{GroupHandle, StateView};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// For each topic the log index of its last change.
+/// Publishes the log index of each topic's last change.
 #[derive(Debug)]
 pub struct TopicWatch {
     topics: Vec<watch::Sender<u64>>,
@@ -32,12 +32,12 @@ impl Default for TopicWatch {
 }
 
 impl TopicWatch {
-    /// Follows a topic's last change.
+    /// Subscribes to the log index of a topic's last change.
     pub fn receiver(&self, topic: WatchTopic) -> watch::Receiver<u64> {
         self.topics[topic as usize].subscribe()
     }
 
-    /// Follows the newest word on whether a node shall take traffic. Nodes change too often for each session to look.
+    /// Subscribes to changes of drain orders. The nodes topic changes too often for every session to watch it.
     pub fn drains(&self) -> watch::Receiver<u64> {
         self.drains.subscribe()
     }
@@ -81,8 +81,9 @@ fn send_if_changed(sender: &watch::Sender<u64>, index: u64) {
     });
 }
 
-/// Log index of a topic's last change. The members of the group change besides the state. With a restore or a recovery
-/// everything may: a reader of the former group has seen what the backup does not have.
+/// Returns the log index of a topic's last change. The Raft membership changes outside the state, so it is checked separately. A
+/// restore or recovery counts as a change of every topic, because a reader of the former group may have seen data that the backup
+/// lacks.
 pub fn modified(view: &StateView, topic: WatchTopic) -> u64 {
     let modified = view
         .state
@@ -100,7 +101,7 @@ pub fn last_modified(view: &StateView, topics: &[WatchTopic]) -> u64 {
     modified.max().unwrap_or(0)
 }
 
-/// Entries within this time wake once; the first of them at once.
+/// Entries applied within this window share one wakeup. The first entry after a quiet period wakes subscribers immediately.
 const COALESCE_WINDOW: Duration = Duration::from_millis(5);
 
 /// Follows the applied index for as long as the manager runs.

@@ -1,4 +1,4 @@
-//! Who may speak to the managers' port: the role `manager` of this group, and nobody else.
+//! Tests that the manager port accepts only certificates of this group with the role `manager`.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use tonic::{
 };
 use uuid::Uuid;
 
-/// When the tests' certificates end: in 2100.
+/// The test certificates expire in 2100.
 const NOT_AFTER_MS: u64 = 4_102_444_800_000;
 
 struct PeerServer {
@@ -36,7 +36,7 @@ fn clock() -> u64 {
     1
 }
 
-/// A manager's port as the program serves it.
+/// Serves a manager port in the same way as the real binary.
 async fn serve() -> PeerServer {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let dir = tempfile::tempdir().expect("a directory");
@@ -73,7 +73,7 @@ async fn serve() -> PeerServer {
     }
 }
 
-/// Asks who is there, with this certificate, believing this authority.
+/// Sends a probe request with the given client certificate, trusting the CA `trusted`.
 async fn probe(
     server: &PeerServer,
     trusted: &GroupCa,
@@ -98,16 +98,16 @@ async fn probe(
     };
     let request = Envelope {
         handshake: Some(handshake),
-        // The format, and a question without an address.
+        // The format byte, followed by a probe request without an address.
         payload: vec![1, 0].into(),
     };
     let response = ManagerPeerClient::new(channel).probe(request).await;
     response.map(drop).map_err(|status| status.code())
 }
 
-/// Whether the call ended below gRPC. With TLS 1.3 the client learns of its refusal only after its own half of the
-/// handshake, while it connects, writes or waits, and each of these has a code of its own. The port's own refusals
-/// have others.
+/// Whether the call failed at the transport level. With TLS 1.3 the client learns that it was rejected only after its half of the
+/// handshake, while it connects, writes or waits, and each case gives a different code. The service's own rejections use other
+/// codes.
 fn is_connection_error(response: &Result<(), Code>) -> bool {
     matches!(
         response,
@@ -154,7 +154,7 @@ async fn clients_with_a_foreign_certificate_or_none_get_no_connection() {
     assert!(is_connection_error(&outsider), "{outsider:?}");
     let anonymous = probe(&server, &server.ca, None).await;
     assert!(is_connection_error(&anonymous), "{anonymous:?}");
-    // And nobody is taken for a manager who cannot show this group's authority.
+    // Conversely, a client rejects a server whose certificate is not signed by the CA that it trusts.
     let ours = manager_identity(&server.ca);
     let untrusted_server = probe(&server, &other, Some(ours)).await;
     assert!(

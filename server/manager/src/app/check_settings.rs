@@ -1,4 +1,4 @@
-//! `--check-settings`: what a start would stumble over, without one.
+//! `--check-settings`: finds the errors that would make startup fail, without starting the manager.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use crate::{
     settings::{HttpsSettings, ManagerConfig},
 };
 
-/// What is wrong with the files that settings name. Nothing is written or asked.
+/// Returns the errors in the files that the settings refer to. Writes nothing and sends no requests.
 pub fn check_files(settings: &ManagerConfig) -> Vec<String> {
     let will_join = !settings.join.is_empty() && !settings.secret_file.exists();
     let secret = match will_join {

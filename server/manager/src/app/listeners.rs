@@ -4,7 +4,7 @@ use tokio::net::{TcpListener, UdpSocket};
 
 use crate::{dns, exit::StartupSettingsError, http, settings::ManagerConfig};
 
-/// What others reach a manager by.
+/// The bound sockets on which a manager accepts connections.
 pub(crate) struct ManagerListeners {
     pub http: TcpListener,
     pub nodes: TcpListener,
@@ -44,8 +44,8 @@ pub async fn listen(settings: &ManagerConfig) -> anyhow::Result<(ManagerListener
     Ok((ports, gossip))
 }
 
-/// Only what no time mends is a wrong setting. A port may become free, an address or a name may come while the machine
-/// boots: whoever supervises this program starts it again.
+/// Only permanent errors count as invalid settings. A port may become free, and an address or name may appear while the machine
+/// boots, so in those cases the supervisor should restart the process.
 fn bind_error(key: &str, address: &str, error: &std::io::Error) -> anyhow::Error {
     use std::io::ErrorKind::{AddrInUse, AddrNotAvailable, InvalidInput, PermissionDenied};
     let text = match error.kind() {

@@ -1,4 +1,5 @@
-//! Puts a manager together and runs it. Each part gets what it needs here; none of them knows the whole.
+//! Wires a manager's components together and runs them. Each component receives its dependencies here, so none of them depends on
+//! the whole.
 
 mod check_settings;
 mod listeners;
@@ -40,7 +41,7 @@ use crate::{
 pub use check_settings::check_files;
 use listeners::ManagerListeners;
 
-/// Handing over, and writing what is left.
+/// Time allowed at shutdown for transferring leadership and flushing pending writes.
 const GROUP_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A manager that is ready to run.
@@ -54,7 +55,7 @@ pub(crate) struct ManagerApp {
     stop: CancellationToken,
 }
 
-/// Runs a manager until a signal ends it or something it cannot live without breaks.
+/// Runs a manager until a signal stops it or an essential task fails.
 pub async fn run(settings: ManagerConfig) -> anyhow::Result<()> {
     let _ = rustls::crypto::ring::default_provider().install_default();
     raise_open_file_limit();
@@ -74,7 +75,7 @@ fn spawn_tasks(app: &ManagerApp, ports: ManagerListeners) -> JoinSet<anyhow::Res
     let group = || app.group.clone();
     let gossip = || app.gossip.clone();
     let stop = || app.stop.clone();
-    // It ends with the group, whose own reason is the one to report.
+    // Not in `tasks`: the watcher exits when the Raft group does, and the group's error is the one to report.
     tokio::spawn(watch::run(api.watch.clone(), group(), stop()));
     let mut tasks = JoinSet::new();
     tasks.spawn(serve_managers(group(), ports.managers, stop()));
@@ -114,7 +115,7 @@ fn spawn_tasks(app: &ManagerApp, ports: ManagerListeners) -> JoinSet<anyhow::Res
     tasks
 }
 
-/// All parts of a manager, and its ports, which nobody serves yet.
+/// Builds all components of a manager and binds its ports, without serving them yet.
 pub(crate) async fn open(
     mut settings: ManagerConfig,
 ) -> anyhow::Result<(ManagerApp, ManagerListeners)> {
@@ -230,7 +231,7 @@ async fn open_group(settings: &ManagerConfig, tls: ReloadableTls) -> anyhow::Res
     })
 }
 
-/// Serves the port for the other managers until the manager stops. Only the role `manager` is let in.
+/// Serves the port for the other managers until shutdown. Only certificates with the role `manager` are accepted.
 async fn serve_managers(
     group: GroupHandle,
     listener: TcpListener,
@@ -275,7 +276,7 @@ async fn wait_for_exit(
 
 async fn shut_down(app: ManagerApp, mut tasks: JoinSet<anyhow::Result<()>>) {
     tracing::info!("stopping: handing leadership over first if this manager leads");
-    // A disk that does not answer must not keep the process from ending.
+    // A hung disk must not prevent the process from exiting.
     let closed = tokio::time::timeout(GROUP_SHUTDOWN_TIMEOUT, app.group.shutdown()).await;
     if closed.is_err() {
         tracing::error!("the group member did not stop within {GROUP_SHUTDOWN_TIMEOUT:?}");

@@ -1,4 +1,4 @@
-//! Hands each question of another manager to the part that can answer it.
+//! Dispatches each request relayed by another manager to the component that handles it.
 
 use std::sync::{Arc, Weak};
 
@@ -10,7 +10,7 @@ use crate::{
 };
 
 pub fn install_handler(api: &Arc<ApiContext>) {
-    // Weak, because the group keeps the handler and the API keeps the group.
+    // A weak reference avoids a cycle: the group owns the handler and the API owns the group.
     let weak = Arc::downgrade(api);
     api.group.set_relay(Box::new(move |body| {
         let api = weak.clone();

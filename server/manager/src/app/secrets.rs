@@ -1,4 +1,4 @@
-//! Where a starting manager gets the group's secrets from.
+//! Loads or generates the group secrets at startup.
 
 use anyhow::Context;
 use krakend_domain::CertificateLifetime;
@@ -42,7 +42,7 @@ fn secrets_from_env() -> anyhow::Result<Option<Vec<GroupSecret>>> {
     Ok(Some(secrets))
 }
 
-/// Whether a start makes the group's secret.
+/// Whether startup generates the group secret, which only a new single-manager group does.
 fn should_generate_secret(settings: &ManagerConfig) -> bool {
     let is_alone = settings.bootstrap_expect == 1 && settings.peers.is_empty();
     is_alone && !settings.secret_file.exists() && !belongs_to_group(&settings.data_dir)
@@ -51,7 +51,7 @@ fn should_generate_secret(settings: &ManagerConfig) -> bool {
 fn read_secrets(settings: &ManagerConfig) -> anyhow::Result<Vec<GroupSecret>> {
     let path = &settings.secret_file;
     if !krakend_settings::exists(path) && belongs_to_group(&settings.data_dir) {
-        // A new one would be another certificate authority, which no node trusts.
+        // A new secret would derive a different CA, which no node trusts.
         let (path, dir) = (path.display(), settings.data_dir.display());
         let text = format!(
             "the group secret {path} is missing, but {dir} belongs to a group: copy the group's secret there, mode 0600"
@@ -61,7 +61,7 @@ fn read_secrets(settings: &ManagerConfig) -> anyhow::Result<Vec<GroupSecret>> {
     GroupSecret::read_all(path).map_err(|error| StartupSettingsError(error.to_string()).into())
 }
 
-/// Whether a start would find its secrets. Makes none.
+/// Checks that startup would find its secrets, without generating any.
 pub fn check_secrets(settings: &ManagerConfig) -> anyhow::Result<()> {
     if secrets_from_env()?.is_none() && !should_generate_secret(settings) {
         read_secrets(settings)?;

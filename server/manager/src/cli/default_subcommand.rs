@@ -1,10 +1,10 @@
-//! Nouns that stand alone on the command line: they show their list or state.
+//! Supplies a default subcommand when only a noun is given, so that `fleets` means `fleets list`.
 
 use std::ffi::OsString;
 
 use clap::error::ErrorKind;
 
-/// `managers` and `nodes` know it themselves, for their flags.
+/// Each noun with its default subcommand. `managers` and `nodes` handle the default themselves, because they take flags.
 const DEFAULT_SUBCOMMANDS: [(&str, &str); 9] = [
     ("fleets", "list"),
     ("config", "list"),
@@ -17,7 +17,7 @@ const DEFAULT_SUBCOMMANDS: [(&str, &str); 9] = [
     ("audit", "list"),
 ];
 
-/// The line with the verb that a lone noun means; `None` when something else is wrong with it.
+/// Returns the command line with the default subcommand appended, or `None` if it failed to parse for another reason.
 pub fn append_to(line: &[OsString], error_kind: ErrorKind) -> Option<Vec<OsString>> {
     use ErrorKind::{DisplayHelpOnMissingArgumentOrSubcommand, MissingSubcommand};
     if ![MissingSubcommand, DisplayHelpOnMissingArgumentOrSubcommand].contains(&error_kind) {

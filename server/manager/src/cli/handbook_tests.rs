@@ -1,4 +1,4 @@
-//! README and handbook, as people follow them: what they say to type, and where they lead.
+//! Tests that the commands, settings and links in the README and the handbook are valid.
 
 use std::{
     ffi::OsString,
@@ -24,7 +24,7 @@ fn pages() -> Vec<(PathBuf, String)> {
     pages.collect()
 }
 
-/// Lines in blocks of code without remark and redirection, and code in running text that is whole.
+/// Returns the lines of code blocks without comments and redirections, and the inline code spans that can be complete commands.
 fn code_snippets(page: &str) -> impl Iterator<Item = &str> {
     let blocks = page.lines().filter_map(|line| line.strip_prefix("    "));
     let lines = blocks.map(|line| {
@@ -37,7 +37,7 @@ fn code_snippets(page: &str) -> impl Iterator<Item = &str> {
     commands.map(|text| text.trim().trim_start_matches("sudo "))
 }
 
-/// What stands in quotes is one word.
+/// Splits a command into arguments. Quoted text is a single argument.
 fn split_arguments(command: &str) -> Vec<OsString> {
     let quoted = command.split('"').enumerate();
     let joined = quoted.map(|(index, part)| match index % 2 {
@@ -48,7 +48,8 @@ fn split_arguments(command: &str) -> Vec<OsString> {
     joined.split_whitespace().map(OsString::from).collect()
 }
 
-/// Why it is no command. The handbook leaves out the program's name, and then also arguments.
+/// Returns the error if `code` is not a valid command. Where the handbook omits the binary's name, it may omit required arguments
+/// too.
 fn parse_error(code: &str) -> Option<clap::Error> {
     let is_short = !code.starts_with(NAME);
     let line = match is_short {
@@ -102,7 +103,7 @@ fn every_setting_in_the_tables_of_the_handbook_exists() {
     }
 }
 
-/// As GitHub names a heading's place.
+/// Returns the anchor that GitHub generates for a heading.
 fn anchor(heading: &str) -> String {
     let heading = heading.trim_start_matches('#').trim().to_lowercase();
     let allowed = heading

@@ -1,4 +1,4 @@
-//! `https-ca`: gives a job that has only a join secret the authority by which it verifies the managers' API.
+//! `https-ca`: fetches the CA certificate that verifies the managers' API, for a job that only has a join secret.
 
 use std::{
     path::PathBuf,

@@ -71,7 +71,8 @@ impl KubernetesSecretArgs {
         bail!("the Secret {} keeps changing: try again", self.name)
     }
 
-    /// The Secret to create, or a merge patch that holds only for the version that was read. `None` if no key is missing.
+    /// Returns the Secret to create, or a merge patch conditional on the `resourceVersion` that was read. `None` if no key is
+    /// missing.
     fn missing_keys(&self, existing: Option<&Value>) -> Option<Value> {
         let missing = self
             .keys

@@ -1,4 +1,4 @@
-//! Issuing licences: a tool of its own with a key file of its own, which needs no manager.
+//! Offline licence commands: issue, verify and create an issuer's key. They use key files and need no manager.
 
 use std::path::PathBuf;
 
@@ -99,7 +99,7 @@ impl IssueLicenseArgs {
     /// Prints the licence on standard output.
     pub fn run(self) -> anyhow::Result<()> {
         let key = match (&self.secret_file, &self.key_file) {
-            // A new secret, which a manager would want here, is of no group.
+            // The usual error advises generating a secret. That would be wrong here, because a new secret belongs to no group.
             (Some(path), _) if !krakend_settings::exists(path) => bail!(
                 "there is no {}: name the file with the group secret, which is in a manager's data directory unless `secret_file` is set",
                 path.display()
@@ -108,7 +108,7 @@ impl IssueLicenseArgs {
             (None, Some(path)) => IssuerKey::read(path)?,
             (None, None) => bail!("name --secret-file or --key-file"),
         };
-        // A minute earlier, for clocks that are behind.
+        // Backdate by a minute to allow for clock skew.
         let now_ms = clock::now_ms().saturating_sub(60_000);
         let not_before_ms = self.not_before.unwrap_or(now_ms);
         let span_ms = self.days.saturating_mul(DAY_MS);
@@ -137,7 +137,7 @@ impl IssueLicenseArgs {
 }
 
 impl NewIssuerKeyArgs {
-    /// Writes the file and prints the line for the managers.
+    /// Writes the issuer's key file and prints the line for the managers' `license_key_file`.
     pub fn run(self) -> anyhow::Result<()> {
         let (_, line) = IssuerKey::create(&self.out, self.algorithm)?;
         let is_file = !krakend_settings::is_stdio(&self.out);
@@ -158,7 +158,7 @@ impl NewIssuerKeyArgs {
 }
 
 impl VerifyLicenseArgs {
-    /// Whether it can be done without a manager.
+    /// Whether a key was given, so that the licence can be verified without a manager.
     pub fn is_offline(&self) -> bool {
         self.key_file.is_some() || self.secret_file.is_some()
     }

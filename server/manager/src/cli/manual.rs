@@ -11,7 +11,7 @@ use super::CliArguments;
 
 const NAME: &str = "krakend-cluster-manager";
 
-/// `completion SHELL`
+/// `completion SHELL`: prints the completion script for a shell.
 pub fn print_completion(shell: Shell) -> anyhow::Result<()> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut CliArguments::command(), NAME, &mut script);
@@ -42,8 +42,8 @@ fn write_page_tree(
     let path = directory.join(format!("{name}.1"));
     let mut page = Vec::new();
     let titled = command.clone().display_name(name.to_owned());
-    // No date, and no manual's name, for which there is no room between two long titles: a blank each, because what is empty is
-    // left out and the next one taken for it.
+    // Omit the date and the manual's name, which does not fit between two long titles. Each is a space, because an empty field
+    // would be dropped and the next field would take its position.
     clap_mangen::Man::new(titled)
         .title(name.to_owned())
         .date(" ")
@@ -67,7 +67,7 @@ fn write_page_tree(
 mod tests {
     use super::*;
 
-    /// Every command by the words that call it.
+    /// Collects every command recursively, with the full name that invokes it.
     fn collect_commands(command: &Command, name: &str, found: &mut Vec<(String, Command)>) {
         found.push((name.to_owned(), command.clone()));
         for subcommand in command.get_subcommands() {

@@ -55,15 +55,15 @@ pub struct CliArguments {
 }
 
 impl CliArguments {
-    /// Reads the command line. Ends the process with a message when it is wrong.
+    /// Parses the command line. Prints a message and exits the process if it is invalid.
     pub fn from_command_line() -> Self {
         Self::parse_args(std::env::args_os()).unwrap_or_else(|error| {
             std::process::exit(console::print_usage(&error, EXIT_USAGE).into())
         })
     }
 
-    /// A flag that starts a manager makes no sense with a command, and is refused rather than ignored. In the
-    /// environment such a setting may stand: a container's commands have it, too.
+    /// Flags that configure a manager make no sense with a subcommand, so they are rejected rather than ignored. The same
+    /// settings are allowed in the environment, because commands run inside a container inherit them.
     fn parse_args(line: impl IntoIterator<Item = OsString>) -> Result<Self, clap::Error> {
         let mut definition = krakend_settings::without_empty_variables(Self::command());
         let line: Vec<_> = line.into_iter().collect();
@@ -141,7 +141,7 @@ pub enum LicenseCommand {
     Installed(license::InstalledLicenseCommand),
 }
 
-/// Runs one command and ends as [`EXIT_CODES`] says, with the reason on standard error.
+/// Runs one command and returns an exit code as documented in [`EXIT_CODES`]. Errors go to standard error.
 pub fn run(command: CliCommand, options: &ClientOptions) -> ExitCode {
     let output = options.output;
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -251,7 +251,7 @@ mod tests {
         assert!(parse("m events --follow --watch").is_err(), "both");
     }
 
-    /// Command boxes of the dashboard's pages, as people copy them.
+    /// Collects the commands that the dashboard's pages offer for copying.
     fn collect_dashboard_commands(dir: &std::path::Path, out: &mut Vec<String>) {
         for entry in std::fs::read_dir(dir).expect("the pages") {
             let path = entry.expect("a file").path();
@@ -275,7 +275,7 @@ mod tests {
         collect_dashboard_commands(&pages, &mut commands);
         assert!(commands.len() >= 3, "{commands:?}");
         for command in commands {
-            // What stands in quotes is one word.
+            // Quoted text is a single argument.
             let quoted = command.split('\'').enumerate();
             let words = quoted.map(|(index, part)| match index % 2 {
                 0 => part.to_owned(),

@@ -1,4 +1,4 @@
-//! What the command line does to a data directory while no manager runs on it.
+//! Commands that work on a data directory while its manager is stopped.
 
 use std::{io::IsTerminal, path::PathBuf};
 
@@ -15,7 +15,7 @@ use crate::{
     settings::{ManagerConfig, PartialSettings},
 };
 
-/// Said after a restore or a recovery.
+/// Instructions printed after a restore or a recovery.
 const NEXT_STEPS: [&str; 4] = [
     "Next steps:",
     "  1. Start this manager, with the same group secret as before.",
@@ -35,7 +35,7 @@ pub struct DataDirArgs {
 }
 
 impl DataDirArgs {
-    /// The manager's settings, with this directory.
+    /// Loads the manager's settings, with `--data-dir` taking precedence.
     pub fn settings(&self) -> anyhow::Result<ManagerConfig> {
         let flags = PartialSettings {
             data_dir: self.data_dir.clone(),
@@ -170,7 +170,7 @@ fn as_json(survey: &DataDirReport) -> serde_json::Value {
     })
 }
 
-/// Says what was done, and what is left to do.
+/// Prints the result of a restore or recovery, and the operator's next steps.
 pub fn print_result(
     action: &str,
     new_group: &NewGroup,

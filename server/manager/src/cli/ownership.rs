@@ -22,7 +22,7 @@ pub async fn preserving_owner<T>(
     Ok(result)
 }
 
-/// Follows no link: the directory's owner could have put one there.
+/// Does not follow links, because the directory's owner could have planted one.
 fn chown_recursive(path: &Path, user: u32, group: u32) -> std::io::Result<()> {
     let metadata = std::fs::symlink_metadata(path)?;
     if metadata.is_dir() {

@@ -1,4 +1,4 @@
-//! Backups on the command line: `save` asks a manager, `inspect` and `restore` work on files.
+//! Backup commands: `save` downloads from a manager, while `inspect` and `restore` work on files.
 
 use std::{
     io::Write,
@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 use super::{offline, user};
 use crate::clock;
 
-/// Writing a large state takes a manager a while before its first byte.
+/// With a large state, the manager needs a long time to write the backup before it sends the first byte.
 const RESPONSE_HEADER_TIMEOUT: Duration = Duration::from_secs(300);
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 const DISCARDED_MESSAGE: &str = "the download was discarded";
@@ -66,7 +66,7 @@ pub async fn save(
     (file, force, stale): (&Path, bool, bool),
     output: OutputFormat,
 ) -> anyhow::Result<()> {
-    // Before anything is asked for: a name that is taken should cost nothing.
+    // Open the target before sending the request, so that an existing file does not waste a download.
     if krakend_settings::is_stdio(file) {
         let mut temp_file = StdioTempFile::for_stdout("a backup")?;
         fetch(client, stale, temp_file.file()).await?;
@@ -77,7 +77,7 @@ pub async fn save(
     }
     let mut target = BackupFile::create(file, force)?;
     fetch(client, stale, &mut target).await?;
-    // Read back and verified before it gets its name.
+    // Read the file back and verify it before giving it its final name.
     let (meta, written) = verify_backup(target.path()).context(DISCARDED_MESSAGE)?;
     target.publish(force)?;
     let name = file.display().to_string();
@@ -156,7 +156,7 @@ fn print_contents(
     output: OutputFormat,
 ) -> anyhow::Result<()> {
     let meta = &contents.meta;
-    // The licence as it stood then: when the backup is used, time will tell.
+    // Show the licence status as of the backup's time. It may differ by the time of a restore.
     let license = contents.state.license_status(meta.time_ms);
     let level = &license.limits.level;
     let kinds: serde_json::Map<_, _> = contents

@@ -1,6 +1,6 @@
-//! Who runs this command on this machine, for the audit trail.
+//! Identifies the local user who runs a command, for the audit trail.
 
-/// The operating system's user, by number where the machine's own list does not have it. Behind `sudo` also who called it.
+/// Returns the OS user name, or the uid if it is not in `/etc/passwd`. Under `sudo`, the invoking user is included.
 pub fn name() -> String {
     let id = rustix::process::getuid().as_raw();
     let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();

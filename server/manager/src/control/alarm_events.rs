@@ -14,9 +14,9 @@ use tokio_util::sync::CancellationToken;
 use crate::propose::PROPOSE_TIMEOUT;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Alarms quote paths and reasons of any length.
+/// Alarm messages are truncated, because they quote paths and reasons of any length.
 const MAX_MESSAGE_CHARS: usize = 1_000;
-/// These begin and end with events of their own.
+/// Alarm kinds that are skipped here, because their start and end already have dedicated events.
 const ALARMS_WITH_OWN_EVENTS: [&str; 10] = [
     "backup-failing",
     "clock-held",
@@ -30,7 +30,7 @@ const ALARMS_WITH_OWN_EVENTS: [&str; 10] = [
     "rollout-rolled-back",
 ];
 
-/// Finds all alarms. That may compute for a while.
+/// Computes all current alarms, which can be slow.
 pub type AlarmFinder = Arc<dyn Fn(&StateView) -> Vec<Alarm> + Send + Sync>;
 
 /// Runs until the manager stops.
@@ -53,7 +53,7 @@ pub async fn record_alarm_events(
             continue;
         }
         let (term, find) = (view.term, alarms.clone());
-        // A panic there is in the log, and no reason to stop the manager.
+        // A panic in the task has already been logged, and is no reason to stop the manager.
         let Ok(found) = tokio::task::spawn_blocking(move || find(&view)).await else {
             continue;
         };

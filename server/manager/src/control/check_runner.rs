@@ -1,4 +1,4 @@
-//! Asks a fleet's external checks during the windows of one rollout, without ever making the control loop wait.
+//! Runs a fleet's external checks during the verification windows of one rollout, without blocking the control loop.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,11 +9,11 @@ use tokio::task::JoinSet;
 
 use crate::external_check::{self, CheckContext};
 
-/// Short windows are asked more often, so that a result can repeat within them.
+/// Upper bound on the polling interval. Checks run more often in a short window, so that a result can repeat within it.
 const MAX_INTERVAL_MS: u64 = 10_000;
 const MIN_INTERVAL_MS: u64 = 1_000;
 
-/// One finished request.
+/// The result of one finished request to an external check.
 struct CheckResponse {
     name: String,
     requested_ms: Millis,
@@ -21,10 +21,10 @@ struct CheckResponse {
     text: String,
 }
 
-/// The results for the batch at work.
+/// Runs the external checks for the current batch and stores their results.
 #[derive(Default)]
 pub struct ExternalCheckRunner {
-    /// The checks that the results are of.
+    /// The check definitions that `results` belong to.
     checks: BTreeMap<String, ExternalCheck>,
     results: BTreeMap<String, CheckResult>,
     in_flight: BTreeSet<String>,

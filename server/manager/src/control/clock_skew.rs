@@ -1,4 +1,4 @@
-//! The leader tells the group whose clock is off.
+//! The leader records in the replicated state which managers' clocks are skewed.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use krakend_domain::{ClusterState, Command, plan_clock_reports};
 
 use super::ControlLoopContext;
 
-/// What there is to write about the voters' clocks.
+/// Returns the commands that update the recorded clock skew of the voters.
 pub fn reports(control: &ControlLoopContext, state: &ClusterState) -> Vec<Command> {
     let voters: Vec<_> = control
         .group

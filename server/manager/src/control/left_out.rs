@@ -1,5 +1,5 @@
-//! A manager that its group goes on without: it was removed, or only gossip reaches it. By itself it sees that nobody leads, and
-//! would say that the whole group is down.
+//! Detects that the group is running without this manager, because it was removed or only gossip reaches it. Such a manager sees
+//! no leader, and would otherwise report that the whole group is down.
 
 use krakend_api as api;
 use krakend_gossip::{ClusterHint, GossipHandle, GossipMember, MemberState};
@@ -8,10 +8,11 @@ use uuid::Uuid;
 
 use crate::clock;
 
-/// After so long a silence an election is over, and gossip has told of it.
+/// After this long without a leader, any election has finished and gossip has spread the result.
 const LEADER_SILENCE_MS: u64 = 10_000;
 
-/// Who leads without this manager, and what to do; `None` while it hears a leader, or gossip knows of none that lives.
+/// Returns a message that names the leader running without this manager, with advice. `None` while a leader is in contact, or if
+/// gossip knows of no live leader.
 pub fn left_out_reason(
     group: &GroupHandle,
     gossip: &GossipHandle,
@@ -31,7 +32,7 @@ pub fn left_out_reason(
     ))
 }
 
-/// The same as an alarm.
+/// Returns the message of `left_out_reason` as an alarm.
 pub fn alarm(group: &GroupHandle, gossip: &GossipHandle, view: &StateView) -> Option<api::Alarm> {
     Some(api::Alarm {
         kind: "left-out".into(),

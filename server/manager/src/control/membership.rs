@@ -1,4 +1,5 @@
-//! The leader keeps the group's membership in order: it promotes, moves, removes, and finishes what was left half done.
+//! The leader reconciles the Raft membership: it promotes learners, updates addresses, removes dead managers and completes
+//! interrupted changes.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -18,28 +19,28 @@ use uuid::Uuid;
 use super::ControlLoopContext;
 use crate::propose::propose;
 
-/// A learner may be so many entries behind and still count as caught up.
+/// A learner may lag by this many entries and still count as caught up.
 const MAX_LAG_ENTRIES: u64 = 250;
-/// A joint membership that stands for so long was left by somebody else.
+/// A joint membership that lasts this long was abandoned by the change that started it, and must be completed here.
 const JOINT_CONSENSUS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A manager that was not reached for so long is worth a line in the log.
+/// A warning is logged when a manager has been unreachable for this long.
 const SILENCE_WARNING_MS: u64 = 5_000;
 
-/// What one leader has seen of the members, and the change that it is making.
+/// The current leader's observations of the members, and its membership change in progress.
 #[derive(Default)]
 pub struct MembershipReconciler {
-    /// When each was reached last; until then, when it was first seen here.
+    /// When each member was last reachable, or when it was first observed if it never was.
     last_reached: HashMap<Uuid, Instant>,
     stable_since: HashMap<Uuid, Instant>,
     joint_since: Option<Instant>,
-    /// Of whom the log tells that they do not answer.
+    /// The members that have already been logged as unreachable.
     logged_silent: HashSet<Uuid>,
     change: Option<JoinHandle<()>>,
 }
 
 impl MembershipReconciler {
-    /// Looks once, and begins at most one change.
+    /// Observes the members once and starts at most one membership change.
     pub fn step(&mut self, control: &Arc<ControlLoopContext>) {
         let busy = self.change.as_ref().is_some_and(|it| !it.is_finished());
         let status = control.group.status();
@@ -59,7 +60,7 @@ impl MembershipReconciler {
         }
     }
 
-    /// Who answers again, and who (`false`) has fallen silent: each once, by name.
+    /// Returns the names of the members that became reachable (`true`) or silent (`false`). Each transition is returned once.
     fn reachability_changes(
         &mut self,
         observed: &[ManagerObservation],
@@ -207,7 +208,7 @@ async fn execute(
     }
 }
 
-/// The entry that tells of a change.
+/// Builds the command that records a membership change.
 pub fn change_command(id: Uuid, name: String, change: ManagerChange, by: String) -> Command {
     Command::ChangeManager {
         id,

@@ -49,10 +49,10 @@ pub use statefulset::forming_advice;
 
 const LOOP_INTERVAL: Duration = Duration::from_millis(250);
 const TICK_INTERVAL: Duration = Duration::from_secs(60);
-/// After a write that a disk refused.
+/// Delay before retrying a failed write of the admin token file.
 const WRITE_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// What the control loops work with.
+/// The shared dependencies of the control loops.
 pub struct ControlLoopContext {
     pub settings: Arc<ManagerConfig>,
     pub group: GroupHandle,
@@ -61,7 +61,7 @@ pub struct ControlLoopContext {
     pub sessions: Arc<SessionRegistry>,
     /// The SHA-256 of the first admin token, if the operator supplies it.
     pub admin_token: Option<krakend_domain::Digest>,
-    /// Set once the admin token's file is there, or is not to be written any more.
+    /// Set once the admin token file exists or no longer needs to be written.
     pub has_admin_token: Arc<AtomicBool>,
     pub stop: CancellationToken,
 }
@@ -101,13 +101,13 @@ pub async fn run(control: Arc<ControlLoopContext>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// One line for each leader that this manager follows, so that one machine's log tells who led when.
+/// Logs each new leader once, so that a single manager's log shows the history of leadership.
 fn log_leader_change(
     control: &ControlLoopContext,
     current: &LeadershipStatus,
     last_logged: &mut Option<(uuid::Uuid, u64)>,
 ) {
-    // After a start Raft names the leader of before, who may be gone: one that is heard counts.
+    // After a restart Raft still reports the previous leader, which may be gone. Only a leader that is in contact counts.
     let live_leader = control.group.stale().leader;
     let newest = live_leader.map(|leader| (leader, current.term));
     if live_leader.is_none() || live_leader != current.leader || newest == *last_logged {
@@ -144,7 +144,8 @@ async fn run_leader_term(control: &Arc<ControlLoopContext>, term: u64, seeds: &m
         }
         let view = control.group.stale();
         if view.leader != Some(me) {
-            // Cut off from its group it sees all nodes die. Once it is back, what it saw meanwhile says nothing about them.
+            // A partitioned leader sees every node as dead. Discard those observations, so that it does not act on them when the
+            // partition heals.
             observer = NodeObserver::new(Instant::now());
             tokio::select! {
                 _ = leadership.changed() => {}
@@ -184,7 +185,7 @@ async fn run_leader_term(control: &Arc<ControlLoopContext>, term: u64, seeds: &m
                 continue;
             };
             tracing::debug!("a step was not taken: {error}");
-            // The rest was decided by what may be no longer so.
+            // If leadership was lost, the remaining commands were planned from state that may be stale.
             let lost_leadership = matches!(
                 error,
                 ProposeError::NoLeader
@@ -208,7 +209,7 @@ async fn run_leader_term(control: &Arc<ControlLoopContext>, term: u64, seeds: &m
     }
 }
 
-/// Whether this manager has just founded the group.
+/// Proposes the first entries of a term. Returns whether this manager has just bootstrapped the group.
 async fn begin_term(control: &ControlLoopContext, term: u64) -> bool {
     let me = control.group.identity();
     let mut bootstrapped = false;
@@ -223,13 +224,13 @@ async fn begin_term(control: &ControlLoopContext, term: u64) -> bool {
         match propose(&control.group, bootstrap).await {
             Ok(_) => {
                 bootstrapped = true;
-                // So that the first leader has a name in the event trail.
+                // Register now, so that the first leader appears by name in the event trail.
                 let _ = propose(&control.group, register_command(control)).await;
             }
             Err(error) => tracing::debug!("the group's first entry was not written: {error}"),
         }
     }
-    // First of all, so that a jump of the clock is put down to who made it.
+    // Propose this before anything else in the term, so that a clock jump is attributed to the leader that caused it.
     let elected = Command::LeaderElected {
         manager_id: me.manager_id,
         term,
@@ -242,8 +243,8 @@ async fn begin_term(control: &ControlLoopContext, term: u64) -> bool {
     bootstrapped
 }
 
-/// Ends the forming. A group that was founded a moment ago has no older managers to go back to, so it begins with everything that
-/// it can; any other goes on with what every release knows. True when it is done.
+/// Completes group formation by setting the feature level. A newly bootstrapped group has no older release to downgrade to, so it
+/// starts at the highest supported level. Any other group gets the level that every release supports. Returns `true` when done.
 async fn raise_feature_level(control: &ControlLoopContext, bootstrapped: bool) -> bool {
     let raise = |level| {
         let by = control.settings.name.clone();
@@ -252,7 +253,7 @@ async fn raise_feature_level(control: &ControlLoopContext, bootstrapped: bool) -
     if bootstrapped && raise(supported_level()).await.is_ok() {
         return true;
     }
-    // Refused as long as a voter has not answered. For the first release's level nobody is waited for.
+    // The highest level is rejected until every voter has responded. The first release's level does not wait for any voter.
     if control.group.inspect(|state| state.is_forming())
         && let Err(error) = raise(RELEASED_LEVEL).await
     {
@@ -273,7 +274,7 @@ fn first_token(keys: &SecretKeys, group_id: uuid::Uuid) -> TokenRecord {
     }
 }
 
-/// A group says which secret it uses, so that one that is added is not taken for it.
+/// Records which group secret is in use, if none is recorded yet, so that a secret added later is not mistaken for it.
 fn initial_secret_command(
     control: &ControlLoopContext,
     state: &krakend_domain::ClusterState,
@@ -285,7 +286,7 @@ fn initial_secret_command(
     })
 }
 
-/// The room for statistics is in the state, because every manager has to drop the same windows. The leader's settings hold.
+/// The size limit for statistics is replicated, because every manager must drop the same windows. The leader's setting wins.
 fn statistics_limit_command(
     control: &ControlLoopContext,
     state: &krakend_domain::ClusterState,
@@ -310,7 +311,8 @@ fn register_command(control: &ControlLoopContext) -> Command {
     })
 }
 
-/// After each start, until it is in the state; and the admin token's file once the group has begun.
+/// Registers this manager after each start, retrying until that is committed. Also writes the admin token file once the group has
+/// formed.
 async fn register_with_retries(control: Arc<ControlLoopContext>) {
     let mut is_registered = false;
     loop {
@@ -327,7 +329,8 @@ async fn register_with_retries(control: Arc<ControlLoopContext>) {
                 }
             }
         }
-        // One that was removed hears no leader, but would find one to tell that it is there.
+        // Require contact from a leader. A removed manager gets none, but its proposal would still reach the leader and register
+        // it again.
         if is_formed && !is_registered && view.leader.is_some() {
             match propose(&control.group, register_command(&control)).await {
                 Ok(_) => is_registered = true,
@@ -341,13 +344,13 @@ async fn register_with_retries(control: Arc<ControlLoopContext>) {
     }
 }
 
-/// Written once: a token that was revoked or moved away does not come back by a restart.
+/// Writes the first admin token to its file, unless the file exists. A restart does not bring back a revoked token.
 fn write_admin_token(
     control: &ControlLoopContext,
     state: &krakend_domain::ClusterState,
 ) -> Result<(), krakend_storage::FileError> {
     let path = control.settings.data_dir.join("admin-token");
-    // Its id is that of the first group: after a restore or a recovery the group has another.
+    // The token's id is the id of the original group. The current group id differs after a restore or recovery.
     let ring = control.trust.ring();
     let token_text = state.tokens().find_map(|token| {
         let keys = ring

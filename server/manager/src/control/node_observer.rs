@@ -1,3 +1,5 @@
+//! Combines sessions and gossip into the liveness observations that drive the node life cycle.
+
 use std::{
     collections::{BTreeMap, HashMap},
     time::Instant,
@@ -10,13 +12,13 @@ use krakend_gossip::MemberState;
 
 use super::ControlLoopContext;
 
-/// A goodbye in gossip that is older than this leader counts after so much silence: the node may have come back since.
+/// A goodbye in gossip that predates this leader counts only after this much silence, because the node may have returned since.
 const OLD_GOODBYE_GRACE_MS: u64 = 5_000;
 
-/// Unreachable nodes that are asked at most, at each look.
+/// Maximum number of unreachable nodes that are probed in one round.
 const MAX_PROBES_PER_ROUND: usize = 64;
 
-/// Remembers what this leader has seen of each node.
+/// Tracks the liveness history of each node during this leader's term.
 pub struct NodeObserver {
     since: Instant,
     histories: HashMap<NodeId, LivenessHistory>,
@@ -24,35 +26,35 @@ pub struct NodeObserver {
 
 #[derive(Default)]
 struct LivenessHistory {
-    /// The last sign of life.
+    /// When the node last showed a sign of life.
     last_alive: Option<Instant>,
-    /// Since when it has a session that gossip knows nothing of.
+    /// Since when the node has had a session without being alive in gossip.
     blocked_since: Option<Instant>,
     state: Option<NodeState>,
-    /// When that state began, by the group's time.
+    /// When `state` began, in group time.
     since_ms: Option<Millis>,
     flaps: FlapHistory,
-    /// A goodbye stands in gossip that was there before its last sign of life.
+    /// Whether gossip still shows a goodbye that predates the node's last sign of life.
     outlived_goodbye: bool,
-    /// When this leader first saw that it is unreachable.
+    /// When this leader first saw the node in the unreachable state.
     unreachable_since: Option<Instant>,
 }
 
-/// What there is to be seen of a node now.
+/// The current liveness signals of a node, from the state, its session and gossip.
 #[derive(Clone, Copy)]
 struct LivenessSignals {
     state: NodeState,
     since_ms: Millis,
     session: bool,
     gossip: GossipLiveness,
-    /// What gossip calls a goodbye was one for good.
+    /// Whether the goodbye in gossip announced a permanent departure.
     left_for_good: bool,
-    /// When the newest question was asked in gossip that it has answered.
+    /// When the latest gossip probe that the node acknowledged was sent.
     acked_probe_at: Option<Instant>,
 }
 
 impl NodeObserver {
-    /// A new leader has seen nothing: silence counts from its election.
+    /// A new leader has no history, so it measures silence from its election.
     pub fn new(since: Instant) -> Self {
         Self {
             since,
@@ -60,7 +62,7 @@ impl NodeObserver {
         }
     }
 
-    /// What gossip and sessions say now.
+    /// Returns the current observation of every node, and probes those whose status is uncertain.
     pub fn observe(
         &mut self,
         control: &ControlLoopContext,
@@ -106,7 +108,8 @@ impl NodeObserver {
 }
 
 impl LivenessSignals {
-    /// Gossip holds it for alive, perhaps since before it became unreachable. A suspect is asked by those who suspect it.
+    /// Whether gossip considers an unreachable node alive, which may be outdated. A suspect needs no extra probe, because the
+    /// members that suspect it already probe it.
     fn needs_probe(&self, observation: &NodeLiveness) -> bool {
         self.state == NodeState::Unreachable
             && self.gossip == GossipLiveness::Alive
@@ -114,8 +117,8 @@ impl LivenessSignals {
             && !observation.responded
     }
 
-    /// It is gone without a word, as far as this manager knows. Others may have heard its goodbye while this one did not run, or
-    /// was cut off.
+    /// Whether the node vanished without a goodbye, as far as this manager knows. Other members may have received the goodbye
+    /// while this manager was down or partitioned.
     fn is_missing(&self) -> bool {
         let silent = matches!(self.gossip, GossipLiveness::Unknown | GossipLiveness::Down);
         silent && !self.session && self.state != NodeState::Removed
@@ -148,7 +151,7 @@ impl LivenessHistory {
             .unreachable_since
             .zip(probe_acked)
             .is_some_and(|(since, probed_at)| probed_at >= since);
-        // The belief that kept it active before is no sign of life after that.
+        // For an unreachable node, gossip's alive status may be outdated. Only a newly acknowledged probe is a sign of life.
         let alive = match state {
             NodeState::Unreachable => probe_acked,
             _ => gossip.is_alive(),
@@ -157,12 +160,12 @@ impl LivenessHistory {
             self.last_alive = Some(now);
         }
         let goodbye = matches!(gossip, GossipLiveness::Left | GossipLiveness::Withdrawn);
-        // Its first session may be over before anybody looks: then the state tells that it has come back.
+        // A returning node's first session may end between two observations. The replicated state then shows that it returned.
         let previous_since_ms = self.since_ms.replace(since_ms);
         let returned =
             state == NodeState::Active && previous_since_ms.is_some_and(|it| it != since_ms);
         self.outlived_goodbye = goodbye && (session || returned || self.outlived_goodbye);
-        // Between its first session and its place in gossip it has neither for a moment.
+        // Between its first session and joining gossip, a node briefly has neither.
         if gossip == GossipLiveness::Withdrawn && self.outlived_goodbye {
             gossip = GossipLiveness::Unknown;
         }
@@ -246,7 +249,7 @@ mod tests {
             self.history.observe(signals, (self.now, self.since))
         }
 
-        /// Asked now, and answered at some time after that.
+        /// Simulates a probe that is sent now and acknowledged later.
         fn ack_probe(&mut self) {
             self.acked_probe_at = Some(self.now);
         }
@@ -383,7 +386,7 @@ mod tests {
         assert!(fixture.observe_after(10, false, GossipLiveness::Left).left);
         (fixture.state, fixture.since_ms) = (NodeState::Removed, 1);
         fixture.observe_after(250, false, GossipLiveness::Left);
-        // It has got its lease, and is on its way into gossip.
+        // The node has received its lease but has not joined gossip yet.
         (fixture.state, fixture.since_ms) = (NodeState::Active, 2);
         assert!(!fixture.observe_after(250, false, GossipLiveness::Left).left);
         assert!(!fixture.observe_after(250, false, GossipLiveness::Left).left);

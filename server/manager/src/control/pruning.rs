@@ -1,23 +1,25 @@
+//! Schedules the pruning of the documents of old versions.
+
 use std::time::{Duration, Instant};
 
 use krakend_domain::{ClusterState, Command, WatchTopic};
 
-/// A node that leaves an old version behind publishes nothing, so there is a look now and then as well.
+/// A version also becomes prunable when a node stops serving it. That changes no version, so the check also runs periodically.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// Where a program publishes all the time: each look, and each entry that comes of it, goes through a fleet's versions.
+/// Throttles pruning under constant publishing, because each check and each resulting log entry scans all versions of a fleet.
 const MIN_PROPOSAL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Asks for the documents of old versions to be dropped, when there may be some.
+/// Plans the commands that drop the documents of old versions, whenever some may be prunable.
 #[derive(Debug, Default)]
 pub struct VersionPruner {
-    /// Log index of the newest change of versions that was looked at, and when.
+    /// The log index of the latest version change that was checked, and the time of that check.
     last_checked: Option<(u64, Instant)>,
-    /// When something was asked for last.
+    /// When pruning was last proposed.
     last_proposed: Option<Instant>,
 }
 
 impl VersionPruner {
-    /// What is due.
+    /// Returns the pruning commands to propose now.
     pub fn due_commands(&mut self, state: &ClusterState, keep: u32, now: Instant) -> Vec<Command> {
         let modified = state.modified_index(WatchTopic::Versions);
         let is_unchanged = self.last_checked.is_some_and(|(index, at)| {

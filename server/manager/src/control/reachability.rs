@@ -1,5 +1,5 @@
-//! How this manager stays reachable when addresses change: while there is no leader, or the membership has an old
-//! address, it tells every address that it knows where it is.
+//! Keeps this manager reachable when addresses change. While there is no leader, or the membership lists an outdated address for
+//! it, it announces its address to every peer that it knows.
 
 use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
@@ -8,16 +8,17 @@ use krakend_gossip::{MemberRole, peers_to_cache};
 use super::{ControlLoopContext, left_out_reason};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Steps between two looks at whom gossip knows.
+/// Number of loop iterations between two saves of the gossip members.
 const SAVE_INTERVAL_STEPS: u32 = 15;
 const MEMBERS_FILE: &str = "gossip-members";
 const MAX_SAVED_MEMBERS: usize = 32;
-/// After so many steps the leader that gossip tells of is no former one that has just come back.
+/// Number of iterations before warning that this manager is left out. By then the leader named in gossip cannot be a former
+/// leader that has just returned.
 const LEFT_OUT_WARNING_STEPS: u32 = 5;
-/// A leader that was not heard for so long may be elsewhere now.
+/// A leader that has been silent for this long may have changed its address.
 const LEADER_SILENCE_MS: u64 = 2_000;
 
-/// Until the manager stops.
+/// Announces this manager's address when needed and saves the gossip members, until shutdown.
 pub async fn stay_reachable(control: Arc<ControlLoopContext>) -> anyhow::Result<()> {
     let file = control.settings.data_dir.join(MEMBERS_FILE);
     let mut saved = load_members(&file);
@@ -51,7 +52,7 @@ pub async fn stay_reachable(control: Arc<ControlLoopContext>) -> anyhow::Result<
     Ok(())
 }
 
-/// The others may not know where this manager is, or it where they are.
+/// Whether this manager and its peers may have outdated addresses for each other.
 fn should_announce(control: &ControlLoopContext) -> bool {
     let status = control.group.status();
     let me = control.group.identity().manager_id;
@@ -63,7 +64,8 @@ fn should_announce(control: &ControlLoopContext) -> bool {
     moved || view.leader.is_none() || view.staleness_ms > LEADER_SILENCE_MS
 }
 
-/// Where other managers may be: the membership, the settings, and gossip's members with the port they had.
+/// Possible Raft addresses of the other managers: from the membership, from the settings, and their gossip IPs combined with
+/// their last known Raft port.
 fn candidate_addresses(control: &ControlLoopContext) -> Vec<String> {
     let members = control.group.status().members;
     let mut candidates: Vec<String> = members
@@ -99,7 +101,7 @@ fn load_members(file: &Path) -> Vec<SocketAddr> {
         .collect()
 }
 
-/// Only a hint for the next start, so it is not worth an fsync.
+/// Saves the live gossip members. They are only a hint for the next start, so there is no fsync.
 fn save_members(control: &ControlLoopContext, file: &Path, saved: &mut Vec<SocketAddr>) {
     let me = control.group.identity().manager_id;
     let alive = peers_to_cache(me, &control.gossip.members(), MAX_SAVED_MEMBERS);

@@ -21,9 +21,9 @@ use crate::{
 };
 
 const ACTIVE_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// While no rollout needs the leader.
+/// Polling interval while no rollout needs the leader.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Nodes that fetch and check a version at the same time.
+/// Maximum number of nodes that fetch and check a version concurrently.
 const MAX_CONCURRENT_PREPARES: usize = 64;
 const PREPARE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
@@ -42,7 +42,7 @@ pub async fn drive_rollouts(
     loop {
         context.sessions.rollouts.documents.evict_idle();
         let view = context.group.stale();
-        // Cut off from its group, a leader sees nodes fall silent that do not.
+        // A partitioned leader would see healthy nodes as silent, so it must not drive rollouts.
         let is_leader = view.leader == Some(me);
         if term
             .take_if(|it| !is_leader || it.number != view.term)
@@ -71,7 +71,7 @@ pub async fn drive_rollouts(
     }
 }
 
-/// What one leader remembers. The next one finds it all out again.
+/// The leader's in-memory rollout state for one term. The next leader rebuilds it from scratch.
 struct LeaderTerm {
     number: u64,
     since_ms: Millis,
@@ -79,13 +79,13 @@ struct LeaderTerm {
     drivers: BTreeMap<(FleetName, u64), RolloutDriver>,
 }
 
-/// One rollout.
+/// The leader's in-memory state for one rollout.
 #[derive(Default)]
 struct RolloutDriver {
     prepared: BTreeMap<NodeId, Option<String>>,
     in_flight: BTreeSet<NodeId>,
     responses: JoinSet<(NodeId, Result<Option<String>, String>)>,
-    /// Nodes whose trouble with the preparation is in the log.
+    /// The nodes whose preparation error has already been logged.
     logged_errors: BTreeSet<NodeId>,
     impact: Option<ChangeImpact>,
     history: TrafficHistory,
@@ -134,7 +134,7 @@ impl LeaderTerm {
         }
     }
 
-    /// Judges anew when all nodes have reported some more time.
+    /// Recomputes the judgement once all nodes have reported samples for a further period.
     async fn judge(
         &self,
         driver: &mut RolloutDriver,
@@ -178,7 +178,7 @@ impl LeaderTerm {
                 history,
             )
         });
-        // A panic there is in the log; without a judgement nothing passes.
+        // A panic in the judge has already been logged. Without a judgement, no batch passes.
         driver.judgement = judged.await.ok().map(|(judgement, impact, history)| {
             (driver.impact, driver.history) = (Some(impact), history);
             judgement
@@ -220,7 +220,7 @@ impl LeaderTerm {
 }
 
 impl RolloutDriver {
-    /// Collects the answers to the preparation, and asks whoever has given none.
+    /// Collects the responses to prepare requests, and sends a request to each node that has not responded yet.
     fn prepare(
         &mut self,
         context: &Arc<NodeServiceContext>,

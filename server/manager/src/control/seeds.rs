@@ -1,3 +1,5 @@
+//! Joins gossip through the other managers in the Raft membership.
+
 use std::time::{Duration, Instant};
 
 use krakend_gossip::MemberRole;
@@ -5,11 +7,11 @@ use tokio::task::JoinHandle;
 
 use super::ControlLoopContext;
 
-/// Between two look-ups of the managers' names.
+/// Minimum time between two DNS lookups of the managers' names.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(3);
 
-/// The other managers are gossip's seeds, as long as it knows none of them. One look-up is under way at a time: each that
-/// hangs holds a thread.
+/// Seeds gossip with the other managers while it knows none of them. Only one DNS lookup runs at a time, because each hung lookup
+/// blocks a thread.
 #[derive(Default)]
 pub struct GossipSeeder {
     last_lookup: Option<(Instant, JoinHandle<()>)>,
@@ -40,7 +42,7 @@ impl GossipSeeder {
         });
     }
 
-    /// Unless the one before still runs, or began a moment ago.
+    /// Spawns `work` unless the previous lookup is still running or started within `LOOKUP_INTERVAL`.
     fn spawn_if_due(&mut self, now: Instant, work: impl Future<Output = ()> + Send + 'static) {
         let is_due = |(started_at, task): &(Instant, JoinHandle<()>)| {
             task.is_finished() && now.duration_since(*started_at) >= LOOKUP_INTERVAL
@@ -70,7 +72,7 @@ mod tests {
                 task_started.add_permits(1);
                 let _ = responses.acquire().await.map(|it| it.forget());
             });
-            // Lets what was spawned run.
+            // Let the spawned task run.
             for _ in 0..10 {
                 tokio::task::yield_now().await;
             }

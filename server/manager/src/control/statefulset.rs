@@ -6,7 +6,7 @@ use krakend_raft::GroupHandle;
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// In a pod: the settings without which managers wait for each other for ever.
+/// When running in a pod, names the Kubernetes settings without which the managers wait for each other forever.
 pub fn forming_advice() -> Option<&'static str> {
     std::env::var_os("KUBERNETES_SERVICE_HOST").map(|_| {
         "no manager is ready before all have found each other, so their StatefulSet needs `podManagementPolicy: Parallel`, and its headless Service `publishNotReadyAddresses: true`"

@@ -1,4 +1,4 @@
-//! The files and variables of bundles, one by one.
+//! Compares the files and variables of two bundles.
 
 use std::collections::BTreeSet;
 

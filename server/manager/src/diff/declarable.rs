@@ -21,7 +21,7 @@ const TLS_REQUIREMENTS: [&str; 6] = [
     "ca_certs",
 ];
 const CORS: &str = "security/cors";
-/// A namespace, the finding when it begins to reject requests, and the one when it stops.
+/// Each entry is a namespace, the finding expected when it begins to reject requests, and the finding expected when it stops.
 const PROTECTIONS: [(&str, FindingKind, Option<FindingKind>); 7] = [
     ("auth/validator", ClientErrors, Some(RejectionsGone)),
     ("auth/api-keys", ClientErrors, Some(RejectionsGone)),
@@ -31,7 +31,8 @@ const PROTECTIONS: [(&str, FindingKind, Option<FindingKind>); 7] = [
     ("validation/json-schema", ClientErrors, None),
     ("validation/cel", Errors, None),
 ];
-/// A namespace and its rate, with the same two findings. A limit for all clients responds with 5xx.
+/// Each entry is a namespace, its rate option, and the findings expected when the limit gets stricter and looser. A limit shared
+/// by all clients responds with 5xx.
 const LIMITS: [(&str, &str, FindingKind, Option<FindingKind>); 5] = [
     (
         "qos/ratelimit/router",
@@ -125,7 +126,7 @@ pub fn declarable(old: &Value, new: &Value) -> Vec<DeclarableChange> {
     found
 }
 
-/// Sorted by finding.
+/// Returns the declarable changes between two endpoints or roots, sorted by finding kind.
 fn differences(old: &Value, new: &Value) -> Vec<(FindingKind, String)> {
     let mut found = Vec::new();
     for (name, stricter, looser) in PROTECTIONS {
@@ -158,20 +159,20 @@ fn differences(old: &Value, new: &Value) -> Vec<(FindingKind, String)> {
     found
 }
 
-/// Other endpoints respond with 500, or with a partial 200, to a backend's 4xx.
+/// Whether the endpoint forwards its backend's status. Other endpoints respond to a backend's 4xx with 500 or a partial 200.
 fn forwards_backend_status(endpoint: &Value) -> bool {
     let options = section(endpoint, "backend/http");
     endpoint["output_encoding"] == "no-op"
         || options.is_some_and(|it| it["return_error_code"] == true)
 }
 
-/// Of the level itself, or of its first backend that has one.
+/// Returns the namespace `name` from the `extra_config` of `level`, or else from its first backend that has it.
 fn section<'v>(level: &'v Value, name: &str) -> Option<&'v Value> {
     let mut levels = std::iter::once(level).chain(backends(level));
     levels.find_map(|it| it["extra_config"].get(name))
 }
 
-/// Requests a second, and in one burst; infinite without a limit.
+/// Returns the allowed requests per second and the burst size. Both are infinite without a limit.
 fn rate_and_burst(options: Option<&Value>, key: &str) -> (f64, f64) {
     let positive = |key: &str| options?[key].as_f64().filter(|it| *it > 0.0);
     let Some(rate) = positive(key) else {

@@ -1,5 +1,5 @@
-//! Endpoints are the same when method and path are; backends when method, path and hosts are, then when method and
-//! path are.
+//! Compares endpoints and their backends. Endpoints are matched by method and path. Backends are matched by method, path and
+//! hosts first, then by method and path alone.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::values::{compare_fields, equal, format_short};
 
-/// Path, method, and which one where a document has several of them.
+/// An endpoint's path and method, and an index that distinguishes duplicates within a document.
 type EndpointIdentity = (String, String, usize);
 
 pub fn compare(old: &Value, new: &Value) -> Vec<ConfigurationChange> {
@@ -25,7 +25,7 @@ pub fn compare(old: &Value, new: &Value) -> Vec<ConfigurationChange> {
             (Some(old), None) => (ChangeKind::Removed, summary(old, "removed")),
             (None, None) => continue,
         };
-        // Only what counts for nothing differs: the order of keys in an extra part, a method that is the default.
+        // Only insignificant details differ, such as key order in `extra_config` or an explicit default method.
         if details.is_empty() && kind == ChangeKind::Changed {
             continue;
         }
@@ -70,7 +70,7 @@ fn method(value: &Value, default: &str) -> String {
     method.unwrap_or(default).to_ascii_uppercase()
 }
 
-/// What an endpoint that came or went calls.
+/// Lists the backends of an added or removed endpoint.
 fn summary(endpoint: &Value, verb: &str) -> Vec<String> {
     let default = method(endpoint, "GET");
     let backends = array_field(endpoint, "backend").iter();
@@ -137,7 +137,7 @@ fn compare_backends(
     new: &[BackendDefinition<'_>],
     lines: &mut Vec<String>,
 ) {
-    // For each new one the place of the old one that it was.
+    // For each new backend, the index of the old backend that it matches.
     let mut old_index: Vec<Option<usize>> = vec![None; new.len()];
     for compare_hosts in [true, false] {
         for (new_index, backend) in new.iter().enumerate() {

@@ -8,10 +8,10 @@ use serde_json::Value;
 
 use super::text::unified_text;
 
-/// Larger files are compared by size alone, and so are further files.
+/// Larger files, and files beyond `MAX_FILES`, are compared by size only.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 const MAX_FILES: usize = 100;
-/// Of one file, in the list of changes.
+/// Maximum number of lines shown per file in the list of changes.
 const MAX_LISTED_LINES: usize = 20;
 const MAX_LINE_CHARS: usize = 200;
 
@@ -48,7 +48,7 @@ pub fn file_diffs(
     diffs.collect()
 }
 
-/// Puts the changed lines in the place of the files' sizes.
+/// Replaces the file sizes in `changes` with the changed lines.
 pub fn list_lines(changes: &mut [ConfigurationChange], diffs: &[FileDiff]) {
     for change in changes.iter_mut().filter(|it| it.endpoint.is_none()) {
         let name = change.subject.split_once(' ').map(|it| it.1);

@@ -24,7 +24,7 @@ const ACCESS_CHECKS: [&str; 6] = [
     "plugin/",
     "router",
 ];
-/// Those among them that only authenticate the gateway to a backend.
+/// The namespaces within `ACCESS_CHECKS` that only authenticate the gateway to a backend.
 const BACKEND_CREDENTIALS: [&str; 4] = [
     "auth/client-credentials",
     "auth/gcp",
@@ -56,11 +56,11 @@ static NULL: Value = Value::Null;
 
 /// A document with short namespaces, and with the digests of its bundled files in place of their paths.
 pub(super) struct NormalizedDocument {
-    /// Without endpoints.
+    /// The document without its endpoints.
     pub root: Value,
-    /// By path and method.
+    /// The endpoints, keyed by path and method.
     pub endpoints: BTreeMap<(String, String), Value>,
-    /// Nodes render it themselves, so the document is only a preview.
+    /// Whether nodes render the template themselves, so that this document is only a preview.
     is_preview: bool,
 }
 
@@ -72,7 +72,7 @@ impl NormalizedDocument {
         for_each_file(&mut root, &mut |path, _| {
             *path = match manifest["files"][path.as_str()]["sha256"].as_str() {
                 Some(digest) => digest.into(),
-                // Like a variable, it has whatever content each node finds.
+                // An unbundled file can differ on each node, so treat it like a variable.
                 None => format!("${{FILE}}{path}"),
             };
         });
@@ -106,13 +106,14 @@ impl NormalizedDocument {
 pub fn impact(old: &Value, new: &Value, change: RolloutChange) -> ChangeImpact {
     let has_other_variables = old[MANIFEST_KEY]["variables"] != new[MANIFEST_KEY]["variables"];
     let (old, new) = (NormalizedDocument::new(old), NormalizedDocument::new(new));
-    // A restart reads secrets, files and the binary anew.
+    // A restart reloads secrets, files and the binary, so its effect is unknown.
     let is_unknown = change != RolloutChange::Version || old.is_preview || new.is_preview;
     let differs = |old: &Value, new: &Value| !equal(old, new) || depends_on_node(new);
     let access_differs = |old, new| differs(&access_checks(old), &access_checks(new));
     let limits_differ = |old, new| {
         let (old, new) = (limits(old), limits(new));
-        // Another engine may lack a limit. It refills all quotas too, which hides that for those with a long period.
+        // Another engine may lack a limit. Switching engines also refills all quotas, which hides the loss of limits with a long
+        // period.
         let may_be_lost = matches!(change, RolloutChange::Gateway(_))
             && new.iter().any(|it| it.get("every").is_none());
         let (old, new) = (Value::from(old), Value::from(new));
@@ -217,7 +218,7 @@ pub(super) fn backends(endpoint: &Value) -> impl Iterator<Item = &Value> {
     endpoint["backend"].as_array().into_iter().flatten()
 }
 
-/// Other endpoints respond with 500, a partial 200 or static data to a backend's 4xx.
+/// Whether the endpoint responds with its backend's status. Others turn a 4xx into 500, a partial 200 or static data.
 pub(super) fn mirrors_backend_status(endpoint: &Value) -> bool {
     let Some([backend]) = endpoint["backend"].as_array().map(Vec::as_slice) else {
         return false;
@@ -234,7 +235,7 @@ fn url_patterns(endpoint: &Value) -> Vec<String> {
     patterns.map(str::to_owned).collect()
 }
 
-/// The namespaces of a level and of its backends, with their options.
+/// The namespaces of an endpoint (or the root) and of its backends, with their options.
 fn sections(level: &Value) -> impl Iterator<Item = (&String, &Value)> {
     let levels = std::iter::once(level).chain(backends(level));
     levels
@@ -260,7 +261,7 @@ fn access_checks(level: &Value) -> Value {
     checks.chain([level["plugin"].clone()]).collect()
 }
 
-/// Whether it names a variable, a secret or a file, which a node reads anew with each version.
+/// Whether `value` refers to a variable, secret or file, which a node rereads with each version.
 fn depends_on_node(value: &Value) -> bool {
     match value {
         Value::String(text) => has_reference(text) || text.contains("{{"),
@@ -270,7 +271,7 @@ fn depends_on_node(value: &Value) -> bool {
     }
 }
 
-/// Without the keys that begin like one of `prefixes`, at the root, in endpoints and backends, and in their `extra_config`.
+/// Removes the keys that start with one of `prefixes` from the root, endpoints, backends and their `extra_config`.
 fn without_keys(level: &Value, prefixes: &[&str]) -> Value {
     match level {
         Value::Array(levels) => levels.iter().map(|it| without_keys(it, prefixes)).collect(),

@@ -1,4 +1,4 @@
-//! What is different between two KrakenD documents, as an operator says it. Pure: documents in, changes out.
+//! Describes the differences between two KrakenD documents in an operator's terms. Pure: documents in, changes out.
 
 mod bundle;
 mod declarable;
@@ -28,12 +28,12 @@ pub struct StructuralDiff {
     pub endpoints_added: u32,
     pub endpoints_changed: u32,
     pub endpoints_removed: u32,
-    /// Endpoints by path and method, then what is outside of them by JSON pointer.
+    /// Endpoint changes ordered by path and method, followed by the other changes ordered by JSON pointer.
     pub changes: Vec<ConfigurationChange>,
 }
 
-/// By endpoint and backend, then what is outside of endpoints. Layout, the order of keys and the order of endpoints
-/// do not count; the order of an endpoint's backends does.
+/// Compares endpoints and their backends, then the rest of the document. Formatting, key order and endpoint order are ignored,
+/// but the order of an endpoint's backends is significant.
 pub fn structural(old: &Value, new: &Value) -> StructuralDiff {
     let mut changes = endpoints::compare(old, new);
     let count_of = |kind| changes.iter().filter(|it| it.kind == kind).count() as u32;

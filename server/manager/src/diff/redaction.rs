@@ -1,11 +1,12 @@
-//! Documents for who may not see their secrets.
+//! Redacts documents for callers that may not see their secrets.
 
 use std::collections::HashMap;
 
 use krakend_redact::{placeholder, redact_json};
 use serde_json::Value;
 
-/// Hides secrets in two documents so that one can still see where they differ: equal values get equal numbers.
+/// Replaces the secrets in two documents with numbered placeholders. Equal values get equal numbers, so a diff still shows which
+/// secrets changed.
 pub fn redact_secrets(old: &mut Value, new: &mut Value) {
     let mut numbers: HashMap<String, usize> = HashMap::new();
     for document in [old, new] {

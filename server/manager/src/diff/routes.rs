@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use krakend_gateway::CATCH_ALL;
 use serde_json::Value;
 
-/// A path and a method.
+/// Identifies an endpoint by its path and method.
 pub(super) type EndpointKey = (String, String);
 
 const PARAMETER: &str = "{}";
@@ -15,13 +15,13 @@ const WILDCARD: &str = "*";
 /// The old endpoint whose requests a new one gets.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum RoutePredecessor<'k> {
-    /// Only the names of its parameters differ.
+    /// The old route differs only in the names of its parameters.
     Renamed(&'k EndpointKey),
-    /// The new one takes a part of its requests, as `/users/me` does from `/users/{id}`.
+    /// The new route takes over some of the old route's requests, as `/users/me` does from `/users/{id}`.
     Shadowed(&'k EndpointKey),
 }
 
-/// By the key of each added endpoint that has one.
+/// Maps each added endpoint to its predecessor, if it has one.
 pub(super) fn predecessors<'k>(
     old: &'k BTreeMap<EndpointKey, Value>,
     new: &'k BTreeMap<EndpointKey, Value>,
@@ -79,7 +79,7 @@ fn covers(wider: &[&str], other: &[&str]) -> bool {
     is_long_enough && pairs.all(|(a, b)| a == b || (*a == PARAMETER && *b != WILDCARD))
 }
 
-/// Of several routes that match a path, the one with the least width gets it.
+/// Sort key for route precedence: of several routes that match a path, the narrowest gets the request.
 fn width(route: &[&str]) -> (bool, Reverse<usize>, usize) {
     let parameters = route.iter().filter(|it| **it == PARAMETER).count();
     (

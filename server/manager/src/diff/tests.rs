@@ -1,3 +1,5 @@
+//! Tests of the structural and the textual diff.
+
 use krakend_api::ChangeKind;
 use serde_json::{Value, json};
 
@@ -136,7 +138,7 @@ fn a_hidden_secret_can_be_seen_to_differ_and_not_what_it_is() {
     assert_eq!(old["b"], new["b"]);
 }
 
-/// Applying every kind of change at random, in many seeded documents: a difference is found exactly when there is one.
+/// Compares many pairs of seeded random documents: a difference must be reported exactly when there is one.
 #[test]
 fn a_difference_is_reported_exactly_when_the_documents_differ() {
     use rand::{Rng, SeedableRng, rngs::StdRng};

@@ -1,12 +1,12 @@
-//! Two documents side by side as text.
+//! Produces a unified text diff of two documents.
 
 use std::time::Duration;
 
 use serde_json::Value;
 
-/// Beyond so many bytes of both together only three lines around a change are given.
+/// If both documents together exceed this size, the diff shows only three lines of context around each change.
 const MAX_FULL_CONTEXT_BYTES: usize = 2 << 20;
-/// Where a difference is not found by then it becomes a coarser one.
+/// After this timeout the algorithm falls back to a coarser diff.
 const DIFF_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Unified diff of the indented documents with sorted keys. Empty where nothing differs.

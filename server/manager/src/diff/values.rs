@@ -1,12 +1,12 @@
-//! Differences within JSON values, and their short forms.
+//! Finds the differences between JSON values and formats them compactly.
 
 use krakend_api::ChangeKind;
 use serde_json::{Map, Value};
 
-/// Longest form of a value in a line, in characters.
+/// A value in a diff line is truncated to this many characters.
 const MAX_VALUE_CHARS: usize = 120;
 
-/// One place that differs: what was there, what is there.
+/// One JSON path that differs, with its old and new value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ValueChange {
     path: Vec<String>,
@@ -29,7 +29,7 @@ impl ValueChange {
         self.path.iter().map(escape).collect()
     }
 
-    /// `2s → 3s`, `3s added`, `2s removed`.
+    /// Formats the change as `2s → 3s`, `3s added` or `2s removed`.
     pub fn format_values(&self) -> String {
         match (&self.old, &self.new) {
             (Some(old), Some(new)) => format!("{} → {}", format_short(old), format_short(new)),
@@ -39,13 +39,13 @@ impl ValueChange {
         }
     }
 
-    /// `timeout 2s → 3s`; parts of the path are joined by dots.
+    /// Formats the change with its dotted path, as in `timeout 2s → 3s`.
     pub fn format_line(&self) -> String {
         format!("{} {}", self.path.join("."), self.format_values())
     }
 }
 
-/// The fields of two objects that differ, deep, without those named; in the order of their keys.
+/// Recursively compares two objects, except the fields in `ignored`. The changes are sorted by key.
 pub fn compare_fields(old: &Value, new: &Value, ignored: &[&str]) -> Vec<ValueChange> {
     let empty = Map::new();
     let old = old.as_object().unwrap_or(&empty);
@@ -85,7 +85,7 @@ fn descend(
                 path.pop();
             }
         }
-        // Lists of parts are compared place by place; lists of words are shown whole.
+        // Arrays of objects or arrays are compared element by element. Arrays of scalars are shown whole.
         (Some(Value::Array(a)), Some(Value::Array(b)))
             if has_nested_values(a) || has_nested_values(b) =>
         {
@@ -107,7 +107,7 @@ fn has_nested_values(items: &[Value]) -> bool {
     items.iter().any(|it| it.is_object() || it.is_array())
 }
 
-/// As JSON sees it: `3` and `3.0` are one number, the order of keys does not count.
+/// JSON equality: `3` equals `3.0`, and key order is ignored.
 pub fn equal(a: &Value, b: &Value) -> bool {
     match (a, b) {
         (Value::Number(a), Value::Number(b)) => a == b || a.as_f64() == b.as_f64(),
@@ -123,7 +123,7 @@ pub fn equal(a: &Value, b: &Value) -> bool {
     }
 }
 
-/// A value in a line: words as they are, everything else as JSON, cut where it is long.
+/// Formats a value for one line: strings without quotes, everything else as JSON, truncated if long.
 pub fn format_short(value: &Value) -> String {
     let text = match value {
         Value::String(text) if !text.is_empty() && !text.contains(char::is_control) => text.clone(),

@@ -1,4 +1,4 @@
-//! One DNS question and its answer: what is accepted, and what is left out where the answer has no room. Pure.
+//! Parses DNS queries and encodes responses, truncating those that exceed the size limit. Does no I/O.
 
 use std::net::IpAddr;
 
@@ -10,56 +10,57 @@ use hickory_proto::{
     serialize::binary::{BinDecodable, BinEncodable, BinEncoder, NameEncoding},
 };
 
-/// Longest question that is read.
+/// Maximum size of an accepted query.
 pub const MAX_QUERY_BYTES: usize = 1_232;
-/// The question's name follows the header.
+/// Size of the DNS header, and therefore the offset of the query name.
 const HEADER_BYTES: usize = 12;
-/// A pointer to an earlier name has 14 bits.
+/// A compression pointer has 14 bits, so it can only refer to names below this offset.
 const POINTER_OFFSET_LIMIT: usize = 0x4000;
 
-/// One question.
+/// A parsed DNS query with exactly one question.
 #[derive(Clone, Debug)]
 pub struct DnsRequest {
     metadata: Metadata,
     query: Query,
-    /// Lower-case labels.
+    /// The labels of the query name, in lower case.
     pub labels: Vec<String>,
     pub kind: RecordType,
-    /// The longest answer that the asker takes over UDP.
+    /// The largest response that the client accepts over UDP.
     pub max_bytes: usize,
-    /// The version of EDNS that the asker speaks. Who has none must not be answered with it (RFC 6891).
+    /// The client's EDNS version. A client without EDNS must get a response without it (RFC 6891).
     pub edns: Option<u8>,
 }
 
-/// One record of an answer.
+/// One resource record in the answer section of a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DnsRecord {
     Address(IpAddr),
-    /// A port on a host, and the host's address beside it.
+    /// An SRV record. The target's address goes into the additional section.
     Service {
         port: u16,
         target: Vec<String>,
         address: IpAddr,
     },
-    /// The zone itself.
+    /// The zone's SOA record.
     Zone(DnsZone),
 }
 
-/// What is said of the zone (RFC 1035, 3.3.13), also where there is no answer: for so long that may be kept (RFC 2308).
+/// The data of the zone's SOA record (RFC 1035, 3.3.13). Empty responses carry it too, to set the negative caching TTL (RFC
+/// 2308).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DnsZone {
     pub name: Vec<String>,
     pub serial: u32,
 }
 
-/// An answer to one question.
+/// The response to one DNS query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DnsResponse {
     pub code: Code,
     pub records: Vec<DnsRecord>,
-    /// Absent where the name is of no zone here.
+    /// `None` if the query name is outside this server's zone.
     pub zone: Option<DnsZone>,
-    /// Seconds for which it may be kept.
+    /// How long the response may be cached, in seconds.
     pub ttl_s: u32,
 }
 
@@ -87,11 +88,11 @@ impl DnsRequest {
     }
 }
 
-/// Tells the sender of something unreadable so; nothing when not even that is possible.
+/// Builds the error response for a query that cannot be parsed. `None` if the header is unreadable too, or is that of a response.
 pub fn error_response(bytes: &[u8]) -> Option<Vec<u8>> {
     let request = Header::from_bytes(bytes).ok()?.metadata;
     let code = match (request.message_type, request.op_code) {
-        // An answer to an answer could go on for ever.
+        // Responding to a response could cause an endless loop.
         (MessageType::Response, _) => return None,
         (_, OpCode::Query) => Code::FormErr,
         _ => Code::NotImp,
@@ -102,8 +103,9 @@ pub fn error_response(bytes: &[u8]) -> Option<Vec<u8>> {
 }
 
 impl DnsResponse {
-    /// The message. Where `limit` has no room for all records, some are left out and the answer is marked as cut, so that the asker
-    /// comes again over TCP; addresses beside them are left out without a word (RFC 2181, 9): they can be asked for.
+    /// Encodes the response in at most `limit` bytes. If answer records do not fit, it is marked as truncated so that the client
+    /// retries over TCP. Additional address records are dropped silently (RFC 2181, 9), because the client can query them
+    /// separately.
     pub fn encode(&self, request: &DnsRequest, limit: usize) -> Result<Vec<u8>, ProtoError> {
         let mut metadata = Metadata::response_from_request(&request.metadata);
         metadata.authoritative = self.zone.is_some();
@@ -119,7 +121,7 @@ impl DnsResponse {
             additionals: request.edns.is_some().into(),
         };
         let mut out = [vec![0; HEADER_BYTES], request.query.to_bytes()?].concat();
-        // Where the record ends, if it fits.
+        // Appends a record if it fits, and returns its end offset.
         let mut add = |record: Vec<u8>| {
             (out.len() + record.len() + options.len() <= limit).then(|| {
                 out.extend(record);
@@ -195,11 +197,11 @@ impl DnsResponse {
         Ok(bytes)
     }
 
-    /// A record whose name stands earlier in the message. Hickory compresses only the first 120 names, which would leave nodes
-    /// of a large fleet out of the answer.
+    /// Encodes a record whose name is a compression pointer to `offset`. Hickory compresses only the first 120 names, which would
+    /// push the nodes of a large fleet out of the response.
     fn encode_with_pointer(&self, offset: usize, data: RData) -> Result<Vec<u8>, ProtoError> {
         let pointer = (0xC000 | offset as u16).to_be_bytes();
-        // The root's name is one byte.
+        // Replace the root name, which is one byte, with the pointer.
         Ok([&pointer, &self.encode_record(Name::root(), data)?[1..]].concat())
     }
 }
@@ -259,7 +261,7 @@ mod tests {
         assert_eq!(&out[..4], [0xAB, 0xCD, 0x85, 0]);
         assert_eq!(&out[4..12], [0, 1, 0, 2, 0, 0, 0, 3]);
         assert!(out[12..].starts_with(&bytes[12..bytes.len() - 11]));
-        // The last host's address, then what is said of EDNS: 1,232 bytes, version 0.
+        // The message ends with the last host's address and the EDNS record: 1,232 bytes, version 0.
         let (hosts, options) = out.split_at(out.len() - 11);
         assert!(hosts.ends_with(&[10, 0, 0, 1]));
         assert_eq!(options, [0, 0, 41, 4, 208, 0, 0, 0, 0, 0, 0]);

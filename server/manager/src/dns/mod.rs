@@ -1,7 +1,8 @@
-//! Which nodes take traffic, by DNS: balancers follow it without an edit (`listen_dns`; off by default).
+//! A DNS server that lists the nodes that take traffic, so that load balancers follow changes without reconfiguration
+//! (`listen_dns`; off by default).
 //!
-//! Answers come from this manager's own state, also while there is no leader: a balancer that hears nothing would be worse
-//! off than one that hears of yesterday's nodes, which it checks by itself.
+//! Responses come from this manager's local state, even without a leader. A stale list is better for a load balancer than no
+//! response, because it health-checks the nodes itself.
 
 mod message;
 mod zone;
@@ -25,17 +26,17 @@ use tokio_util::sync::CancellationToken;
 
 use message::{DnsRequest, MAX_QUERY_BYTES, error_response};
 
-/// TCP connections at a time.
+/// Maximum number of concurrent TCP connections.
 const MAX_CONNECTIONS: usize = 64;
-/// A connection without a question for so long is closed.
+/// A connection is closed after this long without a query.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// An answer over TCP; over UDP the asker says less.
+/// Maximum size of a response over TCP. Over UDP the client advertises a smaller limit.
 const MAX_TCP_RESPONSE_BYTES: usize = 65_535;
-/// Beyond this, packets would be cut on the way.
+/// Larger UDP responses would be truncated in transit.
 const MAX_UDP_RESPONSE_BYTES: usize = 8_192;
 const ERROR_BACKOFF: Duration = Duration::from_millis(50);
 
-/// The open ports.
+/// The bound UDP and TCP sockets of the DNS server.
 pub struct DnsListeners {
     udp: UdpSocket,
     tcp: TcpListener,
@@ -48,7 +49,7 @@ pub async fn bind(listen: &str) -> std::io::Result<DnsListeners> {
     Ok(DnsListeners { udp, tcp })
 }
 
-/// Answers until the manager stops.
+/// Serves DNS queries until the manager stops.
 pub async fn serve(
     group: GroupHandle,
     listeners: DnsListeners,
@@ -82,11 +83,11 @@ async fn serve_udp(
                     query_count,
                     MAX_UDP_RESPONSE_BYTES,
                 ) {
-                    // One that is lost is asked for again.
+                    // The client retries if the response is lost.
                     let _ = socket.send_to(&response, from).await;
                 }
             }
-            // Such as: an earlier answer met a closed port.
+            // This happens, for example, when an earlier response was sent to a closed port.
             Err(error) => {
                 tracing::debug!("a question by DNS was not read: {error}");
                 tokio::time::sleep(ERROR_BACKOFF).await;
@@ -127,7 +128,7 @@ async fn serve_tcp(
     }
 }
 
-/// Questions one after the other, each with its length before it (RFC 7766).
+/// Serves the length-prefixed queries of one TCP connection in sequence (RFC 7766).
 async fn serve_connection(
     group: &GroupHandle,
     mut stream: TcpStream,
@@ -171,7 +172,7 @@ fn dns_response(
     };
     let rotation = query_count.fetch_add(1, Ordering::Relaxed);
     let view = group.stale();
-    // It wraps round, as serials do (RFC 1982).
+    // The applied index is the zone's serial number, which may wrap around (RFC 1982).
     let dns_response = zone::respond(&view.state, view.applied_index as u32, &query, rotation);
     let limit = match max_bytes {
         MAX_TCP_RESPONSE_BYTES => MAX_TCP_RESPONSE_BYTES,

@@ -1,7 +1,7 @@
-//! What the managers say of a fleet's nodes by DNS. Pure.
+//! Builds the DNS records for a fleet's nodes. Does no I/O.
 //!
-//! `FLEET.nodes.krakend` has the addresses of the nodes that take traffic, `_gateway._tcp.FLEET.nodes.krakend` their ports
-//! as well, `ID.FLEET.nodes.krakend` one node's address.
+//! `FLEET.nodes.krakend` has the addresses of the nodes that take traffic, `_gateway._tcp.FLEET.nodes.krakend` has their ports as
+//! well, and `ID.FLEET.nodes.krakend` has one node's address.
 
 use std::net::SocketAddr;
 
@@ -12,10 +12,10 @@ use super::message::{Code, DnsRecord, DnsRequest, DnsResponse, DnsZone};
 
 const ZONE: [&str; 2] = ["nodes", "krakend"];
 const SERVICE: [&str; 2] = ["_gateway", "_tcp"];
-/// A node that comes or goes is to be noticed soon.
+/// The TTL is short so that clients quickly notice nodes that join or leave.
 const TTL_S: u32 = 1;
 
-/// The answer to a question; `turn` says which node is named first, `serial` how new the state is.
+/// Builds the response to a query. `rotation` selects the node listed first, and `serial` is the zone's serial number.
 pub fn respond(
     state: &ClusterState,
     serial: u32,
@@ -50,7 +50,7 @@ pub fn respond(
     }
 }
 
-/// What is below the zone; `None` where there is no such name.
+/// Returns the records of a name within the zone, or `None` if the name does not exist.
 fn records(
     state: &ClusterState,
     subdomain: &[&str],
@@ -61,7 +61,7 @@ fn records(
         [service, protocol, fleet] if [*service, *protocol] == SERVICE => {
             (fleet, QueryTarget::Services)
         }
-        // There is something below it, so it is there (RFC 8020).
+        // This name has descendants, so it exists even without records (RFC 8020).
         [protocol, fleet] if *protocol == SERVICE[1] => (fleet, QueryTarget::EmptyNonTerminal),
         [id, fleet] => (fleet, QueryTarget::Node(id)),
         [fleet] => (fleet, QueryTarget::Addresses),
@@ -82,10 +82,10 @@ fn records(
         }
         QueryTarget::Addresses => nodes.iter().filter_map(|(_, it)| address(it)).collect(),
         QueryTarget::Services if !matches_type(request, SRV) => Vec::new(),
-        // Always in one order: where an answer has no room for all, it is the same that are left out.
+        // SRV records are not rotated, so that a truncated response always omits the same nodes.
         QueryTarget::Services => return Some(services(&nodes, &fleet)),
     };
-    // Who takes the first of them should not always meet the same node.
+    // Rotate the addresses, so that clients that use the first one are spread over the nodes.
     if !records.is_empty() {
         let first = rotation % records.len();
         records.rotate_left(first);
@@ -113,7 +113,8 @@ fn matches_type(request: &DnsRequest, kind: RecordType) -> bool {
     request.kind == kind || request.kind == ANY
 }
 
-/// Nodes that take traffic. One that is unreachable for the managers may well serve: who sends it traffic checks it.
+/// The nodes that take traffic. Unreachable nodes are included: they may still be serving, and the load balancer health-checks
+/// them.
 fn serving_nodes<'a>(
     state: &'a ClusterState,
     fleet: &FleetName,

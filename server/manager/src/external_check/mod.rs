@@ -19,11 +19,11 @@ pub use validation::validate;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
-/// Of a result's text, which is stored and shown.
+/// Maximum length of a result's text, which is stored and displayed.
 const MAX_TEXT_CHARS: usize = 300;
 const CA_SETTING: &str = "--check-ca-file";
 
-/// The subject of a check. A webhook gets it as its body.
+/// Describes the rollout batch that is being checked. A webhook receives it as the request body.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct CheckContext {
     check: String,
@@ -31,7 +31,7 @@ pub struct CheckContext {
     rollout: u64,
     version: u64,
     from_version: u64,
-    /// From 1.
+    /// The batch number, starting at 1.
     batch: usize,
     /// The time since the batch switched.
     window_s: u64,
@@ -69,7 +69,7 @@ impl CheckContext {
     }
 }
 
-/// Whether it is too early to ask this check.
+/// Whether it is too early to run this check.
 pub fn is_premature(check: &ExternalCheck, context: &CheckContext) -> bool {
     match &check.kind {
         CheckKind::Prometheus { query, .. } => prometheus::is_premature(query, context),
@@ -77,7 +77,7 @@ pub fn is_premature(check: &ExternalCheck, context: &CheckContext) -> bool {
     }
 }
 
-/// The outcome, and its value or cause for people.
+/// Runs the check. Returns the outcome, and a human-readable text with the value or the cause.
 pub async fn run(check: &ExternalCheck, context: &CheckContext) -> (CheckOutcome, String) {
     let (outcome, mut text) =
         match tokio::time::timeout(REQUEST_TIMEOUT, send(check, context)).await {
@@ -93,7 +93,7 @@ pub async fn run(check: &ExternalCheck, context: &CheckContext) -> (CheckOutcome
                 CheckKind::Webhook => evaluate_webhook(status, &body),
             },
         };
-    // An error page may quote the request.
+    // Redact the credential and the URL's path, because an error page may quote the request.
     let credential = check
         .authorization
         .as_ref()
@@ -144,7 +144,8 @@ async fn send(
     Ok((status, body.to_bytes()))
 }
 
-/// As with Flagger's webhooks, an error status says no. Statuses that a proxy or a wrong URL causes say nothing about the version.
+/// As with Flagger's webhooks, an error status fails the check. Statuses caused by a proxy or a wrong URL count as unreachable,
+/// because they reveal nothing about the version.
 fn evaluate_webhook(status: StatusCode, body: &[u8]) -> (CheckOutcome, String) {
     let response: WebhookResponse = serde_json::from_slice(body).unwrap_or_default();
     let pass = response.pass.as_ref().map(Value::as_bool);

@@ -14,7 +14,7 @@ pub(super) fn is_premature(query: &str, context: &CheckContext) -> bool {
     query.contains("${window}") && context.window_s < MIN_WINDOW_S
 }
 
-/// The query with the values of its placeholders.
+/// Returns the query with its placeholders replaced by their values.
 pub(super) fn fill_placeholders(query: &str, context: &CheckContext) -> String {
     let values = [
         ("${fleet}", context.fleet.clone()),
@@ -85,7 +85,7 @@ pub(super) fn evaluate(
         );
     };
     let lowest = values.iter().copied().fold(highest, f64::min);
-    // Seven digits are enough for people.
+    // The seven digits of an `f32` are enough for display.
     let (high, low) = (highest as f32, lowest as f32);
     match (min, max) {
         (_, Some(max)) if highest > max => (CheckOutcome::Failed, format!("{high} is above {max}")),

@@ -1,4 +1,4 @@
-//! Refuses an external check that could never give a result, before it pauses a rollout.
+//! Rejects an external check that could never give a result, before it pauses a rollout.
 
 use http::{HeaderValue, Uri};
 use krakend_api::ExternalCheckRequest;
@@ -7,10 +7,10 @@ use krakend_domain::{CheckCredential, CheckKind, ExternalCheck};
 
 use super::{CA_SETTING, CheckContext, prometheus};
 
-/// Of URL, query, authorization and certificates together.
+/// Maximum combined size of a check's URL, query, authorization and certificates.
 const MAX_BYTES: usize = 256 << 10;
 
-/// No message quotes the URL or the authorization.
+/// The reason why an external check is invalid. No message quotes the URL or the authorization.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidCheckError {
     #[error(

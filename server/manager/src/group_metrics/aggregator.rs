@@ -1,4 +1,4 @@
-//! What a manager has measured and was told. Pure: readings and reports go in.
+//! Aggregates a manager's own metrics and those it receives. Pure: readings and reports are passed in.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,29 +15,29 @@ use super::{
     window::SlidingWindow,
 };
 
-/// What percentiles are of.
+/// The time window over which percentiles are computed.
 const PERCENTILE_WINDOW: Duration = Duration::from_secs(600);
 const DAY: Duration = Duration::from_secs(86_400);
-/// Minutes that are kept.
+/// Number of per-minute entries that are retained.
 const HISTORY_MINUTES: usize = 60;
-/// A manager that has reported nothing for so long does not count.
+/// A manager's report and alarms expire after this long without a new report.
 const REPORT_TTL: Duration = Duration::from_secs(30);
-/// A rate over less time would be chance.
+/// A rate measured over a shorter time would be too noisy.
 const MIN_RATE_WINDOW: Duration = Duration::from_secs(5);
 
-/// What this manager's parts tell at a moment.
+/// A point-in-time reading of this manager's counters.
 #[derive(Clone, Debug)]
 pub struct LocalMetrics {
     pub at: Instant,
-    /// UTC.
+    /// The wall-clock time in Unix milliseconds.
     pub now_ms: u64,
     pub me: Uuid,
     pub syncs: HistogramSnapshot,
     pub commits: HistogramSnapshot,
-    /// Since the start.
+    /// Gossip packets rejected since startup.
     pub packets: RejectedPackets,
     pub last_index: u64,
-    /// Entries that each member is behind; of the leader alone.
+    /// How many log entries each member lags behind. Only set on the leader.
     pub lag_entries: BTreeMap<Uuid, u64>,
     pub alarms: Vec<ManagerAlarm>,
 }
@@ -48,26 +48,28 @@ pub struct MetricsAggregator {
     packets: SlidingWindow<RejectedPackets>,
     pub departures: UnreportedDepartures,
     leading: Option<LeaderMetrics>,
-    /// Commits as it followed last: all since then are of the term that it leads now.
+    /// The commit latencies as of this manager's last report as a follower. All later commits belong to its current term as
+    /// leader.
     commits_before_term: HistogramSnapshot,
-    /// The last hour, by minute.
+    /// The history of the last hour, keyed by minute.
     minutes: BTreeMap<u64, MinuteMetrics>,
     propagation: PropagationTracker,
-    /// Of the other managers, and when they came.
+    /// The latest report of each manager, and when it arrived.
     reports: BTreeMap<Uuid, (Instant, MetricsReport)>,
-    /// Of each manager, and when this one heard of them: a new leader knows them before the others report.
+    /// Each manager's alarms, and when they were received. Followers store them too, so that a new leader has them before the
+    /// others report.
     alarms: BTreeMap<Uuid, (Instant, Vec<ManagerAlarm>)>,
 }
 
-/// What only a leader measures, since it leads.
+/// The metrics that only a leader measures, since the start of its term.
 #[derive(Debug)]
 struct LeaderMetrics {
-    /// Commits and the last index.
+    /// A sliding window over the commit latencies and the last log index.
     recent: SlidingWindow<(HistogramSnapshot, u64)>,
     minute: u64,
-    /// Commits as the minute before began, and as this one did.
+    /// The cumulative commit latencies at the start of the previous and of the current minute.
     minute_baselines: [HistogramSnapshot; 2],
-    /// What another leader measured in this minute.
+    /// The p99 commit latency that a previous leader measured in the current minute.
     previous_leader_p99_us: Option<u64>,
 }
 
@@ -86,7 +88,7 @@ impl MetricsAggregator {
         }
     }
 
-    /// What this manager tells of itself.
+    /// Builds this manager's report for the leader.
     pub fn report(&mut self, reading: &LocalMetrics) -> MetricsReport {
         self.syncs.record(reading.at, || reading.syncs.clone());
         self.packets.record(reading.at, || reading.packets);
@@ -108,7 +110,7 @@ impl MetricsAggregator {
         }
     }
 
-    /// What another manager told this one, the leader.
+    /// Records a report that this manager received as leader.
     pub fn record_report(&mut self, mut report: MetricsReport, now: Instant) {
         self.propagation
             .record_report(report.manager, &report.heard, now);
@@ -118,7 +120,7 @@ impl MetricsAggregator {
         self.reports.insert(report.manager, (now, report));
     }
 
-    /// What this manager, the leader, knows of all.
+    /// Computes the metrics of the whole group, as the leader.
     pub fn leader_view(&mut self, reading: &LocalMetrics, lags: &[ReplicationLag]) -> GroupMetrics {
         let (commits, rate) = self.update_current_minute(reading);
         let own = self.report(reading);
@@ -141,7 +143,7 @@ impl MetricsAggregator {
         }
     }
 
-    /// What is left without a leader: how it was.
+    /// Returns only the stored history, which is all that is available without a leader.
     pub fn leaderless_view(&self) -> GroupMetrics {
         GroupMetrics {
             minutes: self.minutes.values().cloned().collect(),
@@ -150,7 +152,8 @@ impl MetricsAggregator {
         }
     }
 
-    /// Takes what the leader answered to a report, and completes it. Nothing of a term of our own is left then.
+    /// Stores the leader's response to a report, and returns it with the full history. Discards all state from this manager's own
+    /// term as leader.
     pub fn apply_leader_response(
         &mut self,
         metrics: GroupMetrics,
@@ -172,7 +175,7 @@ impl MetricsAggregator {
         }
     }
 
-    /// What managers said of themselves. Who has been silent since may be well, or gone.
+    /// Returns the recently reported alarms. Those of a silent manager are left out, because it may have recovered or left.
     pub fn alarms(&self, now: Instant) -> AlarmsByManager {
         let fresh = self.alarms.iter().filter(|(_, (at, _))| is_fresh(*at, now));
         fresh.map(|(id, (_, it))| (*id, it.clone())).collect()
@@ -197,7 +200,7 @@ impl MetricsAggregator {
         })
     }
 
-    /// Writes the present minute as far as it has come. Returns the newest commits, and entries a second.
+    /// Updates the history entry of the current minute. Returns the recent commit latencies and the log entries per second.
     fn update_current_minute(
         &mut self,
         reading: &LocalMetrics,
@@ -249,7 +252,7 @@ impl LeaderMetrics {
         let own_us = p99_us(&reading.commits.since(&self.minute_baselines[0]));
         MinuteMetrics {
             minute: self.minute,
-            // The slower one: there is no telling both together.
+            // Two leaders' percentiles cannot be merged, so use the higher one.
             commit_p99_us: own_us.max(self.previous_leader_p99_us),
             behind: reading.lag_entries.clone(),
         }

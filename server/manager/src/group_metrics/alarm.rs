@@ -1,4 +1,5 @@
-//! What each manager says is wrong with itself. It goes along with the figures, so that any manager can tell it of all.
+//! The alarms that each manager raises about itself. They are sent with the metrics, so that any manager can show those of all
+//! managers.
 
 use std::collections::BTreeMap;
 
@@ -13,26 +14,26 @@ use crate::{
     trust::missing_secret_message,
 };
 
-/// More than there are kinds: what another manager tells is bounded.
+/// Bounds the alarms accepted from another manager. It exceeds the number of alarm kinds.
 pub const MAX_ALARMS: usize = 16;
 
-/// One manager's word on itself.
+/// An alarm that a manager raises about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ManagerAlarm {
     pub kind: String,
     pub message: String,
-    /// UTC in milliseconds, by its clock.
+    /// When the alarm began, in Unix milliseconds by that manager's clock.
     pub since_ms: u64,
 }
 
-/// By manager.
+/// Alarms keyed by the id of the manager that raised them.
 pub type AlarmsByManager = BTreeMap<Uuid, Vec<ManagerAlarm>>;
 
-/// Nodes wait for a seat: told by the leader, and not about itself.
+/// The alarm kind for nodes that wait for a seat. The leader raises it, but it is not about the leader itself.
 pub const NO_SEAT: &str = "no-seat";
 
-/// This manager's: what its part of the group says, its secrets and certificate, and what only a leader sees.
+/// Returns this manager's alarms: about its Raft member, its secrets and certificate, and conditions that only a leader can see.
 pub fn local_alarms(collector: &MetricsCollector) -> Vec<ManagerAlarm> {
     let alarm = |kind: &str, since_ms, message| ManagerAlarm {
         kind: kind.into(),
@@ -75,7 +76,7 @@ pub fn local_alarms(collector: &MetricsCollector) -> Vec<ManagerAlarm> {
     alarms
 }
 
-/// Who was refused for want of a seat; only the leader knows.
+/// Describes the nodes that were rejected because no seat is free. Only the leader knows them.
 fn no_seat_message(collector: &MetricsCollector) -> Option<String> {
     let waiting = collector.sessions.waiter_names();
     let names: Vec<_> = waiting.iter().take(5).map(String::as_str).collect();

@@ -1,4 +1,4 @@
-//! What managers tell each other, in JSON: managers of other versions leave out what they do not know.
+//! The metrics messages that managers exchange. They are JSON, so that managers of other releases can ignore unknown fields.
 
 use std::collections::BTreeMap;
 
@@ -10,52 +10,52 @@ use super::{
     propagation::PropagationSample,
 };
 
-/// Gossip packets that were not believed.
+/// Counts of rejected gossip packets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RejectedPackets {
-    /// Not authentic, or not gossip.
+    /// Packets that failed authentication or were not valid gossip.
     pub refused: u64,
-    /// Authentic, and seen before.
+    /// Authentic packets that had been received before.
     pub replayed: u64,
 }
 
-/// What one manager tells the leader of itself.
+/// The metrics that one manager reports to the leader.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MetricsReport {
     pub manager: Uuid,
-    /// Of its log's fsyncs in the last ten minutes, in microseconds.
+    /// The p99 fsync latency of the manager's Raft log over the last ten minutes, in microseconds.
     pub fsync_p99_us: Option<u64>,
-    /// In the last day.
+    /// Gossip packets rejected in the last day.
     pub packets: RejectedPackets,
-    /// Members that have gone, as gossip told it since its last report, and how many milliseconds ago.
+    /// The departed members that gossip announced since the last report, each with the age of the announcement in milliseconds.
     pub heard: Vec<(Uuid, u64)>,
-    /// The newest minute that it has been told.
+    /// The newest minute of history that the reporting manager already has.
     pub known: u64,
     pub alarms: Vec<ManagerAlarm>,
 }
 
-/// What the leader knows of one manager.
+/// The leader's metrics for one manager.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MemberMetrics {
     pub id: Uuid,
-    /// As [`krakend_raft::MemberPace`] has them, in milliseconds.
+    /// This field and `lag_ms` are the values of [`krakend_raft::ReplicationLag`], in milliseconds.
     pub heard_ms: Option<u64>,
     pub lag_ms: Option<u64>,
     pub fsync_p99_us: Option<u64>,
 }
 
-/// One minute of the group, as its leader of that time measured it.
+/// The group's metrics for one minute, as measured by the leader at the time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MinuteMetrics {
-    /// Since 1970, UTC.
+    /// Minutes since the Unix epoch.
     pub minute: u64,
-    /// Together with the minute before: a quiet group commits once a minute.
+    /// The p99 commit latency over this and the previous minute, because an idle group commits only once a minute.
     pub commit_p99_us: Option<u64>,
-    /// Entries that each manager was behind when it was looked at last.
+    /// How many log entries each manager lagged behind at the last reading.
     pub behind: BTreeMap<Uuid, u64>,
 }
 
@@ -67,29 +67,29 @@ pub struct SnapshotFileInfo {
     pub written_ms: u64,
 }
 
-/// What the leader knows; without one, what the asked manager knows by itself.
+/// The group's metrics as the leader sees them. Without a leader, only the local manager's data is filled in.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GroupMetrics {
     pub members: Vec<MemberMetrics>,
-    /// In the last ten minutes, or since it leads.
+    /// The p99 commit latency over the last ten minutes, or since the leader's election if that is later.
     pub commit_p99_us: Option<u64>,
     pub entries_per_s: Option<f64>,
     pub state_bytes: u64,
     pub snapshot: Option<SnapshotFileInfo>,
     pub probe_p50_us: Option<u64>,
     pub probe_p99_us: Option<u64>,
-    /// Of all managers that tell theirs.
+    /// Rejected gossip packets, summed over all reporting managers.
     pub packets: RejectedPackets,
-    /// The last hour, oldest first.
+    /// The history of the last hour, oldest first.
     pub minutes: Vec<MinuteMetrics>,
     pub spreads: Vec<PropagationSample>,
-    /// Of all managers that told theirs lately.
+    /// The alarms of all managers that reported recently.
     pub alarms: AlarmsByManager,
 }
 
 impl GroupMetrics {
-    /// Without the minutes that `report` knows as they were at their end.
+    /// Drops the minutes whose final values the sender of `report` already has.
     pub fn trim_for(mut self, report: &MetricsReport) -> Self {
         self.minutes.retain(|it| it.minute + 1 >= report.known);
         self

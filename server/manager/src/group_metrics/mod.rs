@@ -1,7 +1,7 @@
-//! What managers measure, for people: how long commits and fsyncs take, who follows how closely, how gossip is doing.
+//! Group metrics for operators: commit and fsync latency, replication lag and gossip health.
 //!
-//! Every ten seconds each manager tells the leader its own figures, and is told what the leader knows of all, with the last hour: so
-//! that is still known after a failover. None of it is in the log, and nothing is decided by it.
+//! Every ten seconds each manager reports its metrics to the leader. The response has the metrics of the whole group, including
+//! the last hour, so that the history survives a failover. None of this is in the Raft log, and no decision depends on it.
 
 mod aggregator;
 pub mod alarm;
@@ -27,13 +27,13 @@ use propagation::has_departed;
 pub use messages::{GroupMetrics, MemberMetrics, MinuteMetrics};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-/// Who asks again within this gets the same answer.
+/// Callers within this time get the same cached metrics.
 const CACHE_TTL: Duration = Duration::from_secs(1);
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
-/// A manager that has just started hears of everybody who ever went: that is no news.
+/// Departures are ignored for this long after startup, because gossip replays all past departures to a new member.
 const STARTUP_GRACE: Duration = Duration::from_secs(10);
 
-/// What this manager measures and knows of the others' figures.
+/// Collects this manager's metrics and those received from the other managers.
 pub struct MetricsCollector {
     group: GroupHandle,
     gossip: GossipHandle,
@@ -41,7 +41,7 @@ pub struct MetricsCollector {
     sessions: Arc<SessionRegistry>,
     provision: Arc<Provisioner>,
     aggregator: Mutex<MetricsAggregator>,
-    /// The newest answer, and when it came.
+    /// The latest group metrics, and when they were collected.
     cache: tokio::sync::Mutex<Option<(Instant, Arc<GroupMetrics>)>>,
 }
 
@@ -71,7 +71,7 @@ impl MetricsCollector {
     }
 }
 
-/// Measures until the manager stops.
+/// Collects and reports metrics until the manager stops.
 pub async fn run(collector: Arc<MetricsCollector>, stop: CancellationToken) -> anyhow::Result<()> {
     tokio::select! {
         () = record_departures(&collector) => {}
@@ -81,7 +81,8 @@ pub async fn run(collector: Arc<MetricsCollector>, stop: CancellationToken) -> a
     Ok(())
 }
 
-/// Notes when gossip tells that somebody has gone. In a task of its own, because what takes long here would count as gossip's time.
+/// Records when gossip reports that a member has left. Runs separately from reporting, because any delay here would be measured
+/// as gossip propagation time.
 async fn record_departures(collector: &MetricsCollector) {
     let started = Instant::now();
     let mut events = collector.gossip.events();
@@ -107,7 +108,7 @@ async fn report_periodically(collector: &MetricsCollector) {
     }
 }
 
-/// What the leader knows now, or a second ago; without a leader what this manager knows.
+/// Returns the leader's view of the group metrics, at most a second old. Without a leader, returns this manager's local view.
 pub async fn current_metrics(collector: &MetricsCollector) -> Arc<GroupMetrics> {
     let mut cached = collector.cache.lock().await;
     if let Some((at, current_metrics)) = &*cached
@@ -124,7 +125,7 @@ pub async fn current_metrics(collector: &MetricsCollector) -> Arc<GroupMetrics> 
     current_metrics
 }
 
-/// What is wrong with each manager, as they said it lately; this one says it now.
+/// Returns each manager's recently reported alarms. This manager's own are computed now.
 pub fn alarms(collector: &MetricsCollector) -> alarm::AlarmsByManager {
     let mut alarms = collector.aggregator().alarms(Instant::now());
     alarms.insert(
@@ -134,9 +135,9 @@ pub fn alarms(collector: &MetricsCollector) -> alarm::AlarmsByManager {
     alarms
 }
 
-/// Answers a manager that tells its figures to this one, the leader.
+/// On the leader, records another manager's report and responds with the group metrics.
 pub async fn handle_report(collector: &MetricsCollector, report: &[u8]) -> Vec<u8> {
-    // Of a later version that changed more than it may.
+    // An unparsable report comes from a later release with an incompatible format.
     let Ok(report) = serde_json::from_slice::<MetricsReport>(report) else {
         return Vec::new();
     };
@@ -196,7 +197,7 @@ fn read_local(collector: &MetricsCollector) -> LocalMetrics {
     }
 }
 
-/// With what any manager knows by itself.
+/// Adds the metrics that any manager can measure locally.
 fn with_local_metrics(collector: &MetricsCollector, metrics: GroupMetrics) -> GroupMetrics {
     let mut round_trips = collector.gossip.round_trips();
     round_trips.sort_unstable();
@@ -216,7 +217,7 @@ fn with_local_metrics(collector: &MetricsCollector, metrics: GroupMetrics) -> Gr
     }
 }
 
-/// What a share `q` of them did not exceed.
+/// Returns the nearest-rank `q` quantile of a sorted slice.
 pub fn quantile<T: Copy>(sorted: &[T], q: f64) -> Option<T> {
     let rank = (sorted.len() as f64 * q).ceil() as usize;
     sorted.get(rank.saturating_sub(1)).copied()

@@ -1,8 +1,8 @@
-//! How long the news that a member has gone takes from the first manager that hears it to the last.
+//! Measures gossip propagation: the time between the first and the last manager learning that a member has departed.
 //!
-//! Each manager tells how long ago gossip brought it the news, by its own steady clock, and the leader takes that off the moment at
-//! which it is told. So no two clocks are compared: what is wrong by it is the way of one message between managers. Who comes
-//! greets all managers itself, which says nothing of gossip.
+//! Each manager reports how long ago it learned of the departure, by its monotonic clock, and the leader subtracts that from the
+//! report's arrival time. No two clocks are compared, and the error is the latency of one message between managers. Joins are not
+//! measured, because a joining member contacts all managers directly.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -13,20 +13,21 @@ use krakend_gossip::GossipMember;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// Members of which a manager tells at a time, and a leader puts together what it is told. Beyond, all keep the same ones.
+/// Maximum number of departures that a manager reports or a leader tracks at a time. Beyond that, all managers retain the same
+/// subset: the lowest ids.
 const MAX_TRACKED_MEMBERS: usize = 64;
-/// By then every manager has told what it heard.
+/// Within this time every manager has reported a departure that it learned of.
 const COLLECTION_WINDOW: Duration = Duration::from_secs(30);
 const DAY_MS: u64 = 86_400_000;
-/// Results that are remembered for a day.
+/// Maximum number of results that are retained, each for at most a day.
 const MAX_RESULTS: usize = 100;
 
-/// Whether it has gone. A suspicion tells nothing: it may be each manager's own.
+/// Whether the member is down or has left. A suspicion does not count, because each manager may raise it independently.
 pub fn has_departed(member: &GossipMember) -> bool {
     !member.state.is_active()
 }
 
-/// What a manager has heard and not told yet.
+/// The departures that this manager has learned of but not yet reported to the leader.
 #[derive(Debug, Default)]
 pub struct UnreportedDepartures(BTreeMap<Uuid, Instant>);
 
@@ -38,7 +39,7 @@ impl UnreportedDepartures {
         }
     }
 
-    /// With ages in milliseconds. What is too old to be compared is forgotten.
+    /// Returns the departures with their ages in milliseconds, and drops those that are too old to compare.
     pub fn ages(&mut self, now: Instant) -> Vec<(Uuid, u64)> {
         let age = |at: &Instant| now.saturating_duration_since(*at);
         self.0.retain(|_, at| age(at) < COLLECTION_WINDOW);
@@ -46,7 +47,7 @@ impl UnreportedDepartures {
         ages.map(|(it, ms)| (it, ms as u64)).collect()
     }
 
-    /// The leader has them.
+    /// Removes the departures that the leader has received.
     pub fn forget(&mut self, reported: &[(Uuid, u64)]) {
         for (departed, _) in reported {
             self.0.remove(departed);
@@ -54,23 +55,23 @@ impl UnreportedDepartures {
     }
 }
 
-/// How long the news of one member took, and when that was known.
+/// How long one departure took to reach all managers, and when that was measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PropagationSample {
     pub at_ms: u64,
     pub took_ms: u64,
 }
 
-/// What the leader puts together.
+/// Combines the managers' reports into propagation times, on the leader.
 #[derive(Debug, Default)]
 pub struct PropagationTracker {
-    /// Who heard of it, and when.
+    /// For each departed member, when each manager learned of the departure.
     pending: BTreeMap<Uuid, BTreeMap<Uuid, Instant>>,
     results: VecDeque<PropagationSample>,
 }
 
 impl PropagationTracker {
-    /// What `manager` told at `now`.
+    /// Records the departures in a report from `manager` that arrived at `now`.
     pub fn record_report(&mut self, manager: Uuid, arrivals: &[(Uuid, u64)], now: Instant) {
         for (departed, age_ms) in arrivals {
             let Some(at) = now.checked_sub(Duration::from_millis(*age_ms)) else {
@@ -84,7 +85,7 @@ impl PropagationTracker {
         }
     }
 
-    /// Ends what is old enough; `managers` are those that tell what they hear.
+    /// Computes results for the departures older than `COLLECTION_WINDOW`. `managers` are those that currently send reports.
     pub fn finalize(&mut self, now: Instant, now_ms: u64, managers: &BTreeSet<Uuid>) {
         let results = &mut self.results;
         self.pending.retain(|departed, arrivals| {
@@ -109,14 +110,15 @@ impl PropagationTracker {
         self.results.iter().copied().collect()
     }
 
-    /// Takes over what another leader found.
+    /// Replaces the results with those received from the leader.
     pub fn replace_results(&mut self, results: &[PropagationSample]) {
         self.pending.clear();
         self.results = results.iter().take(MAX_RESULTS).copied().collect();
     }
 }
 
-/// `None` unless all have heard it, and at least two: who has not may have been away. Nobody hears of itself.
+/// `None` unless all managers, and at least two, learned of the departure: one that did not may have been offline. A departed
+/// manager is not expected to report its own departure.
 fn propagation_time(
     departed: Uuid,
     arrivals: &BTreeMap<Uuid, Instant>,
@@ -138,7 +140,7 @@ mod tests {
         (1..=count).map(Uuid::from_u128).collect()
     }
 
-    /// Three managers hear that a member has gone at these milliseconds and tell it later, each at its own time.
+    /// Simulates three managers that learn of a departure at the given milliseconds, and report it after different delays.
     fn propagation(departed: Uuid, arrivals: &[(u128, u64)]) -> Vec<PropagationSample> {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);

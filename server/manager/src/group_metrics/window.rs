@@ -1,9 +1,11 @@
+//! A sliding time window over a cumulative value.
+
 use std::{
     collections::VecDeque,
     time::{Duration, Instant},
 };
 
-/// How something that only grows was at times, so that it can be told what came since.
+/// Stores periodic checkpoints of a cumulative value, so that its growth within the window can be computed.
 #[derive(Debug)]
 pub struct SlidingWindow<T> {
     length: Duration,
@@ -11,7 +13,7 @@ pub struct SlidingWindow<T> {
 }
 
 impl<T> SlidingWindow<T> {
-    /// Reaches back `over`, and up to a tenth longer; at first to `begin`, when it was `value`.
+    /// The window covers `length`, and up to a tenth more. Its first checkpoint is `value` at `start`.
     pub fn new(length: Duration, start: Instant, value: T) -> Self {
         Self {
             length,
@@ -19,14 +21,14 @@ impl<T> SlidingWindow<T> {
         }
     }
 
-    /// Remembers the present value, unless that was done lately.
+    /// Stores the current value, unless the last checkpoint is recent.
     pub fn record(&mut self, now: Instant, value: impl FnOnce() -> T) {
         let age = |at: &Instant| now.saturating_duration_since(*at);
         let newest = self.checkpoints.back().map(|(at, _)| age(at));
         if newest.is_none_or(|it| it >= self.length / 10) {
             self.checkpoints.push_back((now, value()));
         }
-        // The first is needed only until the second is as old.
+        // Drop the oldest checkpoint once the next one covers the whole window.
         while self
             .checkpoints
             .get(1)
@@ -36,7 +38,7 @@ impl<T> SlidingWindow<T> {
         }
     }
 
-    /// When the window begins, and how it was then.
+    /// Returns the start of the window and the value at that time.
     pub fn oldest(&self) -> Option<&(Instant, T)> {
         self.checkpoints.front()
     }

@@ -1,4 +1,4 @@
-//! Who asks, and what they may do.
+//! Authentication and authorization of API callers.
 
 use std::{convert::Infallible, net::IpAddr, sync::Arc, time::Instant};
 
@@ -20,42 +20,42 @@ use super::{
 };
 use crate::{clock, trust::InvalidTokenReason};
 
-/// To whom a token is said to open nothing.
+/// The HTTP status with which an invalid token is rejected.
 const INVALID_TOKEN_STATUS: u16 = StatusCode::UNAUTHORIZED.as_u16();
 
-/// The bearer of a valid token or of a browser's session.
+/// A client that has authenticated with a valid token or a browser session.
 #[derive(Clone, Debug)]
 pub struct ApiCaller {
-    /// Of the token; what belongs to a caller is found by it.
+    /// The token's id. Per-caller state, such as rate limits and idempotency keys, is keyed by it.
     pub id: TokenId,
     /// Name of the token.
     pub name: String,
     pub role: TokenRole,
     pub expires_ms: Option<u64>,
-    /// For the audit trail.
+    /// Where the request came from, for the audit trail.
     pub origin: RequestOrigin,
-    /// What narrows the role.
+    /// The token's restrictions beyond its role: fleets and rate limits.
     pub scope: Option<TokenScope>,
     /// Whether the group keeps an audit trail.
     pub audited: bool,
-    /// The browser's.
+    /// The browser session, if the caller authenticated with a cookie.
     pub session: Option<BrowserSessionId>,
-    /// Held until the request ends.
+    /// Counts the request against the token's concurrency limit until the request ends.
     pub permit: Option<Arc<OwnedSemaphorePermit>>,
 }
 
-/// Where a request came from, and what it was.
+/// The source, method and path of a request.
 #[derive(Clone, Debug, Default)]
 pub struct RequestOrigin {
-    /// The client's, as far as it is known: behind proxies that are not trusted the last one's.
+    /// The client's IP address, if known. Behind untrusted proxies, this is the address of the last proxy.
     pub address: Option<IpAddr>,
-    /// A browser's session, as opposed to a token.
+    /// Whether the request used a browser session rather than a bearer token.
     pub web: bool,
-    /// Method and path.
+    /// The request's method and path.
     pub request: String,
-    /// What is done, where the command alone does not say it.
+    /// The action's name in the audit trail, if it does not follow from the command.
     pub action: Option<&'static str>,
-    /// The place of the connection, which whoever has a token keeps.
+    /// The connection's slot in the connection limiter. A client that authenticates keeps its slot.
     pub connection: Option<Arc<ConnectionSlot>>,
 }
 
@@ -80,11 +80,11 @@ impl FromRequestParts<Arc<ApiContext>> for RequestOrigin {
     }
 }
 
-/// A caller who may at least read.
+/// Extracts a caller with at least the viewer role, which allows reads.
 pub struct RequireViewer(pub ApiCaller);
-/// A caller who may publish and manage nodes.
+/// Extracts a caller with at least the operator role, which allows publishing and managing nodes.
 pub struct RequireOperator(pub ApiCaller);
-/// A caller who may manage tokens and the licence.
+/// Extracts a caller with the admin role, which allows managing tokens and the licence.
 pub struct RequireAdmin(pub ApiCaller);
 
 impl ApiCaller {
@@ -96,7 +96,7 @@ impl ApiCaller {
     ) -> Result<Self, ApiError> {
         let deadline = deadline::for_authentication(headers);
         if let Some(token) = bearer_token(headers) {
-            // What is compared is a digest, so timing tells nothing of the token.
+            // Only digests are compared, so timing reveals nothing about the token.
             let sha256 = Digest(sha2::Sha256::digest(token.trim().as_bytes()).into());
             return Self::from_token_digest(api, &sha256, origin, deadline)
                 .await?
@@ -121,8 +121,8 @@ impl ApiCaller {
         ))
     }
 
-    /// Who shows the token with this SHA-256. One that this manager does not know is judged by the group's newest state: it may
-    /// have been made a moment ago, by another manager.
+    /// Authenticates the token with this SHA-256. A token that this manager does not know is looked up in the group's latest
+    /// state, because it may just have been created through another manager.
     pub async fn from_token_digest(
         api: &ApiContext,
         sha256: &Digest,
@@ -134,7 +134,7 @@ impl ApiCaller {
             limits.check_guess(origin.address, Some(caller.id), Instant::now())?;
             return Ok(caller);
         }
-        // Before anybody is asked: strangers are not to make the leader work.
+        // Apply the rate limit before contacting the leader, so that unauthenticated clients cannot put load on it.
         limits.check_guess(origin.address, None, Instant::now())?;
         let result = Self::from_latest_state(api, sha256, &origin, deadline).await;
         let was_guess = matches!(&result, Err(error) if error.0.status == INVALID_TOKEN_STATUS);
@@ -145,7 +145,7 @@ impl ApiCaller {
         result
     }
 
-    /// Who shows a browser's session, which only a manager of the group can have made.
+    /// Authenticates a browser session, whose cookie only a manager of the group can have signed.
     pub async fn from_session(
         api: &ApiContext,
         session: &cookie::SessionCookie,
@@ -175,7 +175,7 @@ impl ApiCaller {
         })
     }
 
-    /// As far as this manager knows the token.
+    /// Looks the token up in this manager's local state, which may be stale.
     fn from_local_state(
         api: &ApiContext,
         sha256: &Digest,
@@ -199,8 +199,8 @@ impl ApiCaller {
         })
     }
 
-    /// Who shows a token that this manager does not know, as the group knows it now. Whoever comes while the group is being
-    /// asked shares the next question, so however many ask, the leader hears of one at a time.
+    /// Looks up a locally unknown token after a linearizable read. Concurrent reads are coalesced, so the leader receives one
+    /// request at a time however many callers are waiting.
     async fn from_latest_state(
         api: &ApiContext,
         sha256: &Digest,
@@ -242,7 +242,7 @@ impl ApiCaller {
         }
     }
 
-    /// Its request begins, unless its token has reached a limit.
+    /// Marks the connection as authenticated and admits the request, unless the token has reached its rate or concurrency limit.
     fn begin_request(mut self, api: &ApiContext) -> Result<Self, ApiError> {
         if let Some(connection) = &self.origin.connection {
             connection.exempt_from_limit();
@@ -256,7 +256,7 @@ impl ApiCaller {
         Ok(self)
     }
 
-    /// Whether a token that is bound to fleets may do this.
+    /// Rejects `command` if the token is restricted to fleets and the command concerns none of them.
     pub fn authorize_command(
         &self,
         state: &ClusterState,
@@ -292,7 +292,7 @@ impl ApiCaller {
         self.require_in_scope(scope, fleet)
     }
 
-    /// Refuses what is asked of a node outside of the token's fleets, for requests that are no command.
+    /// Rejects an operation on a node outside the token's fleets. Used for requests that propose no command.
     pub fn authorize_node_change(
         &self,
         state: &ClusterState,
@@ -306,7 +306,7 @@ impl ApiCaller {
         }
     }
 
-    /// The same for a fleet.
+    /// Rejects a change to a fleet outside the token's scope.
     pub fn authorize_fleet_change(&self, fleet: &FleetName) -> Result<(), ApiError> {
         match self.scope.as_ref().filter(|it| !it.fleets.is_empty()) {
             None => Ok(()),
@@ -314,7 +314,7 @@ impl ApiCaller {
         }
     }
 
-    /// The same for what is asked of a manager, which belongs to no fleet.
+    /// Rejects a change to a manager if the token is restricted to fleets, because managers belong to no fleet.
     pub fn authorize_manager_change(&self) -> Result<(), ApiError> {
         match self.scope.as_ref().filter(|it| !it.fleets.is_empty()) {
             None => Ok(()),
@@ -342,13 +342,13 @@ impl ApiCaller {
         ))
     }
 
-    /// Says what is done, where the command alone does not.
+    /// Sets the action's name for the audit trail, for cases where it does not follow from the command.
     pub fn with_action(mut self, action: &'static str) -> Self {
         self.origin.action = Some(action);
         self
     }
 
-    /// Who it is, for the audit trail.
+    /// The caller's identity as recorded in the audit trail.
     pub fn audit_actor(&self) -> AuditActor {
         let origin = &self.origin;
         AuditActor {
@@ -365,7 +365,7 @@ impl ApiCaller {
         }
     }
 
-    /// Whether the token still stands, and the browser's session.
+    /// Whether the token, and the browser session if there is one, are still valid.
     pub fn is_valid(&self, api: &ApiContext, state: &ClusterState) -> bool {
         let now_ms = clock::group_time_ms(state);
         let expired = self.expires_ms.is_some_and(|expires| now_ms >= expires);
@@ -393,7 +393,7 @@ impl ApiCaller {
     }
 }
 
-/// Of a token or a session by which nobody is let in.
+/// The 401 error for an unknown, expired or revoked token, or for a session based on one.
 fn invalid_token_error(reason: InvalidTokenReason) -> ApiError {
     let help = match reason {
         InvalidTokenReason::Unknown => {
@@ -405,7 +405,7 @@ fn invalid_token_error(reason: InvalidTokenReason) -> ApiError {
     ApiError::new(StatusCode::UNAUTHORIZED, "bad-token", detail)
 }
 
-/// Of a browser whose session was ended, here or under another host name.
+/// The 401 error for a browser session that was signed out, on this manager or under another host name.
 pub fn signed_out_error() -> ApiError {
     ApiError::new(
         StatusCode::UNAUTHORIZED,
@@ -414,7 +414,7 @@ pub fn signed_out_error() -> ApiError {
     )
 }
 
-/// Neither right nor wrong, as far as anybody knows.
+/// The 503 error for a token that is unknown locally and cannot be checked against the group's latest state.
 pub fn unverifiable_token_error(reason: &str) -> ApiError {
     ApiError::new(
         StatusCode::SERVICE_UNAVAILABLE,

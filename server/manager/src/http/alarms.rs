@@ -1,4 +1,4 @@
-//! What is wrong with managers, as they say it themselves, and with nodes.
+//! Alarms that managers report about themselves, and alarms about nodes.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +10,14 @@ use uuid::Uuid;
 use super::ApiContext;
 use crate::{clock, group_metrics};
 
-/// One of those whose alarms are told.
+/// A manager whose alarms are listed.
 struct ManagerInfo {
     name: String,
     id: Uuid,
     voter: bool,
 }
 
-/// What each manager says is wrong with it, whoever of them is asked.
+/// The alarms that each manager reports about itself. Any manager can list all of them.
 pub fn manager_alarms(api: &ApiContext) -> Vec<api::Alarm> {
     let members = api.group.status().members.into_iter();
     let mut managers: Vec<_> = members
@@ -28,7 +28,7 @@ pub fn manager_alarms(api: &ApiContext) -> Vec<api::Alarm> {
         })
         .collect();
     let me = api.group.identity().manager_id;
-    // One that waits for its place is no member yet, and says so here.
+    // A manager that is waiting to join is not a member yet, but must still show its own alarms.
     if !managers.iter().any(|it| it.id == me) {
         managers.push(ManagerInfo {
             name: api.settings.name.clone(),
@@ -40,7 +40,7 @@ pub fn manager_alarms(api: &ApiContext) -> Vec<api::Alarm> {
     with_manager_names(&managers, &group_metrics::alarms(&api.metrics))
 }
 
-/// Managers whose `advertise` does not lead to them.
+/// Alarms for managers that cannot be reached at their `advertise` address.
 pub fn wrong_address_alarms(api: &ApiContext) -> impl Iterator<Item = api::Alarm> {
     let members = api.group.status().members.into_iter();
     members.filter_map(|member| {
@@ -60,7 +60,8 @@ pub fn wrong_address_alarms(api: &ApiContext) -> impl Iterator<Item = api::Alarm
     })
 }
 
-/// By the managers' names, unless it is about nodes. Who is none of them is not told of.
+/// Prefixes each reported alarm with its manager's name, unless the alarm is about nodes. Ignores reports from managers that are
+/// not in `managers`.
 fn with_manager_names(
     managers: &[ManagerInfo],
     reported: &group_metrics::alarm::AlarmsByManager,
@@ -89,10 +90,11 @@ fn with_manager_names(
     alarms
 }
 
-/// Then any leader refuses ordinary writes, also one whose own disk has room. `low`: since when, and who.
+/// Raises an alarm if the voters with enough disk space are not a majority. Any leader then rejects ordinary writes, even if its
+/// own disk has space. `low_disks` holds the alarm's start time and the name of each voter that is low on space.
 fn disk_low_majority_alarm(voters: usize, mut low_disks: Vec<(u64, &str)>) -> Option<api::Alarm> {
     let threshold = voters - voters / 2;
-    // Of a single manager its own alarm says it.
+    // With a single voter, that manager's own disk alarm is enough.
     if voters < 2 || low_disks.len() < threshold {
         return None;
     }
@@ -110,7 +112,7 @@ fn disk_low_majority_alarm(voters: usize, mut low_disks: Vec<(u64, &str)>) -> Op
     })
 }
 
-/// Nodes that have a session and no gossip, in one alarm.
+/// One alarm for all nodes that have a session but cannot be reached by gossip.
 pub fn gossip_blocked_alarm(state: &ClusterState) -> Option<api::Alarm> {
     let blocked = state.nodes().filter_map(|node| {
         let note = state.gossip_blockage(node.id)?;
@@ -132,7 +134,7 @@ pub fn gossip_blocked_alarm(state: &ClusterState) -> Option<api::Alarm> {
     })
 }
 
-/// Running nodes whose gateway's file somebody else has changed, in one alarm.
+/// One alarm for all running nodes whose gateway configuration file was modified externally.
 pub fn drift_alarm(state: &ClusterState) -> Option<api::Alarm> {
     let running = state
         .nodes()
@@ -145,7 +147,7 @@ pub fn drift_alarm(state: &ClusterState) -> Option<api::Alarm> {
     let since_ms = drifted.iter().map(|(since_ms, _)| *since_ms).min()?;
     let names = drifted.iter().take(5).map(|(_, node)| node.name.as_str());
     let names: Vec<_> = names.collect();
-    // Of several fleets it is about none alone.
+    // The alarm names a fleet only if all drifted nodes belong to it.
     let fleet = &drifted[0].1.fleet;
     let is_single_fleet = drifted.iter().all(|(_, node)| node.fleet == *fleet);
     let more = if drifted.len() > 5 { " and others" } else { "" };
@@ -194,7 +196,7 @@ pub fn not_serving_alarms(
     alarms.collect()
 }
 
-/// Why this manager must not be asked at the moment, if so.
+/// The message of an alarm that makes this manager unfit to serve requests, if there is one.
 pub fn not_ready_reason(api: &ApiContext) -> Option<String> {
     let mut alarms = api.group.alarms().into_iter();
     alarms
@@ -217,7 +219,8 @@ mod tests {
         test_support::{NODE, TestGroup},
     };
 
-    /// Managers of whom some say that their disks are nearly full; the last one has no vote.
+    /// Returns each alarm's kind and message when the given managers, out of four, report low disk space. The fourth is a
+    /// learner.
     fn alarms_for(low_disks: &[u128]) -> Vec<(String, String)> {
         let managers = [1, 2, 3, 4].map(|n| ManagerInfo {
             name: format!("m{n}"),

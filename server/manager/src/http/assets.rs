@@ -1,4 +1,4 @@
-//! The dashboard, embedded when it was built.
+//! Serves the dashboard's files, which are embedded in the binary at build time.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -29,7 +29,8 @@ pub async fn serve(State(api): State<Arc<ApiContext>>, uri: Uri, headers: Header
     response
 }
 
-/// The page may ask the group's other managers whether they are there, and follows to one when its own is gone.
+/// The Content Security Policy of the dashboard's page. It allows connections to the other managers, so that the page can probe
+/// them and fail over when its own manager is down.
 fn dashboard_csp(api: &ApiContext) -> Option<HeaderValue> {
     let scheme = match api.settings.https.is_enabled() {
         true => "https",
@@ -44,7 +45,8 @@ fn dashboard_csp(api: &ApiContext) -> Option<HeaderValue> {
     HeaderValue::from_str(&policy).ok()
 }
 
-/// A policy has no way to name an IPv6 address: then every host with that port.
+/// Formats an address as a Content Security Policy source. CSP cannot express an IPv6 address, so in that case the source allows
+/// any host on that port.
 fn csp_source(scheme: &str, address: &str) -> Option<String> {
     let host = match address.rsplit_once(':') {
         Some((host, port)) if host.starts_with('[') => format!("*:{port}"),
@@ -53,7 +55,7 @@ fn csp_source(scheme: &str, address: &str) -> Option<String> {
     is_safe_csp_source(address).then(|| format!(" {scheme}://{host}"))
 }
 
-/// `host:port` with nothing in it that means something in a policy.
+/// Whether `address` (`host:port`) is free of characters that have a special meaning in a Content Security Policy.
 fn is_safe_csp_source(address: &str) -> bool {
     let is_safe = |c: char| c.is_ascii_alphanumeric() || ".-:[]".contains(c);
     !address.is_empty() && address.chars().all(is_safe)
@@ -95,7 +97,7 @@ fn file_response(name: &str, data: Vec<u8>) -> Response {
         Some("json") => "application/json",
         _ => "application/octet-stream",
     };
-    // Everything but the page itself has its content's hash in its name.
+    // Every file except `index.html` has a content hash in its name, so it can be cached indefinitely.
     let cache = match name {
         "index.html" => "no-cache",
         _ => "public, max-age=31536000, immutable",

@@ -1,4 +1,4 @@
-//! The audit trail: listed, exported, verified.
+//! Handlers that list, export and verify the audit trail.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ use crate::clock::{self, parse_rfc3339, rfc3339};
 
 const MAX_PAGE_SIZE: usize = 1_000;
 
-/// Records that go out in one piece of an export.
+/// Number of records scanned for each chunk of an export.
 const EXPORT_CHUNK_RECORDS: usize = 500;
 
 /// Which records.
@@ -61,7 +61,7 @@ struct AuditFilter {
     from_ms: u64,
     to_ms: u64,
     text: Option<String>,
-    /// The text as a log index, if it is one.
+    /// The search text parsed as a log index, if it is a number.
     index: Option<u64>,
 }
 
@@ -221,7 +221,7 @@ pub async fn export(
     Ok(response)
 }
 
-/// Lines of the next records, and the last record that was looked at.
+/// Returns the next chunk of matching records as JSON lines, and the index of the last record scanned.
 fn export_chunk(state: &ClusterState, filter: &AuditFilter, from: u64) -> (Vec<u8>, Option<u64>) {
     let (mut lines, mut last) = (Vec::new(), None);
     let mut previous = None;

@@ -1,4 +1,4 @@
-//! How long a request's body may be. Who declares a longer one is told before any of it is sent.
+//! Limits the size of request bodies. A request whose `Content-Length` exceeds the limit is rejected before its body is sent.
 
 use axum::{
     Router,
@@ -12,7 +12,7 @@ use super::problem::ApiError;
 
 const MIB: usize = 1 << 20;
 
-/// These routes take bodies of at most `max` bytes.
+/// Limits the request bodies of `routes` to `max` bytes.
 pub fn with_max_body_size<S: Clone + Send + Sync + 'static>(
     routes: Router<S>,
     max: usize,
@@ -36,7 +36,7 @@ async fn enforce_limit(request: Request, next: Next, max: usize) -> Response {
             && response.headers()[header::CONTENT_TYPE] == krakend_api::PROBLEM_CONTENT_TYPE;
     match passes_through {
         true => response,
-        // One that did not declare its length.
+        // A body without `Content-Length` exceeded the limit while it was being read.
         false => too_large_response("more", max),
     }
 }
@@ -83,7 +83,7 @@ mod tests {
             "{text}"
         );
 
-        // Without a declared length.
+        // A body without `Content-Length` is limited too.
         let chunks = (0..3).map(|_| Ok::<_, std::io::Error>(Bytes::from(vec![0; MIB / 2])));
         let body = Body::from_stream(futures::stream::iter(chunks));
         let (status, text) = send(Request::post("/").body(body).expect("a request")).await;

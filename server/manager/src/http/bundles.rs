@@ -1,4 +1,4 @@
-//! The files of bundles, and templates that a node's KrakenD renders.
+//! Handlers that store and export bundle files, and that render templates with a node's KrakenD.
 
 use std::{sync::Arc, time::Duration};
 
@@ -33,18 +33,18 @@ use super::{
 };
 use crate::{clock, nodes::call_node};
 
-/// A session's messages hold 4 MiB.
+/// A template must fit into one message of a node session, which is limited to 4 MiB.
 const MAX_TEMPLATE_BYTES: usize = 3 << 20;
 const RENDER_TIMEOUT: Duration = Duration::from_secs(25);
 const MAX_RENDER_ATTEMPTS: usize = 3;
 
-/// `None` for a plain document.
+/// Parses a document's bundle manifest. Returns `None` if the document is not a bundle.
 pub fn parse_manifest(document: &[u8]) -> Result<Option<BundleManifest>, ApiError> {
     let parsed = BundleManifest::from_document(document);
     parsed.map_err(|reason| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "malformed", reason))
 }
 
-/// The contents that a document names; `None` for a plain one.
+/// The digests of the files that a document refers to, or `None` if it is not a bundle.
 pub fn file_digests(document: &[u8]) -> Result<Option<Vec<Digest>>, ApiError> {
     Ok(parse_manifest(document)?.map(|manifest| {
         let all = manifest
@@ -117,7 +117,7 @@ pub async fn store(
         true => Some(upload::upload_chunks(&api, std::mem::take(&mut body)).await?),
         false => None,
     };
-    // The audit trail has the publication; a file alone changes nothing.
+    // Not audited: a stored file has no effect until a version uses it, and that publication is audited.
     let command = Command::StoreFile {
         fleet,
         sha256,
@@ -208,7 +208,7 @@ pub async fn render(
     let mut reason = "none runs one".to_owned();
     headers.remove("idempotency-key");
     for node in nodes.take(MAX_RENDER_ATTEMPTS) {
-        // A template runs on the node, and can read what KrakenD can.
+        // Audited because the template runs on the node and can read everything that KrakenD can.
         let audit_entry = (
             "render-template",
             node.name.clone(),

@@ -1,4 +1,5 @@
-//! What time it is for the group, whose clock says otherwise, and the operator's word on it.
+//! Handlers and alarms for the group's time: the managers' clock offsets, and the operator's confirmation or reset after a clock
+//! jump.
 
 use std::sync::Arc;
 
@@ -25,7 +26,7 @@ use super::{
 };
 use crate::clock::{self, rfc3339};
 
-/// A clock that is behind the state's time by more is told of: nothing runs out before it has caught up.
+/// A clock that lags the state's time by more than this raises an alarm, because nothing expires until it catches up.
 const MAX_CLOCK_LAG_MS: u64 = 60_000;
 
 /// The group's time, a jump that is held, and how far the managers' clocks are apart
@@ -149,7 +150,7 @@ async fn propose_clock_change(
     }
 }
 
-/// What of the clocks wants an operator.
+/// Alarms for clock problems that need an operator's attention.
 pub fn alarms(api: &ApiContext, view: &StateView) -> Vec<api::Alarm> {
     let alarm = |kind: &str, since_ms: u64, message: String| api::Alarm {
         kind: kind.into(),

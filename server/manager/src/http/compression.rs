@@ -1,7 +1,8 @@
-//! Answers compressed with gzip for who takes them so: a thousand nodes are a megabyte of JSON.
+//! Compresses responses with gzip for clients that accept it: a list of a thousand nodes is a megabyte of JSON.
 //!
-//! Only what a read gives at once. Streams go on as they come. What answers a write stays as it is: a login, or a token's text
-//! beside the name that somebody has chosen for it, must not tell by its length how much the two have in common (BREACH).
+//! Only buffered responses to reads are compressed; streams pass through unchanged. Responses to writes are never compressed,
+//! because they can hold a secret next to caller-chosen text (a login, or a new token and its name), and the compressed length
+//! would reveal how much the two have in common (BREACH).
 
 use std::io::Write;
 
@@ -16,12 +17,12 @@ use flate2::{Compression, write::GzEncoder};
 
 use super::problem::ApiError;
 
-/// A connection may send as much at once, so that less would arrive no sooner.
+/// A connection can send this much in one burst, so compressing a smaller body would not make it arrive sooner.
 const MIN_COMPRESS_BYTES: u64 = 8 << 10;
-/// Takes so long that other connections of the thread would notice.
+/// Bodies of at least this size are compressed on the blocking pool, so that the thread's other connections are not delayed.
 const MIN_OFFLOAD_BYTES: usize = 64 << 10;
 
-/// Compresses the answer to a read where that is of use and the reader takes it.
+/// Middleware that compresses large text responses to GET requests, if the client accepts gzip.
 pub async fn compress(request: Request, next: Next) -> Response {
     let is_get = request.method() == Method::GET;
     let accepted = accepts_gzip(request.headers());
@@ -30,7 +31,7 @@ pub async fn compress(request: Request, next: Next) -> Response {
         return response;
     }
     if response.status() == StatusCode::NOT_MODIFIED && accepted {
-        // As the answer would have had it.
+        // A 304 must carry the ETag that the compressed response would have had.
         weaken_etag(response.headers_mut());
     }
     if response.headers().contains_key(header::CONTENT_ENCODING) || !is_large(&response) {
@@ -45,7 +46,7 @@ pub async fn compress(request: Request, next: Next) -> Response {
     }
 }
 
-/// Whether the sender of these headers takes gzip.
+/// Whether the request's `Accept-Encoding` allows gzip.
 pub fn accepts_gzip(headers: &HeaderMap) -> bool {
     let lines = headers.get_all(header::ACCEPT_ENCODING).iter();
     let mut codings = lines
@@ -68,7 +69,7 @@ fn is_text(headers: &HeaderMap) -> bool {
         .any(|text| content_type.starts_with(text))
 }
 
-/// A stream does not know its length, and is not large by that.
+/// Whether the body is large enough to compress. A stream has no known length, so it never is.
 fn is_large(response: &Response) -> bool {
     let length = response.body().size_hint().exact();
     length.is_some_and(|length| length >= MIN_COMPRESS_BYTES)
@@ -76,7 +77,7 @@ fn is_large(response: &Response) -> bool {
 
 async fn compress_response(response: Response) -> Response {
     let (mut parts, body) = response.into_parts();
-    // It is there in one piece, which is not copied.
+    // The body is already a single buffer, so this does not copy it.
     let plain = match to_bytes(body, usize::MAX).await {
         Ok(plain) => plain,
         Err(error) => {
@@ -109,8 +110,8 @@ async fn gzip(plain: &Bytes) -> Option<Vec<u8>> {
     task.await.ok().flatten()
 }
 
-/// A strong tag promises the same bytes, and there are two forms now. `If-Match` and `If-None-Match` are understood with both
-/// kinds of tag, because proxies that compress do the same.
+/// Makes the ETag weak, because a strong ETag promises identical bytes and the response now has two encodings. `If-Match` and
+/// `If-None-Match` accept both weak and strong tags, because compressing proxies also weaken them.
 fn weaken_etag(headers: &mut HeaderMap) {
     let tag = headers.get(header::ETAG).and_then(|tag| tag.to_str().ok());
     let strong = tag.filter(|tag| !tag.starts_with("W/"));
@@ -130,7 +131,7 @@ mod tests {
 
     use super::*;
 
-    /// As long as what it is called by says, in bytes.
+    /// A compressible JSON body of about `bytes` bytes.
     fn json_body(bytes: usize) -> Json<String> {
         Json("node ".repeat(bytes / 5))
     }

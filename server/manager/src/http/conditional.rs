@@ -1,5 +1,5 @@
-//! Conditional reads (RFC 9110, section 13): what a caller has already is not sent again. Who answers a read says by a tag what it
-//! is, `read::answer` for all that is state in JSON; whether the caller has that is looked up here alone.
+//! Conditional reads (RFC 9110, section 13), which avoid resending a response that the client has cached. Handlers set the ETag
+//! (`read::json_response` does so for all JSON views of the state), and only this module compares it with `If-None-Match`.
 
 use axum::{
     body::Body,
@@ -11,7 +11,8 @@ use axum::{
 use krakend_domain::Digest;
 use sha2::{Digest as _, Sha256};
 
-/// Answers 304 to a read whose caller has what the answer's tag names. The other headers stay: they say how old that is.
+/// Middleware that responds with 304 if a read's `If-None-Match` matches the response's ETag. The other headers are kept, because
+/// they report how stale the data is.
 pub async fn handle_if_none_match(request: Request, next: Next) -> Response {
     let is_read = [Method::GET, Method::HEAD].contains(request.method());
     let if_none_match = request.headers().get_all(header::IF_NONE_MATCH);
@@ -30,7 +31,7 @@ pub async fn handle_if_none_match(request: Request, next: Next) -> Response {
     response
 }
 
-/// Whether the caller has what this tag names. One that a proxy or we ourselves weakened for compressing counts as well.
+/// Whether any `If-None-Match` value matches `tag`. Weak tags match too, because compression, here or in a proxy, weakens them.
 fn etag_matches(if_none_match: &[HeaderValue], tag: &str) -> bool {
     let mut tags = if_none_match
         .iter()
@@ -42,17 +43,17 @@ fn etag_matches(if_none_match: &[HeaderValue], tag: &str) -> bool {
     })
 }
 
-/// The tag of a document that never changes.
+/// The ETag of an immutable document.
 pub fn etag_for_digest(digest: &Digest) -> String {
     format!("\"{digest}\"")
 }
 
-/// The tag of an answer that changes with whatever it shows.
+/// An ETag computed from the hash of a response body.
 pub fn etag_for_body(body: &[u8]) -> String {
     format!("\"{:.16}\"", Digest(Sha256::digest(body).into()))
 }
 
-/// The digest in a tag of ours.
+/// Extracts the version digest from an ETag that this API issued.
 pub fn digest_from_etag(tag: &str) -> &str {
     let tag = tag.trim().trim_start_matches("W/").trim_matches('"');
     tag.split_once('-').map_or(tag, |(digest, _)| digest)
@@ -64,9 +65,9 @@ pub fn set_etag(response: &mut Response, tag: &str) {
     }
 }
 
-/// The answer under a tag that begins with a version's digest, so that it may go into the `If-Match` of a publication. The rest of
-/// the tag stays, because more than the version changes: how far the nodes are, what was pruned, and a version published again has
-/// the digest that it had before. Without a version there is no tag: the first publication names none.
+/// Prefixes the response's ETag with a version's digest, so that it can be used in a publication's `If-Match`. The body hash
+/// stays in the tag, because the response can change while the digest does not: nodes make progress, versions are pruned, and a
+/// republished version keeps its digest. Without a version the ETag is removed, because the first publication has no parent.
 pub fn with_version_etag(mut response: Response, version: Option<Digest>) -> Response {
     let tag = response.headers_mut().remove(header::ETAG);
     let tag = tag.as_ref().and_then(|tag| tag.to_str().ok());

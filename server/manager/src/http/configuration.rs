@@ -1,3 +1,5 @@
+//! Handlers that list, show, check and publish a fleet's configuration versions.
+
 mod admission;
 mod precondition;
 mod unchanged;
@@ -45,14 +47,14 @@ pub(super) use precondition::parse_if_match;
 use precondition::parse_precondition;
 pub(super) use validation::validate_document;
 
-/// Largest body that is read; `max_document_bytes` is what is taken, and somewhat less.
+/// Largest request body that is read. The largest accepted document, `max_document_bytes`, is somewhat smaller.
 pub const MAX_BODY_BYTES: usize = 17 << 20;
 
-/// What is done to longer documents takes long, and other requests must not wait for it.
+/// Documents of at least this size are processed on the blocking pool, so that they do not delay other requests.
 pub(super) const LARGE_DOCUMENT_BYTES: usize = 256 << 10;
 pub(super) const MAX_MESSAGE_CHARS: usize = 500;
 
-/// Changes that a 409 lists.
+/// Maximum number of changes listed in a 409 response.
 const MAX_CHANGES: usize = 200;
 
 /// Query of a publication.
@@ -80,7 +82,7 @@ pub struct NewestFirstQuery {
 }
 
 impl NewestFirstQuery {
-    /// One page of records that come with the highest number first, and the cursor of the next.
+    /// Returns one page of records, which must be sorted by descending number, and the cursor of the next page.
     pub fn page<R>(
         &self,
         all: impl Iterator<Item = R>,
@@ -288,7 +290,7 @@ pub async fn publish(
     let fingerprint = &fingerprint[..if options_fingerprint.is_empty() { 5 } else { 6 }];
     let (report, digest) = match admission.admit(&api, &fleet, &headers, &body).await {
         Ok(validated) => validated,
-        // The fleet may have become stricter since the first attempt of this request.
+        // This may be a retry of a publication that succeeded before the fleet's checks became stricter.
         Err(error) => {
             match Box::pin(write::previous_result(&api, &caller, &headers, fingerprint)).await {
                 Some(replayed) => {
@@ -329,7 +331,7 @@ pub(super) struct ValidatedPublication {
     pub even_if_unchanged: bool,
 }
 
-/// Proposes a publication, in pieces where it is large.
+/// Proposes a publication, uploading a large document in chunks first.
 pub(super) async fn submit(
     api: &ApiContext,
     (caller, headers, fingerprint): (&ApiCaller, &HeaderMap, &[&[u8]]),
@@ -364,11 +366,11 @@ pub(super) async fn submit(
     let upload = prepared.upload();
     let command = prepared.command.with_judge_options(judge_options);
     let written = write::submit(api, caller, headers, fingerprint, command).await;
-    // Also after a success: a repeated request is answered without using its pieces.
+    // Discard the upload after a success too, because a replayed request does not consume its chunks.
     upload::discard(api, upload).await;
     match written {
         Ok(written) => published_response(&fleet, &written, warnings),
-        // Somebody published the same at the same time.
+        // A concurrent request published the same content.
         Err(WriteError::Rejected(CommandError::StaleParent {
             current: Some((number, newest)),
         })) if newest == digest => Ok(unchanged::unchanged_response(
@@ -379,7 +381,7 @@ pub(super) async fn submit(
         )),
         Err(WriteError::Rejected(rejection)) => {
             let state = api.group.stale().state;
-            // Two large documents are compared.
+            // Runs on the blocking pool, because it may diff two large documents.
             let explain = move || explain_stale_parent(&state, &fleet, parent, rejection);
             Err(run_blocking(explain).await?)
         }
@@ -457,8 +459,8 @@ pub(super) fn check_document_size(api: &ApiContext, body: &[u8]) -> Result<(), A
     ))
 }
 
-/// Adds to a 409 who published the newer version, and what it changed: the version that was the newest when the
-/// request was decided, so that a retry gets the same answer.
+/// Adds the newer version's author and changes to a 409 error. It uses the version that was the newest when the request was
+/// rejected, so that a retry gets the same response.
 fn explain_stale_parent(
     state: &ClusterState,
     fleet: &FleetName,
@@ -486,7 +488,7 @@ fn explain_stale_parent(
         parent_version.map(|old| parse_document(old)),
         parse_document(current),
     ) {
-        // Whoever publishes from a script has the refusal in its log.
+        // Redact secrets, because scripts that publish write this error to their logs.
         diff::redact_secrets(&mut old, &mut new);
         let names = ("the version that you started from", "the newest version");
         let text = diff::unified(&old, &new, names, Some(2));

@@ -1,4 +1,4 @@
-//! The browser's session: a token exchanged for a cookie that scripts cannot read.
+//! Browser sessions: a token is exchanged for a signed cookie that scripts cannot read.
 
 use std::{
     sync::Arc,
@@ -32,7 +32,7 @@ use crate::{
     trust::{SecretKeys, SecretRing},
 };
 
-/// What the cookie is sealed for.
+/// The purpose label from which the cookie's signing key is derived.
 pub const SIGNING_PURPOSE: &str = "browser-session";
 const COOKIE_NAME: &str = "krakend_session";
 const SESSION_LIFETIME_S: u64 = 12 * 3600;
@@ -74,7 +74,7 @@ pub async fn begin(
     let ring = api.trust.ring();
     let deadline = deadline::for_authentication(&headers);
     let now_s = api.group.inspect(clock::group_time_ms) / 1000;
-    // What is no ticket is taken for a token, so a wrong one counts as a guess.
+    // Anything that is not a valid ticket is treated as a token, so an invalid ticket counts as a failed guess.
     let redeemed = match ticket::is_ticket(&ring, text) {
         false => None,
         true => read::find(&api, deadline, |state| {
@@ -114,7 +114,7 @@ pub async fn begin(
 }
 
 /// Forget the cookie
-// Everywhere, not in this browser alone: somebody may have copied its cookie.
+// Ends the session on all managers, not just in this browser, because the cookie may have been copied.
 #[utoipa::path(
     delete,
     path = "/v1/session",
@@ -142,7 +142,7 @@ async fn sign_out(
 ) {
     let session_id = session.session_id();
     let deadline = Instant::now() + AUDIT_TIMEOUT;
-    // Of one that is over already nothing is left to be written.
+    // Authentication fails if the session has already ended, and then nothing needs to be recorded.
     let caller = ApiCaller::from_session(api, session, origin, deadline).await;
     let now_ms = api.group.inspect(clock::group_time_ms);
     api.shared.signed_out.insert(session_id.clone(), now_ms);
@@ -161,7 +161,7 @@ async fn sign_out(
     }
 }
 
-/// Puts a login into the audit trail. Where the group cannot write, people must get in all the same.
+/// Records a login in the audit trail. This is best effort, because users must be able to sign in while the group cannot write.
 async fn audit_login(api: &ApiContext, caller: &ApiCaller, headers: &HeaderMap) {
     let audit_entry = ("log-in", caller.name.clone(), None);
     let recorded = tokio::time::timeout(
@@ -173,7 +173,8 @@ async fn audit_login(api: &ApiContext, caller: &ApiCaller, headers: &HeaderMap) 
     }
 }
 
-/// Over HTTPS the browser is not to send it otherwise; a proxy in front that speaks HTTPS says so.
+/// Returns the cookie's `Secure` attribute if the browser uses HTTPS, either directly or through a proxy that sets
+/// `X-Forwarded-Proto`.
 fn secure_attribute(api: &ApiContext, headers: &HeaderMap) -> &'static str {
     let proxied = headers.get("x-forwarded-proto");
     let proxied = proxied.is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"https"));
@@ -183,9 +184,9 @@ fn secure_attribute(api: &ApiContext, headers: &HeaderMap) -> &'static str {
     }
 }
 
-/// The session of a browser that shows its cookie. Any manager of the group can tell.
+/// The verified contents of a browser's session cookie. Any manager of the group can verify it.
 pub struct SessionCookie {
-    /// Of the token, which may have ended.
+    /// The SHA-256 of the session's token, which may since have expired or been revoked.
     pub sha256: Digest,
     pub expires_s: u64,
 }
@@ -196,7 +197,7 @@ impl SessionCookie {
     }
 }
 
-/// `None` where there is no cookie that a manager of the group has made, or its session is over.
+/// Reads the session cookie. Returns `None` if it is missing, expired, or not signed by a manager of this group.
 pub fn session_from_headers(api: &ApiContext, headers: &HeaderMap) -> Option<SessionCookie> {
     let value = headers
         .get_all(header::COOKIE)
@@ -214,24 +215,24 @@ pub fn session_from_headers(api: &ApiContext, headers: &HeaderMap) -> Option<Ses
     (now_ms / 1000 < session.expires_s).then_some(session)
 }
 
-/// The payload, which has no dot, with a tag that only managers of the group can make.
+/// Appends an HMAC tag that only the group's managers can compute. The payload must not contain a dot.
 pub fn sign(ring: &SecretRing, purpose: &str, payload: &str) -> String {
     let tag = mac(ring.in_use(), purpose, payload).finalize().into_bytes();
     format!("{payload}.{}", URL_SAFE_NO_PAD.encode(tag))
 }
 
-/// The payload of what was sealed for this purpose. Tags are compared in constant time.
+/// Returns the payload if it was signed for this purpose. Tags are compared in constant time.
 pub fn verify<'a>(ring: &SecretRing, purpose: &str, signed: &'a str) -> Option<&'a str> {
     let (payload, tag) = signed.split_once('.')?;
     let tag = URL_SAFE_NO_PAD.decode(tag).ok()?;
-    // A rotation signs nobody out.
+    // Try every group secret, so that rotating the secret does not sign users out.
     let is_signed_by = |keys: &SecretKeys| mac(keys, purpose, payload).verify_slice(&tag).is_ok();
     ring.all().any(is_signed_by).then_some(payload)
 }
 
 fn mac(keys: &SecretKeys, purpose: &str, payload: &str) -> Hmac<Sha256> {
     let key = keys.secret.derive(purpose, b"");
-    // HMAC takes keys of every length.
+    // HMAC accepts keys of any length.
     let mut mac = Hmac::<Sha256>::new_from_slice(key.as_ref()).unwrap_or_else(|_| unreachable!());
     mac.update(payload.as_bytes());
     mac

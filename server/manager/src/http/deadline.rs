@@ -1,4 +1,4 @@
-//! How long a caller waits.
+//! Request deadlines, derived from the caller's timeout header.
 
 use std::{
     cell::Cell,
@@ -9,17 +9,17 @@ use axum::{extract::Request, http::HeaderMap, middleware::Next, response::Respon
 
 use super::problem::ApiError;
 
-/// Milliseconds after which the caller wants an answer. A length and no date, so no clocks are compared.
+/// The header with the caller's timeout in milliseconds. It is a duration rather than a timestamp, so clock skew does not matter.
 pub const TIMEOUT_HEADER: &str = "x-request-timeout-ms";
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 const MIN_TIMEOUT_MS: u64 = 100;
 const MAX_TIMEOUT_MS: u64 = 60_000;
 
-/// What the steps of one request have together.
+/// The deadline that all steps of one request share.
 struct SharedDeadline {
-    /// What the caller named.
+    /// The timeout that the caller specified, if any.
     timeout: Option<Duration>,
-    /// Since the first step that asked: what a slow caller takes to send its document does not count.
+    /// Set by the first step that needs it, so the time that a slow caller takes to send the body does not count.
     deadline: Cell<Option<Instant>>,
 }
 
@@ -27,8 +27,8 @@ tokio::task_local! {
     static SHARED_DEADLINE: SharedDeadline;
 }
 
-/// For requests that take several steps: reads, pieces of a document, the write. Without it each would wait as long as the caller
-/// wants to wait for all. Not for those that first do something and then write it down.
+/// Middleware that gives all steps of a request (reads, upload chunks, the write) one deadline. Without it, each step would get
+/// the caller's whole timeout. Do not use it for requests that act first and record the action afterwards.
 pub async fn share_across_steps(request: Request, next: Next) -> Response {
     let headers = request.headers();
     let requested = headers
@@ -41,13 +41,13 @@ pub async fn share_across_steps(request: Request, next: Next) -> Response {
     SHARED_DEADLINE.scope(shared, next.run(request)).await
 }
 
-/// When a request must be answered; it travels on to the leader.
+/// The deadline by which the request must get its response. It is forwarded to the leader.
 pub fn request_deadline(headers: &HeaderMap) -> Result<Instant, ApiError> {
     parse_timeout(headers).map(current_deadline)
 }
 
-/// The same for who asks before the first step, such as for whoever shows a token: a body that is still to come has its own time. A
-/// header that cannot be read is refused by what needs it.
+/// The deadline for work before the first step, such as authentication. It does not start the shared deadline, because the body
+/// may still be arriving. An invalid header is ignored here and rejected by the step that needs it.
 pub fn for_authentication(headers: &HeaderMap) -> Instant {
     Instant::now() + parse_timeout(headers).unwrap_or(DEFAULT_TIMEOUT)
 }
@@ -62,8 +62,8 @@ fn current_deadline(timeout: Duration) -> Instant {
     stored.unwrap_or(from_now)
 }
 
-/// The deadline after one more step was done. Who named no time has the usual one again: the group works, and a large document has
-/// many pieces.
+/// Returns the deadline for the next step. If the caller specified no timeout, the default timeout restarts, because the group is
+/// making progress and a large document has many chunks.
 pub fn for_next_step() -> Instant {
     let timeout = SHARED_DEADLINE.try_with(|shared| {
         if shared.timeout.is_none() {

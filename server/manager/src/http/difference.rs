@@ -1,4 +1,5 @@
-//! Versions against each other and against a document, an old version published again, and a version's document.
+//! Handlers that diff a version against another version or a document, roll back to an old version, and export a version's
+//! document.
 
 use std::sync::Arc;
 
@@ -171,7 +172,7 @@ struct DiffRequest {
 }
 
 impl DiffRequest {
-    /// Takes long for large documents.
+    /// Computes the diff. This is slow for large documents.
     fn compare(&self, mut old: Value, mut new: Value) -> api::ConfigurationDiff {
         let declarable = diff::declarable(&old, &new);
         let files = diff::file_diffs(&old, &new, self.hides_secrets, &|file| self.file_text(file));
@@ -269,7 +270,7 @@ pub async fn rollback(
     let prepared = prepare_rollback(&api, &fleet, &headers, &caller.name, &params).await;
     let (publication, warnings) = match prepared {
         Ok(prepared) => prepared,
-        // It may have been done by the first attempt of this request, and be impossible since.
+        // This may be a retry of a rollback that succeeded and would no longer pass the checks.
         Err(error) => match Box::pin(write::previous_result(
             &api,
             &caller,
@@ -328,8 +329,8 @@ async fn prepare_rollback(
             ),
         ));
     }
-    // What was good once may not be any more: the fleet's gateways are others, or the checks stricter. But the way back from a
-    // staged rollout is always open.
+    // Validate the old version again, because the fleet's gateways may have changed or the checks become stricter. The exception
+    // is the version that a staged rollout started from: rolling back to it is always allowed.
     let (warnings, digest) = match state.rollback_target(fleet) == Some(old.number) {
         true => (api::Checked::default(), old.digest),
         false => {
@@ -353,7 +354,7 @@ async fn prepare_rollback(
     Ok((publication, warnings))
 }
 
-/// The version that the caller believes to be the newest: by `If-Match`, as with every publication, or in the body.
+/// The version that the caller believes to be the newest. It comes from `If-Match`, as in any publication, or from the body.
 fn expected_parent(
     headers: &HeaderMap,
     params: &api::RollbackRequest,

@@ -41,7 +41,7 @@ struct Target {
 }
 
 /// Targets for Prometheus (http_sd_configs): managers and nodes
-// Managers and nodes are asked for apart, because only managers want a token.
+// Managers and nodes can be requested separately, because only scraping a manager needs a token.
 #[utoipa::path(
     get,
     path = "/v1/discovery/prometheus",
@@ -79,7 +79,8 @@ pub async fn prometheus(
     Ok(json_response(&view, targets))
 }
 
-/// What this manager speaks, `http` or `https`, all are taken to speak: nobody knows it of the others.
+/// The managers' scrape targets. All are assumed to use this manager's scheme (`http` or `https`), because the others' schemes
+/// are unknown.
 fn manager_targets(state: &ClusterState, scheme: &'static str) -> impl Iterator<Item = Target> {
     state.managers().map(move |manager| Target {
         targets: [manager.http_address.clone()],
@@ -110,7 +111,8 @@ fn node_targets(state: &ClusterState, fleet: Option<&str>) -> impl Iterator<Item
     })
 }
 
-/// A loopback port is another machine's, unless the node as a whole lives on loopback.
+/// Prometheus cannot reach a loopback address on another machine, so such an address counts only if the node also gossips on
+/// loopback.
 fn can_be_scraped(address: &str, node: &NodeRecord) -> bool {
     let loopback = |text: &str| {
         let parsed: Result<SocketAddr, _> = text.parse();

@@ -1,4 +1,4 @@
-//! Documents of versions: packed, unpacked, digested, and without their secrets.
+//! Compresses, decompresses, hashes and redacts the documents of versions.
 
 use std::cell::RefCell;
 
@@ -13,15 +13,16 @@ use super::{
     workers::run_blocking,
 };
 
-/// Of zstd, for what is worth it.
+/// The zstd level for all but small documents.
 const ZSTD_LEVEL: i32 = 1;
-/// Of zstd below [`SMALL`]: without Huffman coding, whose tables cost more time than they save room.
+/// The zstd level for documents below [`SMALL_DOCUMENT_BYTES`]. It skips Huffman coding, whose tables take too long to build for
+/// the space that they save.
 const SMALL_DOCUMENT_ZSTD_LEVEL: i32 = -1;
-/// Bytes.
+/// Documents below this size use the faster compression level.
 const SMALL_DOCUMENT_BYTES: usize = 1_024;
 
 thread_local! {
-    // Contexts that each thread keeps: making one takes longer than a small document needs.
+    // Each thread reuses its zstd contexts, because creating one takes longer than processing a small document.
     static COMPRESSOR: RefCell<Option<zstd::bulk::Compressor<'static>>> = const { RefCell::new(None) };
     static DECOMPRESSOR: RefCell<Option<zstd::bulk::Decompressor<'static>>> = const { RefCell::new(None) };
 }
@@ -91,7 +92,7 @@ fn damaged_version_error(version: &VersionRecord, reason: &str) -> ApiError {
     )
 }
 
-/// The document as viewers get it.
+/// The document with its secrets redacted, for callers with the viewer role.
 pub async fn redacted_document(version: &VersionRecord) -> Result<serde_json::Value, ApiError> {
     let mut document = parse_document(version)?;
     let redact = |document: &mut serde_json::Value| {

@@ -1,4 +1,4 @@
-//! Ids that two living processes use: a copied data directory, or a cloned machine.
+//! Detects ids that two running processes share, because a data directory was copied or a machine was cloned.
 
 use krakend_api as api;
 use krakend_domain::NodeId;
@@ -7,8 +7,8 @@ use krakend_raft::StateView;
 use super::ApiContext;
 use crate::{clock, nodes::DuplicateNodeId};
 
-/// As the sessions with nodes and gossip see them, each id once. Two machines behind one address are told apart by their
-/// sessions, which name where each serves.
+/// All duplicate ids detected by node sessions or by gossip, each listed once. Sessions can distinguish two machines behind one
+/// address, because each reports the address that it serves on.
 fn all_duplicates(api: &ApiContext) -> Vec<DuplicateNodeId> {
     let mut all = api.nodes.sessions.duplicates();
     for gossiped in from_gossip(api) {
@@ -20,7 +20,7 @@ fn all_duplicates(api: &ApiContext) -> Vec<DuplicateNodeId> {
     all
 }
 
-/// The same for one id.
+/// Returns the details if node sessions or gossip have detected that `id` is duplicated.
 pub fn find(api: &ApiContext, id: NodeId) -> Option<DuplicateNodeId> {
     let gossiped = from_gossip(api).find(|duplicate| duplicate.id == id);
     match api.nodes.sessions.duplicate_of(id) {
@@ -43,7 +43,7 @@ fn from_gossip(api: &ApiContext) -> impl Iterator<Item = DuplicateNodeId> {
     })
 }
 
-/// One alarm for each such id.
+/// One alarm for each duplicate id.
 pub fn alarms(api: &ApiContext, view: &StateView) -> Vec<api::Alarm> {
     let state = &view.state;
     let now_ms = clock::group_time_ms(state);

@@ -33,7 +33,7 @@ pub fn by_fleet(state: &ClusterState) -> BTreeMap<&FleetName, FleetEjections<'_>
     fleets
 }
 
-/// One for each fleet.
+/// One alarm for each fleet that has ejected hosts.
 pub fn alarms(state: &ClusterState) -> Vec<api::Alarm> {
     let alarms = by_fleet(state).into_iter().filter_map(|(fleet, hosts)| {
         let since_ms = hosts.values().flatten().map(|it| it.since_ms).min()?;

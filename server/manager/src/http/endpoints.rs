@@ -1,4 +1,4 @@
-//! Which endpoints a version has. Its document is read once.
+//! Extracts and caches the endpoints of versions, so that each document is parsed only once.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -8,10 +8,10 @@ use serde::Deserialize;
 
 use super::document::parse_document;
 
-/// Contents that are remembered; those that nobody asks for go first.
+/// Maximum number of cached documents. The least recently used one is evicted first.
 const MAX_CACHE_ENTRIES: usize = 256;
 
-/// Endpoints by content; `None` of one that cannot be read.
+/// An LRU cache of endpoints by document digest. An unreadable document is cached as `None`.
 #[derive(Debug, Default)]
 pub struct EndpointCache {
     by_digest: BTreeMap<Digest, (u64, Option<Arc<EndpointSet>>)>,
@@ -34,7 +34,7 @@ struct EndpointDefinition {
 impl EndpointCache {
     pub fn get(&mut self, version: &VersionRecord) -> Option<Arc<EndpointSet>> {
         self.access_count += 1;
-        // Another version with the same content may still have its document.
+        // Do not cache a failure for a pruned version: another version with the same digest may still have its document.
         if !version.has_document() && !self.by_digest.contains_key(&version.digest) {
             return None;
         }
@@ -54,7 +54,7 @@ impl EndpointCache {
     }
 }
 
-/// Assumes that anything may have changed if a document cannot be read.
+/// Computes the impact of changing from `old` to `new`. Assumes that anything may have changed if a document cannot be read.
 pub fn impact(old: &VersionRecord, new: &VersionRecord, change: RolloutChange) -> ChangeImpact {
     match (parse_document(old), parse_document(new)) {
         (Ok(old), Ok(new)) => crate::diff::impact(&old, &new, change),
@@ -62,7 +62,7 @@ pub fn impact(old: &VersionRecord, new: &VersionRecord, change: RolloutChange) -
     }
 }
 
-/// As nodes name them in their statistics.
+/// Parses a version's endpoints, named as nodes name them in their statistics.
 fn parse_endpoints(version: &VersionRecord) -> Option<Arc<EndpointSet>> {
     let document = parse_document(version).ok()?;
     let document = coerce_like_krakend(&document);

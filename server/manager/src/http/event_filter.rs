@@ -1,17 +1,19 @@
+//! Filters events by kind and fleet.
+
 use krakend_api::{Event, EventKind};
 
 use super::problem::ApiError;
 
-/// Which events a reader wants: those for which everything holds that was asked for.
+/// Selects the events that a client wants. An event must match all given criteria.
 #[derive(Clone, Debug, Default)]
 pub struct EventFilter {
-    /// Empty: all.
+    /// The kinds to include. An empty list matches every kind.
     kinds: Vec<EventKind>,
     fleet: Option<String>,
 }
 
 impl EventFilter {
-    /// `kinds` are names with commas between them.
+    /// Parses a filter from query parameters. `kinds` is a comma-separated list of names.
     pub fn parse(kinds: Option<&str>, fleet: Option<&str>) -> Result<Self, ApiError> {
         let names = kinds.into_iter().flat_map(|kinds| kinds.split(','));
         Ok(Self {
@@ -30,7 +32,8 @@ impl EventFilter {
     }
 }
 
-/// `other` is what an event of a newer manager is read as, so every unknown name would be taken for it.
+/// Parses an event kind. Unknown names deserialize as `other` for compatibility with newer managers, so they must be rejected
+/// explicitly.
 fn parse_kind(name: &str) -> Result<EventKind, ApiError> {
     match serde_json::from_value(name.into()) {
         Ok(EventKind::Other) if name != "other" => Err(ApiError::bad_request(

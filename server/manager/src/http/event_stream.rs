@@ -1,4 +1,4 @@
-//! The event stream as one reader gets it: events, and in between live figures or the place where it resumes.
+//! One subscriber's stream of Server-Sent Events: the events, interleaved with live statistics or resume markers.
 
 use std::{convert::Infallible, fmt::Write, sync::Arc, time::Duration};
 
@@ -21,24 +21,24 @@ use super::{
 use crate::{clock, group_metrics};
 
 const LIVE_UPDATE_INTERVAL: Duration = Duration::from_secs(2);
-/// Without live figures: so that a connection that is gone is noticed at both ends.
+/// How often a stream without live statistics sends a message, so that both ends notice a dead connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
-/// So many nodes are told with all live figures. More are told with every fifth, for which each has a new sample; that one
-/// of them is gone is told by an event all the same.
+/// Fleets up to this size include the node list in every live update. Larger fleets include it in every fifth, by which time each
+/// node has a new sample. The loss of a node is still reported by an event.
 const MAX_NODES_IN_EACH_UPDATE: usize = 100;
-/// Events that go out in one write, beyond the entry that reaches it.
+/// Target size of one write. The log entry that reaches this size is still sent whole.
 const CHUNK_BYTES: usize = 64 * 1024;
 
-/// Who reads the stream, and what of it.
+/// A client of the event stream, and the data that it subscribed to.
 pub struct EventSubscriber {
     pub caller: ApiCaller,
     pub filter: EventFilter,
-    /// The fleet whose live figures are told, if any are.
+    /// The fleet whose live statistics are sent, if any.
     pub live_fleet: Option<FleetName>,
 }
 
-/// All events of an entry go out in one write; between them, live figures. Nothing is made before the reader has
-/// taken what was made before, so a slow one costs one chunk, and one that takes nothing is hung up on.
+/// Streams events, with live statistics in between. All events of a log entry go out in one write. A chunk is produced only after
+/// the previous one was consumed, so a slow subscriber costs one chunk of memory; a stalled one is disconnected.
 pub fn stream(
     api: Arc<ApiContext>,
     subscriber: EventSubscriber,
@@ -88,15 +88,16 @@ pub fn stream(
 
 enum StreamStep {
     Events(Bytes, (u64, u32)),
-    /// Said before the stream ends.
+    /// A last message to send before the stream ends.
     FinalMessage(Bytes),
     End,
     Wait,
 }
 
-/// What a reader gets next. Holds no state on return, so that a slow one keeps none alive.
+/// Decides what to send next. The result holds no reference to the cluster state, so a slow subscriber does not keep an old state
+/// alive.
 fn next_step(api: &ApiContext, subscriber: &EventSubscriber, after: (u64, u32)) -> StreamStep {
-    // Elsewhere the reader goes on where it was.
+    // A quarantined manager ends the stream. The subscriber can resume on another manager.
     let Ok(StateView { state, .. }) = read::local_view(api) else {
         return StreamStep::End;
     };
@@ -114,7 +115,8 @@ fn next_step(api: &ApiContext, subscriber: &EventSubscriber, after: (u64, u32)) 
     }
 }
 
-/// Whole entries until the chunk is full, and where it ends. It is empty where the reader wants none of them.
+/// Encodes the events of whole log entries until the chunk is full. Returns the text, which is empty if no event matches the
+/// filter, and the id of the last event scanned.
 fn encode_chunk<'a>(
     events: impl Iterator<Item = &'a ClusterEvent>,
     filter: &EventFilter,
@@ -153,7 +155,7 @@ fn sse_message<T: Serialize>(kind: &str, id: Option<(u64, u32)>, data: &T) -> St
     text
 }
 
-/// What is told while nothing happens that the reader wants.
+/// The messages that are sent on each timer tick while there are no matching events.
 async fn periodic_messages(
     api: &ApiContext,
     subscriber: &EventSubscriber,
@@ -175,8 +177,8 @@ async fn periodic_messages(
     Some(text.into())
 }
 
-/// A message without data, which moves on where its reader resumes: behind events that it does not want, and that are
-/// forgotten some day.
+/// A message with an id and no data. It advances the subscriber's resume position past filtered events, which will eventually be
+/// pruned.
 fn resume_marker((index, position): (u64, u32)) -> String {
     match position {
         u32::MAX => format!("id: {index}\n\n"),
@@ -184,7 +186,8 @@ fn resume_marker((index, position): (u64, u32)) -> String {
     }
 }
 
-/// `None` where this manager's state is not to be believed.
+/// Builds the `heartbeat` and `live` messages. Returns `None` if this manager is quarantined, because its state cannot be
+/// trusted.
 async fn live_messages(api: &ApiContext, fleet: &FleetName, tick_count: u32) -> Option<String> {
     let (observed, metrics) = tokio::join!(
         group::observed_status(api),

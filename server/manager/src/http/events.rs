@@ -1,4 +1,4 @@
-//! What happened, as a list and as a stream that can be resumed on any manager.
+//! Serves events, as a list or as a stream that can be resumed on any manager.
 
 use std::sync::Arc;
 
@@ -97,7 +97,7 @@ pub async fn events(
         return Ok(json_response(&view, body));
     }
     if !has_live && require_known_fleet(&read::local_view(&api)?.state, fleet.as_ref()).is_err() {
-        // Another manager may have made it a moment ago.
+        // The fleet may just have been created through another manager.
         require_known_fleet(&read_state(&api, &read, &[]).await?.state, fleet.as_ref())?;
     }
     let live = has_live.then(|| fleet.unwrap_or_else(FleetName::default_fleet));
@@ -125,7 +125,7 @@ pub async fn events(
     Ok((headers, body).into_response())
 }
 
-/// Refuses a fleet that neither is nor was: who waits for its events would wait for ever.
+/// Rejects a fleet that neither exists nor appears in any event, because a subscriber would wait for its events forever.
 fn require_known_fleet(state: &ClusterState, fleet: Option<&FleetName>) -> Result<(), ApiError> {
     let Some(fleet) = fleet else { return Ok(()) };
     let has_events = || {
@@ -142,7 +142,8 @@ fn require_known_fleet(state: &ClusterState, fleet: Option<&FleetName>) -> Resul
     }
 }
 
-/// Where the page before ended. What is no cursor is refused for the stream as well, which has no pages.
+/// Parses the cursor, which marks the end of the previous page. An invalid cursor is rejected even for the stream, which has no
+/// pages.
 fn parse_cursor(query: &EventsQuery) -> Result<(u64, u32), ApiError> {
     let Some(cursor) = query.cursor.as_deref() else {
         return Ok((u64::MAX, u32::MAX));
@@ -178,7 +179,7 @@ fn history_page(
     }
 }
 
-/// After which event the stream begins. A manager that has not come that far yet waits for it.
+/// Returns the id of the event after which the stream starts. A manager that has not applied that index yet catches up first.
 async fn start_position(
     api: &ApiContext,
     query: &EventsQuery,
@@ -211,7 +212,7 @@ async fn start_position(
     }
 }
 
-/// `INDEX` or `INDEX.POSITION`.
+/// Parses an event id of the form `INDEX` or `INDEX.POSITION`.
 pub fn parse_event_id(id: &str) -> Option<(u64, u32)> {
     match id.split_once('.') {
         Some((index, position)) => Some((index.parse().ok()?, position.parse().ok()?)),
@@ -219,14 +220,14 @@ pub fn parse_event_id(id: &str) -> Option<(u64, u32)> {
     }
 }
 
-/// Oldest index after which a reader can go on. Who has read events of a group that was restored or recovered since may
-/// have seen some that never happened in this one, and reads the state anew.
+/// The oldest index after which a subscriber can resume. It cannot resume across a restore or recovery, because it may have seen
+/// events that are not in the new history, and must reload the state instead.
 fn oldest_resumable_index(state: &ClusterState) -> u64 {
     let before_epoch = state.epoch_start_index().saturating_sub(1);
     state.oldest_event_index().max(before_epoch)
 }
 
-/// Whether something after `after` is no longer kept, or not what the reader has seen.
+/// Whether events following `after` were pruned, or the history was replaced by a restore or recovery since then.
 pub fn cannot_resume(state: &ClusterState, after: (u64, u32)) -> bool {
     let oldest = oldest_resumable_index(state);
     after.0 < oldest || (after.0 == oldest && oldest > 0 && after.1 != u32::MAX)

@@ -1,4 +1,4 @@
-//! Which commands and formats the group may use, and the operator's consent to newer ones.
+//! Handlers that show and raise the feature level, which determines the commands and formats that the group may use.
 
 use std::sync::Arc;
 
@@ -67,7 +67,7 @@ pub async fn show(
 }
 
 /// Raise the feature level; 409 while a voter does not support it. There is no way back
-// The leader refuses it, too, while a voter has not answered.
+// The leader also rejects the request while any voter has not reported its supported level.
 #[utoipa::path(
     post,
     path = "/v1/feature-level",
@@ -90,7 +90,7 @@ pub async fn raise(
     };
     let fingerprint: [&[u8]; 2] = [b"POST feature level", &body];
     let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
-    // One that is reached already changes nothing.
+    // Requesting a level that the group has already reached changes nothing.
     let current = api.group.inspect(|state| state.meta().feature_level);
     let level = params.level.max(current);
     let body = api::FeatureLevelRaised { level };

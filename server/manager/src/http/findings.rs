@@ -1,4 +1,4 @@
-//! What a check found, as the API tells it, with the word of a KrakenD that would serve the document.
+//! Converts validation findings to API types, and merges in the result of KrakenD's own check.
 
 use axum::{
     Json,
@@ -29,7 +29,7 @@ pub struct CheckQuery {
     pub expect: Option<String>,
 }
 
-/// The report with what one of the fleet's own KrakenDs says.
+/// Runs KrakenD's own check on one of the fleet's nodes and merges the result into the report.
 pub async fn run_krakend_check(
     api: &ApiContext,
     fleet: &FleetName,
@@ -43,12 +43,13 @@ pub async fn run_krakend_check(
     if check_result.rejection.is_none() || body.len() < LARGE_DOCUMENT_BYTES {
         return Ok(report.merge_krakend_check(body, &check_result));
     }
-    // Its words are looked for in the document.
+    // Merging searches the large document for the text of KrakenD's error, so it runs on the blocking pool.
     let body = Bytes::copy_from_slice(body);
     run_blocking(move || report.merge_krakend_check(&body, &check_result)).await
 }
 
-/// Only a warning, because the publication may come with options that lift the bar.
+/// Warns if this content has already failed a rollout. It is not an error, because the publication may come with options that
+/// allow the content.
 pub fn warn_of_failed_content(
     api: &ApiContext,
     fleet: &FleetName,
@@ -75,7 +76,7 @@ pub fn warn_of_failed_content(
     report.summary.splice(0..0, warning.summary);
 }
 
-/// Everything found, place by place and by kind.
+/// Converts a report to its API form: each individual finding, and a summary by kind.
 pub fn to_api_report(report: &ConfigReport) -> api::Checked {
     let summary = report.summary.iter().map(|kind| api::FindingSummary {
         first: finding(&kind.first),
@@ -104,7 +105,7 @@ pub fn check_response(report: &ConfigReport, query: &CheckQuery) -> Response {
     Json(body).into_response()
 }
 
-/// The answer to a document that is refused.
+/// The 422 error for an invalid document, with its findings.
 pub fn invalid_configuration_error(report: &ConfigReport) -> ApiError {
     let checked = to_api_report(report);
     let first = checked.findings.iter().find(|it| it.severity == "error");

@@ -1,5 +1,5 @@
-//! What the fleets have served, as counters and histograms that never go back: every manager shows the same, so a
-//! query takes the `max` over them.
+//! Exports the fleets' traffic as monotonic counters and histograms. Every manager reports the same values, so queries should
+//! take the `max` across managers.
 
 use std::fmt::Write;
 
@@ -8,7 +8,7 @@ use krakend_domain::{
     WindowTier,
 };
 
-/// Endpoints and backends of all fleets together.
+/// Maximum number of endpoints and backends that are exported, across all fleets.
 const MAX_SERIES: usize = 10_000;
 
 struct FleetTotals {
@@ -26,7 +26,7 @@ struct LabelledSeries {
     merged: MergedSeries,
 }
 
-/// Adds the families to a page that ends with `# EOF`.
+/// Adds the fleet metrics to an OpenMetrics page, before its closing `# EOF`.
 pub fn append(page: &mut String, state: &ClusterState) {
     let end = "# EOF\n";
     if page.ends_with(end) {
@@ -45,7 +45,7 @@ pub fn append(page: &mut String, state: &ClusterState) {
     page.push_str(end);
 }
 
-/// What is folded into the fleet's total, and the minutes that are not yet.
+/// Sums the fleet's running total and the minute windows that have not been folded into it yet.
 fn fleet_totals(
     state: &ClusterState,
     fleet: &FleetRecord,
@@ -119,7 +119,7 @@ fn write_ejection_family(page: &mut String, state: &ClusterState) {
     }
 }
 
-/// As OpenMetrics wants label values.
+/// Escapes a label value as OpenMetrics requires.
 fn escape_label_value(text: &str) -> String {
     text.replace('\\', "\\\\")
         .replace('"', "\\\"")
@@ -143,7 +143,7 @@ fn write_sample(page: &mut String, name: &str, labels: &str, value: impl std::fm
 fn write_status_classes(page: &mut String, name: &str, labels: &str, merged: &MergedSeries) {
     for class in 1..=5 {
         let count = merged.class(class);
-        // What never happened is shown for fleets, whose graphs then begin at zero.
+        // Zero counts are omitted for endpoints but exported for fleets, so that fleet graphs start at zero.
         if count > 0 || !labels.contains("endpoint=") {
             write_sample(page, name, &format!("{labels},code=\"{class}xx\""), count);
         }
@@ -275,7 +275,7 @@ fn write_backend_families(page: &mut String, fleets: &[FleetTotals]) {
     ] {
         write_family_header(page, name, "counter", help);
         for (fleet, it) in all() {
-            // What nobody counted is absent, not zero.
+            // If the gateway does not count timeouts, omit the sample rather than report zero.
             let count = match id == PackedSeries::TIMEOUTS {
                 true => it.merged.timeouts(fleet.counts_timeouts),
                 false => Some(it.merged.counter(id)),

@@ -59,7 +59,8 @@ pub async fn list(
     ))
 }
 
-/// `back`: the version to which each fleet would go back. `well`: those that need not.
+/// Builds one page of the fleet list. `rollback_targets` holds the version that each fleet would roll back to, and
+/// `healthy_fleets` the fleets that need no rollback.
 fn page(
     state: &ClusterState,
     (rollback_targets, healthy_fleets): (&BTreeMap<FleetName, u64>, &BTreeSet<FleetName>),
@@ -67,7 +68,7 @@ fn page(
 ) -> api::FleetList {
     let (page, next_cursor) = query.page(state.fleets(), |fleet| fleet.name.to_string());
     let fleets = page.into_iter().map(|fleet| api::Fleet {
-        // `back` may be a second old.
+        // `rollback_targets` is cached and may be a second old.
         roll_back_to: match state.serving_version(&fleet.name) {
             serving if serving != fleet.newest => Some(serving),
             _ => rollback_targets.get(&fleet.name).copied(),

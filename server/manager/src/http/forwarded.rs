@@ -1,4 +1,4 @@
-//! Where a request came from when there are proxies in front.
+//! Determines the client's address behind reverse proxies.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -8,9 +8,9 @@ use crate::settings::IpNetwork;
 
 const FORWARDED_FOR: &str = "x-forwarded-for";
 
-/// The address that asked. `X-Forwarded-For` is read from its end, and as far as trusted proxies wrote it: what stands before that
-/// anybody may have made up. `Forwarded` is not read, because a proxy that writes one of the two headers passes the other on as
-/// the client sent it.
+/// Returns the client's IP address. `X-Forwarded-For` is read from right to left, and only as far as trusted proxies wrote it,
+/// because earlier entries can be forged. `Forwarded` is ignored, because a proxy that writes one of the two headers passes the
+/// other on as the client sent it.
 pub fn client_ip(peer: IpAddr, headers: &HeaderMap, trusted: &[IpNetwork]) -> IpAddr {
     let is_trusted = |address| trusted.iter().any(|network| network.contains(address));
     let mut client = peer.to_canonical();
@@ -25,7 +25,7 @@ pub fn client_ip(peer: IpAddr, headers: &HeaderMap, trusted: &[IpNetwork]) -> Ip
     client
 }
 
-/// Some proxies add the port.
+/// Parses one `X-Forwarded-For` entry. Some proxies append a port.
 fn parse_hop(hop: &str) -> Option<IpAddr> {
     let with_port = || hop.parse().map(|address: SocketAddr| address.ip());
     let address = hop.parse().or_else(|_| with_port()).ok()?;
@@ -59,16 +59,16 @@ mod tests {
             ("::ffff:10.0.0.1", &["198.51.100.7:4711"], "198.51.100.7"),
             ("fd00::1", &["[2001:db8::7]:4711"], "2001:db8::7"),
             ("10.0.0.1", &[], "10.0.0.1"),
-            // Not through a proxy of ours.
+            // The peer is not a trusted proxy.
             ("203.0.113.9", &["198.51.100.7"], "203.0.113.9"),
-            // What the client made up stands in front.
+            // Entries forged by the client come first and are ignored.
             ("10.0.0.1", &["10.9.9.9, 198.51.100.7"], "198.51.100.7"),
             (
                 "10.0.0.1",
                 &["1.1.1.1", "198.51.100.7, 10.0.0.2"],
                 "198.51.100.7",
             ),
-            // Everything within the network: the first that is known.
+            // If all hops are trusted, the earliest one that can be traced is the client.
             ("10.0.0.1", &["10.0.0.3, 10.0.0.2"], "10.0.0.3"),
             ("10.0.0.1", &["198.51.100.7, unknown, 10.0.0.2"], "10.0.0.2"),
         ] {

@@ -1,3 +1,5 @@
+//! Handlers for the liveness and readiness probes, the group's status and the list of managers.
+
 use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -18,13 +20,13 @@ use super::{
 };
 use crate::{backups, clock, control, epoch, group_metrics};
 
-/// A leader that does not say within this what it knows of the others is left out of the answer.
+/// How long to wait for the leader's view of the members before responding without it.
 const LEADER_STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a follower may be without its leader's heartbeat before it no longer counts as ready.
 const MAX_READY_STALENESS_MS: u64 = 5_000;
 
-/// What the status shows of the state.
+/// The topics whose changes affect the status response.
 const STATUS_TOPICS: [WatchTopic; 5] = [
     WatchTopic::Managers,
     WatchTopic::Nodes,
@@ -115,7 +117,7 @@ pub async fn status(
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let view = read_state(&api, &read, &STATUS_TOPICS).await?;
-    // With it the leader tells what is wrong with managers.
+    // Fetching the leader's metrics also refreshes the managers' alarms.
     let (observed, _) = tokio::join!(
         observed_status(&api),
         group_metrics::current_metrics(&api.metrics)
@@ -149,7 +151,7 @@ pub async fn managers(
     Ok(json_response(&view, body))
 }
 
-/// The members with what only the leader knows of them.
+/// The group's status, including the details about members that only the leader knows.
 pub async fn observed_status(api: &ApiContext) -> GroupStatus {
     api.group.observed_status(LEADER_STATUS_TIMEOUT).await
 }
@@ -184,7 +186,7 @@ fn to_api_manager(
     metrics: group_metrics::MemberMetrics,
 ) -> api::Manager {
     let record = view.state.manager(member.id);
-    // Without a leader this manager's own calls tell.
+    // Without a leader, infer reachability from this manager's own calls to the member.
     let is_failing = view.leader.is_none() && member.last_error.is_some();
     let role = if view.leader == Some(member.id) {
         api::ManagerRole::Leader
@@ -329,7 +331,7 @@ mod tests {
         let lost = render(&view, Some("connection refused"));
         assert_eq!(lost.role, api::ManagerRole::Unreachable);
         assert_eq!(lost.last_error.as_deref(), Some("connection refused"));
-        // Then the leader says who answers.
+        // Once there is a leader, only its view determines reachability.
         view.leader = Some(Uuid::from_u128(1));
         let role = render(&view, Some("connection refused")).role;
         assert_eq!(role, api::ManagerRole::Follower);

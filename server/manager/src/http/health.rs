@@ -1,4 +1,4 @@
-//! What is wrong with the traffic, as alarms. Decided by `krakend_domain::examine`; here it gets its words.
+//! Alarms about unhealthy traffic. `krakend_domain::check_health` detects the problems, and this module formats the messages.
 
 use std::{
     cell::RefCell,
@@ -16,19 +16,20 @@ use krakend_domain::{
 use super::{ApiContext, endpoints::EndpointCache};
 use crate::clock;
 
-/// Statistics that were not passed on for so long are an alarm.
+/// An alarm is raised when the export of statistics lags by this much.
 const MAX_EXPORT_LAG_MS: u64 = 5 * MINUTE_MS;
 
-/// Looking takes at most such a part of the time: many versions of many endpoints are much to read.
+/// The refresh interval is at least this multiple of the last evaluation's duration, because evaluating many versions with many
+/// endpoints is expensive.
 const REFRESH_INTERVAL_FACTOR: u32 = 20;
 
-/// What was found a moment ago: every open page and every poll asks for it.
+/// Caches the latest health evaluation, because every open dashboard and every poll needs it.
 #[derive(Debug, Default)]
 pub struct HealthCache(Mutex<HealthSnapshot>);
 
 #[derive(Debug, Default)]
 struct HealthSnapshot {
-    /// When to look again.
+    /// When the snapshot must be recomputed.
     refresh_at: Option<Instant>,
     /// The state's generation when it was examined: a rollback right after a publication must not get the earlier target.
     generation: u64,
@@ -38,17 +39,17 @@ struct HealthSnapshot {
     endpoints: EndpointCache,
 }
 
-/// Requests that fail or stay away, gateways that restart, nodes and exports that are silent.
+/// Alarms for failing requests, drops in traffic, restarting gateways, nodes that send no statistics and a lagging export.
 pub fn alarms(api: &ApiContext, state: &ClusterState) -> Vec<api::Alarm> {
     with_snapshot(api, state, |snapshot| snapshot.alarms.clone())
 }
 
-/// The version that each fleet would go back to: the last that served well.
+/// The version that each fleet would roll back to: its last healthy one.
 pub fn rollback_targets(api: &ApiContext, state: &ClusterState) -> BTreeMap<FleetName, u64> {
     with_snapshot(api, state, |snapshot| snapshot.rollback_targets.clone())
 }
 
-/// Fleets whose newest version serves well.
+/// The fleets whose newest version is healthy.
 pub fn healthy_fleets(api: &ApiContext, state: &ClusterState) -> BTreeSet<FleetName> {
     with_snapshot(api, state, |snapshot| snapshot.healthy_fleets.clone())
 }
@@ -92,7 +93,7 @@ fn to_alarm(
     rollback_target: Option<&u64>,
 ) -> api::Alarm {
     let fleet = &finding.fleet;
-    // The subject first: narrow places show the beginning alone.
+    // Each message starts with its subject, because narrow displays truncate it.
     let (kind, message) = match &finding.symptom {
         HealthSymptom::Fleet {
             requests,
@@ -232,7 +233,7 @@ fn to_alarm(
     }
 }
 
-/// With which version it began, and the way back, if there is one.
+/// Names the version with which the problem began, and the rollback command if there is a version to roll back to.
 fn format_rollback_hint(fleet: &FleetName, version: u64, rollback_target: Option<&u64>) -> String {
     let message = format!("it began with v{version}");
     let fleet_flag = match *fleet == FleetName::default_fleet() {
@@ -244,14 +245,14 @@ fn format_rollback_hint(fleet: &FleetName, version: u64, rollback_target: Option
     })
 }
 
-/// `11.5 % of requests fail (230 of 2,000)`.
+/// Formats a failure rate, such as `11.5 % of requests fail (230 of 2,000)`.
 fn format_failure_rate(failed: u64, total: u64, noun: &str) -> String {
     let percent = percent(failed, total);
     let (failed, total) = (format_thousands(failed), format_thousands(total));
     format!("{percent} % of {noun} fail ({failed} of {total})")
 }
 
-/// `11.5 % of 2,000`.
+/// Formats a share of a total, such as `11.5 % of 2,000`.
 fn format_share(count: u64, total: u64) -> String {
     format!("{} % of {}", percent(count, total), format_thousands(total))
 }
@@ -262,7 +263,7 @@ fn percent(count: u64, total: u64) -> String {
     percent.strip_suffix(".0").unwrap_or(&percent).to_owned()
 }
 
-/// `1,234,567`.
+/// Formats a number with thousands separators, such as `1,234,567`.
 fn format_thousands(number: u64) -> String {
     let digits = number.to_string();
     let mut out = String::new();
@@ -280,7 +281,7 @@ fn node_name(state: &ClusterState, id: NodeId) -> String {
     name.map_or_else(|| id.to_prefixed_string(), Into::into)
 }
 
-/// Minutes that should have been passed on and were not.
+/// Raises an alarm if the export of statistics to InfluxDB is overdue.
 fn export_lag_alarm(state: &ClusterState, now: u64) -> Option<api::Alarm> {
     let meta = state.series_meta();
     let since_ms = match meta.exported_until_ms {

@@ -1,5 +1,5 @@
-//! HTTPS on the port of the web interface: the operator's certificate, read anew when its files change, or one that the
-//! group's authority signs.
+//! HTTPS for the API and the dashboard. It uses either the operator's certificate, which is reloaded when its files change, or
+//! one issued by the group's CA.
 
 use std::{
     path::Path,
@@ -28,19 +28,20 @@ use super::{
 };
 use crate::{clock, exit::StartupSettingsError, settings::HttpsSettings, trust::HttpsCa};
 
-/// Files and the group's authority are looked at so often.
+/// How often the certificate files and the group's CA are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
-/// A made certificate is made anew when the clock says so much more or less: long before it ends, and after the clock was set.
+/// A generated certificate is reissued when the clock has moved this far in either direction. That renews it long before it
+/// expires, and also after the clock is reset.
 const REISSUE_INTERVAL_MS: u64 = 24 * 3_600_000;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Handshakes at a time, on each thread.
+/// Maximum number of concurrent TLS handshakes per thread.
 const MAX_HANDSHAKES: usize = 512;
 /// First byte of a TLS handshake.
 const TLS_HANDSHAKE_BYTE: u8 = 22;
-/// Beside the data: the authorities of made certificates, for `--ca-file`.
+/// The file in the data directory that holds the CAs of generated certificates, for use with `--ca-file`.
 const CA_FILE: &str = "https-ca.pem";
 
-/// What the port shows, exchanged while it runs.
+/// The listener's TLS configuration, which can be replaced while it is serving.
 #[derive(Debug)]
 pub struct ReloadableTlsConfig {
     current: RwLock<Arc<ServerConfig>>,
@@ -57,17 +58,17 @@ impl ReloadableTlsConfig {
     }
 }
 
-/// Certificate and key as text.
+/// A certificate chain and its private key, in PEM.
 #[derive(PartialEq)]
 struct CertificatePem {
     chain_pem: String,
     key_pem: zeroize::Zeroizing<String>,
 }
 
-/// The certificate to be shown, looked after from now on.
+/// Loads the server certificate and spawns a task that keeps it up to date.
 ///
 /// # Errors
-/// The files cannot be read or used: settings that are wrong.
+/// Returns a settings error if the files cannot be read or used.
 pub fn load_tls_config(api: &Arc<ApiContext>) -> anyhow::Result<Arc<ReloadableTlsConfig>> {
     let pem = load_certificate(api)?;
     let config =
@@ -79,7 +80,7 @@ pub fn load_tls_config(api: &Arc<ApiContext>) -> anyhow::Result<Arc<ReloadableTl
     Ok(tls_config)
 }
 
-/// A thread's connections after their handshakes.
+/// Spawns this thread's TLS acceptor. The returned channel yields connections whose handshake is complete.
 pub(super) fn spawn_acceptor(
     api: &Arc<ApiContext>,
     (incoming, limiter): (WorkerListener, ConnectionLimiter),
@@ -112,7 +113,7 @@ fn load_certificate(api: &ApiContext) -> anyhow::Result<CertificatePem> {
     }
 }
 
-/// A certificate for the names by which this manager is reached.
+/// Issues a certificate for the host names and addresses by which this manager is reached.
 fn issue_certificate(api: &ApiContext) -> anyhow::Result<CertificatePem> {
     let settings = &api.settings;
     let mut names = vec!["localhost".to_owned(), "127.0.0.1".into(), "::1".into()];
@@ -161,7 +162,7 @@ fn build_server_config(pem: &CertificatePem) -> anyhow::Result<ServerConfig> {
     Ok(config)
 }
 
-/// What is wrong with new files is said once, and the old certificate stays.
+/// Reloads or reissues the certificate when needed. If that fails, the error is logged once and the old certificate stays in use.
 async fn reload_loop(
     api: Arc<ApiContext>,
     tls_config: Arc<ReloadableTlsConfig>,
@@ -230,14 +231,14 @@ async fn accept_loop(
                 () = slot.evicted() => None,
             };
             if let Some(tls_stream) = tls_stream {
-                // Nobody takes it when the manager stops.
+                // The receiver is gone if the manager is shutting down.
                 let _ = sender.send((tls_stream, address, slot)).await;
             }
         });
     }
 }
 
-/// A caller who speaks plain HTTP is told so, in words.
+/// Performs the TLS handshake. A client that sends plain HTTP gets a 400 response that says to use HTTPS.
 async fn tls_handshake(
     mut stream: TcpStream,
     acceptor: TlsAcceptor,

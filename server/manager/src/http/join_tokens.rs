@@ -1,4 +1,4 @@
-//! Tokens by which nodes join a fleet, and managers the group.
+//! Handlers for join tokens, with which nodes join a fleet and managers join the group.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -53,7 +53,7 @@ fn default_fleet() -> String {
     "default".into()
 }
 
-/// Seconds for which a join token is good where nothing is said.
+/// The default lifetime of a join token, in seconds.
 pub fn default_ttl() -> u64 {
     3_600
 }
@@ -105,26 +105,26 @@ pub async fn create(
     Ok(issued.written.with_headers(response))
 }
 
-/// Whom a join token is to let in, and for how long.
+/// The role, fleet and limits of a join token to be issued.
 pub struct JoinTokenSpec {
     pub role: JoinRole,
-    /// The fleet that nodes join by it.
+    /// The fleet that nodes join with this token.
     pub fleet: FleetName,
     pub ttl_s: u64,
     pub max_uses: u32,
 }
 
-/// A join token that was made by this request, or by an earlier one under the same key.
+/// A join token issued by this request, or by an earlier one with the same idempotency key.
 pub struct IssuedJoinToken {
     pub token: JoinToken,
     pub expires_at: String,
     pub written: CommittedWrite,
 }
 
-/// Makes a join token. `request` is what [`write::propose`] takes.
+/// Issues a join token. See [`write::propose`] for `fingerprint`.
 ///
 /// # Errors
-/// As any write; and where an earlier request made the token and its text cannot be had again.
+/// Fails like any write, or if an earlier request issued the token and its text can no longer be derived.
 pub async fn issue(
     api: &ApiContext,
     caller: &ApiCaller,
@@ -156,7 +156,8 @@ pub async fn issue(
     })
 }
 
-/// The token that an earlier request made: whichever secret it derives from, that one is still held or not.
+/// Derives the token that an earlier request issued. This works only while the manager still holds the group secret that the
+/// token was derived from.
 async fn rederive_token(
     api: &ApiContext,
     headers: &HeaderMap,
@@ -205,7 +206,8 @@ pub async fn list(
     Ok(json_response(&view, body))
 }
 
-/// When each was made, by its id. Its record does not say; the audit trail does, as far as it reaches back.
+/// The creation time of each join token, by id. Token records do not store it, so it comes from the audit trail, as far back as
+/// that reaches.
 fn creation_times(state: &ClusterState) -> BTreeMap<&str, Millis> {
     let records = state.audit();
     let creations =

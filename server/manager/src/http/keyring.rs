@@ -1,4 +1,4 @@
-//! The gossip key ring: install a key, put it into use, remove another, while everything runs.
+//! Handlers that install, activate and remove gossip keys without downtime.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ use crate::clock::rfc3339;
 
 const INITIAL_KEY_NAME: &str = "initial";
 
-/// Nodes that are listed by name.
+/// Maximum number of nodes that are listed by name.
 const MAX_LISTED_NODES: usize = 20;
 
 #[derive(Deserialize, Default, ToSchema)]
@@ -93,7 +93,7 @@ fn keyring_status(api: &ApiContext, state: &ClusterState) -> api::KeyringStatus 
 }
 
 /// Install a gossip key: all members accept it, none signs with it yet
-// The salt is drawn here, once; a repeated request is answered with what the first one made.
+// The random salt is generated here, once. A retried request gets the key that the first attempt created.
 #[utoipa::path(
     post,
     path = "/v1/keyring",
@@ -130,9 +130,10 @@ pub async fn install(
     let command = Command::InstallGossipKey(record);
     let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
     let installed = match written.replayed {
-        // This manager may not have applied it yet, so its state is not asked.
+        // Do not read the key from the local state, which may not have applied the entry yet.
         false => Some(id.to_string()),
-        // A repeated request did not install what was drawn for it, but what the audit trail says of the first.
+        // A replayed request did not install the key generated above. The audit trail names the key that the first attempt
+        // installed.
         true => {
             let state = api.group.stale().state;
             let mut trail = state.audit_from(written.index);

@@ -1,3 +1,5 @@
+//! Handlers that show, verify, install and remove the licence.
+
 use std::sync::Arc;
 
 use axum::{
@@ -61,7 +63,8 @@ pub async fn show(
 }
 
 /// Install a licence
-// Verified by the managers before it is proposed: no replica decides by a key that only it has.
+// The managers verify the licence before it is proposed, so that applying the entry never depends on a key that only some
+// replicas have.
 #[utoipa::path(
     put,
     path = "/v1/license",
@@ -82,7 +85,7 @@ pub async fn install(
     let verified = match licensing::collect_votes(&api.licensing, &install.token).await {
         Ok(verified) => verified,
         Err(error) => {
-            // A retry of what was installed is answered even when the licence has run out meanwhile.
+            // A retry of a successful installation gets its original response, even if the licence has since expired.
             let replayed = write::previous_result(&api, &caller, &headers, &fingerprint).await;
             return installed_response(&replayed.ok_or_else(|| install_error(&api, &error))??);
         }
@@ -143,7 +146,8 @@ fn parse_body(body: &[u8]) -> Result<Install, ApiError> {
     })
 }
 
-/// Without a leader this manager has not asked enough others to refuse anything.
+/// The error for a failed verification. Without a leader, this manager cannot have consulted enough others to call the licence
+/// invalid, so it reports the missing leader instead.
 fn install_error(api: &ApiContext, error: &LicenseVoteError) -> ApiError {
     match api.group.stale().leader {
         Some(_) => invalid_license_error(error),
@@ -159,7 +163,7 @@ fn invalid_license_error(error: &LicenseVoteError) -> ApiError {
     )
 }
 
-/// As it was when it was installed, so that a retry gets the same answer.
+/// Describes the licence as of its installation, so that a retry gets the same response.
 fn installed_response(written: &write::CommittedWrite) -> Result<Response, ApiError> {
     let CommandOutput::LicenseInstalled {
         claims,

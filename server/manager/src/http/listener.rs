@@ -1,4 +1,4 @@
-//! A reader that takes nothing is hung up on: its connection would stay for ever otherwise.
+//! The HTTP listener. It disconnects clients that stop reading, whose connections would otherwise stay open forever.
 
 use std::{
     io::{self, IoSlice},
@@ -33,17 +33,16 @@ use tokio_rustls::server::TlsStream;
 
 use super::workers::WorkerListener;
 
-/// How long a connection may take nothing of what is sent.
+/// How long a connection may make no progress in sending a response or receiving a request body.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What the kernel keeps of an answer that is not taken, in bytes: with its own measure a thousand readers that take
-/// nothing would cost gigabytes.
+/// The size of the socket's send buffer. With the kernel's automatic sizing, a thousand stalled clients would cost gigabytes.
 const SEND_BUFFER_BYTES: u32 = 128 * 1024;
 
 /// Listens on `host:port`.
 ///
 /// # Errors
-/// No address of the name can be listened on; the last one's error.
+/// Returns the last error if none of the host's addresses can be bound.
 pub async fn bind(address: &str) -> io::Result<TcpListener> {
     let mut last_error = None;
     for address in tokio::net::lookup_host(address).await? {
@@ -61,13 +60,13 @@ fn bind_one(address: SocketAddr) -> io::Result<TcpListener> {
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
     socket.set_reuseaddr(true)?;
-    // Connections inherit it.
+    // Accepted connections inherit the buffer size.
     socket.set_send_buffer_size(SEND_BUFFER_BYTES)?;
     socket.bind(address)?;
     socket.listen(1_024)
 }
 
-/// Accepts connections whose writes may not stall, and which may not rest for ever.
+/// A listener whose connections are closed if their writes stall or they stay idle for too long.
 pub struct HttpListener {
     source: ConnectionSource,
     address: SocketAddr,
@@ -76,15 +75,15 @@ pub struct HttpListener {
 
 enum ConnectionSource {
     Plain(WorkerListener, ConnectionLimiter),
-    /// After their handshakes.
+    /// Connections whose TLS handshake is complete.
     Tls(mpsc::Receiver<AcceptedConnection>),
 }
 
-/// A connection, who is at its other end, and its place.
+/// A connection, its peer's address and its slot in the connection limiter.
 pub type AcceptedConnection = (MaybeTlsStream, SocketAddr, Arc<ConnectionSlot>);
 
 impl HttpListener {
-    /// `dropped` counts the readers that were hung up on.
+    /// Creates a listener for plain HTTP. `dropped` counts the clients that were disconnected for not reading.
     pub(super) fn plain(
         incoming: WorkerListener,
         limiter: ConnectionLimiter,
@@ -97,7 +96,7 @@ impl HttpListener {
         }
     }
 
-    /// The connections of a listener at `address` whose handshakes are done elsewhere.
+    /// Creates a listener for TLS connections to `address`, whose handshakes are done by other tasks.
     pub fn tls(
         connections: mpsc::Receiver<AcceptedConnection>,
         address: SocketAddr,
@@ -119,13 +118,14 @@ impl Listener for HttpListener {
         let (connection, address, slot) = match &mut self.source {
             ConnectionSource::Plain(incoming, limiter) => {
                 let (stream, address) = incoming.accept().await;
-                // Without it small answers wait for an acknowledgement; that it fails is no reason to refuse.
+                // Without `TCP_NODELAY`, small responses wait for an ACK. A failure to set it is no reason to reject the
+                // connection.
                 let _ = stream.set_nodelay(true);
                 (MaybeTlsStream::Plain(stream), address, limiter.admit())
             }
             ConnectionSource::Tls(connections) => match connections.recv().await {
                 Some(accepted) => accepted,
-                // The manager stops.
+                // The manager is shutting down.
                 None => std::future::pending().await,
             },
         };
@@ -141,11 +141,11 @@ impl Listener for HttpListener {
     }
 }
 
-/// Who is at the other end of a connection.
+/// Information about the client end of a connection.
 #[derive(Clone, Debug)]
 pub struct PeerInfo {
     pub address: SocketAddr,
-    /// The place of the connection.
+    /// The connection's slot in the connection limiter.
     pub slot: Option<Arc<ConnectionSlot>>,
 }
 
@@ -158,7 +158,7 @@ impl Connected<IncomingStream<'_, HttpListener>> for PeerInfo {
     }
 }
 
-/// A connection rests when no answer is on its way: an event stream is one for as long as it lasts.
+/// Middleware that marks the connection as busy until the response body ends, so that an open event stream never counts as idle.
 pub async fn track_active_request(request: Request, next: Next) -> Response {
     let peer = request.extensions().get::<ConnectInfo<PeerInfo>>();
     let slot = peer.and_then(|peer| peer.0.slot.as_ref());
@@ -261,11 +261,11 @@ impl AsyncWrite for MaybeTlsStream {
     }
 }
 
-/// Fails a write that has made no progress for a while.
+/// A stream wrapper that fails a write that makes no progress within `timeout`.
 pub struct WriteTimeoutStream<T> {
     inner: T,
     timeout: Duration,
-    /// Runs while a write waits.
+    /// The timer that runs while a write is blocked.
     timer: Option<Pin<Box<Sleep>>>,
     dropped: Arc<AtomicU64>,
 }
@@ -372,7 +372,7 @@ mod tests {
         let reader = tokio::spawn(async move {
             let mut buffer = [0; 64];
             for _ in 0..12 {
-                // Slower than the limit in all, quicker at each step.
+                // The total time exceeds the timeout, but each single pause is shorter.
                 tokio::time::sleep(STALL_TIMEOUT / 10).await;
                 client.read_exact(&mut buffer).await.expect("written");
             }

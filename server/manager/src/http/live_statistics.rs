@@ -1,4 +1,5 @@
-//! The last minutes by node, endpoint and backend. The leader has them in its memory; any other manager asks it.
+//! Fine-grained statistics of the last few minutes, by node, endpoint and backend. The leader holds them in memory, and other
+//! managers query the leader.
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ use crate::{
 
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The leader's answer, whichever manager this is.
+/// Runs the query on the leader, relaying it if this manager is not the leader.
 pub async fn query_leader(
     api: &ApiContext,
     query: &StatisticsParams,
@@ -35,7 +36,8 @@ pub async fn query_leader(
     response.ok_or_else(no_leader_error)
 }
 
-/// The state has ten seconds of a fleet without its endpoints and backends: the leader tells those.
+/// Adds the leader's endpoint and backend series, because the replicated state has ten-second windows only for the fleet as a
+/// whole.
 pub async fn add_leader_series(
     api: &ApiContext,
     query: &StatisticsParams,
@@ -47,12 +49,13 @@ pub async fn add_leader_series(
     }
 }
 
-/// Rows stay in minutes while the leader leads for a shorter time than there are figures.
+/// Uses the leader's finer series only if they cover the whole range. After a recent leader change they do not, and the series
+/// keep their one-minute steps.
 fn merge_series(mut body: Statistics, from_leader: Statistics) -> Statistics {
     let first = body.points.first();
     let first = first.and_then(|point| parse_rfc3339(&point.start));
     let since = from_leader.detail.endpoints_from.as_deref();
-    // A new group's first samples may be a little older than what its leader has heard in whole steps.
+    // Allow a minute of slack: a new group's first samples may slightly predate the leader's first complete step.
     if since.and_then(parse_rfc3339) <= first.map(|at| at + MINUTE_MS) {
         body.detail.series_step_ms = from_leader.detail.series_step_ms;
         body.endpoint_series = from_leader.endpoint_series;
@@ -61,7 +64,7 @@ fn merge_series(mut body: Statistics, from_leader: Statistics) -> Statistics {
     body
 }
 
-/// Answers a manager that relays a question to this one, the leader. Empty: there is no answer.
+/// Handles a query that another manager relayed to this leader. An empty response means failure.
 pub async fn handle_request(api: &ApiContext, request: &[u8]) -> Vec<u8> {
     let Ok(query) = serde_json::from_slice(request) else {
         return Vec::new();

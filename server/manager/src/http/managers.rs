@@ -1,4 +1,4 @@
-//! Changes of the group's membership, by an operator.
+//! Handlers with which an operator changes the group's membership or its leader.
 
 use std::{sync::Arc, time::Instant};
 
@@ -193,7 +193,8 @@ pub async fn transfer(
     })
 }
 
-/// Who is to lead, and whether that holds already without anybody having asked for it with this key.
+/// Chooses the next leader, reusing the choice of an earlier attempt with the same idempotency key. The flag is true if that
+/// manager is already the leader without such an attempt, so that there is nothing to do or record.
 async fn next_leader(
     api: &ApiContext,
     change_request: &MembershipRequest,
@@ -222,11 +223,11 @@ async fn next_leader(
     Ok((member.into(), is_leader))
 }
 
-/// A member, as the entry names it that tells of its change.
+/// The manager that a change applies to, as named in the log entry that records the change.
 struct TargetManager {
     id: Uuid,
     name: String,
-    /// An attempt before this one has made the change, and was interrupted.
+    /// An earlier attempt made the change, but was interrupted before recording it.
     is_already_changed: bool,
 }
 
@@ -240,18 +241,18 @@ impl From<MemberStatus> for TargetManager {
     }
 }
 
-/// Who asks for a change, and what makes the request what it is.
+/// The caller, headers and idempotency fingerprint of a request to change the membership.
 struct MembershipRequest {
     caller: ApiCaller,
     headers: HeaderMap,
     fingerprint: [String; 2],
-    /// When the caller wants its answer.
+    /// The deadline for responding to the caller.
     deadline: Instant,
 }
 
 impl MembershipRequest {
-    /// Refuses a token that is bound to fleets: it does not change the group. And headers with which the change could not be
-    /// written down after it was made.
+    /// Rejects a token that is restricted to fleets, because it may not change the group. Also rejects invalid headers up front,
+    /// because they would prevent recording the change after it is made.
     fn new(
         api: &ApiContext,
         caller: ApiCaller,
@@ -277,7 +278,8 @@ impl MembershipRequest {
         ]
     }
 
-    /// What came of it when its key was used before: by now the manager may be gone, or lead already.
+    /// The stored result, if the idempotency key was used before. It is checked first, because by now the target may have been
+    /// removed or may already be the leader.
     async fn previous_result(&self, api: &ApiContext) -> Option<Result<CommittedWrite, ApiError>> {
         let result =
             write::previous_result(api, &self.caller, &self.headers, &self.fingerprint()).await?;
@@ -285,7 +287,8 @@ impl MembershipRequest {
     }
 }
 
-/// `members` as the leader sees them: nobody else knows who answers.
+/// Chooses the reachable voter with the longest log, other than the leader. `members` must be the leader's view, because only the
+/// leader tracks reachability.
 fn choose_successor(
     members: Vec<MemberStatus>,
     leader: Option<Uuid>,
@@ -306,8 +309,9 @@ fn choose_successor(
         })
 }
 
-/// Changes the group, then writes the entry that tells of it and keeps the answer for the caller's key. Not in the caller's
-/// task: one that hangs up must not come between the two. `None` where the second was not written; the first is done.
+/// Makes the change, then proposes the entry that records it and stores the result under the caller's idempotency key. Runs in
+/// its own task, so that a client disconnect cannot cancel it between the two steps. Returns `None` if the change was made but
+/// not recorded.
 async fn apply_and_record(
     api: &Arc<ApiContext>,
     change_request: MembershipRequest,
@@ -346,7 +350,7 @@ async fn apply_and_record(
                 .ok(),
         )
     });
-    // The entry is written also when the caller no longer waits for it.
+    // The task still writes the entry if the request times out here.
     let Ok(task) = tokio::time::timeout_at(deadline.into(), task).await else {
         let reason = "the request timed out".into();
         return Err(MembershipError::Indeterminate(reason).into());
@@ -370,16 +374,16 @@ async fn apply_change(
         ManagerChange::Promoted => api.group.promote(id, deadline).await,
         ManagerChange::MadeLeader => api.group.transfer_leadership(id, deadline).await,
         ManagerChange::Removed => match api.group.remove(id, deadline).await {
-            // By an attempt before this one.
+            // An earlier attempt already removed the manager.
             Err(MembershipError::NoSuchManager(_)) => Ok(()),
             removed => removed,
         },
-        // Written by the leader alone.
+        // Only the leader itself records address changes.
         ManagerChange::Moved => Ok(()),
     }
 }
 
-/// A manager that is out of the group while nothing tells of it: whoever removed it was interrupted.
+/// Finds a manager that has left the Raft membership but whose removal was never recorded, because the request was interrupted.
 fn find_unrecorded_removal(api: &ApiContext, id_or_name: &str) -> Option<TargetManager> {
     api.group.inspect(|state| {
         let record = state.managers().find(|it| {
@@ -394,7 +398,7 @@ fn find_unrecorded_removal(api: &ApiContext, id_or_name: &str) -> Option<TargetM
     })
 }
 
-/// Who was given the lead by the entry at `index`.
+/// Looks up the new leader named by the leadership transfer at log index `index`.
 fn transfer_result_at(api: &ApiContext, index: u64) -> Result<api::LeadershipTransfer, ApiError> {
     let found = api.group.inspect(|state| {
         let event = state
@@ -422,7 +426,8 @@ fn no_content(written: Option<CommittedWrite>) -> Response {
     }
 }
 
-/// By id, or by a name that only one manager has. One that this manager does not know may have been added a moment ago.
+/// Finds a member by id or by unique name. If it is unknown locally, retries after a linearizable read, because it may just have
+/// been added.
 async fn find_member(
     api: &ApiContext,
     id_or_name: &str,

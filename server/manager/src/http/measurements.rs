@@ -1,4 +1,4 @@
-//! What the managers measure, for people: figures and the last hour.
+//! Serves the managers' own performance metrics for display: current values and the last hour's history.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::{
 
 const MINUTE_MS: u64 = 60_000;
 
-/// Minutes that are told at least and at most.
+/// The minimum and maximum number of minutes in the history.
 const HISTORY_MINUTES_RANGE: [u64; 2] = [10, 60];
 
 /// How fast the group commits, how its managers follow, how gossip is doing
@@ -46,7 +46,7 @@ pub async fn show(
     Ok(json_response(&view, body))
 }
 
-/// Figures in the API are in milliseconds.
+/// Converts microseconds to milliseconds, the API's unit.
 pub fn us_to_ms(us: Option<u64>) -> Option<f64> {
     us.map(|us| us as f64 / 1_000.0)
 }
@@ -88,7 +88,8 @@ fn to_api_measurements(
     }
 }
 
-/// The first minute and all from there on, measured or not. One that has just begun may not be known yet.
+/// Returns the first minute of the history and one item for each minute from then on, with `None` for gaps. The current minute is
+/// left out if it has not been reported yet.
 fn last_hour(measured: &[MinuteMetrics], now: u64) -> (u64, Vec<Option<&MinuteMetrics>>) {
     let newest = measured.last().map_or(0, |it| it.minute);
     let last = if newest + 1 >= now { newest } else { now };
@@ -126,7 +127,7 @@ mod tests {
         assert_eq!(commits[57..], [Some(9.5), None, Some(9.7)]);
         let behind = &response.minutes_behind[0].entries;
         assert_eq!(behind[57..], [Some(95), None, Some(97)]);
-        // The leader has told nothing for a while.
+        // The leader has not reported for a few minutes.
         let later = to_api_measurements(&metrics, member(), 100 * MINUTE_MS);
         assert_eq!(
             later.minutes_commit_p99_ms[56..],

@@ -1,3 +1,5 @@
+//! Serves the manager's Prometheus metrics at `/metrics`.
+
 use std::sync::{Arc, atomic::Ordering};
 
 use axum::{
@@ -23,7 +25,7 @@ use super::{
 use crate::clock;
 
 /// Prometheus metrics
-// Needs no token where `metrics_open` is set.
+// Needs no token if `metrics_open` is set.
 #[utoipa::path(
     get,
     path = "/metrics",
@@ -47,10 +49,10 @@ pub async fn metrics(
     Ok(([(header::CONTENT_TYPE, content_type)], text).into_response())
 }
 
-/// What only grows: name, help and value.
+/// The name, help text and value of each counter.
 type CounterSamples = Vec<(&'static str, &'static str, u64)>;
 
-/// Requests by what became of them, what waits, and the clocks.
+/// Collects request counts by outcome, and gauges for pending requests, certificates and clocks.
 fn collect_request_metrics(
     api: &ApiContext,
     view: &StateView,
@@ -167,7 +169,7 @@ fn collect_request_metrics(
     );
 }
 
-/// Other managers' clocks minus this one's, in milliseconds, right within half the round trip.
+/// The offsets of other managers' clocks from the local one, in milliseconds, accurate to half the round-trip time.
 fn clock_offsets(api: &ApiContext) -> Family<Vec<(String, String)>, Gauge> {
     let offsets = Family::<Vec<(String, String)>, Gauge>::default();
     for reading in api.group.clocks().readings {

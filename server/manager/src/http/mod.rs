@@ -102,7 +102,7 @@ pub use to_api::license_from_claims;
 /// Largest request body, in bytes.
 pub const MAX_BODY_BYTES: usize = 2 << 20;
 
-/// What the handlers work with.
+/// The manager's components and shared state, as passed to every HTTP handler.
 pub struct ApiContext {
     pub settings: Arc<ManagerConfig>,
     pub group: GroupHandle,
@@ -112,13 +112,13 @@ pub struct ApiContext {
     pub licensing: Arc<LicenseService>,
     pub metrics: Arc<MetricsCollector>,
     pub watch: Arc<TopicWatch>,
-    /// The manager is not ready before this is set.
+    /// Set once the admin token's file is written. `/readyz` fails until then.
     pub has_admin_token: Arc<AtomicBool>,
     pub shared: SharedHttpState,
     pub stop: CancellationToken,
 }
 
-/// Serves until the manager stops.
+/// Serves the API and the dashboard until the manager stops.
 pub async fn serve(api: Arc<ApiContext>, listener: TcpListener) -> anyhow::Result<()> {
     let stop = api.stop.clone();
     let certificates = match api.settings.https.is_enabled() {
@@ -152,7 +152,7 @@ pub async fn serve(api: Arc<ApiContext>, listener: TcpListener) -> anyhow::Resul
     .context("the HTTP port failed")
 }
 
-/// A path with what is answered there.
+/// A path and its handlers, by method.
 type ApiRoute = (&'static str, MethodRouter<Arc<ApiContext>>);
 
 fn router(api: Arc<ApiContext>) -> Router {
@@ -177,7 +177,7 @@ fn router(api: Arc<ApiContext>) -> Router {
         .with_state(api)
 }
 
-/// What takes a whole configuration.
+/// Routes that accept a whole configuration, and therefore have a higher body size limit.
 fn document_routes() -> Vec<ApiRoute> {
     vec![
         (
@@ -308,7 +308,7 @@ fn routes() -> Vec<ApiRoute> {
     ]
 }
 
-/// What pages may load and ask; the dashboard's own page adds the other managers.
+/// The default `Content-Security-Policy` header. The dashboard's page extends `connect-src` with the other managers.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'self'; script-src 'self' 'wasm-unsafe-eval'; style-src 'self'; img-src 'self' data:; connect-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'self'";
 
 async fn security_headers(request: Request, next: Next) -> Response {
@@ -332,7 +332,7 @@ async fn security_headers(request: Request, next: Next) -> Response {
     response
 }
 
-/// Whether an address reaches this machine only.
+/// Whether `address` (`host:port`) is `localhost` or a loopback address.
 pub fn is_loopback(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');

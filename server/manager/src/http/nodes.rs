@@ -1,3 +1,5 @@
+//! Handlers that list, show and remove nodes.
+
 use std::sync::Arc;
 
 use axum::{
@@ -102,7 +104,7 @@ pub async fn list(
     Ok(json_response(&view, body))
 }
 
-/// Those whose records are gone.
+/// Lists removed nodes whose node records have been deleted.
 fn former_nodes(
     state: &ClusterState,
     fleet: Option<&FleetName>,
@@ -146,7 +148,7 @@ fn has_labels(state: &ClusterState, id: NodeId, selector: &str) -> bool {
     })
 }
 
-/// The first page of a fleet, for the dashboard's live messages.
+/// The first page of a fleet's nodes, for the dashboard's live messages.
 pub fn first_page(api: &ApiContext, state: &ClusterState, fleet: &FleetName) -> api::NodeList {
     let mut records = state.nodes_of(fleet);
     let nodes: Vec<_> = records
@@ -193,7 +195,7 @@ pub async fn show(
     Ok(json_response(&view, body))
 }
 
-/// Why there is nothing to show of a node.
+/// The 404 message for a node. For a removed node it says when and why it was removed.
 fn not_found_message(state: &ClusterState, id: NodeId) -> String {
     let Some(node) = state.former_node(id) else {
         return format!("there is no node {id}");
@@ -219,7 +221,7 @@ pub struct RemoveNodeQuery {
 }
 
 /// Free the node's seat
-// One that still runs joins again by itself when a seat is free.
+// A node that is still running rejoins automatically once a seat is free.
 #[utoipa::path(
     delete,
     path = "/v1/nodes/{id}",

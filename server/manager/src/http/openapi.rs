@@ -1,6 +1,6 @@
-//! The API's description: made from the attributes at the handlers and the types of `server/api` by `cargo xtask openapi`.
+//! The OpenAPI document, which `cargo xtask openapi` generates from the handlers' attributes and the types in `server/api`.
 //!
-//! Against a running manager it is held in `jepsen-like-tests/tests/all/contract.rs`, by a validator, a generated client and
+//! `jepsen-like-tests/tests/all/contract.rs` checks it against a running manager with a validator, a generated client and
 //! schemathesis.
 
 #[cfg_attr(not(test), allow(dead_code, reason = "tests make the description"))]

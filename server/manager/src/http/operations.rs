@@ -1,4 +1,4 @@
-//! What operators do with single nodes, and the logs of nodes and of this manager.
+//! Handlers for operations on individual nodes, and for the logs of nodes and of this manager.
 
 use std::{
     sync::Arc,
@@ -342,8 +342,8 @@ pub async fn set_log_level(
     Ok(Json(api::LogLevel { level: Some(level) }))
 }
 
-/// It is set already, so a trail that cannot be written now does not fail the request: levels are changed above all
-/// while something is wrong.
+/// Records a log level change in the audit trail. A failure to do so does not fail the request: the level is already set, and
+/// levels are mostly changed during incidents.
 async fn audit_log_level(
     api: &ApiContext,
     caller: &ApiCaller,
@@ -363,7 +363,7 @@ fn node_rejection_error(problem: &str) -> ApiError {
     ApiError::new(StatusCode::CONFLICT, "node-refuses", problem)
 }
 
-/// A node that the group knows.
+/// Parses a node id, and fails with 404 if the group has no such node.
 pub(super) async fn require_node(api: &ApiContext, id: &str) -> Result<NodeId, ApiError> {
     let node_id = parse_node_id(id)?;
     let deadline = Instant::now() + NODE_REQUEST_TIMEOUT;

@@ -1,5 +1,5 @@
-//! What only the leader hears from every manager: which feature level it supports, what its clock says, which group secrets it
-//! holds. Any other manager asks the leader.
+//! Status that only the leader collects from every manager: its supported feature level, its clock offset and the group secrets
+//! that it holds. Other managers fetch this from the leader.
 
 use std::{
     collections::BTreeMap,
@@ -14,22 +14,23 @@ use super::{ApiContext, secret};
 use crate::{nodes::SeatWaiter, relay};
 
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
-/// What the leader is asked; without it for [`Known`].
+/// Request payloads for the leader. An empty payload requests the [`PeerStatus`].
 const SECRETS_REQUEST: &[u8] = b"secrets";
 const SEAT_WAITERS_REQUEST: &[u8] = b"seat-waiters";
 
-/// As managers tell it each other, in JSON: one of another version leaves out what it does not know.
+/// The managers' feature levels and clock offsets. They are exchanged as JSON, so that a manager of another version can omit
+/// fields that it does not know.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PeerStatus {
-    /// Who knows it.
+    /// The leader that reported this status, or `None` if another manager did.
     leader: Option<ManagerId>,
     /// The feature level that each manager supports.
     pub levels: BTreeMap<ManagerId, u32>,
     pub clocks: BTreeMap<ManagerId, ClockOffset>,
 }
 
-/// Another manager's clock beside one's own, right within half of the round trip.
+/// The offset of another manager's clock from the local one, accurate to half the round-trip time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClockOffset {
@@ -37,11 +38,11 @@ pub struct ClockOffset {
     pub round_trip_ms: u64,
 }
 
-/// What the leader knows; without its answer, what this manager knows by itself.
+/// Fetches the status from the leader. Falls back to this manager's own view if the leader does not respond.
 pub async fn fetch_peer_status(api: &ApiContext) -> PeerStatus {
     match query_leader::<PeerStatus>(api, &[]).await {
         Some(from_leader) if from_leader.leader.is_some() => PeerStatus {
-            // With its answer the leader has told its clock.
+            // The leader's response has also given us a sample of its clock.
             clocks: rebase_clock_offsets(&from_leader, local_clock_offsets(api)),
             ..from_leader
         },
@@ -49,12 +50,12 @@ pub async fn fetch_peer_status(api: &ApiContext) -> PeerStatus {
     }
 }
 
-/// The leader's view of the group secrets; `None` where this manager leads, or the leader gives no answer.
+/// The leader's view of the group secrets. Returns `None` if this manager is the leader, or if the leader does not respond.
 pub async fn fetch_secret_status(api: &ApiContext) -> Option<api::SecretStatus> {
     query_leader(api, SECRETS_REQUEST).await
 }
 
-/// The nodes that the leader has refused a seat.
+/// The nodes that are waiting because the leader denied them a seat.
 pub async fn fetch_seat_waiters(api: &ApiContext) -> Vec<SeatWaiter> {
     let from_leader = query_leader(api, SEAT_WAITERS_REQUEST).await;
     from_leader.unwrap_or_else(|| api.nodes.sessions.seat_waiters())
@@ -74,7 +75,7 @@ async fn query_leader<T: DeserializeOwned>(api: &ApiContext, request: &[u8]) -> 
     serde_json::from_slice(&response).ok()
 }
 
-/// Answers a manager that relays a question to this one, the leader. Empty: there is no answer.
+/// Handles a request that another manager relayed to this leader. An empty response means failure.
 pub async fn handle_request(api: &ApiContext, request: &[u8]) -> Vec<u8> {
     let response = match request {
         SECRETS_REQUEST => {
@@ -112,8 +113,8 @@ fn local_clock_offsets(api: &ApiContext) -> BTreeMap<ManagerId, ClockOffset> {
     offset.collect()
 }
 
-/// The clocks that the leader has compared with its own, beside ours: by way of the leader's, where we have not compared them
-/// ourselves.
+/// Converts the clock offsets measured by the leader into offsets from the local clock, by adding the leader's own offset.
+/// Offsets measured locally take precedence.
 fn rebase_clock_offsets(
     from_leader: &PeerStatus,
     local: BTreeMap<ManagerId, ClockOffset>,

@@ -1,6 +1,6 @@
-//! Every type of problem that an answer may have.
+//! Lists every problem type that an error response can have.
 
-/// By status, with spaces between them. Stable: none is renamed.
+/// Space-separated problem types, by HTTP status. They are part of the stable API and must not be renamed.
 const PROBLEM_TYPES: &[(u16, &str)] = &[
     (
         400,
@@ -50,12 +50,12 @@ fn all() -> impl Iterator<Item = (&'static str, u16)> {
     types.flat_map(|(status, kinds)| kinds.split(' ').map(|kind| (kind, *status)))
 }
 
-/// Whether the API's description has it.
+/// Whether this problem type is listed for this status, and so appears in the OpenAPI document.
 pub fn is_listed(kind: &str, status: u16) -> bool {
     all().any(|it| it == (kind, status))
 }
 
-/// Each with its statuses, by name.
+/// Maps each problem type to its HTTP statuses.
 #[cfg(test)]
 pub fn by_name() -> std::collections::BTreeMap<&'static str, Vec<u16>> {
     let mut types = std::collections::BTreeMap::<_, Vec<u16>>::new();

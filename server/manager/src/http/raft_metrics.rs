@@ -1,4 +1,4 @@
-//! The group in Prometheus' terms.
+//! Prometheus metrics of the Raft group.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -13,10 +13,11 @@ use super::{ApiContext, group};
 
 type MetricLabels = Vec<(String, String)>;
 
-/// Upper bounds of the buckets, in milliseconds; one more takes the rest.
+/// Upper bounds of the histogram buckets, in milliseconds. A final `+Inf` bucket holds the rest.
 const BUCKET_BOUNDS_MS: [u64; 11] = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 5_000];
 
-/// Log, members, leaders, fsyncs, alarms. What only the leader knows is left out elsewhere.
+/// Registers metrics for the log, members, leader changes, fsyncs and alarms. Values that only the leader knows are omitted on
+/// other managers.
 pub fn register(api: &ApiContext, view: &StateView, registry: &mut Registry) {
     let status = api.group.status();
     register_log_metrics(&status, registry);
@@ -143,7 +144,7 @@ fn register_member_metrics(status: &GroupStatus, registry: &mut Registry) {
     );
 }
 
-/// What is not known yet is left out: 0 would be a full disk.
+/// Registers the disk metrics. Unknown values are omitted, because 0 would look like a full disk.
 fn register_disk_metrics(metrics: &DiskStats, registry: &mut Registry) {
     if let Some(available) = metrics.available_bytes {
         register_gauge(
@@ -171,12 +172,12 @@ fn register_disk_metrics(metrics: &DiskStats, registry: &mut Registry) {
     );
 }
 
-/// What was counted elsewhere, in seconds.
+/// Exposes durations that were already recorded as a Prometheus histogram in seconds.
 #[derive(Debug)]
 struct PrometheusHistogram(HistogramSnapshot);
 
 impl PrometheusHistogram {
-    /// Upper bounds, and how many lie between each and the one below.
+    /// Each bucket's upper bound and its non-cumulative count.
     fn buckets(&self) -> Vec<(f64, u64)> {
         let bounded = BUCKET_BOUNDS_MS.map(|ms| {
             let bound = Duration::from_millis(ms);

@@ -1,4 +1,5 @@
-//! Reads: linearizable unless asked otherwise, always labelled; with `index` they wait for a change.
+//! Reads of the cluster state. They are linearizable by default and always report their freshness in headers. With `index`, they
+//! block until something changes.
 
 use std::{
     sync::Arc,
@@ -19,13 +20,14 @@ use super::{
 };
 use crate::watch::last_modified;
 
-/// How long a blocking read waits when it does not say.
+/// How long a blocking read waits if the request has no `wait` parameter.
 const DEFAULT_WAIT: Duration = Duration::from_secs(5 * 60);
 const MAX_WAIT: Duration = Duration::from_secs(10 * 60);
-/// Up to this part of the wait is added, so that readers that began together do not come back together.
+/// Random jitter of up to `wait / JITTER_DIVISOR` is added, so that blocking reads that started together do not all return
+/// together.
 const JITTER_DIVISOR: u32 = 16;
 
-/// How fresh an answer must be.
+/// The consistency level of a read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReadConsistency {
     #[default]
@@ -33,11 +35,11 @@ pub enum ReadConsistency {
     Stale,
 }
 
-/// What every read may ask for, beside its own parameters.
+/// Options that every read accepts in addition to its own parameters.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadOptions {
     consistency: ReadConsistency,
-    /// Answer when something has changed after this log index, or after `wait`.
+    /// If set, the read blocks until something changes after this log index, or until `wait` elapses.
     after: Option<u64>,
     wait: Duration,
     deadline: Instant,
@@ -92,12 +94,12 @@ impl ReadOptions {
         })
     }
 
-    /// Whether old data will do.
+    /// Whether the caller accepts stale data.
     pub fn is_stale(&self) -> bool {
         self.consistency == ReadConsistency::Stale
     }
 
-    /// The same without waiting for a change, after a wait of its own.
+    /// Returns these options without blocking, for the final read of a handler that has done its own waiting.
     pub fn non_blocking(self) -> Self {
         Self {
             after: None,
@@ -122,7 +124,8 @@ pub fn parse_wait(text: &str) -> Result<Duration, ApiError> {
     })
 }
 
-/// The state to answer from: as fresh as asked, and changed in one of `topics` since the reader's index.
+/// Returns the state at the requested consistency. A blocking read first waits for one of `topics` to change after the caller's
+/// index.
 pub async fn read_state(
     api: &ApiContext,
     read: &ReadOptions,
@@ -131,7 +134,7 @@ pub async fn read_state(
     let Some(after) = read.after else {
         return view_with_consistency(api, read.consistency, read.deadline).await;
     };
-    // Followed before the first look, so that nothing falls in between.
+    // Subscribe before the first read, so that no change is missed in between.
     let changed = api.watch.changed_after(topics, after);
     let view = view_with_consistency(api, read.consistency, read.deadline).await?;
     if last_modified(&view, topics) > after {
@@ -166,16 +169,16 @@ pub async fn read_state(
     }
 }
 
-/// What remains at least for the look after a wait that changed nothing.
+/// Minimum timeout for the final read after a wait that saw no change.
 const MIN_FINAL_READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The state with everything that was acknowledged before.
+/// Returns a state that includes every write acknowledged before this call.
 pub async fn linearizable(api: &ApiContext, deadline: Instant) -> Result<StateView, ApiError> {
     view_with_consistency(api, ReadConsistency::Linearizable, deadline).await
 }
 
-/// What this manager's state has of something, or else the group's newest one: another manager may have made it a moment ago, so
-/// nothing is called unknown before.
+/// Looks something up in the local state and, on a miss, again after a linearizable read, because it may just have been created
+/// through another manager.
 pub async fn find<T>(
     api: &ApiContext,
     deadline: Instant,
@@ -189,7 +192,7 @@ pub async fn find<T>(
     Ok(api.group.inspect(&lookup))
 }
 
-/// The state as this manager has it, unless it is known to be wrong.
+/// Returns the local, possibly stale state. Fails if this manager is quarantined because its state is known to be wrong.
 pub fn local_view(api: &ApiContext) -> Result<StateView, ApiError> {
     match api.group.is_quarantined() {
         true => Err(krakend_raft::ReadError::Quarantined.into()),
@@ -223,7 +226,7 @@ async fn view_with_consistency(
     }
 }
 
-/// The reader has seen an index that the group has not: it was restored, or it is another one.
+/// The error for a caller whose index is ahead of the group's: the group was restored, or the index came from another group.
 pub fn index_ahead_error(after: u64, index: u64) -> ApiError {
     ApiError::bad_request(
         "index-ahead",
@@ -251,7 +254,7 @@ fn stopping_error() -> ApiError {
     )
 }
 
-/// JSON with the headers that say how old it is, under a tag that changes with whatever it shows.
+/// Builds a JSON response with the freshness headers and an ETag computed from the body.
 pub fn json_response<T: Serialize>(view: &StateView, body: T) -> Response {
     // These types always serialise.
     let body = serde_json::to_vec(&body).unwrap_or_default();
@@ -262,7 +265,7 @@ pub fn json_response<T: Serialize>(view: &StateView, body: T) -> Response {
     response
 }
 
-/// The headers that say how old an answer is.
+/// The headers that report a response's applied index, leader and staleness.
 pub fn freshness_headers(view: &StateView) -> HeaderMap {
     let mut headers = HeaderMap::new();
     let mut set = |name: &'static str, value: String| {

@@ -1,4 +1,4 @@
-//! The restart of a node's gateway, once for an Idempotency-Key.
+//! Restarts a node's gateway, once per Idempotency-Key.
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{nodes::call_node, relay::NodeRequestError};
 
-/// A restart waits until the new gateway is healthy.
+/// Timeout for a restart, which includes waiting until the new gateway is healthy.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Start a node's gateway anew without losing a request
@@ -55,7 +55,7 @@ pub async fn restart(
     }
     require_node(&api, &id).await?;
     caller.authorize_node_change(&api.group.stale().state, node_id)?;
-    // Not in the caller's task: one that hangs up must not come between the restart and the entry that tells of it.
+    // Runs in its own task, so that a client disconnect cannot cancel it between the restart and the entry that records it.
     let result = tokio::spawn(restart_and_record(api, caller, headers, node_id)).await;
     let took_ms = result.map_err(|error| {
         let kind = "unexpected";
@@ -72,7 +72,7 @@ fn fingerprint(subject: &str) -> [&[u8]; 2] {
     [b"POST restart", subject.as_bytes()]
 }
 
-/// How long it took, in milliseconds.
+/// Restarts the gateway and records the result. Returns the restart's duration in milliseconds.
 async fn restart_and_record(
     api: Arc<ApiContext>,
     caller: ApiCaller,
@@ -91,7 +91,7 @@ async fn restart_and_record(
         Err(error) => Some(error.to_string()),
     };
     if result.as_ref().is_err_and(|error| !may_have_started(error)) {
-        // The key is not used up: a retry is to restart it.
+        // The restart never started, so leave the idempotency key unused and let a retry perform it.
         headers.remove("idempotency-key");
     }
     record_restart(&api, node_id, &caller, &headers, problem.clone()).await;
@@ -115,7 +115,7 @@ fn not_restarted_error(detail: String) -> ApiError {
     ApiError::new(StatusCode::CONFLICT, "not-restarted", detail)
 }
 
-/// The event. It says what happened already: when it cannot be written, the log has it.
+/// Records the restart as an event. The restart has already happened, so a failure to record it is only logged.
 async fn record_restart(
     api: &ApiContext,
     node_id: NodeId,
@@ -140,7 +140,7 @@ async fn record_restart(
     }
 }
 
-/// What came of the restart that the entry at `index` tells of.
+/// Looks up the result of the restart recorded at log index `index`.
 fn restart_result_at(
     api: &ApiContext,
     node_id: NodeId,

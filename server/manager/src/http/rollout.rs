@@ -1,4 +1,4 @@
-//! How far a fleet's nodes are with a version, and waiting for them.
+//! Reports the progress of a fleet's nodes in applying a version, and optionally waits for them.
 
 use std::{
     borrow::Cow,
@@ -88,7 +88,7 @@ pub async fn show(
         Ok::<_, ApiError>(to_api_rollout(&view.state, version))
     };
     let mut body = find_rollout(&initial_view)?;
-    // The newest at the beginning is what is waited for, also when another is published meanwhile.
+    // Keep waiting for the version chosen at the start, even if a newer one is published meanwhile.
     let number = body.version;
     let Some(deadline) = deadline.filter(|_| body.state == api::RolloutState::InProgress) else {
         return Ok(json_response(
@@ -116,7 +116,7 @@ pub async fn show(
             () = tokio::time::sleep(remaining) => {}
             () = api.stop.cancelled() => break,
         }
-        // Nodes come in crowds; a look at each of them would be as many looks as nodes.
+        // Nodes acknowledge in bursts. Debounce, so that the progress is not recomputed once per node.
         tokio::time::sleep(DEBOUNCE_DELAY).await;
         let view = api.group.stale();
         let version = view.state.version(&fleet, number);
@@ -127,7 +127,7 @@ pub async fn show(
             break;
         }
     }
-    // Linearizable once more where it was asked for: what is reported as done must be.
+    // Read once more at the requested consistency, so that completion is not reported from a stale state.
     let final_view = read_state(&api, &read.non_blocking(), &TOPICS).await?;
     let version = final_view.state.version(&fleet, number);
     if let Some(version) = version {
@@ -159,15 +159,15 @@ async fn with_seat_waiters(api: &ApiContext, mut rollout: api::Rollout) -> api::
 
 const DEBOUNCE_DELAY: Duration = Duration::from_millis(20);
 
-/// What one node did with a version.
+/// Whether a node has applied a version, has refused it, or is still pending.
 enum NodeVersionStatus<'a> {
     Applied(Millis),
     Pending,
     Refused(Cow<'a, str>),
 }
 
-/// Of the nodes that are not gone. The nodes that tried a version whose staged rollout failed count as refusing it, for programs that
-/// know nothing of stages.
+/// The status of each node that is expected to apply `version`. If its staged rollout failed, the nodes that tried it count as
+/// refusing it, for clients that are unaware of staged rollouts.
 fn node_statuses<'a>(
     state: &'a ClusterState,
     version: &'a VersionRecord,
@@ -183,7 +183,7 @@ fn node_statuses<'a>(
         .collect();
     tried.extend(reason.and_then(RolloutReason::node).map(|it| it.id));
     let nodes = state.nodes_of(&version.fleet);
-    // A silent ephemeral node is not expected back.
+    // An unreachable ephemeral node is not expected to return.
     let is_awaited = |node: &&NodeRecord| {
         node.state == NodeState::Active
             || (node.state == NodeState::Unreachable && !state.is_ephemeral(node.id))
@@ -193,9 +193,9 @@ fn node_statuses<'a>(
     let is_refused = state.version_status(&version.fleet, version.number) == VersionStatus::Refused;
     let none_tried = !nodes.iter().any(|node| tried.contains(&node.id));
     nodes.into_iter().map(move |node| {
-        // A canary that went back has a newer generation, and an older number.
+        // A canary that was rolled back has a newer generation but an older version number.
         let has_version = |it: &&AppliedVersion| {
-            // After a restore or a loss of the managers' data, a node's number may be that of another history.
+            // After a restore or a loss of the managers' data, a node's version number may belong to another history.
             let is_known = (state.version(&version.fleet, it.number))
                 .is_some_and(|known| known.digest == it.digest);
             is_known
@@ -211,7 +211,7 @@ fn node_statuses<'a>(
             (None, Some(applied)) => NodeVersionStatus::Applied(applied.at_ms),
             (None, None) => match node.refusal_of(version.number) {
                 Some(refusal) => NodeVersionStatus::Refused(refusal.text.as_str().into()),
-                // It joined after the fleet had fallen back, and was never sent the version.
+                // The node joined after the fleet had fallen back, and was never sent the version.
                 None if is_refused && state.order(node).version != version.number => {
                     NodeVersionStatus::Refused("the nodes that tried it refused it".into())
                 }
@@ -222,7 +222,7 @@ fn node_statuses<'a>(
     })
 }
 
-/// How far the nodes that are not gone are with `version`.
+/// Counts the nodes that have applied `version`, have refused it, or are still expected to apply it.
 pub fn progress(state: &ClusterState, version: &VersionRecord) -> api::RolloutProgress {
     let mut progress = api::RolloutProgress::default();
     let mut last_ms = version.published_ms;

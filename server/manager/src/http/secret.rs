@@ -1,4 +1,4 @@
-//! Which group secrets are held and used, and the change from one to the next.
+//! Handlers that show which group secrets are held and in use, and that rotate to a new one.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ use crate::{
     trust::SecretKeys,
 };
 
-/// Nodes that are listed by name.
+/// Maximum number of nodes that are listed by name.
 const MAX_LISTED_NODES: usize = 20;
 
 #[derive(Deserialize, Default, ToSchema)]
@@ -64,7 +64,7 @@ pub async fn show(
     Ok(json_response(&view, body))
 }
 
-/// As this manager sees them. Only the leader hears from all.
+/// This manager's view of the group secrets. Only the leader receives reports from all managers.
 pub fn status(api: &ApiContext, state: &ClusterState) -> api::SecretStatus {
     let ring = api.trust.ring();
     let record = state.secret();
@@ -91,7 +91,7 @@ pub fn status(api: &ApiContext, state: &ClusterState) -> api::SecretStatus {
     }
 }
 
-/// Where this manager is alone with what it knows.
+/// Returns an explanation if this manager is not the leader and does not know which secrets the others hold.
 fn no_leader_message(api: &ApiContext, managers: &[ManagerSecrets]) -> Option<String> {
     let is_leader = api.group.leadership().borrow().is_me;
     if is_leader || managers.iter().all(|it| it.secrets.is_some()) {
@@ -143,7 +143,8 @@ fn to_api_secret(
     }
 }
 
-/// Nodes whose certificate stands on a secret. One that nobody has looked at yet counts for every old one.
+/// The nodes whose certificate depends on the secret `id`. A node whose certificate has not been recorded yet counts for every
+/// secret that is not in use.
 fn dependent_nodes(
     state: &ClusterState,
     in_use: SecretId,
@@ -173,13 +174,13 @@ fn dependents(
     }
 }
 
-/// Gossip keys that nobody can derive without this secret.
+/// Counts the gossip keys that cannot be derived without this secret.
 fn count_gossip_keys(state: &ClusterState, id: SecretId) -> usize {
     let keys = state.keyring().keys.iter();
     keys.filter(|key| key.secret == id).count()
 }
 
-/// Join tokens that can still be used and pin this secret's authority.
+/// Counts the join tokens that are still usable and pin this secret's CA.
 fn count_join_tokens(state: &ClusterState, keys: &SecretKeys) -> usize {
     let now_ms = clock::group_time_ms(state);
     let usable = state.join_tokens().filter(|it| it.is_usable(now_ms));
@@ -224,7 +225,7 @@ fn describe_step(step: &SecretRotationStep) -> String {
 }
 
 /// Begin to use the newest secret, or the one named in `to`; 409 while a voter does not hold it
-// The leader refuses it, too, while a voter has not answered.
+// The leader also rejects the rotation while any voter has not reported its secrets.
 #[utoipa::path(
     post,
     path = "/v1/secret/rotate",
@@ -283,7 +284,7 @@ pub async fn rotate(
     Ok(written.with_headers((StatusCode::OK, Json(body)).into_response()))
 }
 
-/// Nodes that have not renewed their certificates in time. Managers tell of their own.
+/// An alarm for nodes that have not renewed their certificates in time. Managers raise their own alarms for theirs.
 pub fn certificate_alarm(api: &ApiContext, state: &ClusterState) -> Option<api::Alarm> {
     let now_ms = clock::group_time_ms(state);
     let overdue: Vec<_> = overdue_nodes(state, api.trust.lifetime, now_ms).collect();
@@ -300,7 +301,7 @@ pub fn certificate_alarm(api: &ApiContext, state: &ClusterState) -> Option<api::
     })
 }
 
-/// Nodes that should run and have not renewed in time.
+/// The active or unreachable nodes whose certificate renewal is overdue.
 fn overdue_nodes(
     state: &ClusterState,
     lifetime: CertificateLifetime,
@@ -314,8 +315,8 @@ fn overdue_nodes(
     })
 }
 
-/// For the metrics: seconds until this manager's certificate ends, until the first node's does, and how many secrets
-/// are held.
+/// Returns the seconds until this manager's certificate expires, the seconds until the earliest node certificate expires, and the
+/// number of group secrets held.
 pub fn certificate_metrics(api: &ApiContext, state: &ClusterState) -> (u64, Option<u64>, u64) {
     let now_ms = clock::group_time_ms(state);
     let left_s = |end_ms: u64| end_ms.saturating_sub(now_ms) / 1000;

@@ -1,4 +1,4 @@
-//! What the handlers share: bounds on what waits, and counters.
+//! State that all handlers share: concurrency limits, caches and counters.
 
 use std::sync::{
     Arc,
@@ -10,19 +10,19 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::{health, signed_out::SignedOutSessions};
 use crate::rate_limit::RateLimiter;
 
-/// Writes at a time that wait for their answer.
+/// Maximum number of writes that wait for their result at the same time.
 const MAX_PENDING_WRITES: usize = 4_096;
-/// Blocking reads at a time.
+/// Maximum number of concurrent blocking reads.
 const MAX_BLOCKING_READS: usize = 1_000;
-/// Event streams at a time.
+/// Maximum number of open event streams.
 const MAX_EVENT_STREAMS: usize = 1_000;
-/// Documents at a time whose pieces are being forgotten.
+/// Maximum number of uploads that are being discarded at the same time.
 const MAX_DISCARDS: usize = 64;
 
-/// Requests at a time whose token the group is asked about.
+/// Maximum number of requests that wait for a linearizable read to verify their token.
 const MAX_TOKEN_LOOKUPS: usize = 1_000;
 
-/// Shared by all requests.
+/// The limits, caches and counters that all requests share.
 #[derive(Debug)]
 pub struct SharedHttpState {
     pub writes: ConcurrencyLimit,
@@ -36,14 +36,14 @@ pub struct SharedHttpState {
     pub counters: RequestCounters,
 }
 
-/// At most so many of something at a time.
+/// Limits the number of concurrent operations of one kind.
 #[derive(Debug)]
 pub struct ConcurrencyLimit {
     permits: Arc<Semaphore>,
     limit: usize,
 }
 
-/// Requests by what became of them, since the start.
+/// Request counts by outcome, since the process started.
 #[derive(Debug, Default)]
 pub struct RequestCounters {
     pub reads_linearizable: AtomicU64,
@@ -84,7 +84,7 @@ impl ConcurrencyLimit {
         }
     }
 
-    /// A place, given back when it is dropped; `None` when all are taken.
+    /// Acquires a permit, which is released on drop. Returns `None` if the limit is reached.
     pub fn try_acquire(&self) -> Option<OwnedSemaphorePermit> {
         self.permits.clone().try_acquire_owned().ok()
     }
@@ -98,7 +98,7 @@ impl ConcurrencyLimit {
     }
 }
 
-/// Counts one more.
+/// Increments a counter by one.
 pub fn increment(counter: &AtomicU64) {
     counter.fetch_add(1, Ordering::Relaxed);
 }

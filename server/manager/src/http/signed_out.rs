@@ -1,5 +1,5 @@
-//! Browsers' sessions that were ended before their time. A session lies in its cookie alone and nobody keeps a list of them, so the audit
-//! trail tells every manager which ones are over.
+//! Tracks browser sessions that were signed out before they expired. A session exists only in its cookie, with no server-side
+//! list, so managers learn about sign-outs from the audit trail.
 
 use std::{
     collections::HashMap,
@@ -9,15 +9,15 @@ use std::{
 use krakend_domain::{ClusterState, Digest};
 use sha2::{Digest as _, Sha256};
 
-/// Of the record that tells of it.
+/// The action name of a sign-out in the audit trail.
 pub const AUDIT_ACTION: &str = "log-out";
 
-/// What a session is known by. It tells nothing of the token.
+/// Identifies a browser session without revealing anything about its token.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct BrowserSessionId(String);
 
 impl BrowserSessionId {
-    /// Of the token's session that ends then.
+    /// Derives the id from the token's digest and the session's expiry time.
     pub fn new(sha256: &Digest, expires_s: u64) -> Self {
         let hash = Sha256::digest(format!("{sha256}-{expires_s}"));
         let mut short = [0; 16];
@@ -25,41 +25,42 @@ impl BrowserSessionId {
         Self(format!("session {:032x}", u128::from_be_bytes(short)))
     }
 
-    /// As the trail has it.
+    /// The id as it appears in the audit trail.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 }
 
-/// Those that this manager knows of.
+/// The signed-out sessions that this manager knows of.
 #[derive(Debug, Default)]
 pub struct SignedOutSessions(Mutex<SignOutState>);
 
 #[derive(Debug, Default)]
 struct SignOutState {
-    /// The trail was read up to here.
+    /// The log index up to which the audit trail has been read.
     last_read_index: u64,
-    /// With the time at which the trail told it, in milliseconds.
+    /// Each signed-out session with the time of its sign-out, in milliseconds.
     sessions: HashMap<BrowserSessionId, u64>,
-    /// When the last session that began here ends.
+    /// The expiry time of the last session created on this manager.
     last_expiry_s: u64,
 }
 
 impl SignedOutSessions {
-    /// Whether the session was ended.
+    /// Whether the session was signed out.
     pub fn contains(&self, state: &ClusterState, session: &BrowserSessionId) -> bool {
         let mut inner = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         inner.read_audit_trail(state);
         inner.sessions.contains_key(session)
     }
 
-    /// Ends it here, also where the trail cannot be written.
+    /// Marks the session as signed out on this manager, which works even if the audit trail cannot be written.
     pub fn insert(&self, session: BrowserSessionId, now_ms: u64) {
         let mut inner = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         inner.sessions.insert(session, now_ms);
     }
 
-    /// The end of a new session, in Unix seconds: about `wanted_s`, and of no other that began here, as it is known by its end.
+    /// Picks a new session's expiry time, in Unix seconds. It is close to `wanted_s` and unique on this manager, because the
+    /// session's id is derived from it.
     pub fn unique_expiry(&self, wanted_s: u64) -> u64 {
         let mut inner = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         inner.last_expiry_s = wanted_s.max(inner.last_expiry_s + 1);
@@ -68,7 +69,7 @@ impl SignedOutSessions {
 }
 
 impl SignOutState {
-    /// Longer than any session lasts.
+    /// How long a sign-out is remembered. This exceeds the lifetime of any session.
     const RETENTION_MS: u64 = 2 * 86_400_000;
 
     fn read_audit_trail(&mut self, state: &ClusterState) {
@@ -131,7 +132,7 @@ mod tests {
         }
         sign_out(&mut group, &two);
         assert!(local.contains(&group.state, &two) && local.contains(&group.state, &one));
-        // Without a group that writes.
+        // If the group cannot write, the sign-out takes effect only locally.
         local.insert(three.clone(), group.now);
         assert!(local.contains(&group.state, &three) && !remote.contains(&group.state, &three));
         assert_ne!(one, BrowserSessionId::new(&Digest([2; 32]), 1));

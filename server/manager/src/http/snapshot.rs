@@ -1,5 +1,5 @@
-//! Backups over HTTP: written to a file without a name first, so that neither the state's memory nor a slow reader is
-//! paid for twice, then streamed at the reader's pace.
+//! Serves backups over HTTP. A backup is first written to an unlinked file and then streamed at the client's pace, so that the
+//! state is not copied in memory and a slow client does not keep it alive.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -30,11 +30,11 @@ use super::{
 };
 use crate::headroom::{DiskHeadroom, SpaceCheckedWriter};
 
-/// Backups that are written or sent at the same time, over all callers. Each costs a file as large as itself.
+/// Limits concurrent backups across all callers, because each needs a temporary file of its full size.
 static BACKUP_PERMITS: Semaphore = Semaphore::const_new(2);
 const CHUNK_BYTES: usize = 64 * 1024;
 
-/// A backup in a file that has no name any more: gone when it is closed, or when the process ends.
+/// A backup in an unlinked file, which disappears when it is closed or the process exits.
 struct SpooledBackup {
     file: File,
     meta: BackupMeta,
@@ -82,7 +82,7 @@ pub async fn save(
     };
     let dir = api.settings.data_dir.clone();
     let reserve_bytes = api.settings.disk_reserve_bytes;
-    // Both are compressed, and the state as it is in memory is not.
+    // The snapshot's size is the better estimate: snapshots and backups are compressed, but the in-memory state is not.
     let snapshot = api.group.disk().snapshot;
     let estimated_bytes = snapshot.map_or_else(|| api.group.state_bytes(), |it| it.bytes);
     let spooled = tokio::task::spawn_blocking(move || {
@@ -102,7 +102,7 @@ pub async fn save(
     let headers = response_headers(&spooled, &api)?;
     let file = tokio::fs::File::from_std(spooled.file);
     let chunks = ReaderStream::with_capacity(file, CHUNK_BYTES).map(move |chunk| {
-        // Held until the last piece is sent or the reader is gone.
+        // Hold the permit until the last chunk is sent or the client disconnects.
         let _permit = &permit;
         chunk
     });

@@ -1,4 +1,4 @@
-//! Statistics: what was asked, and the answer in the API's shapes. What is found and how is `krakend_domain`'s.
+//! Serves statistics queries and converts their results to API types. `krakend_domain` evaluates the queries.
 
 mod params;
 
@@ -29,7 +29,7 @@ use crate::clock::{self, rfc3339};
 
 pub use params::{StatisticsParams, bad_range, parse_query};
 
-/// A node that has not reported for this long is left out of the live figures.
+/// A node that has not reported for this long is left out of the live statistics.
 const MAX_LIVE_SAMPLE_AGE_MS: u64 = 60_000;
 
 /// Statistics of a range
@@ -59,7 +59,7 @@ pub async fn query(
         fits => fits.map(|()| None).map_err(bad_range),
     };
     let from_leader = match from_leader {
-        // Whoever takes old data gets minutes instead.
+        // A caller that accepts stale data gets one-minute steps instead of an error.
         Err(_) if read.is_stale() && parsed.step_ms < MINUTE_MS => {
             parsed.step_ms = MINUTE_MS;
             None
@@ -69,7 +69,7 @@ pub async fn query(
     let body = match from_leader {
         Some(body) => body,
         None => {
-            // Whoever asks for one row draws the fleet alone.
+            // A caller that sends `top=1` charts only the fleet's total, and needs no detailed series.
             let needs_leader_series = parsed.step_ms < MINUTE_MS && parsed.top != Some(1);
             let work =
                 move || to_api_statistics(&state, &parsed, &query_statistics(&state, &parsed), now);
@@ -82,7 +82,7 @@ pub async fn query(
     Ok(json_response(&view, body))
 }
 
-/// Figures of the newest samples over the fleet: rate, errors, latency.
+/// The fleet's request rate, error rate and latency, from each node's newest sample.
 pub fn current_rates(
     state: &ClusterState,
     fleet: &FleetName,
@@ -186,7 +186,7 @@ pub(super) fn to_api_statistics(
     }
 }
 
-/// The percentiles that are told.
+/// The latency percentiles that the API reports.
 pub fn merged_latency(merged: &MergedSeries) -> api::Latency {
     api::Latency {
         p50_ms: merged.quantile(0.5),
@@ -216,7 +216,7 @@ fn endpoint_totals(row: &TotalsRow) -> api::EndpointTotals {
     }
 }
 
-/// A node that is not known any more is not known to count them.
+/// Whether the node's gateway counts backend timeouts. Returns false if the node's record is gone.
 fn counts_timeouts(state: &ClusterState, node: NodeId) -> bool {
     state
         .node(node)
@@ -235,7 +235,7 @@ fn backend_totals(row: &TotalsRow, has_timeouts: bool) -> api::BackendTotals {
     }
 }
 
-/// The row over time, if it is among those of which that is told.
+/// The time series of a backend row. It is empty if `series` has none for that backend.
 fn backend_series_points(row: &TotalsRow, series: &[TimeSeriesRow]) -> Vec<api::SeriesPoint> {
     let names = (&row.first, &row.second);
     let result = series.iter().find(|it| (&it.first, &it.second) == names);
@@ -273,7 +273,7 @@ fn endpoint_series(row: &TimeSeriesRow) -> api::EndpointSeries {
     }
 }
 
-/// When the nodes that should report joined, and up to when they have reported.
+/// For each node that should report: when it joined, and the time up to which it has reported.
 struct ReportingProgress(Vec<(u64, u64)>);
 
 impl ReportingProgress {
@@ -330,7 +330,7 @@ fn node_totals(
     let id = row.id?;
     let record = state.node(id);
     let reported = record.and_then(|record| record.reported_until_ms);
-    // Between joining and its newest report a node should have covered everything; what it did not is a gap.
+    // A node's samples should cover all the time between its joining and its newest report. Any uncovered time is a gap.
     let begin = record.map_or(from, |record| record.joined_ms.max(from));
     let end = reported.map_or(begin, |reported| reported.min(to));
     let missing_ms = end.saturating_sub(begin).saturating_sub(row.covered_ms);
@@ -349,7 +349,7 @@ fn node_totals(
     })
 }
 
-/// Requests per second, to a tenth.
+/// Requests per second, rounded down to one decimal place.
 fn rate((requests, covered_ms): &(u64, u64)) -> Option<f64> {
     (*covered_ms > 0).then(|| (requests * 10_000 / covered_ms) as f64 / 10.0)
 }
@@ -361,7 +361,8 @@ mod tests {
     use super::*;
     use crate::test_support::{NODE, START, TestGroup};
 
-    /// The backend's time-outs: of the fleet, over time, of the node beside it, and of the node that is asked for alone.
+    /// The backend's timeout count in four views: over time, for the fleet, in the fleet's per-node rows, and in a query for a
+    /// single node.
     fn timeouts(gateway: GatewayKind) -> Vec<Option<u64>> {
         let mut group = TestGroup::bootstrapped(gateway);
         let from_ms = START - START % MINUTE_MS;

@@ -1,4 +1,4 @@
-//! Requests to a whole manager in this process, past its ports.
+//! Tests that send requests directly to the router of an in-process manager, bypassing the network.
 
 use std::{future::Future, sync::Arc, time::Duration};
 
@@ -24,10 +24,10 @@ use crate::{
     watch,
 };
 
-/// Longer than anything takes on a busy machine.
+/// A timeout that is long enough for any step, even on a busy machine.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A group of one.
+/// An in-process manager that forms a single-member group.
 pub struct TestManager {
     pub api: Arc<ApiContext>,
     router: Router,
@@ -100,7 +100,7 @@ impl TestManager {
         async move { response.await.expect("an answer") }
     }
 
-    /// With a body, and as a first version where it is a publication.
+    /// Sends a request with a JSON body. It sets `If-None-Match: *`, so that a publication creates the first version.
     pub async fn send_json(&self, method: &str, path: &str, body: String) -> Response {
         let request = Request::builder().method(method).uri(path);
         let request = request
@@ -112,7 +112,7 @@ impl TestManager {
         response.expect("an answer")
     }
 
-    /// As the dashboard does, from an address.
+    /// Signs in as the dashboard does, with a simulated client address.
     async fn sign_in(&self, token: &str) -> Response {
         let address = ([192, 0, 2, 1], 50_000).into();
         let peer = PeerInfo {
@@ -129,7 +129,7 @@ impl TestManager {
             .expect("an answer")
     }
 
-    /// With the cookie that a login gave, and nothing else.
+    /// Sends a GET request that is authenticated only by the cookie from `login`.
     async fn get_with_cookie(&self, path: &str, login: &Response) -> Response {
         self.send_with_cookie("GET", path, login).await
     }
@@ -165,14 +165,14 @@ async fn assert_problem(response: Response, status: StatusCode, kind: &str) {
     assert!(body.ends_with(kind), "{body}");
 }
 
-/// What a stream says next; nothing once it has ended.
+/// Returns the stream's next chunk, or `None` once it has ended.
 async fn next_chunk(stream: &mut Body) -> Option<String> {
     let frame = with_timeout("the stream", stream.frame()).await?;
     let data = frame.expect("a frame").into_data().expect("data");
     Some(String::from_utf8_lossy(&data).into_owned())
 }
 
-/// The first that the stream of a browser's session brings.
+/// Returns the next ticket from a browser session's event stream.
 async fn next_ticket(stream: &mut Body) -> String {
     loop {
         let text = next_chunk(stream).await.expect("a ticket");
@@ -225,7 +225,7 @@ async fn a_quarantined_manager_feeds_no_streams_and_no_blocking_reads() {
     manager.stop().await;
 }
 
-/// To a browser a manager under another host name is one that it has no cookie of.
+/// A browser does not send its cookie to a manager with another host name, so it signs in there with a ticket.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_ticket_continues_a_browser_session_without_extending_it() {
     let manager = TestManager::start().await;
@@ -249,7 +249,7 @@ async fn a_ticket_continues_a_browser_session_without_extending_it() {
         .await
         .into_body();
     let ticket = next_ticket(&mut stream).await;
-    // A new session would end a second later at least.
+    // Wait, so that a new session would expire at least a second later than the first.
     let started_s = clock::now_ms() / 1000;
     wait_until("the next second", || clock::now_ms() / 1000 > started_s).await;
     let ticket_login = manager.sign_in(&ticket).await;
@@ -280,7 +280,7 @@ async fn a_ticket_continues_a_browser_session_without_extending_it() {
     manager.stop().await;
 }
 
-/// Each says what to do next.
+/// Each error message says what to do next.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_expired_a_revoked_and_an_unknown_token_are_told_apart() {
     let manager = TestManager::start().await;
@@ -324,7 +324,7 @@ async fn an_expired_a_revoked_and_an_unknown_token_are_told_apart() {
     manager.stop().await;
 }
 
-/// Whoever has copied the cookie has nothing any more.
+/// A copied cookie is useless after the sign-out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn signing_out_ends_the_session_with_its_streams_and_tickets_and_no_other() {
     let manager = TestManager::start().await;
@@ -355,7 +355,7 @@ async fn signing_out_ends_the_session_with_its_streams_and_tickets_and_no_other(
     manager.stop().await;
 }
 
-/// Between the change and the entry that tells of it a manager may die. Its client tries again.
+/// A manager may crash between the transfer and the entry that records it, and its client then retries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_interrupted_transfer_is_recorded_and_not_repeated() {
     let manager = TestManager::start().await;

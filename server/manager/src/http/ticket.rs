@@ -1,8 +1,8 @@
-//! What keeps a browser signed in when its page goes on at a manager that it knows by another host name.
+//! Tickets keep a browser signed in when the dashboard fails over to a manager with another host name.
 //!
-//! The cookie is of the host that set it. So the event stream of a browser's session brings the page a ticket every few seconds,
-//! and the page, once there, signs in with the newest one in the place of a token. Nobody keeps a list of used ones, so they are
-//! short-lived instead of good for once.
+//! A cookie is bound to the host that set it. The event stream of a browser session therefore delivers a ticket every few
+//! seconds, and after a failover the page signs in with the newest ticket instead of a token. Used tickets are not tracked, so
+//! they are short-lived rather than single-use.
 
 use krakend_domain::{ClusterState, Digest, TokenId};
 
@@ -10,10 +10,11 @@ use super::{access::ApiCaller, cookie};
 use crate::trust::SecretRing;
 
 const SIGNING_PURPOSE: &str = "browser-ticket";
-/// Long enough to notice that a manager is gone and to find another one; clocks of managers differ by far less.
+/// Long enough for the dashboard to notice that a manager is down and find another. The clock skew between managers is far
+/// smaller.
 const TICKET_LIFETIME_S: u64 = 300;
 
-/// For the page of a browser's session; who has a token needs none.
+/// Issues a ticket for a browser session. Returns `None` for a caller with a bearer token, which needs no ticket.
 pub fn issue(ring: &SecretRing, caller: &ApiCaller, now_ms: u64) -> Option<String> {
     let session_expires_s = caller.expires_ms.filter(|_| caller.origin.web)? / 1000;
     let ticket_expires_s = session_expires_s.min(now_ms / 1000 + TICKET_LIFETIME_S);
@@ -24,13 +25,13 @@ pub fn issue(ring: &SecretRing, caller: &ApiCaller, now_ms: u64) -> Option<Strin
     Some(cookie::sign(ring, SIGNING_PURPOSE, &payload))
 }
 
-/// Whether a manager of the group has made this as a ticket, however long ago.
+/// Whether `text` is a ticket signed by a manager of this group, even an expired one.
 pub fn is_ticket(ring: &SecretRing, text: &str) -> bool {
     cookie::verify(ring, SIGNING_PURPOSE, text).is_some()
 }
 
-/// The token of the session that a ticket goes on with, and when that ends in Unix seconds. `None` where the text is no
-/// ticket, or too old, or of a token that was revoked.
+/// Returns the token digest and the expiry time, in Unix seconds, of the session that a ticket continues. Returns `None` if the
+/// ticket is invalid or expired, or if its token was revoked.
 pub fn redeem(
     ring: &SecretRing,
     state: &ClusterState,
@@ -81,7 +82,7 @@ mod tests {
         group
     }
 
-    /// Of a session that ends so long after the start.
+    /// A caller whose browser session expires `lifetime_ms` after `START`.
     fn session(group: &TestGroup, lifetime_ms: u64) -> ApiCaller {
         let sha256 = Digest([9; 32]);
         let found = group.state.authenticate(&sha256, START).expect("a token");
@@ -99,7 +100,7 @@ mod tests {
         let redeem_at = |now_ms| redeem(&ring, &group.state, &ticket, now_ms);
         let expected = Some((Digest([9; 32]), (START + HOUR_MS) / 1000));
         assert_eq!(redeem_at(START), expected);
-        // By a clock that is behind, and by one that is before.
+        // The ticket is also valid on a manager whose clock is behind or ahead.
         assert_eq!(redeem_at(START - 10_000), expected);
         assert_eq!(redeem_at(START + 10_000), expected);
         assert_eq!(redeem_at(START + TICKET_LIFETIME_S * 1000), None);
@@ -136,7 +137,7 @@ mod tests {
         assert!(is_valid(&ours, &ticket));
         let (payload, tag) = ticket.split_once('.').expect("a tag");
         let forged = [
-            // Ends later.
+            // The payload is altered to expire later.
             format!("{payload}0.{tag}"),
             format!("{payload}.{}", &tag[1..]),
             format!("{payload}."),

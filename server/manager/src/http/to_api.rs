@@ -1,4 +1,4 @@
-//! From the state to what the API shows.
+//! Converts records of the cluster state to API types.
 
 use krakend_api as api;
 use krakend_domain::{
@@ -113,7 +113,7 @@ pub fn gateway(kind: GatewayKind) -> api::GatewayKind {
     }
 }
 
-/// Why a node was removed; nobody knows of one that never reported.
+/// Why a node was removed. The reason is not retained for a node that never reported statistics.
 pub fn removal_reason(state: &ClusterState, node: &NodeRecord) -> Option<String> {
     let former = state.former_node(node.id);
     let former = former.filter(|it| node.state == NodeState::Removed && !it.reason.is_empty());
@@ -138,7 +138,7 @@ fn rate(count: u64, sample: &SampleSummary) -> f64 {
     count as f64 * 1000.0 / duration_ms(sample)
 }
 
-/// Rates, oldest first, with a hole where samples are missing.
+/// Request rates, oldest first, with `None` where samples are missing.
 fn sparkline<'a>(recent: impl Iterator<Item = &'a SampleSummary>) -> Vec<Option<f64>> {
     let mut rates = Vec::new();
     let mut end = None;
@@ -197,7 +197,7 @@ pub fn version(state: &ClusterState, version: &VersionRecord) -> api::VersionSum
 
 pub fn license(state: &ClusterState, now_ms: u64) -> api::License {
     let claims = state.license().map(|license| &license.claims);
-    // While a jump of the clock is held, the licence stands where it stood before.
+    // While a clock jump awaits confirmation, the licence is evaluated at the time before the jump.
     let base = license_from_claims(
         claims,
         state.seats_used(now_ms),
@@ -213,7 +213,7 @@ pub fn license(state: &ClusterState, now_ms: u64) -> api::License {
     }
 }
 
-/// A licence at a time.
+/// The status of a licence with these claims at `now_ms`.
 pub fn license_from_claims(
     claims: Option<&LicenseClaims>,
     seats_used: u32,

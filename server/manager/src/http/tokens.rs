@@ -1,3 +1,5 @@
+//! Handlers that list, create and revoke API tokens, and helpers for pagination and JSON request bodies.
+
 use std::sync::Arc;
 
 use axum::{
@@ -32,7 +34,7 @@ use crate::clock::{self, rfc3339};
 
 const MAX_TTL_S: u64 = 366 * 86_400;
 
-/// Fleets that a token may be bound to.
+/// Maximum number of fleets that a token can be restricted to.
 const MAX_SCOPE_FLEETS: usize = 100;
 
 /// Name, role, and what narrows them
@@ -57,7 +59,7 @@ struct Create {
     concurrent: Option<u32>,
 }
 
-/// Query of a list whose records have ids of the type `I`.
+/// Pagination parameters of a list that is sorted by ids of type `I`.
 #[derive(Debug, Deserialize)]
 pub struct IdCursorQuery<I = Uuid> {
     /// Id after which the page begins.
@@ -66,7 +68,7 @@ pub struct IdCursorQuery<I = Uuid> {
 }
 
 impl<I: PartialOrd + ToString> IdCursorQuery<I> {
-    /// One page of records that come in the order of their ids, and the cursor of the next.
+    /// Returns one page of records, which must be sorted by id, and the cursor of the next page.
     pub fn page<R>(
         &self,
         records: impl Iterator<Item = R>,
@@ -131,7 +133,7 @@ fn to_api_token(
     }
 }
 
-/// What is asked for beside the role; `None` where nothing is.
+/// Validates the requested fleet restrictions and rate limits. Returns `None` if there are none.
 fn parse_scope(params: &Create) -> Result<Option<TokenScope>, ApiError> {
     let limits = [params.requests_per_s, params.concurrent];
     if params.fleets.is_empty() && limits == [None, None] {
@@ -221,7 +223,8 @@ pub async fn create(
     Ok(written.with_headers((StatusCode::CREATED, Json(response)).into_response()))
 }
 
-/// The text of a token that an earlier request made: whichever secret it derives from, that one is still held or not.
+/// Derives the text of a token that an earlier request created. This works only while the manager still holds the group secret
+/// that the token was derived from.
 async fn rederive_token_text(
     api: &ApiContext,
     headers: &HeaderMap,
@@ -238,7 +241,7 @@ async fn rederive_token_text(
         .ok_or_else(|| token_text_gone_error(id))
 }
 
-/// The refusal of a repeated request whose token is there, or was.
+/// The error for a retried request whose token was created, but whose text can no longer be derived.
 pub fn token_text_gone_error(id: Uuid) -> ApiError {
     ApiError::new(
         StatusCode::CONFLICT,
@@ -249,7 +252,7 @@ pub fn token_text_gone_error(id: Uuid) -> ApiError {
     )
 }
 
-/// Id and expiry of the token that was made: of the first one, when the request was repeated.
+/// The id and expiry of the created token. For a replayed request, they are those of the first attempt.
 pub fn created_token(written: &CommittedWrite) -> Result<(Uuid, Option<u64>), ApiError> {
     match written.output {
         CommandOutput::TokenCreated { id, expires_ms } => Ok((id, expires_ms)),
@@ -309,7 +312,8 @@ pub fn parse_json<T: DeserializeOwned>(body: &[u8], expected_shape: &str) -> Res
     })
 }
 
-/// For bodies whose members are all optional: serde would fill them from an array by position.
+/// Like [`parse_json`], but rejects arrays. Use it for bodies whose fields are all optional, which serde would otherwise fill
+/// from an array by position.
 pub fn parse_json_object<T: DeserializeOwned>(
     body: &[u8],
     expected_shape: &str,
@@ -321,9 +325,9 @@ pub fn parse_json_object<T: DeserializeOwned>(
     parse_json(body, expected_shape)
 }
 
-/// To JSON `60.0` is a whole number, and some languages write them so.
+/// Converts floats such as `60.0` to integers. JSON treats them as equal, and some languages serialize integers that way.
 fn normalize_integers(value: Value) -> Value {
-    /// Beyond it not every whole number can be told from the next.
+    /// Above 2^53, an `f64` cannot represent every integer.
     const MAX_EXACT_INTEGER: f64 = 9_007_199_254_740_992.0;
     let as_integer =
         |number: f64| (number.fract() == 0.0 && number.abs() < MAX_EXACT_INTEGER).then_some(number);

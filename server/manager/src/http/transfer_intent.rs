@@ -1,7 +1,7 @@
-//! Whom a transfer of the leadership goes to, noted under the caller's Idempotency-Key before anything moves.
+//! Records the target of a leadership transfer under the caller's Idempotency-Key before the transfer starts.
 //!
-//! The lead moves first, and the entry that tells of it comes after: a manager may die in between. Without the note a retry
-//! would choose anew, and take the lead from whoever was just given it.
+//! Leadership moves first and the entry that reports it is written afterwards, so a manager may crash in between. Without the
+//! recorded intent, a retry would choose another target and depose the new leader.
 
 use std::time::Instant;
 
@@ -12,14 +12,14 @@ use uuid::Uuid;
 
 use super::{ApiContext, problem::ApiError};
 
-/// A transfer that was begun with the same key, and not told of.
+/// A leadership transfer that was started with the same idempotency key, but whose result was not recorded.
 pub struct TransferIntent {
     pub to: MemberStatus,
-    /// It came to lead since.
+    /// Whether the target has been the leader since the transfer started.
     pub has_led: bool,
 }
 
-/// Beside the key itself, and none that a caller can send.
+/// The key under which the intent is stored. It contains a newline, so it cannot collide with a key that a caller sends.
 fn intent_key(key: &str) -> String {
     format!("{key}\nleadership")
 }
@@ -28,10 +28,10 @@ fn digest(id: Uuid) -> Digest {
     Digest(sha2::Sha256::digest(id.as_bytes()).into())
 }
 
-/// What an attempt before this one had in mind. One whose choice is no member any more counts as none.
+/// Finds the target that an earlier attempt chose. Returns `None` if there is none, or if it is no longer a member.
 ///
 /// # Errors
-/// The group cannot say at the moment.
+/// Fails if the linearizable read fails.
 pub async fn find(
     api: &ApiContext,
     key: &str,
@@ -51,10 +51,10 @@ pub async fn find(
     }))
 }
 
-/// Notes the choice. An entry without an effect of its own carries it.
+/// Records the chosen target, using a log entry that has no other effect.
 ///
 /// # Errors
-/// As any write; then nothing may move.
+/// Fails like any write, in which case the transfer must not start.
 pub async fn record(
     api: &ApiContext,
     key: &str,
@@ -67,7 +67,7 @@ pub async fn record(
         command: Box::new(Command::Tick),
     };
     match api.group.propose(command, deadline).await {
-        // Of an attempt at the same time, or of one whose choice has left the group.
+        // The key was used by a concurrent attempt, or by one whose target has left the group.
         Err(ProposeError::Rejected {
             rejected: CommandError::IdempotencyKeyReused { .. },
             ..

@@ -1,4 +1,4 @@
-//! Documents that are too large for one log entry: proposed in pieces, then published by one entry.
+//! Uploads documents that are too large for one log entry. They are proposed in chunks and then published by a single entry.
 
 use std::time::{Duration, Instant};
 
@@ -12,16 +12,16 @@ use uuid::Uuid;
 use super::{ApiContext, deadline, problem::ApiError};
 
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pieces on their way at the same time.
+/// Maximum number of chunks that are proposed concurrently.
 const MAX_CHUNKS_IN_FLIGHT: usize = 4;
 
-/// A publication ready to be proposed, and what has to be forgotten when it is not taken.
+/// A publication that is ready to be proposed, and the upload to discard if it is rejected.
 pub struct PreparedPublication {
     pub command: Command,
     upload: Option<Uuid>,
 }
 
-/// Stages the body in pieces where it is too large for the entry itself.
+/// Builds the publish command, first uploading the body in chunks if it does not fit into one log entry.
 pub async fn prepare(
     api: &ApiContext,
     publication: VersionPublication,
@@ -32,7 +32,7 @@ pub async fn prepare(
             upload: None,
         });
     }
-    // In a box of its own: it is large, and seldom needed.
+    // Boxed because this future is large and rarely needed.
     let upload = Box::pin(upload_chunks(api, publication.body.clone())).await?;
     let publication = VersionPublication {
         body: Bytes::new(),
@@ -47,7 +47,7 @@ pub async fn prepare(
     })
 }
 
-/// Proposes the pieces of a body, and gives their upload.
+/// Proposes the body in chunks and returns the upload's id.
 pub async fn upload_chunks(api: &ApiContext, body: Bytes) -> Result<Uuid, ApiError> {
     let upload = Uuid::new_v4();
     let parts = u32::try_from(body.len().div_ceil(UploadChunk::MAX_BYTES)).unwrap_or(u32::MAX);
@@ -60,7 +60,7 @@ pub async fn upload_chunks(api: &ApiContext, body: Bytes) -> Result<Uuid, ApiErr
             parts,
             bytes: body.slice(start..end),
         };
-        // Asked when there is a place for the piece.
+        // The iterator is lazy, so the deadline is computed only when this chunk is about to be sent.
         let deadline = deadline::for_next_step();
         api.group.propose(Command::UploadChunk(chunk), deadline)
     });
@@ -71,14 +71,14 @@ pub async fn upload_chunks(api: &ApiContext, body: Bytes) -> Result<Uuid, ApiErr
         discard(api, Some(upload)).await;
         return Err(error.into());
     }
-    // For the entry that publishes.
+    // Renew the deadline for the entry that publishes the upload.
     deadline::for_next_step();
     Ok(upload)
 }
 
 impl PreparedPublication {
-    /// With its author's word on the rollout. A group below that feature level has neither policies nor freezes, so only a wish for
-    /// stages matters there, and is refused.
+    /// Adds the author's rollout options to the command. A group below the feature level for rollouts has no policies or freezes,
+    /// so there only a request for stages is passed on, and is then rejected.
     pub fn with_rollout_options(
         mut self,
         api: &ApiContext,
@@ -100,14 +100,14 @@ impl PreparedPublication {
         self
     }
 
-    /// The upload, for [`discard`].
+    /// The upload's id, to pass to [`discard`].
     pub fn upload(&self) -> Option<Uuid> {
         self.upload
     }
 }
 
-/// Forgets what was staged for a publication that was not taken, while the caller has its answer already. Where that fails,
-/// or too many wait for it, time does it.
+/// Discards the chunks of an unused upload in the background, so that the response is not delayed. If that fails, or too many
+/// discards are pending, the chunks expire later.
 pub async fn discard(api: &ApiContext, upload: Option<Uuid>) {
     let Some(upload) = upload else { return };
     let Some(permit) = api.shared.discards.try_acquire() else {

@@ -1,6 +1,6 @@
-//! HTTP runs on threads with a scheduler each. A connection stays on its thread, and what a request waits for wakes that
-//! thread alone: where threads share their tasks, each message of a quiet manager wakes two of them, and a request
-//! changes places on its way. What takes long therefore belongs to [`blocking`].
+//! Runs HTTP on worker threads, each with its own single-threaded runtime. A connection stays on its thread, so an event that a
+//! request awaits wakes only that thread. With work stealing, each message on an idle manager would wake two threads, and
+//! requests would migrate between them. Slow work must therefore go through [`run_blocking`].
 
 use std::{net::SocketAddr, num::NonZero, thread};
 
@@ -17,15 +17,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::problem::ApiError;
 
-/// More would only wait for each other at Raft.
+/// Maximum number of worker threads. More would only contend for Raft.
 const MAX_WORKERS: usize = 8;
-/// Connections that wait for their thread to take them.
+/// Maximum number of accepted connections that are queued for one worker.
 const ACCEPT_QUEUE_CAPACITY: usize = 64;
 
-/// Does what takes a moment, such as work on much of the state, on a thread that answers nobody else.
+/// Runs slow work, such as a scan of much of the state, on the blocking pool, where it delays no other request.
 ///
 /// # Errors
-/// The work panicked, or the manager stops.
+/// Fails if the work panics or the manager is shutting down.
 pub(super) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
@@ -38,7 +38,7 @@ pub(super) async fn run_blocking<T: Send + 'static>(
 
 type AcceptedSocket = (std::net::TcpStream, SocketAddr);
 
-/// The connections that one thread gets.
+/// Yields the connections that are dispatched to one worker thread.
 pub(super) struct WorkerListener {
     connections: mpsc::Receiver<AcceptedSocket>,
     address: SocketAddr,
@@ -52,7 +52,7 @@ impl WorkerListener {
                     Ok(stream) => return (stream, address),
                     Err(error) => tracing::debug!("a connection is not taken: {error}"),
                 },
-                // The manager stops.
+                // The manager is shutting down.
                 None => std::future::pending().await,
             }
         }
@@ -63,10 +63,10 @@ impl WorkerListener {
     }
 }
 
-/// Runs `serve` on each thread with its share of the listener's connections, until all of them have ended.
+/// Runs `serve` on each worker thread with its share of the listener's connections, until all workers have exited.
 ///
 /// # Errors
-/// A thread cannot be started, or the first that one of them ended with.
+/// Fails if a thread cannot be started, or with the first error that a worker returns.
 pub(super) async fn run<F, Fut>(
     listener: TcpListener,
     stop: CancellationToken,
@@ -90,7 +90,7 @@ where
         thread::Builder::new()
             .name(format!("http-{number}"))
             .spawn(move || {
-                // Nobody listens any more where the manager has ended already.
+                // The receiver is gone if the manager has already stopped.
                 let _ = exit_sender.send(run_worker(|| serve(incoming)));
             })
             .context("start a thread for HTTP")?;
@@ -117,7 +117,8 @@ where
     result
 }
 
-/// Gives each connection to the next thread that takes one at once; where none does, callers wait in the kernel.
+/// Dispatches connections round-robin, skipping workers whose queue is full. If all queues are full, new clients wait in the
+/// kernel's backlog.
 async fn dispatch_connections(
     mut listener: TcpListener,
     queues: Vec<mpsc::Sender<AcceptedSocket>>,
@@ -146,7 +147,7 @@ async fn dispatch_connections(
     }
 }
 
-/// Gives it back where all threads have enough that they did not take yet.
+/// Offers the connection to each worker in turn, and returns it if all queues are full.
 fn try_dispatch(
     mut accepted: AcceptedSocket,
     queues: &[mpsc::Sender<AcceptedSocket>],
@@ -170,7 +171,7 @@ mod tests {
 
     use super::*;
 
-    /// Who takes nothing does not keep the others from their connections, and the end comes when all have ended.
+    /// A worker that accepts nothing must not block the others' connections, and `run` returns once all workers have exited.
     #[tokio::test]
     async fn connections_are_distributed_over_all_workers() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");

@@ -1,4 +1,4 @@
-//! Writes: proposed to the leader, once for an Idempotency-Key of a caller.
+//! Proposes API writes to the leader. A write is applied once per caller and Idempotency-Key.
 
 use std::time::Instant;
 
@@ -17,19 +17,19 @@ use super::{
 
 const MAX_IDEMPOTENCY_KEY_LEN: usize = 255;
 
-/// What a write did, and the log index that did it.
+/// The output of a committed write, and its log index.
 #[derive(Debug)]
 pub struct CommittedWrite {
     pub index: u64,
     pub output: CommandOutput,
-    /// The first answer to this Idempotency-Key, given again.
+    /// Whether this is the stored result of an earlier request with the same Idempotency-Key.
     pub replayed: bool,
 }
 
-/// A write that did nothing, or may not have.
+/// The error of a write that had no effect, or whose outcome is unknown.
 #[derive(Debug)]
 pub enum WriteError {
-    /// Decided by the state.
+    /// The state machine rejected the command.
     Rejected(CommandError),
     Other(ApiError),
 }
@@ -50,7 +50,7 @@ impl From<ApiError> for WriteError {
 }
 
 impl CommittedWrite {
-    /// Adds the index, and that it is a repetition where it is one.
+    /// Adds the `X-Cluster-Index` header, and `Idempotent-Replayed` if the result was replayed.
     pub fn with_headers(&self, mut response: Response) -> Response {
         let headers = response.headers_mut();
         headers.insert(
@@ -71,7 +71,8 @@ impl CommittedWrite {
     }
 }
 
-/// Proposes `command`. `request` is everything that makes the request what it is, for noticing a reused key.
+/// Proposes `command`. `fingerprint` holds all parts that identify the request, so that reusing an idempotency key for a
+/// different request is detected.
 pub async fn propose(
     api: &ApiContext,
     caller: &ApiCaller,
@@ -83,7 +84,7 @@ pub async fn propose(
     submitted.map_err(ApiError::from)
 }
 
-/// As [`propose`], for who has more to say about a rejection.
+/// Like [`propose`], but returns the state machine's rejection as it is, so that the handler can add details.
 pub async fn submit(
     api: &ApiContext,
     caller: &ApiCaller,
@@ -130,7 +131,8 @@ pub async fn submit(
     written
 }
 
-/// Refuses what is outside of the caller's fleets. Whose node or token it is this manager may not know yet.
+/// Rejects a command outside the caller's fleets. Checks the latest state before rejecting, because this manager may not know the
+/// node or token in the command yet.
 async fn authorize(
     api: &ApiContext,
     caller: &ApiCaller,
@@ -148,11 +150,11 @@ async fn authorize(
     caller.authorize_command(&latest.state, command)
 }
 
-/// Writes into the audit trail what is done that is not in the group's state, also for who is bound to fleets: whether it may was
-/// asked before. A group that forms has no trail.
+/// Records an action that does not change the group's state in the audit trail. The token's fleet scope is ignored, because the
+/// action was already authorized. Does nothing while the group is forming and has no audit trail.
 ///
 /// # Errors
-/// As any write.
+/// Fails like any write.
 pub async fn audit_action(
     api: &ApiContext,
     caller: &ApiCaller,
@@ -177,7 +179,7 @@ pub async fn audit_action(
         .map(drop)
 }
 
-/// The command as the audit trail takes it, in a group that has one.
+/// Wraps the command so that it is recorded in the audit trail, if the group has one.
 pub fn with_audit(caller: &ApiCaller, command: Command) -> Command {
     if !caller.audited {
         return command;
@@ -219,8 +221,8 @@ fn count_outcome(api: &ApiContext, written: &Result<CommittedWrite, WriteError>)
     });
 }
 
-/// The first answer to this request, when it had one: for a retry that would no longer pass the checks before the
-/// proposal. Without a key, or when the group cannot say, there is none.
+/// Looks up the stored result of an earlier attempt of this request, for a retry that would no longer pass the checks before the
+/// proposal. Returns `None` if there is no idempotency key or stored result, or if the linearizable read fails.
 pub async fn previous_result(
     api: &ApiContext,
     caller: &ApiCaller,
@@ -246,14 +248,14 @@ pub async fn previous_result(
     Some(written)
 }
 
-/// Refuses headers that a write would refuse: for what is done first and written down afterwards.
+/// Validates a write's headers up front, for handlers that act first and record the action afterwards.
 pub fn validate_headers(caller: &ApiCaller, headers: &HeaderMap) -> Result<(), ApiError> {
     idempotency_key(caller, headers)?;
     request_deadline(headers)?;
     Ok(())
 }
 
-/// Keys are the caller's own: two callers with the same key do not meet.
+/// Reads the Idempotency-Key and prefixes it with the caller's token id, so that the keys of different callers cannot collide.
 pub fn idempotency_key(
     caller: &ApiCaller,
     headers: &HeaderMap,

@@ -1,4 +1,4 @@
-//! Requests to InfluxDB: as large as it takes them, and no sooner than it wants them.
+//! The InfluxDB write client. It adapts to the server's request size limit and honours `Retry-After`.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use crate::{clock, settings::InfluxSettings};
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_RESPONSE_BYTES: usize = 64 * 1024;
-/// Nobody is waited for longer.
+/// Upper bound on the delay that a `Retry-After` header can request.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(24 * 3600);
 
-/// It said when to come again.
+/// InfluxDB responded with an error status and a `Retry-After` header.
 #[derive(Debug, thiserror::Error)]
 #[error("it answered {status} and asked to wait {} s: {message}", after.as_secs())]
 pub struct RetryAfterError {
@@ -25,7 +25,7 @@ pub struct RetryAfterError {
     message: String,
 }
 
-/// Sends lines, and remembers how many bytes of them are taken at a time.
+/// Sends lines to InfluxDB, and remembers the request size that the server accepts.
 pub struct InfluxClient {
     http: Client<HttpsConnector, Full<Bytes>>,
     settings: InfluxSettings,
@@ -33,7 +33,7 @@ pub struct InfluxClient {
 }
 
 impl InfluxClient {
-    /// For `http` and `https`. The authorities are read once: a changed file takes a restart, as for every other client.
+    /// Supports `http` and `https`. The CA file is read once, so changing it requires a restart, as for every other client.
     pub fn new(settings: InfluxSettings) -> Result<Self> {
         let connector = HttpsConnector::new(settings.ca_file.as_deref(), "influx_ca_file")?;
         Ok(Self {
@@ -43,8 +43,8 @@ impl InfluxClient {
         })
     }
 
-    /// Returns when all lines are taken, or refused for good. After an error the same lines may be sent again: a point replaces
-    /// the one before it.
+    /// Returns once every line is accepted or permanently rejected. Retrying after an error is safe, because a resent point
+    /// replaces the earlier one.
     pub async fn send(&mut self, mut lines: &str) -> Result<()> {
         while !lines.is_empty() {
             let chunk = next_chunk(lines, self.max_request_bytes);
@@ -67,7 +67,7 @@ impl InfluxClient {
         Ok(())
     }
 
-    /// False where it was too large.
+    /// Sends one request. Returns `false` if the server rejected it as too large.
     async fn post(&self, lines: &str) -> Result<bool> {
         let mut request = Request::builder()
             .method(Method::POST)
@@ -107,7 +107,7 @@ impl InfluxClient {
         Ok(true)
     }
 
-    /// Read each time, so that a token can be changed without a restart.
+    /// Reads the token file for each request, so that the token can be changed without a restart.
     fn token(&self) -> Result<Option<HeaderValue>> {
         let Some(file) = &self.settings.token_file else {
             return Ok(None);
@@ -119,7 +119,7 @@ impl InfluxClient {
     }
 }
 
-/// Whole lines from the beginning: one, and more as long as they have at most `most` bytes together.
+/// Returns as many leading whole lines as fit into `max_bytes`, but at least one.
 fn next_chunk(lines: &str, max_bytes: usize) -> &str {
     if lines.len() <= max_bytes {
         return lines;
@@ -130,7 +130,7 @@ fn next_chunk(lines: &str, max_bytes: usize) -> &str {
     end.map_or(lines, |end| &lines[..=end])
 }
 
-/// `Retry-After`: seconds, or a date.
+/// Parses the `Retry-After` header, which is a number of seconds or a date.
 fn parse_retry_after(headers: &HeaderMap) -> Option<Duration> {
     let value = headers.get(header::RETRY_AFTER)?.to_str().ok()?.trim();
     let wait = match value.parse::<u64>() {
@@ -144,8 +144,8 @@ fn parse_retry_after(headers: &HeaderMap) -> Option<Duration> {
     Some(wait.min(MAX_RETRY_AFTER))
 }
 
-/// It refuses single points, those that are older than its bucket keeps among them, and keeps the others. The same points again would
-/// be refused again, and nothing newer would ever be sent.
+/// Whether InfluxDB stored some points and rejected others, such as those beyond the bucket's retention. A retry would be
+/// rejected again and would block all newer points.
 fn is_partial_write(status: StatusCode, message: &str) -> bool {
     status == StatusCode::UNPROCESSABLE_ENTITY
         || status == StatusCode::BAD_REQUEST && message.contains("partial write")

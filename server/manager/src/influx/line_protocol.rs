@@ -1,4 +1,4 @@
-//! InfluxDB's line protocol: closed minutes as points.
+//! Formats completed minutes of statistics as points in InfluxDB's line protocol.
 
 use std::fmt::Write;
 
@@ -6,7 +6,7 @@ use krakend_domain::{
     ClusterState, MergedSeries, Millis, NodeId, PackedSeries, SeriesKind, WindowTier,
 };
 
-/// The points of one minute: of fleets, their endpoints and backends, and nodes. Times are milliseconds.
+/// Formats one minute's points for fleets, endpoints, backends and nodes. Timestamps are in milliseconds.
 pub fn format_minute(state: &ClusterState, start_ms: Millis) -> String {
     let mut out = String::new();
     for (key, window) in state.windows_at(WindowTier::FleetMinute, start_ms) {
@@ -79,7 +79,7 @@ fn node_name(state: &ClusterState, id: NodeId) -> String {
 type PointFields = Vec<(&'static str, String)>;
 
 fn integer(value: u64) -> String {
-    // Signed 64 bits are what the protocol's integers are.
+    // Integers in the line protocol are signed 64-bit values.
     format!("{}i", value.min(i64::MAX as u64))
 }
 

@@ -1,6 +1,6 @@
-//! Passes closed minutes on to InfluxDB. The leader does it, and how far it is stands in the state: a new leader goes on
-//! there. A minute that a late sample changed is passed on again; InfluxDB replaces a point with the same time and tags,
-//! so nothing is counted twice there either.
+//! Exports completed minutes of statistics to InfluxDB. The leader exports, and records its progress in the replicated state so
+//! that a new leader resumes there. A minute changed by a late sample is exported again. InfluxDB replaces a point with the same
+//! time and tags, so nothing is counted twice.
 
 mod client;
 mod line_protocol;
@@ -16,12 +16,12 @@ use crate::{propose::propose, settings::InfluxSettings};
 use client::{InfluxClient, RetryAfterError};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Minutes in one request, and late ones.
+/// Maximum number of new minutes in one batch. The same limit applies separately to minutes changed by late samples.
 const MAX_MINUTES_PER_BATCH: usize = 10;
-/// Where it begins when nothing was passed on yet.
+/// How far back the first export starts.
 const INITIAL_BACKFILL_MS: Millis = 60 * MINUTE_MS;
 
-/// Passes on whenever this manager leads.
+/// Exports statistics whenever this manager is the leader.
 pub async fn run(
     settings: Option<InfluxSettings>,
     group: GroupHandle,
@@ -52,7 +52,7 @@ pub async fn run(
             Ok(true) => delay = Duration::ZERO,
             Ok(false) => delay = interval,
             Err(error) => {
-                // Once for each outage; the metric tells the rest.
+                // Log once per outage. The metric shows whether it continues.
                 if !failing {
                     tracing::warn!("cannot send statistics to InfluxDB, retrying: {error:#}");
                 }
@@ -69,7 +69,8 @@ pub async fn run(
     }
 }
 
-/// What is to be passed on next: minutes in order, late ones first, and up to where it is done afterwards.
+/// The next batch to export: the minutes changed by late samples, then the new minutes in order, and the export position
+/// afterwards.
 struct ExportPlan {
     minutes: Vec<Millis>,
     late: Vec<Millis>,
@@ -94,7 +95,7 @@ fn plan(state: &ClusterState) -> Option<ExportPlan> {
         true => minutes.last().map_or(folded, |last| last + MINUTE_MS),
         false => folded,
     };
-    // The first word also makes the group remember what comes late.
+    // Record the first export even if it is empty, because that makes the state start tracking late samples.
     let is_first_export = meta.exported_until_ms == 0 && folded > 0;
     let has_work = !late.is_empty() || !minutes.is_empty() || is_first_export;
     has_work.then_some(ExportPlan {
@@ -104,7 +105,7 @@ fn plan(state: &ClusterState) -> Option<ExportPlan> {
     })
 }
 
-/// Whether there was something, so that more may wait.
+/// Exports one batch. Returns whether there was one, in which case more may be pending.
 async fn export_batch(group: &GroupHandle, client: &mut InfluxClient) -> Result<bool> {
     let view = group.stale();
     let state = view.state;

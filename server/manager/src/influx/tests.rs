@@ -1,3 +1,5 @@
+//! Tests of the statistics export against a mock InfluxDB server.
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
@@ -11,7 +13,7 @@ use crate::{
 };
 
 impl TestGroup {
-    /// What a leader does once: sends the next minutes and writes down how far it is.
+    /// Simulates one export step of the leader: sends the next minutes and records the progress.
     async fn export_next(&mut self, client: &mut InfluxClient) -> Option<Vec<Millis>> {
         let plan = plan(&self.state)?;
         let minutes: Vec<_> = plan.late.iter().chain(&plan.minutes).copied().collect();
@@ -29,7 +31,7 @@ impl TestGroup {
     }
 }
 
-/// A point's fields by measurement, tags and time: what InfluxDB keeps, the later of two with the same.
+/// The fields of each point, keyed by measurement, tags and time. As in InfluxDB, a later point replaces one with the same key.
 type StoredPoints = BTreeMap<(String, u64), BTreeMap<String, f64>>;
 
 #[derive(Clone, Default)]
@@ -53,10 +55,10 @@ async fn handle_write(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Series and time in nanoseconds.
+/// A point's series and timestamp.
 type PointKey = (String, u64);
 
-/// Splits at blanks and commas that are not escaped, as the protocol has it.
+/// Parses one line of the line protocol, splitting at unescaped spaces and commas.
 fn parse(line: &str) -> Result<(PointKey, BTreeMap<String, f64>), String> {
     let mut parts = vec![String::new()];
     let mut escaped = false;
@@ -208,7 +210,7 @@ async fn a_rejected_write_reports_the_status_and_not_the_token() {
     assert!(!text.contains("very-secret"));
 }
 
-/// As InfluxDB behind a proxy: at most so many bytes at a time, and nobody twice within its time.
+/// Simulates InfluxDB behind a proxy that limits the size of request bodies.
 #[tokio::test]
 async fn a_request_that_is_too_large_is_halved_until_it_is_taken() {
     const MAX_BODY_BYTES: usize = 700;
@@ -252,7 +254,7 @@ async fn a_retry_after_header_is_returned_with_the_error() {
     assert_eq!(retry.after, Duration::from_secs(77));
 }
 
-/// The receiver behind TLS: its address, and the file with the authority that certifies it.
+/// Starts the mock server behind TLS. Also returns its URL and the CA file that verifies it.
 async fn mock_server_with_tls(
     dir: &std::path::Path,
 ) -> (MockInfluxServer, String, std::path::PathBuf) {
@@ -277,7 +279,7 @@ async fn mock_server_with_tls(
     let port = listener.local_addr().expect("an address").port();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            // Who does not trust the certificate hangs up here.
+            // A client that does not trust the certificate aborts the handshake here.
             let Ok(stream) = acceptor.accept(stream).await else {
                 continue;
             };

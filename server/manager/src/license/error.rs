@@ -1,6 +1,8 @@
+//! The errors of licence verification.
+
 use uuid::Uuid;
 
-/// A licence that is refused. Each says what is wrong and what to do.
+/// The reason why a licence is rejected. Each message explains the problem and what to do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LicenseError {
     #[error("invalid licence: paste the complete text, exactly as it was issued")]
@@ -27,7 +29,7 @@ pub enum LicenseError {
 }
 
 impl LicenseError {
-    /// The problem's type in the API. Stable.
+    /// The stable problem type under which the API reports this error.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Malformed => "license-malformed",

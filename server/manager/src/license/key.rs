@@ -15,21 +15,21 @@ use zeroize::Zeroizing;
 
 use crate::trust::GroupSecret;
 
-/// Keys in one file: the one in use, and others while an issuer changes its key.
+/// Maximum number of keys in one file: the current key, plus others while an issuer rotates its key.
 const MAX_KEYS: usize = 8;
 /// RFC 7518 asks for a key of at least the hash's length.
 const MIN_HS256_BYTES: usize = 32;
 
-/// What a licence is verified with.
+/// A key that verifies licences.
 #[derive(Clone)]
 pub enum LicenseKey {
-    /// For those who issue to themselves: whoever verifies can forge.
+    /// A symmetric key for self-issued licences. Anyone who can verify with it can also forge.
     Hs256(Zeroizing<Vec<u8>>),
-    /// For vendors.
+    /// A public key, for licences issued by a vendor.
     EdDsa(VerifyingKey),
 }
 
-/// What a licence is issued with.
+/// A key that signs licences.
 pub enum IssuerKey {
     Hs256(Zeroizing<Vec<u8>>),
     EdDsa(SigningKey),
@@ -66,12 +66,12 @@ pub enum LicenseKeyError {
 const FORMAT_HELP: &str = "write `ed25519:` and the 64 digits of the issuer's public key, or `hs256:` and at least 64 hexadecimal digits";
 
 impl LicenseKey {
-    /// The key that holds when none is configured: it derives from the group secret.
+    /// Derives the default key from the group secret. It is used when no key is configured.
     pub fn from_group_secret(secret: &GroupSecret) -> Self {
         Self::Hs256(Zeroizing::new(secret.derive("license-hs256", b"").to_vec()))
     }
 
-    /// Reads one key for each line: `hs256:<hex>`, or `ed25519:<hex of the public key>`. Lines with `#` are remarks.
+    /// Reads one key per line: `hs256:<hex>` or `ed25519:<hex of the public key>`. Lines that start with `#` are comments.
     pub fn read_all(path: &Path) -> Result<Vec<Self>, LicenseKeyError> {
         let text = read(path)?;
         let malformed =
@@ -79,7 +79,7 @@ impl LicenseKey {
         Self::parse_all(&text).map_err(malformed)
     }
 
-    /// The same from a text.
+    /// Parses keys from text in the format of [`Self::read_all`].
     pub fn parse_all(text: &str) -> Result<Vec<Self>, String> {
         let keys = lines(text)
             .map(Self::parse)
@@ -118,7 +118,7 @@ impl LicenseKey {
         }
     }
 
-    /// For people: the algorithm, and of a public key its first digits, as they stand in the key file.
+    /// The key's display name: its algorithm and, for a public key, its first digits as written in the key file.
     pub fn name(&self) -> String {
         match self {
             Self::Hs256(_) => self.algorithm().into(),
@@ -138,7 +138,7 @@ impl LicenseKey {
 }
 
 impl IssuerKey {
-    /// What the managers of a group verify with when no key is configured.
+    /// Derives the key whose licences a group's managers accept when no key is configured.
     pub fn from_group_secret(secret: &GroupSecret) -> Self {
         Self::Hs256(Zeroizing::new(secret.derive("license-hs256", b"").to_vec()))
     }
@@ -168,8 +168,8 @@ impl IssuerKey {
         }
     }
 
-    /// A new key in a file of mode 0600 that must not exist, or on standard output where the path is `-`. The line that managers
-    /// verify with.
+    /// Generates a key and writes it to a new file with mode 0600, or to standard output if the path is `-`. Also returns the
+    /// line for the managers' `license_key_file`.
     pub fn create(
         path: &Path,
         algorithm: SigningAlgorithm,

@@ -26,11 +26,11 @@ const MAX_TIME_S: u64 = 253_402_300_799;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignedLicense {
     pub claims: LicenseClaims,
-    /// The only groups that may install it; any where there is none.
+    /// The ids of the groups that may install the licence. If empty, any group may.
     pub groups: Vec<String>,
 }
 
-/// The groups that this one is or was: a licence goes along through a restore and a recovery.
+/// This group's current and former ids. A licence stays valid across a restore or recovery, which changes the id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupLineage {
     pub current: Option<Uuid>,
@@ -56,12 +56,12 @@ struct JwsHeader {
     alg: String,
     #[serde(default)]
     typ: String,
-    /// Extensions that must be understood (RFC 7515, 4.1.11): none is.
+    /// Extensions that a verifier must understand (RFC 7515, 4.1.11). None is supported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     crit: Option<serde_json::Value>,
 }
 
-/// The claims as they stand in the token, times in seconds as RFC 7519 has them.
+/// The claims as encoded in the token, with times in seconds as in RFC 7519.
 #[derive(Serialize, Deserialize)]
 struct WireClaims {
     sub: String,
@@ -75,12 +75,12 @@ struct WireClaims {
     exp: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     grace_days: Option<u32>,
-    /// Ids of the groups that it is for.
+    /// The ids of the groups that the licence is issued for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     aud: Option<AudienceClaim>,
 }
 
-/// A text or a list of them (RFC 7519, 4.1.3): some libraries write a list also of one.
+/// A string or a list of strings (RFC 7519, 4.1.3). Some libraries write a list even for a single value.
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
 enum AudienceClaim {
@@ -109,12 +109,12 @@ impl AudienceClaim {
 fn seconds<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
     let number = serde_json::Number::deserialize(deserializer)?;
     let whole = number.as_u64();
-    // What is no time at all saturates, and is refused as too late.
+    // An absurdly large value saturates, and is later rejected as too far in the future.
     let whole = whole.or_else(|| number.as_f64().filter(|it| *it >= 0.0).map(|it| it as u64));
     whole.ok_or_else(|| serde::de::Error::custom("a time is before 1970"))
 }
 
-/// The licence in `token`, when one of `keys` signed it. Says nothing of time and group.
+/// Parses the licence in `token` and verifies that one of `keys` signed it. Does not check its validity period or group.
 pub fn read(keys: &[LicenseKey], token: &str) -> Result<SignedLicense, LicenseError> {
     let token = token.trim();
     if token.len() > MAX_TOKEN_BYTES {
@@ -135,7 +135,7 @@ pub fn read(keys: &[LicenseKey], token: &str) -> Result<SignedLicense, LicenseEr
             "its header asks for extensions (`crit`) that are not known here".into(),
         ));
     }
-    // The key decides which algorithm is computed; the header may only agree.
+    // The key determines the algorithm. The header's `alg` only has to match it.
     let mut matching = keys
         .iter()
         .filter(|key| key.algorithm() == header.alg)
@@ -184,7 +184,8 @@ pub fn verify(
 }
 
 impl SignedLicense {
-    /// Whether it may be installed. One that is installed goes through grace instead of being refused.
+    /// Checks whether the licence may be installed. An already installed licence that expires enters its grace period instead of
+    /// being rejected.
     pub fn check(&self, now_ms: u64, groups: &GroupLineage) -> Result<(), LicenseError> {
         self.check_group(groups)?;
         if now_ms < self.claims.not_before_ms {
@@ -211,12 +212,12 @@ impl SignedLicense {
         }
     }
 
-    /// For people: the groups that may install it.
+    /// Formats the groups that may install the licence, for display.
     pub fn named_group(&self) -> Option<String> {
         Some(self.groups.join(", ")).filter(|_| !self.groups.is_empty())
     }
 
-    /// The compact JWS.
+    /// Signs the licence and returns it as a compact JWS.
     pub fn issue(&self, key: &IssuerKey) -> Result<String, LicenseError> {
         let header = JwsHeader {
             alg: key.algorithm().into(),
@@ -237,7 +238,7 @@ impl SignedLicense {
     }
 }
 
-/// The group that a token names, unverified: for showing what is installed.
+/// Returns the group named in a token without verifying it, for displaying the installed licence.
 pub fn named_group(token: &str) -> Option<String> {
     let body = token.trim().split('.').nth(1)?;
     let wire: WireClaims = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(body).ok()?).ok()?;

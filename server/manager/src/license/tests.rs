@@ -1,3 +1,5 @@
+//! Tests of issuing and verifying licences.
+
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use ed25519_dalek::SigningKey;
 use uuid::Uuid;
@@ -77,7 +79,7 @@ fn the_key_that_signed_is_named_as_its_file_has_it() {
     assert_eq!(signer(&keys, &own).as_deref(), Some("HS256"));
 }
 
-/// The example of RFC 7515, A.1, with its key: the signature is that of the standard, the claims are not ours.
+/// Uses the example token and key of RFC 7515, A.1. Its signature verifies, but its claims are not those of a licence.
 #[test]
 fn the_standards_own_example_verifies_as_far_as_its_signature() {
     let key =
@@ -100,7 +102,7 @@ fn what_is_wrong_is_refused_by_name_and_says_what_to_do() {
     let good = license().issue(&issuer).expect("a token");
     let (signed, signature) = good.rsplit_once('.').expect("three parts");
     let (_, body) = signed.split_once('.').expect("two parts");
-    // The classic confusion: the public key as an HMAC key.
+    // The classic algorithm confusion attack: the public key used as an HMAC key.
     let confused = IssuerKey::Hs256(Zeroizing::new(public.as_bytes().to_vec()));
     let confused = license().issue(&confused).expect("a token");
     let changed = license();
@@ -332,7 +334,7 @@ fn claims_without_bounds_are_not_issued_and_not_taken() {
             Err(LicenseError::Claims(_))
         ));
     }
-    // By somebody who has the key and another tool.
+    // Invalid claims that another tool signed with the right key.
     for body in [
         r#"{"sub":"A","level":"b","max_nodes":-1,"nbf":0,"exp":1}"#,
         r#"{"sub":"A","level":"b","max_nodes":1,"nbf":0,"exp":18446744073709551615}"#,
@@ -386,12 +388,12 @@ fn key_files_say_what_they_hold_and_managers_refuse_a_private_key() {
     ] {
         assert!(LicenseKey::parse_all(bad).is_err(), "{bad:?}");
     }
-    // The neutral element: every signature of it would verify.
+    // The curve's identity element is a weak key, with which any signature would verify.
     let weak = format!("ed25519:01{}", "00".repeat(31));
     assert!(LicenseKey::parse_all(&weak).is_err());
 }
 
-/// SplitMix64.
+/// Returns the next SplitMix64 random number.
 fn next(seed: &mut u64) -> usize {
     *seed = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mut z = *seed;

@@ -1,5 +1,5 @@
-//! Whether a new licence may be installed. Keys differ from manager to manager, and whose are the odd ones shows only beside the
-//! others': so every voter verifies the licence, and most of them decide, wherever it was asked.
+//! Decides whether a new licence may be installed. Managers can have different keys, and only a comparison shows which are
+//! misconfigured. So every voter verifies the licence and the majority decides, whichever manager received the request.
 
 use std::{cmp::Ordering, time::Duration};
 
@@ -19,7 +19,7 @@ const VOTE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Why a licence is not installed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LicenseVoteError {
-    /// The problem's type in the API.
+    /// The problem type that the API reports.
     pub kind: String,
     pub text: String,
 }
@@ -28,16 +28,16 @@ pub struct LicenseVoteError {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApprovedLicense {
     pub license: SignedLicense,
-    /// The leader cannot verify it and does not decide: this voter can, and has to lead first.
+    /// Set if the leader cannot verify the licence. This voter can, and must become leader before the licence is installed.
     pub successor: Option<ManagerId>,
 }
 
-/// What one manager finds with its own keys, as managers tell it each other.
+/// One manager's result of verifying a licence with its own keys, as sent between managers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct LicenseVote {
     manager: ManagerId,
     name: String,
-    /// The licence that is installed does not verify there.
+    /// Whether that manager fails to verify the currently installed licence.
     is_odd: bool,
     found: Result<SignedLicense, LicenseVoteError>,
 }
@@ -51,7 +51,7 @@ impl From<LicenseError> for LicenseVoteError {
     }
 }
 
-/// Has every voter that answers verify the licence.
+/// Has every reachable voter verify the licence, and decides by majority.
 pub async fn collect_votes(
     licensing: &LicenseService,
     token: &str,
@@ -67,20 +67,20 @@ pub async fn collect_votes(
     let responses = join_all(requests).await.into_iter().flatten();
     let votes = responses.filter_map(|response| serde_json::from_slice(&response).ok());
     let mut votes: Vec<LicenseVote> = votes.collect();
-    // A learner's own counts only where nobody else says anything.
+    // A learner's own vote counts only if no voter responded.
     if !own.is_empty() || votes.is_empty() {
         votes.push(vote(licensing, token));
     }
     decide(&votes, status.leader)
 }
 
-/// This manager's vote, for another one that asks. Empty: there is none.
+/// Returns this manager's encoded vote to the requesting manager. An empty response means no vote.
 pub fn handle_vote_request(licensing: &LicenseService, token: &[u8]) -> Vec<u8> {
     let vote = vote(licensing, &String::from_utf8_lossy(token));
     serde_json::to_vec(&vote).unwrap_or_default()
 }
 
-/// By this manager's keys, the group's id and the group's time.
+/// Verifies the licence against this manager's keys, the group's id and the group's time.
 fn vote(licensing: &LicenseService, token: &str) -> LicenseVote {
     let state = licensing.group.stale().state;
     let now_ms = state.decision_time(clock::group_time_ms(&state));
@@ -93,7 +93,7 @@ fn vote(licensing: &LicenseService, token: &str) -> LicenseVote {
     }
 }
 
-/// In a tie those count who verify the licence that is installed.
+/// Decides by majority. A tie is broken by the managers that can verify the installed licence.
 fn decide(
     votes: &[LicenseVote],
     leader: Option<ManagerId>,
@@ -130,7 +130,7 @@ fn decide(
     }
 }
 
-/// Greater: more managers take it than refuse it.
+/// Returns `Greater` if more managers accept the licence than reject it.
 fn tally<'a>(votes: impl Iterator<Item = &'a LicenseVote>) -> Ordering {
     let (accepts, rejects): (Vec<_>, Vec<_>) = votes.partition(|it| it.found.is_ok());
     accepts.len().cmp(&rejects.len())
@@ -170,8 +170,8 @@ mod tests {
         }
     }
 
-    /// Managers 1, 2 and so on: `y` and `n` say whether each verifies the new licence; in capitals, that it cannot verify
-    /// the installed one.
+    /// Builds one vote per letter for managers 1, 2 and so on: `y` accepts the new licence and `n` rejects it. A capital means
+    /// that the manager cannot verify the installed licence.
     fn votes(text: &str) -> Vec<LicenseVote> {
         let vote = |(index, letter): (usize, char)| LicenseVote {
             manager: Uuid::from_u128(index as u128 + 1),
@@ -205,7 +205,7 @@ mod tests {
             ("ynn", 1, "license-signature"),
             ("ynn", 2, "license-signature"),
             ("nnn", 2, "license-signature"),
-            // Of two, the installed licence tells who is right, if any.
+            // With two managers, the tie goes to the one that verifies the installed licence, if only one does.
             ("yn", 1, "license-disputed"),
             ("Yn", 1, "license-signature"),
             ("yN", 1, "taken"),

@@ -1,6 +1,8 @@
+//! Logs changes of a node's addresses.
+
 use krakend_domain::{ClusterState, NodeRegistration};
 
-/// Logs that a node comes from another address than the group knows.
+/// Logs a warning if a node registers with different addresses than those stored.
 pub(super) fn log(state: &ClusterState, registration: &NodeRegistration) {
     let Some(stored) = state.node(registration.node_id) else {
         return;

@@ -1,5 +1,5 @@
-//! Documents that may be published, judged by the KrakenDs that would serve them: for each major version, one of the fleet's nodes
-//! downloads the document like a version's, and its gateway's own check answers.
+//! Validates a candidate document on the KrakenDs that would serve it. For each major version, one node of the fleet downloads
+//! the document like a published version and runs its gateway's own check.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -19,34 +19,34 @@ use sha2::Digest as _;
 use super::{MAX_DOCUMENT_BYTES, NodeServiceContext, rpc::call_as_leader};
 use crate::relay;
 
-/// For all of it.
+/// Timeout for the whole check, across all nodes tried.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
-/// A node that has not answered by then is not waited for alone.
+/// If a node has not responded after this delay, the request is also sent to the next node.
 const HEDGE_DELAY: Duration = Duration::from_millis(1_500);
 const MAX_NODES_TRIED: usize = 3;
-/// Documents that are judged at the same time.
+/// Maximum number of documents that are checked concurrently.
 const MAX_CANDIDATES: usize = 16;
-/// Of a document as it travels to the leader, which has the sessions.
+/// Maximum compressed size of a document relayed to the leader, which has the sessions.
 const MAX_RELAYED_BYTES: usize = 7 << 20;
 
-/// Documents that nodes may download though no version has them.
+/// Unpublished documents that nodes may download in order to check them.
 #[derive(Default)]
 pub struct CandidateDocuments(Mutex<HashMap<Digest, (FleetName, Bytes)>>);
 
-/// A document that can be downloaded until this is dropped.
+/// Keeps a candidate document available for download until it is dropped.
 struct CandidateGuard<'a> {
     candidates: &'a CandidateDocuments,
     digest: Digest,
 }
 
 impl CandidateDocuments {
-    /// `None` while too many are held.
+    /// Makes a document available for download. `None` if `MAX_CANDIDATES` are already registered.
     fn register(&self, fleet: &FleetName, body: Bytes) -> Option<CandidateGuard<'_>> {
         let mut documents = self.lock();
         if documents.len() >= MAX_CANDIDATES {
             return None;
         }
-        // Of its own each time: two may check the same document at once.
+        // Use a random key, because two callers may check the same document concurrently.
         let digest = Digest(rand::random());
         documents.insert(digest, (fleet.clone(), body));
         Some(CandidateGuard {
@@ -72,27 +72,27 @@ impl Drop for CandidateGuard<'_> {
     }
 }
 
-/// The document, for a node that was asked about it.
+/// Returns a candidate document to a node of the fleet that it is being checked for.
 pub fn download(context: &NodeServiceContext, node_id: NodeId, digest: &Digest) -> Option<Bytes> {
     let state = context.group.stale().state;
     let fleet = &state.node(node_id)?.fleet;
     context.sessions.candidates.get(fleet, digest)
 }
 
-/// What another manager asks the leader.
+/// A check request that another manager relays to the leader.
 #[derive(Serialize, Deserialize)]
 struct RelayedCheckRequest {
     fleet: String,
-    /// Compressed with zstd.
+    /// The document, compressed with zstd.
     body: Vec<u8>,
 }
 
-/// Why nobody has judged, as the beginning of a sentence.
+/// The reason why no node checked the document, phrased as the start of a sentence.
 type CheckUnavailableReason = String;
 
 type RelayedCheckResponse = Result<(String, Option<String>), CheckUnavailableReason>;
 
-/// The word of a KrakenD that serves the fleet, whichever manager this is.
+/// Has a KrakenD that serves the fleet check the document. Works on any manager.
 pub async fn check_with_krakend(
     context: &NodeServiceContext,
     fleet: &FleetName,
@@ -126,7 +126,7 @@ pub async fn check_with_krakend(
     })
 }
 
-/// Answers another manager.
+/// Handles a check request relayed by another manager.
 pub async fn handle_relayed_check(context: &NodeServiceContext, request: &[u8]) -> Vec<u8> {
     let outcome: RelayedCheckResponse = match decode_request(request) {
         Some((fleet, body)) => check_as_leader(context, &fleet, body)
@@ -143,7 +143,7 @@ fn decode_request(request: &[u8]) -> Option<(FleetName, Bytes)> {
     Some((relayed.fleet.parse().ok()?, body.into()))
 }
 
-/// Asks one node of each major version. Any refusal counts, and acceptance needs all of them.
+/// Runs the check on one node of each major version. The document is accepted only if all of them accept it.
 async fn check_as_leader(
     context: &NodeServiceContext,
     fleet: &FleetName,
@@ -183,7 +183,7 @@ fn combine(
     })
 }
 
-/// Asks one node, and another one where that takes long. The first answer counts.
+/// Sends the check to one node, and hedges with another if that is slow. The first result wins.
 async fn check_on_any(
     context: &NodeServiceContext,
     nodes: Vec<NodeId>,
@@ -204,7 +204,7 @@ async fn check_on_any(
             _ => remaining.min(HEDGE_DELAY),
         };
         let response = tokio::time::timeout(delay, in_flight.next()).await;
-        // Otherwise it is one that cannot answer, or there was none in time.
+        // Any other outcome means that the node could not run the check, or did not respond in time.
         if let Ok(Some(Some(result))) = response {
             return Ok(result);
         }
@@ -221,7 +221,8 @@ async fn check_on_any(
     }
 }
 
-/// The fleet's nodes that can be asked, by the syntax that their KrakenD reads, each group in random order.
+/// The fleet's nodes that can check documents, grouped by the syntax that their KrakenD reads. Each group starts at a random
+/// node.
 fn capable_nodes(
     context: &NodeServiceContext,
     fleet: &FleetName,
@@ -247,7 +248,7 @@ fn capable_nodes(
     groups
 }
 
-/// `None` from a node that could not run the check.
+/// Runs the check on one node. `None` if the node could not run it.
 async fn check_on_node(
     context: &NodeServiceContext,
     node_id: NodeId,

@@ -1,4 +1,4 @@
-//! Who a caller's certificate says that it is, and its exchange for a newer one.
+//! Authenticates nodes by their client certificates, and issues and renews those certificates.
 
 use std::net::SocketAddr;
 
@@ -19,26 +19,26 @@ use crate::{
     trust::{CertifiedRole, GroupCa, not_after_ms, role_of},
 };
 
-/// Renewals that a rotation makes at a time: one in so many milliseconds.
+/// The renewals caused by a secret rotation are spread out to one per this many milliseconds.
 const RENEWAL_SPACING_MS: u64 = 20;
 const MAX_SPREAD_MS: u64 = 300_000;
 const DAY_MS: u64 = 86_400_000;
 
-/// A node by its certificate.
+/// A node's identity, as proved by its client certificate.
 #[derive(Clone)]
 pub struct AuthenticatedNode {
     pub node_id: NodeId,
-    /// For which it was enrolled.
+    /// The fleet that the node was enrolled in.
     pub fleet: FleetName,
     pub certificate: NodeCertificate,
     expired: bool,
-    /// Where its connection comes from, which may be the address of a router.
+    /// The connection's remote address, which may be that of a NAT router.
     pub peer: Option<SocketAddr>,
 }
 
-/// A certificate that opens nothing.
+/// The reason why a client certificate is not accepted.
 pub enum NodeAuthError {
-    /// Said to the node in its own terms.
+    /// A rejection that is sent as a protocol message, with a code that the node acts on.
     Rejected(wire::Refused),
     Status(Status),
 }
@@ -59,7 +59,7 @@ fn rejection(code: &str, message: String) -> NodeAuthError {
     })
 }
 
-/// The node that the caller's certificate names, as long as that holds.
+/// Authenticates the calling node by its certificate, which must not have expired.
 pub fn authenticated_node<T>(
     context: &NodeServiceContext,
     request: &Request<T>,
@@ -75,7 +75,7 @@ pub fn authenticated_node<T>(
     Ok(authenticated_node)
 }
 
-/// The same, also for a certificate that has run out and may be exchanged.
+/// Like `authenticated_node`, but also accepts an expired certificate that may still be renewed.
 pub fn authenticated_node_allow_expired<T>(
     context: &NodeServiceContext,
     request: &Request<T>,
@@ -152,14 +152,14 @@ fn check_renewable(context: &NodeServiceContext, not_after_ms: u64) -> Result<()
     ))
 }
 
-/// Certifies a node's key with the secret in use.
+/// Issues a certificate for a node's key, signed by the CA of the group secret in use.
 pub fn issue(
     context: &NodeServiceContext,
     node_id: NodeId,
     fleet: &FleetName,
     csr_pem: &str,
 ) -> Result<String, Status> {
-    // One of the old authority would have to be exchanged at once.
+    // Without the current secret this manager would sign with the old CA, and the certificate would need renewing at once.
     if let Some(id) = context.trust.missing_secret(&context.group) {
         return Err(Status::unavailable(crate::trust::missing_secret_message(
             id,
@@ -175,7 +175,7 @@ pub fn issue(
     issued.map_err(|error| Status::invalid_argument(format!("the certificate request: {error}")))
 }
 
-/// Exchanges a node's certificate. One that has run out is exchanged for nodes that the group knows.
+/// Renews a node's certificate. An expired one is renewed only if the group still knows the node.
 pub async fn renew(
     context: &NodeServiceContext,
     identity: &AuthenticatedNode,
@@ -206,7 +206,7 @@ pub async fn renew(
     Ok(wire::RenewResponse { certificate_pem })
 }
 
-/// The certificate that a node says it has on disk now.
+/// Verifies the certificate that a node reports it has stored on disk.
 pub fn verify_stored(
     context: &NodeServiceContext,
     node_id: NodeId,
@@ -219,7 +219,7 @@ pub fn verify_stored(
     (identity.node_id == node_id).then_some(identity.certificate)
 }
 
-/// Writes down what a node's certificate stands on, for whoever rotates the secret.
+/// Records which group secret a node's certificate depends on, for the operator who rotates the secret.
 pub async fn record(
     context: &NodeServiceContext,
     node_id: NodeId,
@@ -239,7 +239,7 @@ pub async fn record(
     }
 }
 
-/// Writes down where a node's own figures can be read. A hint for Prometheus: without it the session goes on.
+/// Records the address of a node's metrics endpoint. It is only a hint for Prometheus, so a failure does not end the session.
 pub async fn record_metrics_address(context: &NodeServiceContext, node_id: NodeId, address: &str) {
     let state = context.group.stale().state;
     let is_valid = address.parse::<std::net::SocketAddr>().is_ok();
@@ -266,7 +266,7 @@ pub fn is_renewal_due(context: &NodeServiceContext, certificate: &NodeCertificat
             .is_renewal_due(certificate.not_after_ms, now_ms)
 }
 
-/// Whom a node believes, and whether it should fetch a new certificate.
+/// Builds the message with the CAs and lease keys that a node should trust, and whether it should renew its certificate.
 pub fn trust_message(context: &NodeServiceContext, certificate: &NodeCertificate) -> wire::Trust {
     let ring = context.trust.ring();
     let state = context.group.stale().state;
@@ -282,7 +282,7 @@ pub fn trust_message(context: &NodeServiceContext, certificate: &NodeCertificate
     }
 }
 
-/// What leases may be signed with, the one in use first.
+/// The public keys that verify leases, starting with the one in use.
 pub fn lease_keys(context: &NodeServiceContext) -> Vec<bytes::Bytes> {
     let ring = context.trust.ring();
     let keys = ring.all().map(|it| it.lease_signer.verifying_key());

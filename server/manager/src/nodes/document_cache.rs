@@ -1,4 +1,5 @@
-//! Versions as nodes download them. A whole fleet asks for the same one at the same time, so it is unpacked and hashed once.
+//! Caches the documents that nodes download. A whole fleet requests the same version at once, so it is decompressed and hashed
+//! only once.
 
 use std::{
     collections::BTreeSet,
@@ -16,7 +17,7 @@ use super::{MAX_DOCUMENT_BYTES, required_capabilities};
 const MAX_ENTRIES: usize = 8;
 const IDLE_TTL: Duration = Duration::from_secs(10);
 
-/// A document as it was published.
+/// A decompressed document, exactly as it was published.
 #[derive(Clone, Debug)]
 pub struct UnpackedDocument {
     pub body: Bytes,
@@ -25,7 +26,7 @@ pub struct UnpackedDocument {
 }
 
 impl UnpackedDocument {
-    /// Worked out once, and only where some node lacks a capability.
+    /// The capabilities that the document requires. Computed once, and only if some node lacks a capability.
     pub async fn required_capabilities(&self) -> BTreeSet<NodeCapability> {
         let required = self.required.get_or_init(|| async {
             let body = self.body.clone();
@@ -40,7 +41,7 @@ impl UnpackedDocument {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum DocumentCacheKey {
-    /// No two versions have the same.
+    /// A version's generation, which is unique across all versions.
     Generation(u64),
     File(Digest),
 }
@@ -51,7 +52,7 @@ struct DocumentCacheEntry {
     document: Arc<OnceCell<Result<UnpackedDocument, String>>>,
 }
 
-/// The documents that were asked for lately.
+/// An LRU cache of recently requested documents.
 #[derive(Default)]
 pub struct DocumentCache(Mutex<Vec<DocumentCacheEntry>>);
 
@@ -101,7 +102,7 @@ impl DocumentCache {
         unpacked.await.clone()
     }
 
-    /// Returns the memory of those that nobody asks for any more.
+    /// Frees the documents that have not been requested within `IDLE_TTL`.
     pub fn evict_idle(&self) {
         self.lock().retain(|it| it.last_used.elapsed() < IDLE_TTL);
     }

@@ -1,5 +1,5 @@
-//! Two processes with one id: each session ends the other's, and both come back at once. So each has the session for a
-//! while.
+//! Time-slices the session between two processes that share a node id. Otherwise each session would cancel the other, and both
+//! processes would reconnect in a tight loop.
 
 use std::time::Duration;
 
@@ -13,10 +13,11 @@ use super::{
     session::{HEARTBEAT_INTERVAL, SessionSender, send_message},
 };
 
-/// How long one of them stays. Within what twins are remembered for, so that they are not forgotten between two turns.
+/// How long one of the two processes has the session. Shorter than `DUPLICATE_ID_TTL`, so that the duplicate is not forgotten
+/// between two slices.
 pub const SESSION_TIME_SLICE: Duration = Duration::from_secs(30);
 
-/// Keeps a node's question while its twin has the session and its turn.
+/// Parks a node's session request until the time slice of the other process with the same id has ended.
 pub async fn wait_for_time_slice(
     context: &NodeServiceContext,
     node_id: NodeId,

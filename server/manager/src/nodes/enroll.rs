@@ -25,13 +25,13 @@ use crate::{
     trust::{self, GroupCa, InvalidTokenReason},
 };
 
-/// Less than a newcomer waits for its answer.
+/// Shorter than the enrolling client's own request timeout.
 const ENROLL_TIMEOUT: Duration = Duration::from_secs(8);
-/// Of what a newcomer sends to be known again.
+/// Length of the nonce by which an enrolling client is recognised when it retries.
 const NONCE_BYTES: usize = 32;
 
-/// Exchanges a join token, or the proof of a join secret, for an identity. The use of a token is committed before anything is
-/// signed, and counts once for a node that asks again because the answer was lost.
+/// Exchanges a join token, or the proof of a join secret, for an identity. The token's use is committed before anything is
+/// signed, and counts only once if the node retries after a lost response.
 pub async fn enroll(
     context: &NodeServiceContext,
     peer: Option<IpAddr>,
@@ -90,7 +90,7 @@ async fn redeem_token(
     let node_id = choose_id(context, &request.wanted_node_id).await?;
     let bad_request =
         |error: rcgen::Error| Status::invalid_argument(format!("the certificate request: {error}"));
-    // A bad request costs no use of the token.
+    // Validate the CSR first, so that an invalid one does not consume a use of the token.
     GroupCa::validate_csr(&request.csr_pem).map_err(bad_request)?;
     let command = Command::EnrollNode {
         token_id,
@@ -103,8 +103,8 @@ async fn redeem_token(
     }
 }
 
-/// Exchanges a manager's join token for the group secret. The use is committed first, and counts once for a newcomer that
-/// asks again because the answer was lost.
+/// Exchanges a manager's join token for the group secret. The token's use is committed first, and counts only once if the new
+/// manager retries after a lost response.
 pub async fn enroll_manager(
     context: &NodeServiceContext,
     peer: Option<IpAddr>,
@@ -141,8 +141,8 @@ pub async fn enroll_manager(
     })
 }
 
-/// Refuses a join token that the group does not know. This manager asks it about one that it does not know itself, which may have
-/// been made a moment ago; but not for an address that has shown many wrong ones.
+/// Rejects a join token that the group does not know. A token missing from the local state may have just been created, so it is
+/// looked up with a linearizable read, unless the address has presented too many wrong tokens.
 async fn require_known_token(
     context: &NodeServiceContext,
     peer: Option<IpAddr>,
@@ -180,7 +180,7 @@ async fn require_known_token(
     }))
 }
 
-/// What the group says to a newcomer, also where it has said so before.
+/// Proposes the enrolment and returns its result. A retry gets the result of the first attempt.
 async fn commit_enrollment(
     context: &NodeServiceContext,
     token: (TokenId, Digest),
@@ -189,7 +189,7 @@ async fn commit_enrollment(
 ) -> Result<CommandOutput, Status> {
     let deadline = Instant::now() + ENROLL_TIMEOUT;
     let command = match nonce.len() {
-        // Of an earlier version.
+        // Clients of an earlier release send no nonce.
         0 => enroll,
         NONCE_BYTES => make_idempotent(context, token, (nonce, deadline), enroll).await?,
         _ => return Err(Status::invalid_argument("a nonce has 32 bytes")),
@@ -205,8 +205,8 @@ async fn commit_enrollment(
     }
 }
 
-/// Takes a use off the token unless the same newcomer has done so. Only a token that is good, or was good for this newcomer, leaves a
-/// key in the state: else anybody could push out those of others.
+/// Wraps the command so that a retry by the same client does not consume another use of the token. Only a token that is valid, or
+/// was valid for this client, stores an idempotency key. Otherwise an unauthenticated caller could evict the keys of others.
 async fn make_idempotent(
     context: &NodeServiceContext,
     (token_id, secret_sha256): (TokenId, Digest),
@@ -219,7 +219,7 @@ async fn make_idempotent(
         .map_err(|error| Status::unavailable(error.to_string()))?
         .state;
     let now_ms = clock::group_time_ms(&state);
-    // One that was revoked is not there any more, whomever it let in.
+    // A revoked token is no longer in the state, so it fails even for clients that it has already enrolled.
     let is_valid = state.join_token(token_id).is_some_and(|token| {
         let is_usable = token.is_usable(now_ms) || state.idempotency_record(&key).is_some();
         token.secret_sha256 == secret_sha256 && is_usable
@@ -234,13 +234,14 @@ async fn make_idempotent(
     })
 }
 
-/// Of no caller of the API: theirs begin with an id. With the nonce's SHA-256, because backups show keys.
+/// The key cannot collide with those of API callers, which begin with an id. The nonce is hashed, because backups expose the
+/// keys.
 fn idempotency_key(token_id: TokenId, nonce: &[u8]) -> String {
     let sha256 = Digest(sha2::Sha256::digest(nonce).into());
     format!("enroll:{token_id}:{sha256}")
 }
 
-/// An id that the node had before is given back only while nobody runs under it.
+/// Chooses the node's id. Its previous id is reused only if no running node has it.
 async fn choose_id(context: &NodeServiceContext, requested: &[u8]) -> Result<NodeId, Status> {
     let requested = Uuid::from_slice(requested).ok().map(NodeId);
     let Some(requested) =

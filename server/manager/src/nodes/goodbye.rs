@@ -1,4 +1,4 @@
-//! A node that stops: its goodbye is committed once, however often it has to be said.
+//! Handles a node's graceful shutdown. Its goodbye is committed once, however often the node resends it.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use crate::propose::propose;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Comes back when it is committed. The session knows until when the node's lease lasts, and so names what it ends.
+/// Commits the node's goodbye. `until_ms` is the expiry of the session's lease, and identifies the lease being returned.
 pub(super) async fn leave(
     context: &NodeServiceContext,
     node_id: NodeId,
@@ -33,12 +33,13 @@ pub(super) async fn leave(
     Ok(())
 }
 
-/// Admits a node that got no answer to its goodbye, or tells it that all is done.
+/// Handles a node that reconnects because its goodbye was not acknowledged: admits it so that it can resend the goodbye, or
+/// confirms that it has left.
 pub(super) async fn resume_unacknowledged(
     context: &NodeServiceContext,
     node_id: NodeId,
 ) -> Result<SessionAdmission, Status> {
-    // The leader before may have committed it.
+    // The previous leader may already have committed the goodbye.
     let view = context
         .group
         .linearizable(Instant::now() + READ_TIMEOUT)
@@ -47,16 +48,16 @@ pub(super) async fn resume_unacknowledged(
     Ok(admission(&view.state, node_id))
 }
 
-/// A node that has said goodbye is never registered again: the history would tell of a return that was none, and of a second
-/// stop. Where its goodbye did not arrive, or is still on its way, it goes on with the lease that it has, and says it once more:
-/// both name the same lease, and one of them counts.
+/// A node that has sent its goodbye is not registered again, because the history would show a false return and a second stop. If
+/// the goodbye was lost or is still in flight, the node continues with its current lease and resends it. Both goodbyes name the
+/// same lease, so only one takes effect.
 fn admission(state: &ClusterState, node_id: NodeId) -> SessionAdmission {
     match registered_node(state, node_id) {
         Some(node) => SessionAdmission::Admitted {
             epoch: state.meta().epoch,
             until_ms: node.lease_until_ms,
         },
-        // One that was given up meanwhile says it in gossip as well.
+        // A node that was marked down in the meantime also announces its departure through gossip.
         None => SessionAdmission::Ended(OutgoingMessage::Farewell(wire::Farewell {})),
     }
 }
@@ -97,7 +98,7 @@ mod tests {
         assert_eq!(admission(&group.state, NODE), farewell);
         group.state = unreachable;
 
-        // Both goodbyes arrive.
+        // Both the original and the resent goodbye are applied.
         let stop_count = |group: &TestGroup| {
             let events = group.state.events();
             events

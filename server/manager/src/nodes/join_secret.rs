@@ -10,7 +10,7 @@ use crate::trust::HttpsCa;
 pub(super) const UNKNOWN_SECRET: &str =
     "its join secret is in no `join_secret_file` of this manager";
 
-/// Signs the group's authorities with every join secret.
+/// Returns the group's CAs, signed with every join secret.
 pub(super) fn discover(
     context: &NodeServiceContext,
     nonce: &[u8],
@@ -30,7 +30,7 @@ pub(super) fn discover(
     let https_ca = https_ca.map_err(|error| Status::internal(error.to_string()))?;
     let mut response = wire::DiscoverResponse {
         ca_sha256: keys.ca.fingerprint().0.to_vec().into(),
-        // Managers that began with release 0.1.0 still sign with the group's own authority.
+        // Managers that began with release 0.1.0 still sign HTTPS certificates with the group CA.
         https_ca_pem: https_ca.certificate_pem() + &keys.ca.certificate_pem(),
         signatures: Vec::new(),
     };

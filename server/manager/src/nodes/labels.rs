@@ -1,4 +1,4 @@
-//! The labels that a node's settings give it.
+//! Records the labels that are configured in a node's settings.
 
 use krakend_domain::{Command, NodeId, NodeLabels, ROLLOUT_LEVEL, is_label_key};
 use krakend_proto::node::Hello;
@@ -6,7 +6,7 @@ use krakend_proto::node::Hello;
 use super::{NodeServiceContext, session::sanitize};
 use crate::propose::propose;
 
-/// As a node's settings allow them.
+/// These limits match those that the node's settings enforce.
 const MAX_LABELS: usize = 32;
 const MAX_VALUE_CHARS: usize = 63;
 
@@ -18,7 +18,8 @@ pub fn from_hello(hello: &Hello) -> NodeLabels {
     labels.into_iter().take(MAX_LABELS).collect()
 }
 
-/// What is known already costs no entry. Asked again with each heartbeat, because the feature level may be raised meanwhile.
+/// Proposes the labels unless they are already stored. Called with each heartbeat, because the feature level may have been raised
+/// meanwhile.
 pub async fn record(context: &NodeServiceContext, node_id: NodeId, labels: &NodeLabels) {
     let is_due = context.group.inspect(|state| {
         let stored = state.labels(node_id);

@@ -1,4 +1,4 @@
-//! The leases of one session: renewed long before they end, and at once when limits or keys change.
+//! Issues the leases of one session. They are renewed long before they expire, and at once when limits or keys change.
 
 use std::time::{Duration, Instant};
 
@@ -10,29 +10,29 @@ use tonic::Status;
 use super::NodeServiceContext;
 use crate::{clock, propose::propose};
 
-/// A renewal that was not written is tried again after this.
+/// Delay before retrying a renewal that was not committed.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// When a node was given its last lease, and with which limits.
+/// Tracks when a node received its last lease and with which limits, to decide when to renew it.
 pub struct LeaseRenewer {
     node_id: NodeId,
     until_ms: Millis,
     issued: Option<IssuedLease>,
     key_changed: bool,
     last_attempt: Option<Instant>,
-    /// Of a third of the lease, so that nodes which began together do not renew together.
+    /// A random factor on the renewal interval (a third of the lease), so that nodes that started together do not renew together.
     jitter: f64,
 }
 
 struct IssuedLease {
     at: Instant,
     limits: LicenseLimits,
-    /// Of the group that it was given in.
+    /// The group's epoch when the lease was issued.
     epoch: u64,
 }
 
 impl LeaseRenewer {
-    /// For a node whose registration is committed, with a lease until then.
+    /// Creates the renewer for a node whose registration is committed, with a lease that expires at `until_ms`.
     pub fn new(node_id: NodeId, until_ms: Millis) -> Self {
         Self {
             node_id,
@@ -44,7 +44,7 @@ impl LeaseRenewer {
         }
     }
 
-    /// The end of the newest lease that this session has had written.
+    /// The expiry of the latest lease that this session has committed.
     pub fn until_ms(&self) -> Millis {
         self.until_ms
     }
@@ -54,8 +54,9 @@ impl LeaseRenewer {
         self.key_changed = true;
     }
 
-    /// The lease to be sent now, if any. All but the first, which the registration has paid for, are written before they are
-    /// signed: a leader without a group renews nothing. `heard_ms` is the node's newest word on its boot clock.
+    /// Returns the lease to send now, if any. The first was committed with the registration. Later ones are committed before they
+    /// are signed, so a leader without a quorum renews nothing. `node_clock_ms` is the latest boot clock reading that the node
+    /// sent.
     pub async fn next(
         &mut self,
         context: &NodeServiceContext,
@@ -85,7 +86,7 @@ impl LeaseRenewer {
         Ok(sign_lease(context, self.node_id, node_clock_ms))
     }
 
-    /// Writes that the lease goes on. False: not now.
+    /// Commits a lease renewal. Returns `false` if that failed and should be retried later.
     async fn renew(&mut self, context: &NodeServiceContext) -> Result<bool, Status> {
         self.last_attempt = Some(Instant::now());
         let state = context.group.stale().state;
@@ -111,7 +112,7 @@ impl LeaseRenewer {
     }
 }
 
-/// The limits, signed for this node; none for a node that the group has taken out.
+/// Signs the licence limits for this node. `None` if the node is down or removed.
 fn sign_lease(
     context: &NodeServiceContext,
     node_id: NodeId,

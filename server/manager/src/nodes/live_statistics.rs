@@ -1,4 +1,4 @@
-//! The last minutes of the statistics in steps of ten seconds, which only the leader has.
+//! The last few minutes of statistics at ten-second resolution, which only the leader has.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -8,26 +8,26 @@ use krakend_domain::{
 
 use crate::clock;
 
-/// They take at most this part of `statistics_max_bytes`.
+/// Live statistics may use at most `statistics_max_bytes` divided by this.
 const BUDGET_DIVISOR: u64 = 8;
 
-/// What was heard since this manager leads; `None` while another one does.
+/// The samples received since this manager became leader; `None` while it is not the leader.
 #[derive(Debug, Default)]
 pub struct LiveStatistics(Mutex<Option<LiveSeries>>);
 
 impl LiveStatistics {
-    /// This manager leads from now on.
+    /// Starts collecting when this manager becomes leader.
     pub fn start(&self, statistics_max_bytes: u64) {
         let max_bytes = statistics_max_bytes / BUDGET_DIVISOR;
         *self.lock() = Some(LiveSeries::new(clock::now_ms(), max_bytes));
     }
 
-    /// Another one does.
+    /// Discards the samples when this manager loses leadership.
     pub fn stop(&self) {
         *self.lock() = None;
     }
 
-    /// Adds what the log has taken.
+    /// Adds samples that have been committed to the Raft log.
     pub(super) fn add(
         &self,
         fleet: &FleetName,
@@ -39,7 +39,7 @@ impl LiveStatistics {
         }
     }
 
-    /// What an answer needs.
+    /// Returns the ten-second steps needed to respond to `query`.
     pub fn steps(&self, query: &StatisticsQuery) -> Option<LiveSteps> {
         self.lock().as_ref().map(|series| series.steps(query))
     }

@@ -63,12 +63,12 @@ pub use session_registry::{DuplicateNodeId, SessionRegistry};
 const MAX_MESSAGE_BYTES: usize = 4 << 20;
 const CHUNK_BYTES: usize = 256 << 10;
 const MAX_DOCUMENT_BYTES: usize = 64 << 20;
-/// A connection whose other end is gone without a word ends after twice that.
+/// The HTTP/2 keepalive interval and timeout. A connection to a dead peer closes after twice this time.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
-/// Less than a node waits for its answer.
+/// Shorter than the node's own request timeout.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What the service for nodes works with.
+/// The shared dependencies of the node service.
 pub struct NodeServiceContext {
     pub settings: Arc<ManagerConfig>,
     pub group: GroupHandle,
@@ -76,7 +76,7 @@ pub struct NodeServiceContext {
     pub sessions: Arc<SessionRegistry>,
     pub watch: Arc<TopicWatch>,
     pub newest_applied: NewestAppliedOrder,
-    /// Apart from the API's limits: nodes that show a wrong join token again and again keep no person out.
+    /// Separate from the API's rate limiter, so that nodes that keep retrying a wrong join token do not lock out operators.
     pub join_limiter: RateLimiter,
     pub rejections: RejectionReporter,
     pub provision: Arc<Provisioner>,
@@ -86,7 +86,7 @@ pub struct NodeServiceContext {
 /// Serves the node port until the manager stops.
 pub async fn serve(context: Arc<NodeServiceContext>, listener: TcpListener) -> anyhow::Result<()> {
     let stop = context.stop.clone();
-    // Sessions end with a word, so their connections are not cut with the manager.
+    // Sessions send a final message at shutdown, so the manager's stop token must not cut their connections.
     let incoming = accept(
         listener,
         context.trust.node_tls().clone(),
@@ -104,7 +104,7 @@ pub async fn serve(context: Arc<NodeServiceContext>, listener: TcpListener) -> a
         .context("the node port failed")
 }
 
-/// A sign of life. Nodes of the first release ask for the level.
+/// Builds a heartbeat message. It includes the feature level, which nodes of the first release need.
 fn heartbeat(context: &NodeServiceContext) -> wire::Heartbeat {
     wire::Heartbeat {
         ready: true,
@@ -114,7 +114,8 @@ fn heartbeat(context: &NodeServiceContext) -> wire::Heartbeat {
     }
 }
 
-/// Looks in this manager's state, then in the group's newest: another manager may have made the thing a moment ago.
+/// Looks in the local state first, then with a linearizable read, because the item may have just been created through another
+/// manager.
 async fn find_in_state<T>(
     context: &NodeServiceContext,
     timeout: Duration,

@@ -1,4 +1,4 @@
-//! What an operator decided about a node, and what the node says that it holds and found.
+//! Builds a node's drain order, and records the keyring revision and file drift that the node reports.
 
 use krakend_domain::{Command, Digest, FileDrift, NodeId};
 use krakend_proto::{digest_from, node as wire};
@@ -8,7 +8,7 @@ use tonic::Status;
 use super::{NodeServiceContext, session::sanitize};
 use crate::propose::propose;
 
-/// Whether the node shall take traffic; before anybody said something it shall.
+/// Builds the message that sets whether the node takes traffic. It does until an operator drains it.
 pub fn drain_message(context: &NodeServiceContext, node_id: NodeId) -> wire::Drain {
     let state = context.group.stale().state;
     let order = state.drain_order(node_id);
@@ -19,7 +19,7 @@ pub fn drain_message(context: &NodeServiceContext, node_id: NodeId) -> wire::Dra
     }
 }
 
-/// What is not new costs no entry.
+/// Records the keyring revision that a node has. Proposes nothing if it is unchanged.
 pub async fn record_keyring_revision(
     context: &NodeServiceContext,
     node_id: NodeId,
@@ -35,7 +35,7 @@ pub async fn record_keyring_revision(
     }
 }
 
-/// What is known already costs no entry.
+/// Records the file drift that a node reports. Proposes nothing if it is unchanged.
 pub async fn record_drift(
     context: &NodeServiceContext,
     node_id: NodeId,

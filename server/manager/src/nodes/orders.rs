@@ -1,4 +1,4 @@
-//! A node's order on the wire, and the question whether it could follow one.
+//! Converts a node's order to its wire format, and checks whether the node can follow it.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,12 +15,12 @@ use super::{
 
 const UPGRADE_ADVICE: &str = "its version of krakend-node cannot do this: upgrade it";
 
-/// What a node is to be told.
+/// A node's order, together with the version record needed to send it.
 #[derive(Clone, Debug)]
 pub struct ResolvedOrder {
     epoch: u64,
     order: NodeOrder,
-    /// Nodes download by digest, and get the newest version with that content, whose blanks may differ.
+    /// Nodes download by digest, and get the newest version with that content, whose whitespace may differ.
     source: Option<Arc<VersionRecord>>,
     is_bundle: bool,
 }
@@ -42,14 +42,14 @@ impl ResolvedOrder {
         }
     }
 
-    /// Differs whenever the node must be told again.
+    /// A key that changes whenever the order must be sent to the node again.
     pub fn key(&self) -> (u64, u64, Option<u64>) {
         let source = self.source.as_ref().map(|it| it.number);
         (self.epoch, self.order.generation, source)
     }
 
-    /// The refusal that stands in for a node which cannot serve the version. That node is not given the order: it could serve a
-    /// bundle without its files, or hand long namespace names to a KrakenD that ignores them.
+    /// Builds a refusal on behalf of a node that cannot serve the version. That node is not sent the order: it could serve a
+    /// bundle without its files, or pass long namespace names to a KrakenD that ignores them.
     pub async fn refusal_if_unsupported(
         &self,
         context: &NodeServiceContext,
@@ -66,7 +66,7 @@ impl ResolvedOrder {
         })
     }
 
-    /// Why the node's program cannot serve the version, if it cannot.
+    /// The reason why the node's release cannot serve the version, if it cannot.
     async fn unsupported_reason(
         &self,
         context: &NodeServiceContext,
@@ -79,7 +79,7 @@ impl ResolvedOrder {
         if announced.iter().all(Option::is_some) {
             return None;
         }
-        // A node's embedded gateway refuses by itself what it does not have.
+        // Embedded-only capabilities are skipped, because the embedded gateway itself refuses features that it lacks.
         let documents = &context.sessions.rollouts.documents;
         let required = documents
             .get(self.source.as_ref()?)
@@ -119,7 +119,8 @@ impl ResolvedOrder {
     }
 }
 
-/// Has a node fetch and check what the rollout brings. Its refusal, if any; an error is worth another try.
+/// Has a node fetch and check the rollout's version. Returns the node's refusal, if any. An error is transient and can be
+/// retried.
 pub async fn prepare(
     context: &NodeServiceContext,
     rollout: &Rollout,

@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::{NodeServiceContext, session::sanitize};
 use crate::propose::propose;
 
-/// Of capabilities, and of overrides.
+/// Maximum number of capabilities in a profile, and also of overrides.
 const MAX_ENTRIES: usize = 64;
 const MAX_NAME_CHARS: usize = 100;
 const MAX_VALUE_CHARS: usize = 255;
@@ -27,7 +27,7 @@ pub fn from_hello(hello: &Hello) -> NodeProfile {
             sanitize(value, MAX_VALUE_CHARS),
         )
     });
-    // Sorted before they are cut, so that the same node always gives the same profile.
+    // Sort before truncating, so that the same node always gives the same profile.
     let overrides: BTreeSet<_> = overrides.collect();
     NodeProfile {
         ephemeral: hello.ephemeral,

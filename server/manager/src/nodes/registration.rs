@@ -1,4 +1,4 @@
-//! The first word of a session: whether the node is in, and with which lease.
+//! Registers a node at the start of its session, which decides whether it is admitted and with which lease.
 
 use std::time::{Duration, Instant};
 
@@ -18,24 +18,24 @@ use crate::clock;
 
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What becomes of a session that a node opens.
+/// The decision on a session that a node has opened.
 #[derive(Debug, PartialEq)]
 pub enum SessionAdmission {
-    /// It goes on.
+    /// The node is admitted and the session continues.
     Admitted {
-        /// Of the group.
+        /// The group's epoch.
         epoch: u64,
-        /// End of the lease that the node has in the state.
+        /// The expiry of the node's lease, as recorded in the state.
         until_ms: Millis,
     },
-    /// It ends with this.
+    /// The session ends with this message.
     Ended(OutgoingMessage),
-    /// It ends with this refusal, and the node waits for a seat.
+    /// The session ends with this rejection, and the node waits for a seat.
     NoSeat(wire::Refused),
 }
 
-/// The record of a node that the group counts on. Whom it has taken out, by an operator or because its goodbye was late, must
-/// register again for a seat.
+/// Returns the node's record if it is active or unreachable. A node that was removed, by an operator or by a late goodbye, must
+/// register again to get a seat.
 pub fn registered_node(state: &ClusterState, node_id: NodeId) -> Option<&NodeRecord> {
     let node = state.node(node_id).filter(|_| !state.is_revoked(node_id))?;
     matches!(node.state, NodeState::Active | NodeState::Unreachable).then_some(node)
@@ -50,9 +50,9 @@ pub fn expect_registered(context: &NodeServiceContext, node_id: NodeId) -> Resul
     }
 }
 
-/// Has the node registered by this manager alone, as the leader of `term`, and never by another one for it. A manager that stood
-/// still finds the question of a node that has long gone on, registered with the next leader and said goodbye: handed on, it would
-/// bring that node back. What a leader of an old term writes is never committed after what a later one has committed.
+/// Registers the node as the leader of `term`, and never forwards the proposal to another manager. After a pause, a manager may
+/// process the request of a node that has since registered with the next leader and left. Forwarding it would resurrect that
+/// node, whereas an entry of an old term is never committed after those of a later term.
 pub async fn register(
     context: &NodeServiceContext,
     term: u64,
@@ -62,7 +62,7 @@ pub async fn register(
     let registration = build_registration(context, node_id, fleet, hello)?;
     let state = context.group.stale().state;
     let now_ms = clock::group_time_ms(&state);
-    // What `apply` would refuse for certain is not written to the log: refused nodes ask every few seconds.
+    // Do not propose a registration that `apply` is certain to reject, because rejected nodes retry every few seconds.
     if !state.has_seat_for(node_id, now_ms) {
         let error = CommandError::NoSeat {
             max_nodes: state.license_status(now_ms).limits.max_nodes,
@@ -153,7 +153,7 @@ fn build_registration(
     let store_id = uuid_from("store_id", &hello.store_id)
         .map_err(|error| Status::invalid_argument(error.to_string()))?;
     let state = context.group.stale().state;
-    // What the state says goes before what the certificate once said.
+    // The fleet in the state takes precedence over the one in the certificate, which may be outdated.
     let fleet = state.node(node_id).map(|node| node.fleet.clone());
     Ok(NodeRegistration {
         node_id,

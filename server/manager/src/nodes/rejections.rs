@@ -1,4 +1,4 @@
-//! Records refused enrolments as events. The callers are not authenticated, so each manager writes at most one a minute.
+//! Records rejected enrolments as events. The callers are not authenticated, so each manager writes at most one a minute.
 
 use std::{
     net::IpAddr,
@@ -14,7 +14,7 @@ use crate::propose::propose;
 
 const EVENT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Counts the refusals since the last event.
+/// Counts the rejected enrolments since the last event.
 #[derive(Default)]
 pub struct RejectionReporter(Mutex<SuppressedRejections>);
 
@@ -25,7 +25,7 @@ struct SuppressedRejections {
 }
 
 impl RejectionReporter {
-    /// If an event is due, the number of refusals that got none since the last one.
+    /// Counts a rejection. If an event is due, returns the number of rejections suppressed since the last event.
     fn count(&self, now: Instant) -> Option<u64> {
         let mut suppressed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if suppressed
@@ -40,7 +40,7 @@ impl RejectionReporter {
     }
 }
 
-/// Passes an enrolment's result on, and reports it if the credential was refused.
+/// Returns an enrolment's result unchanged, and reports it if the credential was rejected.
 pub(super) async fn report_if_denied<T>(
     context: &NodeServiceContext,
     peer: Option<IpAddr>,

@@ -1,20 +1,20 @@
-//! What is asked of one node over its session, and who waits for the answers.
+//! Queues the requests for one node's session, and routes each response to its caller.
 
 use std::collections::HashMap;
 
 use krakend_proto::node::{Answer, Question, question::Question as RequestKind};
 use tokio::sync::{mpsc, oneshot};
 
-/// Questions to one node that wait to be sent, and as many that wait for their answer.
+/// Maximum number of queued requests per node, and also of requests awaiting a response.
 const MAX_PENDING: usize = 8;
 
-/// A question, and where its answer goes.
+/// A request for a node, with the channel for its response.
 pub struct QueuedNodeRequest {
     pub request: RequestKind,
     pub response_sender: oneshot::Sender<Answer>,
 }
 
-/// The session's end of it. Whoever still waits when it is dropped hears that nothing will come.
+/// The session's end of the request queue. Dropping it fails all callers that are still waiting.
 pub struct NodeRequestQueue {
     receiver: mpsc::Receiver<QueuedNodeRequest>,
     in_flight: HashMap<u64, oneshot::Sender<Answer>>,
@@ -32,11 +32,11 @@ impl NodeRequestQueue {
         (sender, queue)
     }
 
-    /// The next question to be sent. Cancel safe.
+    /// Returns the next request to send. Cancel safe.
     pub async fn next(&mut self) -> Question {
         loop {
             let Some(queued) = self.receiver.recv().await else {
-                // The entry of a newer session has taken the place of this one's.
+                // The sender was dropped, because a newer session has replaced this one in the registry.
                 return std::future::pending().await;
             };
             self.in_flight.retain(|_, sender| !sender.is_closed());
@@ -54,7 +54,7 @@ impl NodeRequestQueue {
 
     pub fn complete(&mut self, response: Answer) {
         if let Some(sender) = self.in_flight.remove(&response.id) {
-            // Who asked may have gone.
+            // The caller may have stopped waiting.
             let _ = sender.send(response);
         }
     }
@@ -104,7 +104,7 @@ mod tests {
         let over_limit = enqueue(&sender);
         drop(receivers.pop());
         let within_limit = enqueue(&sender);
-        // The one that gave up has made room for exactly one.
+        // The cancelled request has freed exactly one slot.
         queue.next().await;
         drop(queue);
         assert!(over_limit.await.is_err(), "its session has ended");

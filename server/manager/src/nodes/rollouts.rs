@@ -1,4 +1,4 @@
-//! What the sessions share for the sake of rollouts.
+//! The rollout state that the sessions share with the control loop.
 
 use std::{
     collections::BTreeMap,
@@ -9,7 +9,7 @@ use krakend_domain::{FleetName, RolloutEvidence};
 
 use super::document_cache::DocumentCache;
 
-/// See the module.
+/// The document cache, and the evidence collected for the rollout judge.
 #[derive(Default)]
 pub struct SharedRolloutState {
     pub documents: DocumentCache,
@@ -17,7 +17,8 @@ pub struct SharedRolloutState {
 }
 
 impl SharedRolloutState {
-    /// Of the fleets whose nodes are being compared. The sessions add samples; the control loop begins, reads and ends it.
+    /// Locks the evidence of the fleets whose rollout is being judged. Sessions add samples; the control loop creates, reads and
+    /// removes the entries.
     pub fn evidence(&self) -> MutexGuard<'_, BTreeMap<FleetName, RolloutEvidence>> {
         self.evidence.lock().unwrap_or_else(PoisonError::into_inner)
     }

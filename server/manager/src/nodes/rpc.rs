@@ -1,4 +1,4 @@
-//! Asks a node something over its session, which is with the leader: any other manager relays.
+//! Sends a request to a node over its session. Sessions are with the leader, so any other manager relays the request.
 
 use std::time::{Duration, Instant};
 
@@ -10,11 +10,11 @@ use tokio::sync::{mpsc, oneshot};
 use super::{NodeServiceContext, request_queue::QueuedNodeRequest};
 use crate::relay::{NodeRequestError, RelayRequest, RelayResponse, TRANSIT_MARGIN, decode_error};
 
-/// A node that counts as active finds the leader within so long.
+/// An active node is expected to connect to the leader within this time.
 const SESSION_WAIT_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
-/// The node's answer, whichever manager this is.
+/// Sends a request to a node and returns its response. Works on any manager.
 pub async fn call_node(
     context: &NodeServiceContext,
     node_id: NodeId,
@@ -35,7 +35,7 @@ pub async fn call_node(
     Answer::decode(response.as_slice()).map_err(|error| NodeRequestError::Leader(error.to_string()))
 }
 
-/// Asks a node what another manager has relayed to this one, the leader.
+/// On the leader, forwards a request relayed by another manager to its node.
 pub async fn handle_relayed(context: &NodeServiceContext, relayed: &RelayRequest) -> RelayResponse {
     let request = Question::decode(relayed.payload.as_slice()).map_err(decode_error)?;
     let request = request
@@ -46,7 +46,8 @@ pub async fn handle_relayed(context: &NodeServiceContext, relayed: &RelayRequest
     Ok(response.encode_to_vec())
 }
 
-/// The session of a node that is about to have one: it has just joined, or lost the leader before this one.
+/// Returns the request queue of the node's session. Waits briefly for an active node that has just joined or is reconnecting
+/// after a leader change.
 async fn wait_for_session(
     context: &NodeServiceContext,
     node_id: NodeId,

@@ -1,5 +1,5 @@
-//! Nodes that were refused for want of a seat. Their next question is kept until there is a seat for them, so that they need not
-//! find out by asking.
+//! Queues the nodes that were rejected because no seat was free. Their next session request is parked until there is a seat, so
+//! that they need not poll.
 
 use std::{
     collections::BTreeSet,
@@ -23,17 +23,17 @@ use super::{
 };
 use crate::clock;
 
-/// Then the question is answered with a refusal, which the node asks again.
+/// After this long a parked request is rejected, and the node sends a new one.
 const PARK_TIMEOUT: Duration = Duration::from_secs(60);
-/// A waiting node renews its certificate well within [`KEEP`].
+/// A waiting node renews its certificate well within [`PARK_TIMEOUT`].
 const MAX_RENEWAL_SPREAD_MS: u64 = 10_000;
-/// Further nodes are refused at once, and ask every few seconds: each question kept is an open stream, and wakes with each change
-/// of a node.
+/// Nodes beyond this limit are rejected at once and retry every few seconds. Each parked request is an open stream that wakes
+/// whenever any node changes.
 const MAX_PARKED: usize = 1_024;
-/// Who was told to come has registered by then, or does not.
+/// A node that was offered a seat has this long to register before the seat is offered to the next.
 const SEAT_OFFER_TTL: Duration = Duration::from_secs(1);
 
-/// Those who wait, in the order of their first asking.
+/// The nodes that wait for a seat, ordered by their first request.
 #[derive(Default)]
 pub struct SeatQueue {
     inner: Mutex<SeatQueueState>,
@@ -46,7 +46,7 @@ struct SeatQueueState {
     next_position: u64,
 }
 
-/// A place in the queue, given up when it is dropped.
+/// A position in the seat queue, which is released on drop.
 pub struct SeatQueueTicket<'a> {
     queue: &'a SeatQueue,
     position: u64,
@@ -59,11 +59,11 @@ impl SeatQueue {
         inner.next_position
     }
 
-    /// None when too many wait, or this one does already.
+    /// Joins the queue. `None` if it is full or this node is already parked.
     fn enter(&self, position: u64) -> Option<SeatQueueTicket<'_>> {
         let mut inner = self.lock();
         let fits = inner.parked.len() < MAX_PARKED && inner.parked.insert(position);
-        // Made only where it fits: the end of a place takes the lock.
+        // Construct the ticket lazily, because dropping an unused one would take the lock again.
         fits.then(|| SeatQueueTicket {
             queue: self,
             position,
@@ -76,13 +76,13 @@ impl SeatQueue {
 }
 
 impl SeatQueueTicket<'_> {
-    /// Whether one of so many free seats is for this one. Never more are told so than there are seats.
+    /// Claims one of the `free` seats if this node is far enough ahead in the queue. Offers never outnumber the free seats.
     fn try_claim_seat(&self, free: u32, now: Instant) -> bool {
         let mut inner = self.queue.lock();
         inner
             .offers
             .retain(|at| now.saturating_duration_since(*at) < SEAT_OFFER_TTL);
-        // No further than it matters: the queue may be long.
+        // Count at most `free` entries, because the queue may be long.
         let ahead = inner.parked.range(..self.position).take(free as usize);
         let gets_seat = ahead.count() + inner.offers.len() < free as usize;
         if gets_seat {
@@ -99,15 +99,16 @@ impl Drop for SeatQueueTicket<'_> {
     }
 }
 
-/// What becomes of the question.
+/// How a session request continues after waiting for a seat.
 pub enum SeatWaitOutcome {
-    /// It is answered as any other.
+    /// Handle the request like any other.
     Proceed,
-    /// There is a seat now. The question has grown old meanwhile, and a lease is as old as what it answers: the node asks anew.
+    /// The node should reconnect, usually because a seat is free now. A lease is timed from the request that it responds to, and
+    /// this request has grown old.
     Reconnect,
 }
 
-/// Keeps the question of a node that was refused a seat lately, while there is none and this manager leads.
+/// Parks the session request of a node that was recently denied a seat, while no seat is free and this manager leads.
 pub(super) async fn wait_for_seat(
     context: &NodeServiceContext,
     identity: &AuthenticatedNode,
@@ -129,7 +130,8 @@ pub(super) async fn wait_for_seat(
     let mut license = context.watch.receiver(WatchTopic::License);
     let mut versions = context.watch.receiver(WatchTopic::Versions);
     let mut leader = context.group.leadership();
-    // At least as often as a silent manager is given up. A seat that is held for a time gets free without a change.
+    // Heartbeats keep the node from timing out. They also trigger a recheck, because a reserved seat expires without any state
+    // change.
     let mut heartbeat = tokio::time::interval(HEARTBEAT_INTERVAL);
     let timeout = tokio::time::sleep(PARK_TIMEOUT);
     tokio::pin!(timeout);
@@ -148,7 +150,7 @@ pub(super) async fn wait_for_seat(
             _ = versions.changed() => {}
             _ = nodes.changed() => {}
             _ = license.changed() => {}
-            // Like any node, it needs the current authorities and a current certificate to follow a rollback.
+            // Like any node, a waiting node needs the current CAs and a current certificate to follow a rollback.
             Ok(()) = ring.changed(), if offer.is_supported() => {
                 let mut trust = trust_message(context, &identity.certificate);
                 trust.spread_ms = trust.spread_ms.min(MAX_RENEWAL_SPREAD_MS);
@@ -172,7 +174,7 @@ pub(super) async fn wait_for_seat(
     }
 }
 
-/// Sends the node to the leader, which may be this manager.
+/// Builds a redirect to the leader, which may be this manager.
 pub fn reconnect_message(context: &NodeServiceContext) -> OutgoingMessage {
     let leader = context.group.leadership().borrow().leader;
     let mut members = context.group.status().members.into_iter();
@@ -206,7 +208,7 @@ mod tests {
     fn free_seats_go_to_those_who_asked_first_and_to_no_more_than_there_are() {
         let queue = SeatQueue::default();
         let positions: Vec<u64> = (0..4).map(|_| queue.next_position()).collect();
-        // They come back in another order.
+        // The nodes reconnect in a different order.
         let mut tickets: Vec<_> = [2, 0, 3, 1]
             .map(|at| queue.enter(positions[at]).expect("there is room"))
             .into();
@@ -222,11 +224,11 @@ mod tests {
         assert!(claims(&tickets, 0, now).is_empty());
         assert_eq!(claims(&tickets, 1, now), [positions[0]]);
         tickets.retain(|it| it.position != positions[0]);
-        // The seat is not taken yet: nobody else is told that it is free.
+        // The offered seat is not occupied yet, but must not be offered to another node.
         assert!(claims(&tickets, 1, now).is_empty());
         assert_eq!(claims(&tickets, 2, now), [positions[1]]);
         tickets.retain(|it| it.position != positions[1]);
-        // Neither has come.
+        // Neither node has registered, so their offers expire.
         let later = now + SEAT_OFFER_TTL;
         assert_eq!(claims(&tickets, 1, later), [positions[2]]);
     }

@@ -1,4 +1,4 @@
-//! The nodes that this leader refused for want of a seat. They have no record in the state.
+//! Tracks the nodes that this leader rejected because no seat was free. They have no record in the state.
 
 use std::{
     collections::HashMap,
@@ -10,20 +10,20 @@ use serde::{Deserialize, Serialize};
 
 use super::SessionRegistry;
 
-/// A refused node asks again within a few seconds; one that does not has gone.
+/// A rejected node retries within a few seconds. After this long without a retry it is considered gone.
 const WAITER_TTL: Duration = Duration::from_secs(20);
-/// The same refusal is said again after this long.
+/// Minimum time between two log lines about the same node's rejection.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_SEATLESS_NODES: usize = 10_000;
 
 /// A node without a seat.
 pub(super) struct SeatlessNode {
-    /// Its fleet, and the version that it serves or was sent; 0 for none.
+    /// The node's fleet, and the version that it serves or was sent (0 for none).
     serves: Option<(FleetName, u64)>,
     name: String,
     last_logged: Instant,
     last_request: Instant,
-    /// Its question was kept, and it went away: it may have been stopped.
+    /// Whether the node disconnected while its request was parked. It may have been stopped.
     is_disconnected: bool,
     /// Position in the queue: lower for an earlier first request.
     position: u64,
@@ -33,12 +33,12 @@ pub(super) struct SeatlessNode {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeatWaiter {
     pub name: String,
-    /// Its fleet and version, once they are known.
+    /// The node's fleet and version, once they are known.
     pub serves: Option<(FleetName, u64)>,
 }
 
 impl SessionRegistry {
-    /// There was no seat for a node. Whether that should be said: not at each of its attempts.
+    /// Records that a node got no seat. Returns whether to log that, which is throttled across its retries.
     pub fn record_no_seat(&self, node_id: NodeId, name: &str) -> bool {
         let now = Instant::now();
         let mut seatless = self.seatless();
@@ -68,7 +68,7 @@ impl SessionRegistry {
         true
     }
 
-    /// When a node that was refused lately asked first, as a number; it still waits.
+    /// Marks a recently rejected node as still waiting, and returns its position in the queue.
     pub(super) fn refresh_waiter(&self, node_id: NodeId) -> Option<u64> {
         let mut seatless = self.seatless();
         let node = seatless.get_mut(&node_id)?;
@@ -80,7 +80,7 @@ impl SessionRegistry {
         Some(node.position)
     }
 
-    /// A node that waits has ended its connection. Its place in the queue stays: it may be back in a moment.
+    /// Records that a waiting node has disconnected. It retains its position in the queue, because it may reconnect shortly.
     pub(super) fn mark_waiter_disconnected(&self, node_id: NodeId) {
         if let Some(node) = self.seatless().get_mut(&node_id) {
             node.is_disconnected = true;
@@ -93,7 +93,7 @@ impl SessionRegistry {
         }
     }
 
-    /// The nodes that wait for a seat, by name.
+    /// The nodes that wait for a seat, sorted by name.
     pub fn seat_waiters(&self) -> Vec<SeatWaiter> {
         let seatless = self.seatless();
         let active = seatless.values();
@@ -109,7 +109,7 @@ impl SessionRegistry {
         waiters
     }
 
-    /// Their names.
+    /// The names of the nodes that wait for a seat.
     pub fn waiter_names(&self) -> Vec<String> {
         self.seat_waiters().into_iter().map(|it| it.name).collect()
     }

@@ -10,7 +10,7 @@ use super::{
     session::{SessionSender, send_message},
 };
 
-/// One node that may need the serving version.
+/// Tracks whether a node without a session needs to be sent the serving version.
 pub(super) struct ServingVersionOffer {
     node_id: NodeId,
     fleet: FleetName,
@@ -21,7 +21,7 @@ pub(super) struct ServingVersionOffer {
     applied_order: (u64, u64),
     /// Whether the node refused the version that it was sent.
     has_refused: bool,
-    /// Whether it was told that its fleet has no version.
+    /// Whether the node has been notified that its fleet has no version.
     knows_fleet_is_empty: bool,
 }
 
@@ -40,17 +40,17 @@ impl ServingVersionOffer {
         }
     }
 
-    /// Whether the node acts on messages without a seat, which those of release 0.1 do not announce.
+    /// Whether the node acts on messages while it has no seat. Nodes of release 0.1 do not announce this.
     pub fn is_supported(&self) -> bool {
         self.is_supported
     }
 
-    /// The node then gets the next version too, because it may have nothing to serve.
+    /// Records that the node refused its version. It then gets the next version too, because it may have nothing to serve.
     pub fn record_refusal(&mut self) {
         self.has_refused = true;
     }
 
-    /// For a node without a seat: its first version, every way back, and restarts.
+    /// Sends a node without a seat its first version, and later any rollbacks and restarts.
     pub async fn update_waiter(
         &mut self,
         context: &NodeServiceContext,
@@ -65,7 +65,8 @@ impl ServingVersionOffer {
         Ok(())
     }
 
-    /// Without a leader this manager's state may be behind, so it calls no fleet empty, and sends only orders newer than the node's.
+    /// Without a leader this manager's state may be stale, so it never reports a fleet as empty, and sends only orders newer than
+    /// the node's.
     pub async fn start_without_leader(
         &mut self,
         context: &NodeServiceContext,

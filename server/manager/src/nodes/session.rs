@@ -1,4 +1,4 @@
-//! One node's life with the leader.
+//! Runs one node's session with the leader, from its hello to its goodbye.
 
 use std::{
     net::SocketAddr,
@@ -53,12 +53,12 @@ fn message(message: OutgoingMessage) -> wire::ManagerMessage {
     }
 }
 
-/// Messages to one node that wait to be sent.
+/// Maximum number of messages queued for sending to one node.
 const SEND_QUEUE_CAPACITY: usize = 64;
 
 pub(super) type SessionSender = mpsc::Sender<Result<wire::ManagerMessage, Status>>;
 
-/// The manager's side of a session, as the stream of what it says. It ends when the node hangs up.
+/// Runs the manager's side of a session and returns the stream of outgoing messages. The stream ends when the node disconnects.
 pub fn run(
     context: Arc<NodeServiceContext>,
     identity: AuthenticatedNode,
@@ -179,7 +179,7 @@ async fn run_session(
     }
 }
 
-/// A cloned machine has the same id, store and certificate; its process is another.
+/// Warns if two processes use one node id. A cloned machine has the same id, store and certificate, but a different run id.
 fn detect_duplicate_id(
     context: &NodeServiceContext,
     node: NodeId,
@@ -210,7 +210,7 @@ struct SessionNode {
     profile: NodeProfile,
 }
 
-/// Everything after the welcome: orders as they come to stand, answers to what the node says.
+/// The session's main loop after the welcome: sends orders as they change, and handles the node's messages.
 async fn message_loop(
     context: &NodeServiceContext,
     node: SessionNode,
@@ -224,8 +224,8 @@ async fn message_loop(
         labels,
         mut profile,
     } = node;
-    // With thousands of nodes not every entry may wake every session. What else an order depends on, its fleet above
-    // all, is looked at with the next heartbeat.
+    // With thousands of nodes, waking every session for every log entry is too costly. Other inputs of an order, above all the
+    // node's fleet, are checked at the next heartbeat.
     let mut fleets = context.watch.receiver(WatchTopic::Fleets);
     let mut versions = context.watch.receiver(WatchTopic::Versions);
     let mut license = context.watch.receiver(WatchTopic::License);
@@ -256,7 +256,7 @@ async fn message_loop(
             sent_keyring_revision = u64::MAX;
             leases.key_changed();
         }
-        // After the keys that it is verified with.
+        // Send the lease after the keys that verify it.
         if let Some(lease) = leases.next(context, guard.node_clock_ms()).await? {
             send_message(out, OutgoingMessage::Lease(lease)).await?;
         }
@@ -316,7 +316,8 @@ async fn message_loop(
                 if let IncomingMessage::CertificateKept(stored) = &incoming {
                     if let Some(newer) = super::certificates::verify_stored(context, node_id, &stored.certificate_pem) {
                         record_certificate(context, node_id, newer).await?;
-                        // Downloads are judged by this connection's certificate, which will expire or lose its authority.
+                        // Make the node reconnect: downloads are authenticated by this connection's old certificate, which will
+                        // expire or lose its CA.
                         return send_message(out, seat_queue::reconnect_message(context)).await;
                     }
                     continue;
@@ -346,7 +347,7 @@ async fn message_loop(
     }
 }
 
-/// A node that has not fetched a certificate which is due is told again.
+/// How often a node is reminded to renew a certificate that is due.
 fn renewal_reminder_interval(context: &NodeServiceContext) -> Duration {
     Duration::from_millis(context.trust.lifetime.lifetime_ms / 12).min(Duration::from_secs(600))
 }
@@ -407,7 +408,7 @@ async fn handle_message(
             guard.record_activity(None);
             operations::record_keyring_revision(context, node_id, keyring.revision).await
         }
-        // The others are handled before.
+        // `message_loop` handles all remaining message types, so this is a second hello.
         _ => Err(Status::invalid_argument("a session has one Hello")),
     }
 }
@@ -434,7 +435,7 @@ async fn acknowledge(
             true => Digest([0; 32]),
             false => digest("rendered_digest", &ack.rendered_digest)?,
         },
-        // The gateway's own words may quote an address with its password, and everybody reads them.
+        // Redact the gateway's message: it may quote a URL with a password, and every user can read it.
         refusal: refused.then(|| {
             let text = without_secrets(&ack.refusal);
             text.chars().take(MAX_REFUSAL_CHARS).collect()
@@ -442,7 +443,7 @@ async fn acknowledge(
     };
     match propose(&context.group, command).await {
         Ok(_) => Ok(()),
-        // An older order's acknowledgement tells nothing new.
+        // The acknowledgement of an outdated order is rejected, and can be ignored.
         Err(ProposeError::Rejected { .. }) => Ok(()),
         Err(error) => Err(Status::unavailable(error.to_string())),
     }

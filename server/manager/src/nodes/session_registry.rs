@@ -1,3 +1,5 @@
+//! The leader's registry of node sessions. It also detects node ids that two processes share.
+
 use std::{
     collections::HashMap,
     net::SocketAddr,
@@ -24,47 +26,47 @@ use super::{
     seat_waiters::SeatlessNode,
 };
 
-/// A session without a message for so long counts as silent.
+/// A session counts as silent after this long without a message.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Twins are shown for so long after both were seen.
+/// A duplicate node id is reported for this long after both processes were last seen.
 const DUPLICATE_ID_TTL: Duration = Duration::from_secs(120);
-/// Beyond so many ids, those of which nothing was heard for an hour are forgotten.
+/// Once this many node ids are tracked, those without a new session in the last hour are evicted.
 const MAX_RUN_HISTORIES: usize = 8_192;
 const RUN_HISTORY_TTL: Duration = Duration::from_secs(3_600);
 
-/// The sessions that this manager has, as leader, and whom it refused.
+/// The sessions that this manager has as leader, and the nodes that it denied a seat.
 #[derive(Default)]
 pub struct SessionRegistry {
     live: Mutex<HashMap<NodeId, SessionEntry>>,
-    /// Number of the next session: none is used twice, so an old one that ends late ends no other.
+    /// The number of the next session. Numbers are never reused, so an old session that ends late cannot remove a newer one.
     next_number: AtomicU64,
     pub(super) seatless: Mutex<HashMap<NodeId, SeatlessNode>>,
     runs: Mutex<HashMap<NodeId, NodeRunHistory>>,
     pub(super) seat_queue: SeatQueue,
     pub(super) statistics_limiter: StatisticsLimiter,
     pub(super) candidates: CandidateDocuments,
-    /// What their nodes have counted lately.
+    /// The statistics that the nodes have reported in the last few minutes.
     pub live_statistics: LiveStatistics,
     pub rollouts: SharedRolloutState,
 }
 
-/// Statistics that are proposed at the same time, in parts of [`PART_BYTES`].
+/// Limits the statistics that are proposed concurrently, in units of [`BYTES_PER_PERMIT`].
 const MAX_STATISTICS_PERMITS: usize = 64;
-/// What nodes send at once after an outage.
+/// The size of the batches that nodes send after an outage.
 const BYTES_PER_PERMIT: usize = 32 * 1024;
 
-/// Statistics wait for each other, and nobody waits for more than 2 MiB of them: a thousand nodes that report at once
-/// would stand before a publication in the log, where nothing can be overtaken.
+/// Limits the statistics in flight to 2 MiB. The Raft log is strictly ordered, so a thousand nodes reporting at once would
+/// otherwise delay a publication.
 pub(super) struct StatisticsLimiter(Semaphore);
 
 impl StatisticsLimiter {
-    /// Waits for room for so many bytes, and holds it.
+    /// Waits until `bytes` fit within the limit, and reserves them until the permit is dropped.
     pub async fn acquire(&self, bytes: usize) -> Option<SemaphorePermit<'_>> {
         let permits = bytes
             .div_ceil(BYTES_PER_PERMIT)
             .clamp(1, MAX_STATISTICS_PERMITS);
-        // It is never closed.
+        // The semaphore is never closed, so this cannot fail.
         self.0.acquire_many(permits as u32).await.ok()
     }
 }
@@ -75,33 +77,34 @@ impl Default for StatisticsLimiter {
     }
 }
 
-/// Which processes have held sessions under one id. A process that ended never comes back under its run's id; one
-/// that does, after another had its place, lives beside that other one.
+/// The last two processes that opened sessions under one node id. A restart always changes the run id, so a run id that returns
+/// after another one means that both processes are alive.
 struct NodeRunHistory {
     current: NodeRun,
     previous: Option<NodeRun>,
-    /// When two were first and last seen to share the id.
+    /// When two processes were first and last seen to share the id.
     duplicate_period: Option<(Instant, Instant)>,
     updated_at: Instant,
 }
 
-/// One process.
+/// One run of a node process.
 struct NodeRun {
     id: Uuid,
     location: NodeLocation,
 }
 
-/// Where a process is.
+/// The addresses that locate a node process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeLocation {
-    /// Where it serves, as it says.
+    /// The gateway address that the node reports.
     pub gateway: String,
-    /// Where its session comes from.
+    /// The remote address of the node's session.
     pub peer: Option<SocketAddr>,
 }
 
 impl NodeLocation {
-    /// Two machines behind routers may serve at the same private address; then their connections tell them apart.
+    /// Formats two locations distinguishably. Machines behind NAT may have the same private gateway address, in which case the
+    /// remote addresses are added.
     fn format_pair(pair: [&Self; 2]) -> [String; 2] {
         let same = pair[0].gateway == pair[1].gateway;
         pair.map(|location| match location.peer.filter(|_| same) {
@@ -124,13 +127,13 @@ impl NodeRunHistory {
     }
 }
 
-/// An id that two processes use.
+/// A node id that two processes use at the same time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DuplicateNodeId {
     pub id: NodeId,
-    /// Where each is.
+    /// The address of each of the two processes.
     pub addresses: [String; 2],
-    /// Milliseconds since they were first seen to share it.
+    /// Milliseconds since the duplicate was first detected.
     pub age_ms: u64,
 }
 
@@ -143,23 +146,23 @@ struct SessionEntry {
     request_sender: mpsc::Sender<QueuedNodeRequest>,
 }
 
-/// What a node last said of itself.
+/// The status and capabilities that a node last reported.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SessionInfo {
     pub ready: bool,
-    /// Whether its gateway can be asked about a document that is not published.
+    /// Whether the node's gateway can check an unpublished document.
     pub checks_documents: bool,
-    /// Whether it can be asked to prepare, to restart by an order, and to change its gateway.
+    /// Whether the node supports prepare requests, and orders to restart or to change its gateway.
     pub prepares: bool,
-    /// The epoch of another group whose lease it has, if that makes it reject this group's leases.
+    /// The epoch of the node's lease from another group, if that makes the node reject this group's leases.
     pub foreign_epoch: Option<u64>,
-    /// Those of [`Capability::ALL`] that it announced.
+    /// The entries of [`NodeCapability::ALL`] that the node announced.
     pub capabilities: [Option<NodeCapability>; NodeCapability::ALL.len()],
 }
 
-/// Ends its session's entry when dropped, unless a newer session has taken its place.
+/// Removes its session from the registry when dropped, unless a newer session has replaced it.
 pub struct SessionGuard<'a> {
-    /// As in the node's hello. [`Sessions::info`] has nothing while the node is silent.
+    /// The values from the node's hello. Unlike [`SessionRegistry::info`], they stay available while the node is silent.
     pub announced: SessionInfo,
     sessions: &'a SessionRegistry,
     node_id: NodeId,
@@ -167,7 +170,7 @@ pub struct SessionGuard<'a> {
 }
 
 impl SessionRegistry {
-    /// Notes which process begins a session, and where it is. True when two processes turn out to share the id.
+    /// Records which process opens a session, and its location. Returns `true` when a duplicate id is newly detected.
     pub fn record_run(&self, node_id: NodeId, run: Uuid, location: &NodeLocation) -> bool {
         let mut runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner);
         if runs.len() >= MAX_RUN_HISTORIES {
@@ -205,7 +208,7 @@ impl SessionRegistry {
         returned && period.is_none()
     }
 
-    /// Whether another process than `run` uses the id as well, and has the session only since a moment ago.
+    /// Whether a process other than `run` shares the id, has the session, and is still within its time slice.
     pub(super) fn is_reserved_by_duplicate(&self, node_id: NodeId, run: Uuid) -> bool {
         let runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner);
         let is_reserved = runs.get(&node_id).is_some_and(|it| {
@@ -224,13 +227,13 @@ impl SessionRegistry {
         found.collect()
     }
 
-    /// The two that use this id, if so.
+    /// Returns the two processes that share this id, if it is a duplicate.
     pub fn duplicate_of(&self, node_id: NodeId) -> Option<DuplicateNodeId> {
         let runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner);
         runs.get(&node_id)?.duplicate(node_id)
     }
 
-    /// A node has one session: the newer ends the older.
+    /// Registers a session and cancels the node's previous one, because a node has only one session.
     pub fn register(
         &self,
         node_id: NodeId,
@@ -262,7 +265,7 @@ impl SessionRegistry {
         (guard, requests)
     }
 
-    /// Where the node is asked things; `None` without a session that lives.
+    /// The channel for sending requests to the node; `None` without a live session.
     pub fn request_sender(&self, node_id: NodeId) -> Option<mpsc::Sender<QueuedNodeRequest>> {
         let live = self.lock();
         live.get(&node_id)
@@ -270,7 +273,7 @@ impl SessionRegistry {
             .map(|entry| entry.request_sender.clone())
     }
 
-    /// Milliseconds since the newest message of the node, where it has a session here.
+    /// Milliseconds since the node's last message, if it has a session with this manager.
     pub fn last_message_age_ms(&self, node_id: NodeId) -> Option<u64> {
         let live = self.lock();
         let last_message_at = live.get(&node_id)?.last_message_at;
@@ -298,7 +301,7 @@ impl SessionRegistry {
 }
 
 impl SessionGuard<'_> {
-    /// The node's boot clock, as it told it last: with a lease it gets that back, and charges the time since.
+    /// Stores the node's latest boot clock reading. Each lease echoes it, so that the node can deduct the time elapsed since.
     pub fn set_node_clock(&self, boot_ms: u64) {
         if let Some(entry) = self.sessions.lock().get_mut(&self.node_id)
             && entry.number == self.number
@@ -313,7 +316,7 @@ impl SessionGuard<'_> {
             .map_or(0, |entry| entry.node_clock_ms)
     }
 
-    /// A message came.
+    /// Records that a message arrived from the node, and its readiness if given.
     pub fn record_activity(&self, ready: Option<bool>) {
         if let Some(entry) = self.sessions.lock().get_mut(&self.node_id)
             && entry.number == self.number

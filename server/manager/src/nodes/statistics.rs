@@ -1,4 +1,4 @@
-//! What a node has counted, on its way into the state.
+//! Commits the statistics that a node reports to the replicated state.
 
 use krakend_domain::{Command, CommandOutput, LiveSample, NodeId, ReportedSample, SampleStreamId};
 use krakend_proto::{
@@ -13,11 +13,12 @@ use crate::{clock, propose::propose};
 
 const MAX_SAMPLES: usize = 256;
 
-/// The statistics of one session. While the group is read-only they are not acknowledged, so the node keeps them, and the
-/// session goes on: the lease hangs on it.
+/// Receives the statistics of one session. While the group is read-only they are not acknowledged, so the node retains them. The
+/// session stays open, because the lease depends on it.
 pub(super) struct StatisticsReceiver {
     node_id: NodeId,
-    /// What the group has not taken yet. A node sends the next batch after the acknowledgement, so there is one at most.
+    /// The batch that is not committed yet. There is at most one, because a node waits for the acknowledgement before it sends
+    /// the next.
     pending: Option<wire::StatisticsBatch>,
 }
 
@@ -29,7 +30,7 @@ impl StatisticsReceiver {
         }
     }
 
-    /// The acknowledgement; `None` while the group takes no statistics.
+    /// Proposes a batch and returns its acknowledgement, or `None` while the group is read-only.
     pub(super) async fn submit(
         &mut self,
         context: &NodeServiceContext,
@@ -49,7 +50,7 @@ impl StatisticsReceiver {
         }
     }
 
-    /// The same for what was not taken before.
+    /// Submits the pending batch again, if there is one.
     pub(super) async fn retry_pending(
         &mut self,
         context: &NodeServiceContext,
@@ -61,7 +62,7 @@ impl StatisticsReceiver {
     }
 }
 
-/// The last sequence that is in the state; `None` where the group is read-only.
+/// Proposes a batch. Returns the last sequence number recorded in the state, or `None` if the group is read-only.
 async fn record(
     context: &NodeServiceContext,
     node_id: NodeId,
@@ -69,7 +70,8 @@ async fn record(
 ) -> Result<Option<u64>, Status> {
     let stream = uuid_from("stream", &batch.stream)
         .map_err(|error| Status::invalid_argument(error.to_string()))?;
-    // Before they are read: after an outage all nodes have a batch at once, and read it takes ten times as much.
+    // Acquire the permit before decoding: after an outage all nodes send a batch at once, and a decoded batch needs ten times the
+    // memory.
     let bytes = batch.samples.iter().map(|sample| sample.len()).sum();
     let _permit = context.sessions.statistics_limiter.acquire(bytes).await;
     let (mut samples, mut generations) = (Vec::new(), Vec::new());

@@ -10,10 +10,10 @@ use zeroize::Zeroizing;
 
 use crate::settings::{FleetSecretFile, ManagerConfig};
 
-/// Looks a variable up; an empty one is not set.
+/// Looks up an environment variable. An empty variable counts as unset.
 pub type EnvLookup<'e> = &'e dyn Fn(&str) -> Option<String>;
 
-/// An input cannot be used. No message has a part of a secret.
+/// An input cannot be used. No message contains any part of a secret.
 #[derive(Debug, thiserror::Error)]
 pub enum ProvisionInputError {
     #[error("{key} {source}")]
@@ -40,14 +40,14 @@ pub enum ProvisionInputError {
     },
 }
 
-/// It has no `Debug`, because it holds secrets.
+/// The tokens, join secrets and licence that the operator supplied. Does not implement `Debug`, because it holds secrets.
 #[derive(Default)]
 pub struct ProvisionInputs {
     pub admin_token: Option<Digest>,
     pub license: Option<String>,
     pub join_secrets: Vec<(FleetName, JoinSecret)>,
     pub fleet_tokens: Vec<(FleetName, Digest)>,
-    /// Whatever cannot be read is left out, so that a removed secret opens nothing.
+    /// The errors of unreadable inputs. Such inputs are left out, so that a removed secret no longer grants access.
     pub errors: Vec<ProvisionInputError>,
 }
 
@@ -122,7 +122,8 @@ impl FleetSecretSetting<'_> {
         secrets
     }
 
-    /// Kubernetes keeps a mounted Secret's own files behind names that begin with a dot.
+    /// Lists an entry's files with their fleets. Dotfiles are skipped, because Kubernetes uses them for the internals of a
+    /// mounted Secret.
     fn files_of(
         &self,
         entry: &FleetSecretFile,
@@ -200,7 +201,7 @@ impl FleetSecretSetting<'_> {
     }
 }
 
-/// `[FLEET=]SECRET`. Base64 ends in `=`, so the text before one is a fleet only if more follows.
+/// Parses `[FLEET=]SECRET`. Base64 may end in `=`, so the text before `=` is a fleet only if more than padding follows.
 fn split_fleet(item: &str) -> (FleetName, &str) {
     let named = item
         .split_once('=')

@@ -23,16 +23,17 @@ pub use inputs::ProvisionInputs;
 
 const STEP_INTERVAL: Duration = Duration::from_millis(250);
 const READ_INTERVAL: Duration = Duration::from_secs(2);
-/// A licence may be refused only because another manager could not be asked, or because it is not valid yet.
+/// A rejected licence is retried, because the cause may be temporary: another manager was unreachable, or the licence is not
+/// valid yet.
 const LICENSE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// The `created_by` of the tokens that are managed here.
 pub const TOKEN_AUTHOR: &str = "fleet_token_file";
 
-/// The inputs as they were last read.
+/// Holds the provisioned secrets, tokens and licence as they were last read.
 pub struct Provisioner {
     settings: Arc<ManagerConfig>,
     inputs: RwLock<Arc<ProvisionInputs>>,
-    /// Why the licence of the settings was refused; only a leader tries it.
+    /// Why the licence in the settings was rejected. Only a leader tries to install it.
     license_error: RwLock<Option<String>>,
 }
 
@@ -58,7 +59,7 @@ impl Provisioner {
             .clone()
     }
 
-    /// The first input that has no effect, for an alarm.
+    /// The error of the first input that cannot be used, for an alarm.
     pub fn error(&self) -> Option<String> {
         let license_error = self.license_error.read();
         let license_error = license_error.unwrap_or_else(PoisonError::into_inner);

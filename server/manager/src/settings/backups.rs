@@ -1,10 +1,12 @@
+//! Settings for scheduled backups.
+
 use std::path::PathBuf;
 
 use krakend_settings::parse_duration;
 
 use super::{PartialSettings, SettingsError};
 
-/// Backups that may be kept at most.
+/// Upper bound for the `backup_keep` setting.
 const MAX_BACKUPS: usize = 10_000;
 
 /// Where the leader writes backups, and how often.
@@ -12,11 +14,11 @@ const MAX_BACKUPS: usize = 10_000;
 pub struct BackupSettings {
     pub dir: PathBuf,
     pub interval_ms: u64,
-    /// So many stay, the newest.
+    /// How many of the newest backups are retained.
     pub keep: usize,
 }
 
-/// `None` where no directory is set.
+/// Validates the backup settings. `None` if `backup_dir` is not set.
 pub(super) fn resolve(partial: &PartialSettings) -> Result<Option<BackupSettings>, SettingsError> {
     let invalid = |key, value: String, reason: &str| SettingsError::Value {
         key,

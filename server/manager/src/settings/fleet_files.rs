@@ -10,7 +10,7 @@ use super::invalid_value;
 /// A file with secrets of one fleet, or a directory with a file for each fleet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FleetSecretFile {
-    /// Of a file, `None` means the default fleet.
+    /// If `path` is a file, `None` means the default fleet.
     pub fleet: Option<FleetName>,
     pub path: PathBuf,
 }

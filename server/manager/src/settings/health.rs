@@ -1,8 +1,10 @@
+//! Settings for the thresholds of health alarms.
+
 use krakend_domain::HealthLimits;
 
 use super::{PartialSettings, SettingsError};
 
-/// From where on failing requests and restarting gateways are alarms.
+/// Resolves the thresholds at which failing requests and gateway restarts raise alarms.
 pub(super) fn resolve(partial: &PartialSettings) -> Result<HealthLimits, SettingsError> {
     let default = HealthLimits::default();
     Ok(HealthLimits {
@@ -18,7 +20,7 @@ pub(super) fn resolve(partial: &PartialSettings) -> Result<HealthLimits, Setting
     })
 }
 
-/// Per cent as a share; 0 switches it off.
+/// Converts a percentage to a ratio. 0 disables the alarm.
 fn percent_to_ratio(
     key: &'static str,
     configured: Option<f64>,

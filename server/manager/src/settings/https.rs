@@ -1,3 +1,5 @@
+//! HTTPS settings for the dashboard and the API.
+
 use std::path::PathBuf;
 
 use serde::Deserialize;
@@ -13,12 +15,12 @@ pub enum HttpsMode {
     Auto,
 }
 
-/// What the port of web interface and API speaks.
+/// Whether the dashboard and API use HTTPS, and where the certificate comes from.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum HttpsSettings {
     #[default]
     Off,
-    /// With a certificate that the group's authority signs.
+    /// HTTPS with a generated certificate, signed by the group's CA.
     Auto,
     Files {
         certificate: PathBuf,
@@ -31,7 +33,7 @@ impl HttpsSettings {
         *self != Self::Off
     }
 
-    /// `http` or `https`.
+    /// The URL scheme of the dashboard and the API: `http` or `https`.
     pub fn scheme(&self) -> &'static str {
         match self {
             Self::Off => "http",

@@ -1,21 +1,23 @@
+//! Settings for exporting statistics to InfluxDB.
+
 use std::{path::PathBuf, time::Duration};
 
 use krakend_settings::parse_duration;
 
 use super::{PartialSettings, SettingsError};
 
-/// Where closed minutes of statistics are passed on to.
+/// Where and how often completed minutes of statistics are exported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InfluxSettings {
-    /// With `precision=ms`.
+    /// The write URL, including `precision=ms`.
     pub url: String,
-    /// Whom to trust instead of the machine's authorities.
+    /// The CA certificates to trust instead of the system's.
     pub ca_file: Option<PathBuf>,
     pub token_file: Option<PathBuf>,
     pub interval: Duration,
 }
 
-/// `None` where no address is set.
+/// Validates the InfluxDB settings. `None` if `influx_url` is not set.
 pub(super) fn resolve(partial: &PartialSettings) -> Result<Option<InfluxSettings>, SettingsError> {
     let invalid = |key, value: &str, reason: &str| SettingsError::Value {
         key,

@@ -1,3 +1,5 @@
+//! The unvalidated settings from a single source: flags, environment or file.
+
 use std::path::PathBuf;
 
 use clap::builder::BoolishValueParser;

@@ -1,10 +1,12 @@
+//! The `trusted_proxies` setting.
+
 use std::net::IpAddr;
 
 use krakend_settings::parse_list;
 
 use super::SettingsError;
 
-/// Addresses that begin with the same bits: `10.0.0.0/8`, or a single one.
+/// A CIDR range such as `10.0.0.0/8`, or a single address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IpNetwork {
     address: IpAddr,
@@ -26,13 +28,13 @@ impl IpNetwork {
 
     pub fn contains(&self, address: IpAddr) -> bool {
         let ((ours, length), (theirs, other)) = (bits(self.address), bits(address));
-        // Without a prefix everything is shifted out.
+        // With prefix length 0 all bits are shifted out, so every address of the family matches.
         let differing = (ours ^ theirs).checked_shr(length - self.prefix);
         length == other && differing.unwrap_or(0) == 0
     }
 }
 
-/// The bits of an address, and how many it has.
+/// Returns an address as an integer, and its width in bits.
 fn bits(address: IpAddr) -> (u128, u32) {
     match address {
         IpAddr::V4(address) => (u32::from(address).into(), 32),
@@ -40,7 +42,7 @@ fn bits(address: IpAddr) -> (u128, u32) {
     }
 }
 
-/// Proxies whose word on where a request came from counts.
+/// Parses the proxies that are trusted to report a request's client address.
 pub(super) fn resolve(configured: Option<&[String]>) -> Result<Vec<IpNetwork>, SettingsError> {
     let configured = parse_list(configured.unwrap_or_default()).into_iter();
     configured

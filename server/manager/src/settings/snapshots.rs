@@ -1,3 +1,5 @@
+//! Settings for Raft snapshots and log retention.
+
 use std::{ops::RangeInclusive, time::Duration};
 
 use krakend_raft::SnapshotSettings;
@@ -5,13 +7,13 @@ use krakend_settings::parse_duration;
 
 use super::{PartialSettings, SettingsError};
 
-/// 4 KiB to 64 GiB: each snapshot writes the whole state, and all that is logged in between lies on the disk.
+/// 4 KiB to 64 GiB. A low threshold rewrites the whole state often, and a high one lets the log fill the disk.
 const THRESHOLD_BYTES: RangeInclusive<u64> = 4_096..=68_719_476_736;
-/// One second to a week.
+/// The snapshot interval may range from one second to a week.
 const INTERVAL_S: RangeInclusive<u64> = 1..=604_800;
 const TRAILING_LOGS: RangeInclusive<u64> = 1..=10_000_000;
 
-/// When snapshots are written, and how much log stays behind them.
+/// Resolves when snapshots are written, and how many log entries are retained behind them.
 pub(super) fn resolve(partial: &PartialSettings) -> Result<SnapshotSettings, SettingsError> {
     let default = SnapshotSettings::default();
     let interval = match &partial.raft_snapshot_interval {

@@ -1,3 +1,5 @@
+//! Tests of loading, merging and validating settings.
+
 use super::*;
 
 fn load(
@@ -51,7 +53,7 @@ fn injected_and_empty_variables_are_ignored_and_an_unknown_one_warns() {
     );
 }
 
-/// In a file, in the environment, and as flags.
+/// Covers addresses given in a file, in the environment and as flags.
 #[test]
 fn addresses_are_normalized_in_every_source() {
     let input = "http://a:7001, fd00::1:7001,c,";

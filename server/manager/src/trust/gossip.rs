@@ -1,4 +1,4 @@
-//! The gossip keys: names and salts from the state, the keys themselves from the group secrets.
+//! Derives the gossip keys from the group secrets. The state stores only their ids and salts.
 
 use krakend_domain::GossipKeyring;
 use krakend_gossip::{KeyRing, PacketKey};
@@ -6,14 +6,14 @@ use zeroize::Zeroizing;
 
 use super::SecretRing;
 
-/// A gossip key as nodes get it.
+/// A gossip key in the form that is sent to nodes.
 pub struct GossipKey {
     pub bytes: Zeroizing<[u8; 32]>,
     pub encrypts: bool,
 }
 
-/// All keys that are accepted, the one in use first. Never empty: where no installed key can be derived, because its
-/// group secret is gone, the initial ones are better than silence.
+/// Returns all accepted keys, starting with the one in use. Never empty: if no installed key can be derived because its group
+/// secret is gone, the initial keys are used so that gossip continues.
 pub fn gossip_keys(ring: &SecretRing, keyring: &GossipKeyring) -> Vec<GossipKey> {
     let installed = keyring.keys.iter().filter_map(|record| {
         let secret_keys = ring
@@ -36,13 +36,13 @@ pub fn gossip_keys(ring: &SecretRing, keyring: &GossipKeyring) -> Vec<GossipKey>
     if !keyring.initial_removed || keys.is_empty() {
         keys.extend(initial);
     }
-    // Stable, so the initial keys stay in the order of their secrets.
+    // The sort is stable, so the initial keys stay in the order of their secrets.
     keys.sort_by_key(|(id, _)| *id != keyring.in_use);
     keys.truncate(KeyRing::MAX_KEYS);
     keys.into_iter().map(|(_, key)| key).collect()
 }
 
-/// The same for our own gossip.
+/// Returns the keys of `gossip_keys` as a key ring for this manager's own gossip.
 pub fn gossip_ring(ring: &SecretRing, keyring: &GossipKeyring) -> anyhow::Result<KeyRing> {
     let keys = gossip_keys(ring, keyring);
     let keys = keys.iter().map(|key| match key.encrypts {

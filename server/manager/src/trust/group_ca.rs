@@ -1,3 +1,5 @@
+//! The group's certificate authority, which issues the certificates of managers and nodes.
+
 use std::time::Duration;
 
 use krakend_domain::{Digest, FleetName};
@@ -15,16 +17,17 @@ use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificat
 use super::GroupSecret;
 
 const ROLE_PREFIX: &str = "krakend-cluster:";
-/// Nobody whose clock is behind takes a certificate from 2020 for too young.
+/// Certificates are valid from 2020, so that a peer with a slow clock does not reject them as not yet valid.
 const NOT_BEFORE_MS: u64 = 1_577_836_800_000;
-/// Where the authority itself ends: 2120.
+/// The expiry of the CA itself, in 2120.
 const CA_NOT_AFTER_MS: u64 = 4_733_510_400_000;
 
-/// What a certificate of this group proves.
+/// The role and identity that a certificate of this group proves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CertifiedRole {
     Manager(Uuid),
-    /// With the fleet that its join token named: so the state need not remember nodes that were certified and never came.
+    /// A node, with the fleet from its join token. Since the certificate carries the fleet, the state need not track nodes that
+    /// enrolled but never registered.
     Node(Uuid, FleetName),
 }
 
@@ -38,7 +41,7 @@ pub struct GroupCa {
 
 /// A leaf certificate with its key.
 pub struct LeafCertificate {
-    /// The leaf, then the authority.
+    /// The PEM chain: the leaf certificate, followed by the CA certificates.
     pub chain_pem: String,
     pub key_pem: zeroize::Zeroizing<String>,
 }
@@ -79,7 +82,7 @@ impl rcgen::SigningKey for CaKey {
 }
 
 impl CaKey {
-    /// Every manager with the same secret has the same.
+    /// Derives the key deterministically, so every manager with the same secret gets the same key.
     pub(super) fn derive(secret: &GroupSecret, label: &str) -> Result<Self, rcgen::Error> {
         let key = (0u8..=255)
             .find_map(|attempt| {
@@ -113,12 +116,13 @@ impl GroupCa {
         self.certificate.pem()
     }
 
-    /// What join tokens pin: the SHA-256 of the authority's certificate in DER.
+    /// The SHA-256 of the CA certificate in DER, which join tokens pin.
     pub fn fingerprint(&self) -> Digest {
         Digest(Sha256::digest(self.certificate.der()).into())
     }
 
-    /// A fresh key and certificate for a manager. The chain also leads to `others`, for who trusts one of them only.
+    /// Issues a new key and certificate for a manager. The chain is cross-signed by `others`, for peers that trust only one of
+    /// those CAs.
     pub fn issue_manager(
         &self,
         id: Uuid,
@@ -131,7 +135,7 @@ impl GroupCa {
         for other in others {
             chain_pem.push_str(&other.cross_sign(self, not_after_ms)?.pem());
         }
-        // The authorities themselves: a join token finds the one that it pins among them.
+        // Include the CA certificates themselves, so that an enrolling client can find the one that its join token pins.
         for ca in others.iter().chain([&self]) {
             chain_pem.push_str(&ca.certificate.pem());
         }
@@ -141,7 +145,7 @@ impl GroupCa {
         })
     }
 
-    /// Signs a certificate for somebody's key.
+    /// Signs a certificate for the given public key.
     pub(super) fn certify(
         &self,
         params: &CertificateParams,
@@ -150,7 +154,7 @@ impl GroupCa {
         params.signed_by(key, &self.issuer)
     }
 
-    /// A certificate of the other authority, signed by this one, for as long as the leaf that needs it.
+    /// Cross-signs the other CA with this one. The certificate expires with the leaf that needs it.
     fn cross_sign(&self, other: &Self, not_after_ms: u64) -> Result<Certificate, rcgen::Error> {
         let mut params = ca_params();
         set_validity(&mut params, NOT_BEFORE_MS, not_after_ms);
@@ -162,12 +166,12 @@ impl GroupCa {
         params.signed_by(&other.public, &self.issuer)
     }
 
-    /// Whether a request could be signed.
+    /// Checks that a certificate signing request is valid, without signing it.
     pub fn validate_csr(csr_pem: &str) -> Result<(), rcgen::Error> {
         CertificateSigningRequestParams::from_pem(csr_pem).map(drop)
     }
 
-    /// Certifies a node's key. Whatever names the request asks for are ignored.
+    /// Issues a certificate for a node's key. Any names in the CSR are ignored.
     pub fn issue_node(
         &self,
         id: Uuid,
@@ -189,14 +193,14 @@ pub(super) fn ca_params() -> CertificateParams {
         .push(DnType::CommonName, "KrakenD Cluster Manager group CA");
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    // Everything is fixed, so that every manager makes the same bytes.
+    // All fields are fixed, so that every manager produces a byte-identical certificate.
     params.serial_number = Some(SerialNumber::from(1u64));
     params.not_before = date_time_ymd(2020, 1, 1);
     params.not_after = date_time_ymd(2120, 1, 1);
     params
 }
 
-/// Bounds a certificate's time.
+/// Sets a certificate's validity period, capped at the CA's expiry.
 pub(super) fn set_validity(params: &mut CertificateParams, not_before_ms: u64, not_after_ms: u64) {
     let to_date =
         |ms: u64| date_time_ymd(1970, 1, 1) + Duration::from_secs(CA_NOT_AFTER_MS.min(ms) / 1000);
@@ -225,7 +229,7 @@ fn leaf_params(role: &str, id: Uuid, not_after_ms: u64) -> Result<CertificatePar
     Ok(params)
 }
 
-/// When a certificate ends, in milliseconds; 0 for what is none.
+/// Returns a certificate's expiry in Unix milliseconds, or 0 if it cannot be parsed.
 pub fn not_after_ms(leaf_der: &[u8]) -> u64 {
     let parsed = X509Certificate::from_der(leaf_der).ok();
     let end = parsed.map_or(0, |(_, leaf)| leaf.validity().not_after.timestamp());

@@ -1,4 +1,4 @@
-//! Certificates of the web interface and the HTTP API, which browsers and programs of others verify.
+//! Issues the certificates of the dashboard and the HTTP API, which browsers and third-party clients verify.
 
 use krakend_domain::Digest;
 use rcgen::{
@@ -11,21 +11,21 @@ use super::{
     group_ca::{CaKey, GroupCa, LeafCertificate, ca_params, set_validity},
 };
 
-/// Apple's programs take no certificate that is valid for more than 825 days. Half before and half after the moment in which it
-/// is made: clocks are wrong either way.
+/// Apple's clients reject certificates that are valid for more than 825 days. The validity extends this far before and after the
+/// time of issue, because clocks can be wrong in either direction.
 const HALF_VALIDITY_MS: u64 = 400 * 86_400_000;
 
-/// The authority for HTTPS. Its name and number are its own, so that one file can hold those of several groups and secrets: there
-/// are programs that know an authority by these alone. The group's authority is the same for all, and must stay so: join
-/// tokens pin it to the byte.
+/// The CA for HTTPS. Its subject and serial number are unique, because some clients identify a CA by these alone, and one file
+/// may hold the CAs of several groups and secrets. The group CA has the same subject and serial everywhere, and cannot change
+/// because join tokens pin its exact bytes.
 pub struct HttpsCa {
     issuer: Issuer<'static, CaKey>,
     certificate: Certificate,
-    /// The same, signed by the group's authority.
+    /// This CA's certificate, cross-signed by the group CA.
     cross_signed: Certificate,
 }
 
-/// What a manager shows, and what its callers are to trust.
+/// The certificate that a manager presents for HTTPS, and the CA certificates that its clients should trust.
 pub struct HttpsCertificate {
     pub leaf: LeafCertificate,
     pub ca_pem: String,
@@ -41,7 +41,7 @@ impl HttpsCa {
             DnType::CommonName,
             format!("KrakenD Cluster Manager HTTPS CA {}", &name[..12]),
         );
-        // Positive, whatever the first bit is.
+        // The leading 1 keeps the serial number positive, whatever the digest's first bit is.
         let mut serial = [1; 16];
         serial[1..].copy_from_slice(&digest[..15]);
         params.serial_number = Some(SerialNumber::from_slice(&serial));
@@ -59,10 +59,11 @@ impl HttpsCa {
         self.certificate.pem()
     }
 
-    /// A fresh key and certificate for these host names and addresses. It proves no role.
+    /// Issues a new key and certificate for these host names and addresses. The certificate carries no cluster role.
     ///
-    /// `trusted` is the file of authorities that this manager gave out until now. Where the group's own is in it, copies are about
-    /// that trust no other, and it signs: it may have no authority below it, and OpenSSL and Go hold to that.
+    /// `trusted` is the CA file that this manager has distributed so far. If it contains the group CA, some clients may trust
+    /// only that, so the group CA signs the leaf directly: its path length constraint forbids an intermediate CA, and OpenSSL and
+    /// Go enforce that.
     pub fn issue(
         &self,
         group_ca: &GroupCa,
@@ -161,7 +162,7 @@ mod tests {
             web.ca_pem.ends_with(&before.ca_pem),
             "and the new one, for later"
         );
-        // What it was given then is no reason any more once the secret is another.
+        // After a secret rotation, the previously distributed group CA is no longer included.
         let (_, rotated) = issued("b", &web.ca_pem);
         assert!(!rotated.ca_pem.contains(&group_ca.certificate_pem()));
     }

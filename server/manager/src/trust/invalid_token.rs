@@ -1,4 +1,4 @@
-//! Why a token opens nothing: whoever shows it is told.
+//! Determines why a token is invalid, so that the reason can be reported to the client that presented it.
 
 use std::fmt;
 
@@ -8,20 +8,20 @@ use sha2::{Digest as _, Sha256};
 use super::{SecretKeys, SecretRing};
 use crate::clock::rfc3339;
 
-/// Of the newest revocations so many are looked at: a token's text derives anew for each.
+/// Only this many recent revocations are searched, because the token text must be derived again for each.
 const MAX_REVOCATIONS_SEARCHED: usize = 500;
 
-/// What became of a token.
+/// The reason why a token is not accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InvalidTokenReason {
     Expired(Millis),
     Revoked(Millis),
-    /// As far as this state goes: a newer one may know it.
+    /// The token is not in this state, although a newer state may have it.
     Unknown,
 }
 
 impl InvalidTokenReason {
-    /// Of an API token by which nobody is let in.
+    /// Finds the reason for an API token that failed to authenticate.
     pub fn for_api_token(state: &ClusterState, ring: &SecretRing, sha256: &Digest) -> Self {
         let mut stored = state.tokens().filter(|token| token.sha256 == *sha256);
         if let Some(at) = stored.next().and_then(|token| token.expires_ms) {
@@ -34,12 +34,13 @@ impl InvalidTokenReason {
             };
             ring.all().any(derives)
         };
-        // Only the path of the request names the token by its id.
+        // In the audit record, the token's id appears only in the request path.
         let id = |record: &AuditRecord| record.actor.request.rsplit('/').next()?.parse().ok();
         Self::find_revocation(state, "revoke-token", |it| id(it).is_some_and(is_presented))
     }
 
-    /// Of a join token that the state does not have, by the secret that was shown.
+    /// Finds the reason for a join token that is not in the state. A revocation is revealed only if the presented secret is
+    /// correct.
     pub fn for_join_token(
         state: &ClusterState,
         ring: &SecretRing,
@@ -55,7 +56,7 @@ impl InvalidTokenReason {
         Self::find_revocation(state, "revoke-join-token", |it| it.subject == id)
     }
 
-    /// Revoked tokens are gone from the state; the audit trail tells of them.
+    /// Searches the audit trail, because revoked tokens are deleted from the state.
     fn find_revocation(
         state: &ClusterState,
         action: &str,

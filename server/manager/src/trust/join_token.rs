@@ -1,3 +1,5 @@
+//! Derives and encodes the join tokens with which nodes and managers enrol.
+
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use krakend_domain::{Digest, FleetName, JoinRole};
 use krakend_proto::join::JoinTokenPayload;
@@ -7,16 +9,16 @@ use zeroize::Zeroizing;
 
 use super::SecretKeys;
 
-/// A join token as it is made for an operator. State keeps only its secret's SHA-256.
+/// A join token as issued to an operator. The state stores only the SHA-256 of its secret.
 pub struct JoinToken {
     pub id: Uuid,
     secret: Zeroizing<[u8; 32]>,
-    /// The authority that it pins.
+    /// The fingerprint of the CA that the token pins.
     ca_fingerprint: Digest,
 }
 
 impl JoinToken {
-    /// Its secret derives from the group's and the id, so that a repeated request gets the same token again.
+    /// Derives the token's secret from the group secret and the id, so that a retried request gets the same token.
     pub fn derive(keys: &SecretKeys, id: Uuid) -> Self {
         Self {
             id,
@@ -29,7 +31,7 @@ impl JoinToken {
         Digest(Sha256::digest(self.secret.as_ref()).into())
     }
 
-    /// The text for the bearer: id, secret, role, fleet, the authority's fingerprint that is pinned, and managers to ask.
+    /// Encodes the token for its bearer: id, secret, role, fleet, the pinned CA fingerprint and the managers to contact.
     pub fn text(&self, role: JoinRole, fleet: &FleetName, managers: Vec<String>) -> String {
         JoinTokenPayload {
             id: self.id,

@@ -1,3 +1,5 @@
+//! Signs node leases with a key derived from the group secret.
+
 use ed25519_dalek::{Signer, SigningKey};
 use krakend_proto::{LeaseClaims, node};
 
@@ -13,7 +15,7 @@ impl LeaseSigner {
         ))
     }
 
-    /// What nodes verify with: 32 bytes.
+    /// The 32-byte public key with which nodes verify leases.
     pub fn verifying_key(&self) -> [u8; 32] {
         self.0.verifying_key().to_bytes()
     }

@@ -1,10 +1,10 @@
-//! Who may speak to whom: the group's secrets, and everything that derives from them.
+//! Authentication within the cluster: the group secrets, and the keys derived from them.
 //!
-//! By HKDF, each with a label of its own: the certificate authority (which join tokens pin), the key that signs leases, gossip
-//! keys, the texts of tokens, the seals of browsers' sessions, and the key for licences where none is configured. So managers with
-//! a secret in common trust each other before there is any state, and nothing of it has to be sent.
+//! HKDF derives each of these with its own label: the CA (which join tokens pin), the lease signing key, gossip keys, token
+//! texts, the keys that seal browser sessions, and the default licence key. Managers that share a secret therefore trust each
+//! other before any state exists, and none of these keys has to be sent between them.
 //!
-//! A rotation may stop anywhere: in each of its steps one secret in common is enough ([`Ring::certifier`]).
+//! A rotation can safely stop at any step, because one shared secret is always enough ([`SecretRing::certifier`]).
 
 mod gossip;
 mod group_ca;

@@ -1,3 +1,5 @@
+//! Reads and writes group secrets, and derives keys from them.
+
 use std::{
     fs,
     io::Write,
@@ -11,8 +13,8 @@ use krakend_settings::read_secret;
 use sha2::Sha256;
 use zeroize::Zeroizing;
 
-/// The 32 random bytes that managers of one group share. Everything that they trust derives from it by
-/// HKDF-SHA256 (RFC 5869) with a label of its own.
+/// The 32 random bytes that the managers of one group share. Every key is derived from it by HKDF-SHA256 (RFC 5869), each with
+/// its own label.
 #[derive(Clone)]
 pub struct GroupSecret(Zeroizing<[u8; 32]>);
 
@@ -22,7 +24,7 @@ impl std::fmt::Debug for GroupSecret {
     }
 }
 
-/// A group secret that cannot be had.
+/// An error in reading, parsing or writing a group secret.
 #[derive(Debug, thiserror::Error)]
 pub enum GroupSecretError {
     #[error(
@@ -46,7 +48,7 @@ pub enum GroupSecretError {
     TooMany { origin: String },
 }
 
-/// Secrets that are held at a time: one in use, one to come, one to go, and one too many.
+/// Maximum number of secrets loaded at a time: the current, the upcoming and the outgoing one, plus a spare.
 pub const MAX_SECRETS: usize = 4;
 
 impl GroupSecret {
@@ -56,7 +58,7 @@ impl GroupSecret {
         Ok(secrets.swap_remove(0))
     }
 
-    /// Reads secrets, one on each line, the newest first, from a file that not everybody can read.
+    /// Reads one secret per line, newest first, from a file that must not be world-readable.
     pub fn read_all(path: &Path) -> Result<Vec<Self>, GroupSecretError> {
         let secret = read_secret(path).map_err(|error| match error.is_missing() {
             true => GroupSecretError::Missing { path: path.into() },
@@ -65,8 +67,8 @@ impl GroupSecret {
         Self::parse_all(&secret.text, &path.display().to_string())
     }
 
-    /// Parses secrets that stand one after the other, the newest first; empty lines and `#` comments do not count.
-    /// There is at least one on return, and none is there twice.
+    /// Parses a list of secrets, newest first, ignoring empty lines and `#` comments. The result is never empty and has no
+    /// duplicates.
     pub fn parse_all(text: &str, origin: &str) -> Result<Vec<Self>, GroupSecretError> {
         let lines = text.lines().map(|line| line.split('#').next());
         let items = lines
@@ -87,7 +89,7 @@ impl GroupSecret {
         }
     }
 
-    /// Parses 64 hexadecimal digits; `place` names where they stood.
+    /// Parses 64 hexadecimal digits. `origin` names their source in error messages.
     pub fn parse(text: &str, origin: &str) -> Result<Self, GroupSecretError> {
         let malformed = || GroupSecretError::Malformed {
             origin: origin.into(),
@@ -96,14 +98,14 @@ impl GroupSecret {
         Ok(Self(Zeroizing::new(digest.0)))
     }
 
-    /// Makes a secret and writes it, readable by its owner only.
+    /// Generates a secret and writes it to a file that only its owner can read.
     pub fn create(path: &Path) -> Result<Self, GroupSecretError> {
         let secret = Self(Zeroizing::new(rand::random()));
         Self::write_all(std::slice::from_ref(&secret), path)?;
         Ok(secret)
     }
 
-    /// From another manager.
+    /// Builds a secret from the bytes received from another manager.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let bytes = <[u8; 32]>::try_from(bytes).ok()?;
         Some(Self(Zeroizing::new(bytes)))
@@ -131,7 +133,7 @@ impl GroupSecret {
         })
     }
 
-    /// The name by which the secret is spoken of. It tells nothing of it.
+    /// The secret's public identifier, which reveals nothing about its value.
     pub fn id(&self) -> SecretId {
         let mut id = [0; 8];
         id.copy_from_slice(&self.derive("secret-id", b"")[..8]);
@@ -143,7 +145,7 @@ impl GroupSecret {
         self.0.clone()
     }
 
-    /// 32 bytes for one use.
+    /// Derives a 32-byte key for the purpose named by `label`.
     pub fn derive(&self, label: &str, context: &[u8]) -> Zeroizing<[u8; 32]> {
         let hkdf = Hkdf::<Sha256>::new(Some(b"krakend-cluster-manager"), self.0.as_ref());
         let mut out = Zeroizing::new([0; 32]);

@@ -1,3 +1,5 @@
+//! The group secrets that a manager has loaded, and the role of each during a rotation.
+
 use std::sync::Arc;
 
 use krakend_domain::{SecretId, SecretRecord};
@@ -6,7 +8,7 @@ use zeroize::Zeroizing;
 
 use super::{GroupCa, GroupSecret, JoinToken, LeaseSigner};
 
-/// One group secret and what derives from it.
+/// One group secret with the keys derived from it.
 pub struct SecretKeys {
     pub id: SecretId,
     pub secret: GroupSecret,
@@ -28,13 +30,13 @@ impl SecretKeys {
         self.secret.derive("gossip-key", b"")
     }
 
-    /// A key of the ring in the state, by its salt.
+    /// Derives a gossip key of the replicated keyring from its salt.
     pub fn installed_gossip_key(&self, salt: &[u8; 32]) -> Zeroizing<[u8; 32]> {
         self.secret.derive("gossip-ring-key", salt)
     }
 
-    /// An API token's text. It derives from secret and id, so that whoever repeats the request that made it gets it
-    /// again, from any manager, and it lies nowhere. Whoever has the secret owns the group anyway.
+    /// Derives an API token's text from the secret and the id. A retried request thus gets the same token from any manager, and
+    /// the text is never stored. Anyone with the secret controls the group anyway.
     pub fn token_text(&self, id: Uuid) -> String {
         let bytes = self.secret.derive("api-token", id.as_bytes());
         format!("kcm_{}", krakend_domain::Digest(*bytes))
@@ -54,7 +56,7 @@ impl SecretKeys {
 
 /// The secrets that this manager holds. One is in use: it signs, seals and certifies. All are accepted.
 pub struct SecretRing {
-    /// As in the file: the newest first. Never empty.
+    /// The secrets in file order, newest first. Never empty.
     entries: Vec<Arc<SecretKeys>>,
     in_use: usize,
     certifier: usize,
@@ -67,7 +69,7 @@ impl std::fmt::Debug for SecretRing {
 }
 
 impl SecretRing {
-    /// Takes the secrets, newest first, and what the group says is in use.
+    /// Builds the ring from the secrets, newest first, and the group's record of which one is in use.
     pub fn new(secrets: Vec<GroupSecret>, record: &SecretRecord) -> Result<Self, rcgen::Error> {
         let entries = secrets
             .into_iter()
@@ -79,7 +81,8 @@ impl SecretRing {
         Ok(Self::from_entries(entries, record))
     }
 
-    /// Without the group's word, or where that one is missing, the oldest is used: the others are known to hold it.
+    /// If the group names no secret, or one that this manager lacks, the oldest is used, because the other managers are known to
+    /// have it.
     fn from_entries(entries: Vec<Arc<SecretKeys>>, record: &SecretRecord) -> Self {
         let found = entries.iter().position(|it| Some(it.id) == record.in_use);
         let in_use = found.unwrap_or(entries.len().saturating_sub(1));
@@ -94,38 +97,38 @@ impl SecretRing {
         }
     }
 
-    /// The same secrets as the state sees them.
+    /// Returns the same secrets with their roles reassigned according to `record`.
     pub fn with_record(&self, record: &SecretRecord) -> Self {
         Self::from_entries(self.entries.clone(), record)
     }
 
-    /// What certifies managers: the secret that is to come where there is one, else the one in use. The others vouch for
-    /// its authority, so that a manager which does not hold it yet believes it; it never is the other way about, or
-    /// whoever has a secret that was removed could still make certificates that the newer authority vouches for.
+    /// The secret whose CA signs manager certificates: the upcoming secret if there is one, otherwise the one in use. The other
+    /// CAs cross-sign it, so that a manager without that secret still trusts it. A newer CA never cross-signs an older one,
+    /// because the holder of a removed secret could then still issue trusted certificates.
     pub fn certifier(&self) -> &SecretKeys {
         &self.entries[self.certifier]
     }
 
-    /// All but the certifier.
+    /// All secrets except the certifier. Their CAs cross-sign the certifier's CA.
     pub fn cross_signers(&self) -> impl Iterator<Item = &SecretKeys> {
         let others = self.entries.iter().enumerate();
         let others = others.filter(|(index, _)| *index != self.certifier);
         others.map(|(_, it)| it.as_ref())
     }
 
-    /// What signs, seals and certifies.
+    /// The secret currently used for signing, sealing and issuing certificates.
     pub fn in_use(&self) -> &SecretKeys {
         &self.entries[self.in_use]
     }
 
-    /// All, the one in use first.
+    /// All secrets, starting with the one in use.
     pub fn all(&self) -> impl Iterator<Item = &SecretKeys> {
         let others = self.entries.iter().enumerate();
         let others = others.filter(|(index, _)| *index != self.in_use);
         std::iter::once(self.in_use()).chain(others.map(|(_, it)| it.as_ref()))
     }
 
-    /// What `rotate` would go to.
+    /// The newest secret, which `secret rotate` would switch to.
     pub fn newest(&self) -> SecretId {
         self.entries[0].id
     }
@@ -134,7 +137,7 @@ impl SecretRing {
         self.entries.iter().any(|it| it.id == id)
     }
 
-    /// Names as in the file, newest first.
+    /// The secrets' ids in file order, newest first.
     pub fn ids(&self) -> Vec<SecretId> {
         self.entries.iter().map(|it| it.id).collect()
     }
@@ -144,7 +147,7 @@ impl SecretRing {
         self.entries.iter().map(|it| it.secret.clone()).collect()
     }
 
-    /// The authorities that are trusted, in PEM.
+    /// The certificates of all trusted CAs, in PEM.
     pub fn roots_pem(&self) -> String {
         self.all().map(|it| it.ca.certificate_pem()).collect()
     }
@@ -192,7 +195,7 @@ mod tests {
                 .id
         };
         let (before, after) = (record(&old, &[]), record(&new, &[&old]));
-        // Also where somebody wrote the new one below the old one.
+        // The result is the same if the operator put the new secret below the old one in the file.
         for order in [[&new, &old], [&old, &new]] {
             assert_eq!(certifier(&order, &before), new.id());
             assert_eq!(certifier(&order, &after), new.id());

@@ -1,4 +1,4 @@
-//! What this manager trusts by, kept up to date while it runs: secrets, authorities, its own certificate.
+//! Keeps this manager's group secrets, trusted CAs and own certificate up to date while it runs.
 
 use std::{
     path::PathBuf,
@@ -21,18 +21,19 @@ use uuid::Uuid;
 use super::{GroupSecret, SecretRing, gossip_ring};
 use crate::clock;
 
-/// How often the state's word on the secret is looked at.
+/// How often the state is checked for a change of the secret in use.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How often the file is read. A signal (SIGHUP) makes it sooner; it is read anyway, because a secret that is mounted
-/// into a container changes by a link that sends no signal.
+/// How often the secret file is reloaded. SIGHUP reloads it sooner, but polling is still needed: a secret mounted into a
+/// container changes through a symlink swap, without a signal.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
-/// A manager that has heard no leader for longer does not know what time it is for the others.
+/// After this long without contact from a leader, a manager no longer knows the group's time.
 const MAX_STALENESS_MS: u64 = 60_000;
-/// Longer than any authority lives: the certificate of a manager that does not know the time. A bounded one might have
-/// run out for the others, who would not let it in to learn better. It takes a bounded one as soon as it knows.
+/// The expiry, beyond that of any CA, that a manager uses while it does not know the group's time. A bounded certificate might
+/// look expired to its peers, which would then reject the connection that it needs to learn the time. It switches to a bounded
+/// one as soon as it knows.
 const NO_EXPIRY_MS: u64 = u64::MAX;
 
-/// The group's time once there is a group; nothing before.
+/// Provides the group's time, which is unavailable until the group has formed.
 #[derive(Clone, Default)]
 struct GroupClock(Arc<OnceLock<GroupHandle>>);
 
@@ -42,7 +43,7 @@ impl GroupClock {
         state.meta().group_id.map(|_| clock::group_time_ms(&state))
     }
 
-    /// The same, as long as a living leader keeps it up to date.
+    /// Like `now_ms`, but `None` unless a leader has been in contact recently.
     fn fresh_ms(&self) -> Option<u64> {
         let view = self.0.get()?.stale();
         self.now_ms()
@@ -50,10 +51,10 @@ impl GroupClock {
     }
 }
 
-/// Secrets and certificates of this manager as they are now.
+/// This manager's current secrets and certificates.
 pub struct TrustStore {
     ring: watch::Sender<Arc<SecretRing>>,
-    /// `None`: the secrets are from the environment, which does not change.
+    /// The secret file. `None` if the secrets come from the environment, which does not change.
     file: Option<PathBuf>,
     manager_tls: ReloadableTls,
     node_tls: ReloadableTls,
@@ -64,7 +65,7 @@ pub struct TrustStore {
 }
 
 impl TrustStore {
-    /// With the secrets that were read, newest first.
+    /// Creates the store from the loaded secrets, which are ordered newest first.
     pub fn new(
         secrets: Vec<GroupSecret>,
         file: Option<PathBuf>,
@@ -90,27 +91,28 @@ impl TrustStore {
         })
     }
 
-    /// The secrets of this moment.
+    /// Returns the current secrets.
     pub fn ring(&self) -> Arc<SecretRing> {
         self.ring.borrow().clone()
     }
 
-    /// Follows the secrets.
+    /// Subscribes to changes of the secrets.
     pub fn subscribe(&self) -> watch::Receiver<Arc<SecretRing>> {
         self.ring.subscribe()
     }
 
-    /// TLS of the managers' port, both ways.
+    /// The TLS configuration for incoming and outgoing connections between managers.
     pub fn manager_tls(&self) -> ReloadableTls {
         self.manager_tls.clone()
     }
 
-    /// TLS of the nodes' port. A certificate is optional there, because enrolment has none yet; the service judges it.
+    /// The TLS configuration of the node port. A client certificate is optional, because an enrolling node has none yet. The node
+    /// service verifies it.
     pub fn node_tls(&self) -> &ReloadableTls {
         &self.node_tls
     }
 
-    /// End of this manager's own certificate.
+    /// The expiry of this manager's own certificate.
     pub fn not_after_ms(&self) -> u64 {
         *self
             .not_after_ms
@@ -118,7 +120,7 @@ impl TrustStore {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Why the secret file is not followed, and since when.
+    /// The error that prevents applying the secret file, and when it first occurred.
     pub fn file_error(&self) -> Option<(String, u64)> {
         let file_error = self
             .file_error
@@ -127,7 +129,8 @@ impl TrustStore {
         file_error.clone()
     }
 
-    /// From now on the time is the group's, and its word on the secret counts. An error says what the file lacks.
+    /// Switches to the group's time and to the secret that the group has recorded as in use. Fails if this manager lacks that
+    /// secret.
     pub fn attach_group(&self, group: &GroupHandle) -> Result<(), String> {
         let _ = self.time.0.set(group.clone());
         let record = group.stale().state.secret().clone();
@@ -142,7 +145,7 @@ impl TrustStore {
         Ok(())
     }
 
-    /// Goes on with these secrets, and with a certificate of the one in use.
+    /// Replaces the secrets and reissues this manager's certificate from them.
     fn set_ring(&self, group: &GroupHandle, ring: SecretRing) {
         group.set_secrets(&ring.ids(), ring.in_use().id);
         self.ring.send_replace(Arc::new(ring));
@@ -170,7 +173,7 @@ impl TrustStore {
         }
     }
 
-    /// Reads the file again. What cannot be used changes nothing, and is said.
+    /// Reloads the secret file. An unusable file is logged and leaves the secrets unchanged.
     fn reload_file(&self, group: &GroupHandle) {
         let Some(file) = &self.file else { return };
         let read = GroupSecret::read_all(file).map_err(|error| error.to_string());
@@ -196,7 +199,8 @@ impl TrustStore {
         }
     }
 
-    /// The one in use is kept whatever the file says: without it this manager could speak to nobody.
+    /// Applies the secrets from the file. The secret in use is retained even if the file lacks it, because this manager could not
+    /// reach any peer without it.
     fn update_secrets(
         &self,
         group: &GroupHandle,
@@ -224,7 +228,7 @@ impl TrustStore {
         }
     }
 
-    /// Follows the state's word on the secret, and renews the certificate in time.
+    /// Switches to the secret that the state marks as in use, and renews the certificate when it is due.
     fn refresh(&self, group: &GroupHandle) {
         let record = group.stale().state.secret().clone();
         let ring = self.ring();
@@ -242,7 +246,7 @@ impl TrustStore {
                     clock::rfc3339(self.not_after_ms())
                 );
             }
-            // The time is known now, or was set back.
+            // The certificate lasts too long, because the group's time has just become known or was set back.
             Some(now_ms) if expiry_ms > now_ms.saturating_add(self.lifetime.lifetime_ms) => {
                 self.renew(group.identity().manager_id);
             }
@@ -251,21 +255,21 @@ impl TrustStore {
         }
     }
 
-    /// The state's secret in use, where this manager lacks it.
+    /// Returns the id of the secret that the group uses, if this manager does not have it.
     pub fn missing_secret(&self, group: &GroupHandle) -> Option<SecretId> {
         let in_use = group.stale().state.secret().in_use;
         in_use.filter(|id| !self.ring().contains(*id))
     }
 }
 
-/// Names with commas.
+/// Formats secret ids as a comma-separated list.
 pub fn joined_ids(ids: &[SecretId]) -> String {
     let joined_ids: Vec<_> = ids.iter().map(ToString::to_string).collect();
     joined_ids.join(", ")
 }
 
-/// A certificate that every other authority that is held vouches for: one secret in common is enough for two managers
-/// to believe each other.
+/// Issues a manager certificate whose CA is cross-signed by every other CA in the ring, so that two managers trust each other if
+/// they share any one secret.
 fn tls_material(ring: &SecretRing, id: Uuid, not_after_ms: u64) -> anyhow::Result<TlsMaterial> {
     let others: Vec<_> = ring.cross_signers().map(|it| &it.ca).collect();
     let leaf = ring
@@ -279,7 +283,7 @@ fn tls_material(ring: &SecretRing, id: Uuid, not_after_ms: u64) -> anyhow::Resul
     })
 }
 
-/// Keeps everything up to date until the manager stops.
+/// Keeps the secrets, the certificate and the gossip keys up to date until the manager stops.
 pub async fn run(
     trust: Arc<TrustStore>,
     group: GroupHandle,
@@ -319,7 +323,7 @@ pub async fn run(
     }
 }
 
-/// What to do about a secret that the group uses and this manager lacks.
+/// The message, with advice, for when this manager lacks the secret that the group uses.
 pub fn missing_secret_message(id: SecretId) -> String {
     format!(
         "the group uses the secret {id}, which this manager lacks: put it into its secret file as the first line, before the others remove the old one"
@@ -386,7 +390,8 @@ mod tests {
                 );
             }
         }
-        // Whoever has the old secret, and everything that managers ever showed, is nobody to the new one.
+        // An attacker with the old secret, and every certificate that managers ever presented, must not be trusted under the new
+        // secret alone.
         let forger = &phases[0].in_use().ca;
         let forged = forger
             .issue_manager(Uuid::nil(), &[], 1_900_000_000_000)

@@ -1,7 +1,9 @@
+//! Tests of metrics aggregation across managers and failovers.
+
 use super::*;
 use krakend_storage::DurationHistogram;
 
-/// One manager's parts.
+/// The metric sources of one simulated manager.
 struct FakeManager {
     id: Uuid,
     start: Instant,
@@ -73,7 +75,7 @@ fn each_minute_has_its_own_commits_and_the_newest_ten_are_summed() {
         .iter()
         .filter(|it| it.commit_p99_us == Some(60_000));
     let slow: Vec<u64> = slow.map(|it| it.minute).collect();
-    // The last look at a minute is up to ten seconds into the next one.
+    // A minute's final update happens up to ten seconds into the next minute.
     assert_eq!(slow, [69, 70, 71]);
     let last = metrics.minutes.last().expect("a minute");
     assert_eq!(last.behind[&Uuid::from_u128(2)], 90 * 60);
@@ -111,7 +113,7 @@ fn the_last_hour_is_known_after_a_failover() {
     let (first, second) = (FakeManager::new(1, start), FakeManager::new(2, start));
     let both = [member_lag(1), member_lag(2)];
     for minute in 0..=30 {
-        // The first one before anybody looked.
+        // The first commit happens before any metrics were read.
         first.commits.record(Duration::from_millis(3));
         let report = new.report(&second.read(minute * 60 + 1));
         let metrics = old
@@ -185,7 +187,7 @@ fn all_managers_know_an_alarm_until_its_manager_is_silent_or_removed() {
     third.apply_leader_response(metrics, &report, at(2));
     assert!(has_alarm(&leader, 2) && has_alarm(&third, 2));
 
-    // It leads now, and nobody has reported to it yet.
+    // The third manager is now the leader, and has received no reports yet.
     let metrics = third.leader_view(&managers[2].read(3), &all);
     assert!(metrics.alarms.contains_key(&low_id));
     assert!(!has_alarm(&leader, 40) && !has_alarm(&third, 40), "silent");

@@ -1,4 +1,5 @@
-//! What a new document must meet beyond being valid: the fleet's nodes can serve it, and it silently drops no protection.
+//! Admission checks beyond a new document's validity: the fleet's nodes must be able to serve it, and it must not silently drop a
+//! protection.
 
 use std::collections::BTreeSet;
 
@@ -24,9 +25,9 @@ use crate::http::{
 };
 use crate::nodes::required_capabilities;
 
-/// A refusal names at most this many nodes.
+/// An error message names at most this many nodes.
 const MAX_LISTED_NODES: usize = 10;
-/// A refusal lists at most this many findings.
+/// An error response lists at most this many findings.
 const MAX_LISTED_FINDINGS: usize = 200;
 
 /// Query of a check and of a publication.
@@ -40,7 +41,7 @@ pub struct AdmissionQuery {
 }
 
 impl AdmissionQuery {
-    /// Judges a document that is to be published; returns its warnings and its digest.
+    /// Runs all checks on a document that is to be published. Returns its warnings and its digest.
     pub async fn admit(
         &self,
         api: &ApiContext,
@@ -48,7 +49,7 @@ impl AdmissionQuery {
         headers: &HeaderMap,
         body: &Bytes,
     ) -> Result<(ConfigReport, Digest), ApiError> {
-        // First, because a node that is too old would reject the document in misleading words.
+        // Check capabilities first, because an outdated node would reject the document with a misleading message.
         Box::pin(require_capabilities(api, fleet, headers, body)).await?;
         let (report, digest) = validate_document(api, fleet, headers, body).await?;
         require_unedited_preview(body).await?;
@@ -97,7 +98,7 @@ async fn require_capabilities(
         api.group
             .inspect(|state| missing_capability_error(state, fleet, required))
     };
-    // An upgraded fleet has them all, and then the document need not be parsed.
+    // A fully upgraded fleet has every capability, so the document need not be parsed.
     if local_error(&NodeCapability::ALL.into()).is_none() {
         return Ok(());
     }
@@ -106,7 +107,7 @@ async fn require_capabilities(
     if local_error(&required).is_none() {
         return Ok(());
     }
-    // This manager may be behind.
+    // Check the latest state before rejecting, because the local state may be stale.
     let state = linearizable(api, request_deadline(headers)?).await?.state;
     missing_capability_error(&state, fleet, &required).map_or(Ok(()), Err)
 }
@@ -142,7 +143,8 @@ fn missing_capability_error(
     })
 }
 
-/// Nodes render the sources of such a version, so an edit of its preview would have no effect.
+/// Rejects a document that is an edited preview of a template. Nodes render the template's sources, so the edit would have no
+/// effect.
 async fn require_unedited_preview(body: &Bytes) -> Result<(), ApiError> {
     let Some(rendering) = bundles::parse_manifest(body)?.and_then(|it| it.render) else {
         return Ok(());
@@ -176,7 +178,8 @@ fn served_ineffective_protections(state: &ClusterState, fleet: &FleetName) -> BT
         .collect()
 }
 
-/// Refuses the document if it has ineffective protections beyond the `served` ones. The summary has an entry for each.
+/// Rejects the document if it has ineffective protections that are not already in `served`. The report's summary has an entry for
+/// each of them.
 fn require_protection(report: &ConfigReport, served: &BTreeSet<String>) -> Result<(), ApiError> {
     const ADVICE: &str = "to publish it all the same, pass --allow-warnings (allow_warnings=true)";
     let all = report.summary.iter().map(|kind| &kind.first);

@@ -1,11 +1,11 @@
-//! The version that a publication says it started from.
+//! Parses the precondition headers that name a publication's parent version.
 
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use krakend_domain::Digest;
 
 use crate::http::{conditional, problem::ApiError};
 
-/// `If-None-Match: *` for the first version, `If-Match: "<digest>"` for every other.
+/// Returns the parent version's digest. The first version needs `If-None-Match: *`, and every later one `If-Match: "<digest>"`.
 pub fn parse_precondition(headers: &HeaderMap) -> Result<Option<Digest>, ApiError> {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     match (text(header::IF_MATCH), text(header::IF_NONE_MATCH)) {

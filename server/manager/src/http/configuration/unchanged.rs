@@ -1,4 +1,4 @@
-//! A publication of what the newest version has already.
+//! Handles a publication whose content equals the newest version.
 
 use axum::{
     http::{HeaderMap, HeaderName, HeaderValue},
@@ -14,8 +14,8 @@ use crate::http::{
     read::linearizable, write,
 };
 
-/// The newest version, if the fleet is to serve this content already. Status and shape are those of a publication: pipelines publish
-/// each commit, and programs that know nothing of this take it for success, which it is.
+/// Responds with the newest version if the fleet is already meant to serve this content. The status and body are those of a
+/// normal publication, because pipelines publish every commit, and clients that are unaware of this case should see a success.
 pub async fn respond_if_unchanged(
     api: &ApiContext,
     (caller, headers, fingerprint): (&ApiCaller, &HeaderMap, &[&[u8]]),
@@ -28,7 +28,7 @@ pub async fn respond_if_unchanged(
     let publication = &submission.publication;
     caller.authorize_command(&view.state, &Command::Publish(publication.clone()))?;
     let (fleet, warnings) = (&publication.fleet, submission.warnings.clone());
-    // It may be the newest because the first attempt of this request published it.
+    // This may be a retry of the request that published the newest version.
     if let Some(replayed) = write::previous_result(api, caller, headers, fingerprint).await {
         return published_response(fleet, &replayed?, warnings).map(Some);
     }
@@ -36,8 +36,9 @@ pub async fn respond_if_unchanged(
     Ok(Some(unchanged_response(fleet, version, &view, warnings)))
 }
 
-/// A gateway that refused it tries again only when it is published again. The same content may also be meant to overtake its own
-/// rollout, or to be judged with other options.
+/// Returns the newest version if it has the same content and publishing again would have no effect. Publishing again does have an
+/// effect if a gateway refused the version, because only that makes it retry, or if the caller wants to bypass the running
+/// rollout or change the judge's options.
 fn reusable_version<'a>(
     state: &'a ClusterState,
     submission: &ValidatedPublication,

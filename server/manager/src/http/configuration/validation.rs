@@ -1,4 +1,4 @@
-//! What a document is judged by, before it is published.
+//! Validates a document against the rules of the fleet's gateways before it is published.
 
 use axum::{body::Bytes, http::HeaderMap};
 use krakend_bundle::{depends_on_node_values, has_reference};
@@ -12,16 +12,16 @@ use crate::http::{
     problem::ApiError, read::linearizable, workers::run_blocking,
 };
 
-/// Whose rules hold in a fleet.
+/// Which gateway's validation rules apply to a fleet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ValidationRules {
-    /// KrakenD's own check judges on the nodes.
+    /// KrakenD's own check, which runs on the nodes, decides.
     Krakend,
-    /// What the embedded gateway cannot do is refused.
+    /// Features that the embedded gateway does not support are rejected.
     Embedded,
     /// The fleet has both gateways, and each must accept the document.
     Both,
-    /// There is no node, and nobody has said which gateway there will be: the one that takes the document.
+    /// The fleet has no nodes and no declared gateway, so a document is valid if either gateway accepts it.
     Either,
 }
 
@@ -62,7 +62,8 @@ impl ValidationRules {
     }
 }
 
-/// A document that is whole only on the nodes, which check it themselves. Here nothing is said of the values that `is_filled_in`.
+/// Validates a document whose placeholders are filled in on the nodes, which check the result themselves. Drops the findings
+/// about values for which `is_placeholder` is true.
 fn validate_with_placeholders(
     rules: ValidationRules,
     body: &[u8],
@@ -83,7 +84,8 @@ fn validate_with_placeholders(
     (report, value)
 }
 
-/// What KrakenD takes and the embedded gateway would refuse, as warnings. `known` is what KrakenD's users hear as well.
+/// Downgrades the embedded gateway's errors to warnings, for a document that KrakenD accepts. `lenient` holds the findings that
+/// also apply to KrakenD; all other errors are marked as needing KrakenD.
 fn downgrade_to_warnings(lenient: &ConfigReport, mut strict: ConfigReport) -> ConfigReport {
     let downgrade = |finding: &mut Finding| {
         let same = |it: &Finding| (it.code, &it.pointer) == (finding.code, &finding.pointer);
@@ -98,7 +100,7 @@ fn downgrade_to_warnings(lenient: &ConfigReport, mut strict: ConfigReport) -> Co
     strict
 }
 
-/// Whether every node renders the plain versions that it gets.
+/// Whether every node sets `FC_ENABLE`, and therefore renders even plain versions as templates.
 fn all_have_fc_enable(state: &ClusterState, fleet: &FleetName) -> bool {
     let nodes = state.nodes_of(fleet);
     let mut nodes = nodes
@@ -140,7 +142,7 @@ async fn validate_with_rules(
         }
         _ => check(body),
     };
-    // A KrakenD's acceptance must not lift an error of the embedded gateway.
+    // KrakenD accepting the document must not override an error from the embedded gateway.
     let needs_krakend_check = rules == ValidationRules::Krakend
         || (rules == ValidationRules::Both && !report.has_errors());
     if digest.is_some() && is_plain && needs_krakend_check {
@@ -152,7 +154,8 @@ async fn validate_with_rules(
     }
 }
 
-/// Judges a document. A refusal is given by the group's state: this manager may be behind, or have been away.
+/// Validates a document and returns its report and digest. A rejection is confirmed against the group's latest state, because
+/// this manager may be lagging or may have been offline.
 pub async fn validate_document(
     api: &ApiContext,
     fleet: &FleetName,
@@ -174,7 +177,7 @@ pub async fn validate_document(
     let latest = Box::pin(linearizable(api, request_deadline(headers)?));
     let rules = rules(&latest.await?.state)?;
     match validated {
-        // Nothing has changed that would change the answer.
+        // The rules are the same in the latest state, so the rejection stands.
         Some(rejection) if local_rules == Some(rules) => rejection,
         _ => Box::pin(validate_with_rules(target, rules, body)).await,
     }
@@ -219,7 +222,7 @@ mod tests {
             let (report, value) = ValidationRules::for_fleet(&group.state, &fleet).validate(PLUGIN);
             assert_eq!(value.is_some(), gateway == GatewayKind::Krakend, "{report}");
         }
-        // Nodes that are there know better than a word.
+        // The gateway that the nodes actually run overrides the declared one.
         let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
         declare(&mut group, GatewayKind::Krakend);
         assert_eq!(

@@ -1,3 +1,5 @@
+//! Tests the choice of a successor in a leadership transfer.
+
 use krakend_raft::ManagerNode;
 
 use super::*;
@@ -32,7 +34,7 @@ fn the_successor_is_the_most_up_to_date_reachable_voter_and_is_never_guessed() {
     };
     assert_eq!(choose(Some(true)).expect("one").id, Uuid::from_u128(3));
     assert_eq!(choose(Some(false)).expect("one").id, Uuid::from_u128(2));
-    // What a follower knows when the leader does not answer it.
+    // A follower that cannot reach the leader does not know which members are reachable.
     let unknown = (1..4).map(|id| member(id, 9, None)).collect();
     let error = choose_successor(unknown, leader).expect_err("a guess");
     assert!(error.0.kind.ends_with("no-leader"), "{}", error.0.kind);

@@ -1,4 +1,4 @@
-//! What many operations take, by the names that it has in `common.json`: for `params(...)` at their handlers.
+//! References to the shared parameters in `common.json`, for use in the handlers' `params(...)` attributes.
 
 use utoipa::{
     IntoParams, PartialSchema, ToSchema,
@@ -9,7 +9,7 @@ use utoipa::{
     },
 };
 
-/// Before the name of a parameter that is described in `common.json`.
+/// The `$ref` prefix of a parameter that is defined in `common.json`.
 pub const PARAMETER_REF_PREFIX: &str = "#/components/parameters/";
 
 macro_rules! common {
@@ -26,30 +26,30 @@ macro_rules! common {
 }
 
 common! {
-    /// Reads of state: they can wait for a change, and are spared to who has the answer.
+    /// Parameters of state reads, which can block until a change and support `If-None-Match`.
     Read: "Consistency" "Index" "Wait" "Timeout" "IfNoneMatch";
-    /// The same for answers without an ETag.
+    /// Parameters of state reads whose responses have no ETag.
     ReadAlways: "Consistency" "Index" "Wait" "Timeout";
-    /// Writes: done once for each key.
+    /// Parameters of writes, which are applied once per idempotency key.
     Write: "Key" "Timeout";
-    /// `{fleet}` in a path.
+    /// The `{fleet}` path parameter.
     Fleet: "Fleet";
-    /// `{id}` of a node in a path.
+    /// The `{id}` path parameter of a node.
     Node: "Node";
-    /// Lists that come newest first.
+    /// The page size of lists that are sorted newest first.
     Limit: "Limit";
-    /// Lists whose pages have 1000 records unless asked otherwise.
+    /// The page size of lists that default to 1000 records per page.
     LongLimit: "LongLimit";
     Consistency: "Consistency";
     IfMatch: "IfMatch";
     IfNoneMatch: "IfNoneMatch";
-    /// For what must not be there yet.
+    /// `If-None-Match: *`, for a resource that must not exist yet.
     IfNoneMatchAny: "IfNoneMatchAny";
     LastEventId: "LastEventId";
     Timeout: "Timeout";
 }
 
-/// A KrakenD configuration, as a body.
+/// The schema of a KrakenD configuration in a request or response body.
 pub struct ConfigurationSchema;
 
 impl PartialSchema for ConfigurationSchema {
@@ -67,7 +67,7 @@ impl PartialSchema for ConfigurationSchema {
 
 impl ToSchema for ConfigurationSchema {}
 
-/// One of these words. For `schema_with`, by which the comment of a field is lost.
+/// A string enum schema for `schema_with`. It takes a description, because `schema_with` discards the field's doc comment.
 pub fn one_of<const N: usize>(values: [&str; N], description: &str) -> Object {
     let schema = ObjectBuilder::new().schema_type(Type::String);
     schema

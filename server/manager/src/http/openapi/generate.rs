@@ -1,4 +1,4 @@
-//! The description as a whole: what `common.json` has, the operations and the schemas.
+//! Assembles the OpenAPI document from `common.json`, the operations and the schemas.
 
 use serde_json::{Value, json};
 use utoipa::OpenApi;
@@ -128,7 +128,8 @@ pub fn document() -> Value {
     document
 }
 
-/// Puts the examples where they belong: `body` is the request's, the others are the answer's by media type.
+/// Adds an operation's examples. The key `body` holds the request example; the other keys are media types of the success
+/// response.
 fn add_examples(operation: &mut Value, examples: &Value) {
     for (key, example) in examples.as_object().into_iter().flatten() {
         let content = match key.as_str() {

@@ -1,4 +1,5 @@
-//! What follows from an operation's role, parameters and body, and need not be said at its handler.
+//! Derives the parts of an OpenAPI operation that follow from its role, parameters and body, so that handlers need not declare
+//! them.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::common::PARAMETER_REF_PREFIX;
 
-/// Answers that are the same everywhere, by their names in `common.json`.
+/// Responses that all operations share, with their names in `common.json`.
 const SHARED_RESPONSES: [(u16, &str); 16] = [
     (304, "NotModified"),
     (400, "BadRequest"),
@@ -26,10 +27,11 @@ const SHARED_RESPONSES: [(u16, &str); 16] = [
     (507, "NoRoom"),
 ];
 
-/// `common` is the document that has the shared parts, `schemas` are those of the types.
+/// Completes one operation. `common` is the document with the shared components, and `schemas` holds the schemas of the API
+/// types.
 pub fn apply(path: &str, method: &str, operation: &mut Value, common: &Value, schemas: &Value) {
     let fields = operation.as_object_mut().expect("an operation");
-    // By the handlers' modules: they say nothing to strangers.
+    // utoipa derives the tags from the handlers' module names, which mean nothing to API users.
     fields.remove("tags");
     fields.retain(|_, value| *value != "");
     let role = document_security(operation);
@@ -37,7 +39,7 @@ pub fn apply(path: &str, method: &str, operation: &mut Value, common: &Value, sc
     let parameters = resolve_parameters(operation, common);
     if let Some(body) = operation.get_mut("requestBody") {
         add_integer_maximums(body);
-        // A body that can be left out is no null.
+        // An optional body may be omitted, but may not be `null`.
         if let Some(schema) = body.pointer_mut("/content/application~1json/schema")
             && let Some(given) = schema
                 .get("oneOf")
@@ -49,7 +51,7 @@ pub fn apply(path: &str, method: &str, operation: &mut Value, common: &Value, sc
     }
     let has = |name: &str| parameters.iter().any(|it| it == name);
     let has_body = operation.get("requestBody").is_some();
-    // What such a request makes is not looked for.
+    // Such a PUT creates the resource in its path, so it does not return 404.
     let creates_resource = method == "put" && path.ends_with('}');
     let implied_statuses: [(bool, &[u16]); 9] = [
         (role.is_some(), &[401, 429, 503]),
@@ -79,7 +81,7 @@ pub fn apply(path: &str, method: &str, operation: &mut Value, common: &Value, sc
     );
 }
 
-/// The least role, told in words and for both ways to say who one is.
+/// Documents the minimum role in the description and for both security schemes (bearer token and cookie). Returns the role.
 fn document_security(operation: &mut Value) -> Option<String> {
     let role = operation["security"][0]["bearer"][0].as_str();
     let role = role.map(str::to_owned);
@@ -95,7 +97,8 @@ fn document_security(operation: &mut Value) -> Option<String> {
     role
 }
 
-/// Refers to the shared ones, unless the operation has one of that name itself. Returns all names.
+/// Replaces shared parameters with `$ref`s, unless the operation defines its own parameter of that name. Returns all parameter
+/// names.
 fn resolve_parameters(operation: &mut Value, common: &Value) -> Vec<String> {
     let Some(all) = operation
         .get_mut("parameters")
@@ -130,7 +133,7 @@ fn resolve_parameters(operation: &mut Value, common: &Value) -> Vec<String> {
     names.map(str::to_owned).collect()
 }
 
-/// Tells the largest number that is understood, by the formats that utoipa has for Rust's types.
+/// Adds a `maximum` to integer schemas, based on the format that utoipa derives from the Rust type.
 fn add_integer_maximums(value: &mut Value) {
     let maximum = match value["format"].as_str() {
         Some("int32") => u64::from(u32::MAX),

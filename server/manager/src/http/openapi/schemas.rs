@@ -1,10 +1,10 @@
-//! Schemas as they are told: what utoipa makes of the types, and what it does not know of them.
+//! Post-processes the schemas that utoipa generates, adding details that it cannot infer from the types.
 
 use serde_json::{Map, Value, json};
 
 use super::super::problem_types;
 
-/// Texts with these names, or ends of names, are points in time. Others say so at the field.
+/// String fields whose names equal or end in one of these are timestamps. Other timestamp fields declare their format explicitly.
 const TIMESTAMP_SUFFIXES: [&str; 7] =
     ["at", "since", "until", "time", "start", "now", "not_before"];
 
@@ -28,7 +28,7 @@ pub fn complete(schemas: &mut Value, paths: &Value) {
     schemas.sort_keys();
 }
 
-/// Names of the schemas that requests have.
+/// The names of the schemas that are used as request bodies.
 fn request_schemas(paths: &Value) -> Vec<String> {
     let operations = paths.as_object().expect("paths").values();
     let operations = operations.flat_map(|path| path.as_object().expect("operations").values());
@@ -39,7 +39,7 @@ fn request_schemas(paths: &Value) -> Vec<String> {
     request_schemas.collect()
 }
 
-/// A type within another one whose fields are among those of the other, as they travel.
+/// Merges an `allOf` schema into a single object, which is how a flattened struct appears in JSON.
 fn flatten(schema: &mut Value, all: &Map<String, Value>) {
     let Some(parts) = schema["allOf"].as_array().cloned() else {
         return;
@@ -64,7 +64,8 @@ fn flatten(schema: &mut Value, all: &Map<String, Value>) {
     *schema = merged;
 }
 
-/// An answer has each of its fields, and null where there is nothing to say. A field that can be left out is told to be no null.
+/// Marks nullable fields as required, because responses always include them, as `null` if they have no value. Fields that can be
+/// omitted are declared non-nullable.
 fn require_nullable_fields(schema: &mut Value) {
     let Some(properties) = schema.get("properties").and_then(Value::as_object) else {
         return;
@@ -109,7 +110,7 @@ fn problem_type_schema() -> Value {
     })
 }
 
-/// Lines of comments as text, numbers as JSON has them, and times.
+/// Joins the wrapped lines of descriptions, removes numeric formats that JSON does not distinguish, and marks timestamps.
 pub fn normalize(value: &mut Value) {
     match value {
         Value::Object(map) => {
@@ -136,7 +137,7 @@ pub fn normalize(value: &mut Value) {
     }
 }
 
-/// See [`TIMES`].
+/// Sets the `date-time` format on a string field whose name matches [`TIMESTAMP_SUFFIXES`].
 fn mark_timestamp(name: &str, schema: &mut Value) {
     let is_string = schema["type"] == "string" || schema["type"][0] == "string";
     let mut prefixes = TIMESTAMP_SUFFIXES

@@ -1,3 +1,5 @@
+//! Checks the OpenAPI document against the code, the routes and the API's conventions.
+
 use axum::http::{StatusCode, header};
 use serde_json::Value;
 
@@ -10,7 +12,7 @@ fn document() -> Value {
     generate::document()
 }
 
-/// Path, method and what is told of each operation.
+/// The path, method and definition of each operation.
 fn operations(document: &Value) -> Vec<(&str, &str, &Value)> {
     let paths = document["paths"].as_object().expect("paths").iter();
     let operations = paths.flat_map(|(path, methods)| {
@@ -23,7 +25,7 @@ fn operations(document: &Value) -> Vec<(&str, &str, &Value)> {
 #[test]
 fn the_description_is_what_the_code_says() {
     let generated = serde_json::to_string_pretty(&generate::document()).expect("JSON") + "\n";
-    // `cargo xtask openapi` says where it is wanted.
+    // `cargo xtask openapi` sets this variable to the file that it wants written.
     if let Some(file) = std::env::var_os("OPENAPI_FILE") {
         return std::fs::write(&file, generated).expect("written");
     }
@@ -42,7 +44,7 @@ async fn every_route_is_described_with_each_of_its_methods() {
     let mut described: Vec<_> = described.map(|it| (it.0, it.1)).collect();
     let all = routes().into_iter().chain(document_routes());
     for (path, _) in all {
-        // No route takes it, and each says what it takes instead.
+        // No route supports PATCH, so each responds with its methods in `Allow`.
         let response = manager
             .send(&format!("PATCH {}", path.replace(['{', '}'], "")), None)
             .await;
@@ -62,7 +64,8 @@ async fn every_route_is_described_with_each_of_its_methods() {
     manager.stop().await;
 }
 
-/// These change nothing in the group: a browser's login, questions with a body, and what is so already in a new group.
+/// Operations that change nothing in this test: browser sign-in and sign-out, read-only requests with a body, and writes that are
+/// no-ops in a new group.
 const UNAUDITED_OPERATIONS: [&str; 12] = [
     "delete_license",
     "delete_session",
@@ -115,7 +118,7 @@ async fn every_operation_that_changes_something_is_audited() {
     manager.stop().await;
 }
 
-/// What is told of a parameter of an operation, there or where all find it.
+/// Finds the definition of an operation's parameter, either inline or among the shared components.
 fn find_parameter<'d>(document: &'d Value, operation: &'d Value, name: &str) -> Option<&'d Value> {
     let all = operation["parameters"].as_array()?.iter();
     let mut all = all.map(|it| match it["$ref"].as_str() {
@@ -132,7 +135,7 @@ fn every_list_is_paginated_with_the_same_parameters() {
     for (path, method, operation) in operations(&document) {
         let body = &operation["responses"]["200"]["content"]["application/json"];
         let list = body["schema"]["$ref"].as_str();
-        // A group has few managers, and who asks for them wants all.
+        // The manager list is not paginated: it is short, and callers want all of it.
         let list = list.filter(|it| it.ends_with("List") && path != "/v1/managers");
         let Some(list) = list.filter(|_| method == "get") else {
             continue;
@@ -169,7 +172,7 @@ fn every_body_in_json_has_an_example() {
         let bodies = successes.map(|(_, response)| response);
         for body in bodies.chain([&operation["requestBody"]]) {
             let json = &body["content"]["application/json"];
-            // The description itself is its own example.
+            // The OpenAPI document is its own example.
             if json.is_object() && path != "/v1/openapi.json" {
                 let id = &operation["operationId"];
                 assert!(

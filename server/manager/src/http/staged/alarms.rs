@@ -1,4 +1,4 @@
-//! What monitoring hears of staged rollouts. Waiting for traffic or for approval calls nobody.
+//! Alarms and metrics for staged rollouts. Waiting for traffic or for approval raises no alarm.
 
 use krakend_api as api;
 use krakend_domain::{
@@ -12,7 +12,7 @@ use prometheus_client::{
 use super::rollout_view;
 use crate::clock::rfc3339;
 
-/// At most one for each fleet.
+/// Returns at most one alarm per fleet, for its latest rollout.
 pub fn alarms(state: &ClusterState, now: Millis) -> Vec<api::Alarm> {
     let latest = state
         .fleets()
@@ -95,7 +95,7 @@ fn rollout_alarm(state: &ClusterState, rollout: &Rollout, now: Millis) -> Option
     })
 }
 
-/// Of each fleet's latest rollout.
+/// Registers the metrics of each fleet's latest rollout.
 pub fn register_metrics(state: &ClusterState, registry: &mut Registry) {
     let [phases, nodes, switched, frozen, completed]: [Family<Vec<(&str, String)>, Gauge>; 5] =
         Default::default();

@@ -1,4 +1,5 @@
-//! A fleet's external checks. Only admins set them, because the leader then sends requests wherever they say.
+//! Handlers for a fleet's external checks. Only admins may set them, because the leader sends requests to whatever URL a check
+//! names.
 
 use std::sync::Arc;
 

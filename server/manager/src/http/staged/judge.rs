@@ -1,4 +1,4 @@
-//! The judge's thresholds and exclusions as the API spells them, for a fleet and for one rollout.
+//! Converts the judge's thresholds and exclusions to and from their API form, for a fleet and for a single rollout.
 
 use std::{str::FromStr, sync::Arc};
 
@@ -69,7 +69,7 @@ impl JudgeOptionsQuery {
     }
 }
 
-/// The value of the parameter `expect`.
+/// Parses the comma-separated `expect` query parameter.
 pub fn parse_expectations(list: Option<&str>) -> Result<Vec<ExpectedFinding>, ApiError> {
     parse_each("expect", &split_list(list))
 }
@@ -91,7 +91,7 @@ fn parse_each<T: FromStr<Err = PolicyError>>(
 }
 
 fn parse_settings(params: &api::JudgeSettings) -> Result<JudgeSettings, ApiError> {
-    // A negative number becomes one that the check refuses.
+    // A negative number becomes `u32::MAX`, which the validation below rejects.
     let scaled = |value: Option<f64>, scale: f64| {
         value.map(|it| {
             if it >= 0.0 {

@@ -1,4 +1,4 @@
-//! Staged rollouts: reading, beginning and steering them.
+//! Handlers that list, show, start and control staged rollouts.
 
 pub mod alarms;
 pub mod checks;
@@ -242,7 +242,7 @@ pub async fn steer(
     rollout_response(&api, &headers, &fleet, &written, StatusCode::OK).await
 }
 
-/// The rollout that a write names, as it is after that write.
+/// Responds with the summary of the rollout that a write affected, read after that write.
 async fn rollout_response(
     api: &ApiContext,
     headers: &HeaderMap,

@@ -1,4 +1,4 @@
-//! Policies as the API spells them, and what a request says about its own rollout.
+//! Converts rollout policies to and from their API form, and parses a request's rollout options.
 
 use std::str::FromStr;
 
@@ -84,7 +84,8 @@ pub(super) fn bad_policy(text: impl Into<String>) -> ApiError {
     ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "bad-policy", text.into())
 }
 
-/// What makes a request another one under the same Idempotency-Key; empty where it asks for nothing special.
+/// Encodes the options for the request fingerprint, which detects an Idempotency-Key reused for a different request. Empty if the
+/// request has no special options.
 pub fn fingerprint(rollout_options: &RolloutOptions, judge_options: &JudgeOptions) -> Vec<u8> {
     let mut bytes = Vec::new();
     if rollout_options.wants_stages() {

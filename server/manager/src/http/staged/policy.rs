@@ -1,4 +1,4 @@
-//! A fleet's rollout policy, and its freeze.
+//! Handlers for a fleet's rollout policy, and for freezing and unfreezing the fleet.
 
 use std::sync::Arc;
 

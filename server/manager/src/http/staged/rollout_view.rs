@@ -1,4 +1,4 @@
-//! Staged rollouts as the API shows them.
+//! Converts staged rollouts to their API representation.
 
 use krakend_api as api;
 use krakend_domain::{
@@ -89,7 +89,7 @@ pub fn summary(state: &ClusterState, rollout: &Rollout) -> api::RolloutSummary {
     }
 }
 
-/// Nodes that have the change, and all that take part.
+/// Returns the number of nodes that have applied the change, and the total number in the rollout.
 pub fn switched_counts(state: &ClusterState, rollout: &Rollout) -> (u32, u32) {
     let has_change = |member: &&BatchMember| match member_step(state, rollout, member) {
         api::RolloutStep::Applied => true,
@@ -100,7 +100,7 @@ pub fn switched_counts(state: &ClusterState, rollout: &Rollout) -> (u32, u32) {
     (switched as u32, rollout.members().count() as u32)
 }
 
-/// A suspicion matters only while it extends a window.
+/// The judge's notes to display. A suspected regression is shown only during verification, where it extends the window.
 fn notes<'s>(state: &'s ClusterState, rollout: &Rollout) -> impl Iterator<Item = &'s JudgeNote> {
     let is_verifying = rollout.phase == RolloutPhase::Verifying;
     let notes = state.comparison_details(rollout).into_iter();
@@ -108,7 +108,8 @@ fn notes<'s>(state: &'s ClusterState, rollout: &Rollout) -> impl Iterator<Item =
     notes.filter(move |it| is_verifying || !matches!(it, JudgeNote::Suspected(_)))
 }
 
-/// The members that are away, while they use up the allowance of unavailable nodes or are the last ones of their batch.
+/// The inactive nodes that block the rollout, because they exhaust `max_unavailable` or the current batch is still waiting for
+/// one of them.
 fn blocking_nodes<'s>(state: &'s ClusterState, rollout: &Rollout) -> Vec<&'s NodeRecord> {
     let nodes = rollout.members().filter_map(|it| state.node(it.id));
     let inactive: Vec<_> = nodes.filter(|it| it.state != NodeState::Active).collect();
@@ -218,7 +219,7 @@ fn status_message(state: &ClusterState, rollout: &Rollout, unconfirmed: &[&NodeR
     }
 }
 
-/// The first few names, and the number of the others.
+/// Formats the first few node names, followed by the number of remaining nodes.
 pub fn format_node_names(nodes: &[&NodeRecord]) -> String {
     const MAX_LISTED_NODES: usize = 3;
     let names: Vec<_> = nodes
@@ -313,7 +314,7 @@ pub fn full_view(state: &ClusterState, rollout: &Rollout) -> api::StagedRollout 
         passed: batch.passed,
         comparison: (batch.comparison.as_ref()).map(|it| comparison(it, details_of(index))),
     });
-    // A new leader begins the window anew.
+    // A new leader restarts the verification window.
     let since_ms = rollout.comparison().map_or(0, |it| it.since_ms);
     let until_ms = since_ms.max(rollout.since_ms) + rollout.rules.verify_ms;
     let until_ms = until_ms.max(rollout.warm_from_ms(state));

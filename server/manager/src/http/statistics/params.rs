@@ -1,4 +1,4 @@
-//! What is asked of the statistics, and what it means.
+//! Parses and validates the query parameters of a statistics request.
 
 use krakend_domain::{
     ClusterState, FleetName, MINUTE_MS, NodeId, QueryError, RowSortOrder,
@@ -55,7 +55,7 @@ fn order_schema() -> Object {
 }
 
 impl StatisticsParams {
-    /// Who names a node alone means the fleet that it is in.
+    /// If the query names a node but no fleet, fills in that node's fleet.
     pub(super) fn infer_fleet(&mut self, state: &ClusterState) {
         let Some(id) = self.node.map(NodeId).filter(|_| self.fleet.is_none()) else {
             return;
