@@ -1,4 +1,4 @@
-//! The application: sign-in or the page, one clock.
+//! The root component. It shows the sign-in page or the current page, and runs the application's one-second timer.
 
 use crate::data::browser;
 use crate::data::failover;
@@ -14,7 +14,7 @@ use crate::ui::layout::AppLayout;
 use leptos::prelude::*;
 use std::time::Duration;
 
-/// Puts the dashboard into the page.
+/// Mounts the dashboard in the document's body.
 pub fn mount() {
     failover::restore_transferred_state();
     std::panic::set_hook(Box::new(|info| leptos::logging::error!("{info}")));
@@ -52,7 +52,7 @@ fn App() -> impl IntoView {
     }
 }
 
-/// The page that the address names. A change of its query does not make it anew.
+/// Renders the page that the URL's path selects. A change of the query string does not remount it.
 #[component]
 fn PageRouter(store: AppStore) -> impl IntoView {
     let page = Memo::new(move |_| store.location.with(|location| location.page.clone()));
@@ -66,7 +66,7 @@ fn PageRouter(store: AppStore) -> impl IntoView {
             document.set_title(&format!("{name}, KrakenD Cluster Manager"));
         }
     });
-    // Versions differ in their number only: that page stays, too.
+    // Ignore the version number, so that selecting another version does not remount the page either.
     let kind = Memo::new(move |_| match page.get() {
         PageRoute::Versions(_) => PageRoute::Versions(None),
         other => other,

@@ -1,7 +1,7 @@
 //! The dashboard of the cluster manager.
 //!
-//! It sees the API's JSON types and nothing else of the server. [`pure`] holds what needs no browser and is tested natively;
-//! the rest compiles for `wasm32` alone.
+//! Its only dependency on the server is the API's JSON types. [`pure`] contains the logic that needs no browser and is tested
+//! natively. The other modules compile only for `wasm32`.
 
 pub mod pure;
 

@@ -1,4 +1,4 @@
-//! Entry point in the browser; wasm-bindgen calls it once the module is there.
+//! The entry point in the browser. wasm-bindgen calls it once the module has loaded.
 
 #[cfg(target_arch = "wasm32")]
 fn main() {

@@ -1,4 +1,4 @@
-//! The style sheets and the sources keep what the look promises: contrast, and nothing that the content security policy forbids.
+//! Checks that the style sheets have enough contrast, and that the sources use nothing that the content security policy forbids.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ fn collect_files(folder: &Path, extension: &str, paths: &mut Vec<PathBuf>) {
     }
 }
 
-/// Token to its colours, light and dark.
+/// Maps each design token to its colours in the light and the dark theme.
 fn tokens() -> BTreeMap<String, [[f64; 3]; 2]> {
     let mut out = BTreeMap::new();
     for line in read(&root().join("style/00-tokens.css")).lines() {

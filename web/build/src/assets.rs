@@ -1,4 +1,4 @@
-//! From the build's output to `web/dist`: names with a digest, compressed copies, a manifest.
+//! Writes the build output to `web/dist`, with content-hashed file names, compressed copies and a manifest.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -13,10 +13,10 @@ const FONTS: [&str; 2] = [
     "geist-mono-latin-400-normal.woff2",
 ];
 
-/// What is in `web/dist`.
+/// Lists the files in `web/dist`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AssetManifest {
-    /// Sum of what a browser loads.
+    /// The total transfer size of all files.
     pub gzip_bytes: u64,
     pub files: Vec<AssetFile>,
 }
@@ -24,16 +24,16 @@ pub struct AssetManifest {
 /// One file that a browser loads.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AssetFile {
-    /// Relative to `web/dist`.
+    /// The path relative to `web/dist`.
     pub path: String,
     pub bytes: u64,
-    /// Size as it travels; fonts are compressed in themselves.
+    /// The transfer size. Fonts are already compressed, so theirs equals `bytes`.
     pub gzip_bytes: u64,
-    /// The name changes with the content: may be kept for ever.
+    /// Whether the name contains a content hash, so that browsers may cache the file indefinitely.
     pub immutable: bool,
 }
 
-/// Replaces `dist` by the files of `web` and of wasm-bindgen's output `built`.
+/// Replaces `dist` with the static files in `web` and wasm-bindgen's output in `bindgen_dir`.
 ///
 /// # Errors
 /// A file cannot be read or written.
@@ -54,7 +54,7 @@ pub fn write(web: &Path, bindgen_dir: &Path, dist: &Path) -> Result<()> {
     assets.store(dist, page.as_bytes())
 }
 
-/// All style sheets in the order of their names.
+/// Concatenates all style sheets, sorted by file name.
 fn concat_style_sheets(folder: &Path) -> Result<String> {
     let entries =
         std::fs::read_dir(folder).with_context(|| format!("read {}", folder.display()))?;
@@ -67,9 +67,9 @@ fn concat_style_sheets(folder: &Path) -> Result<String> {
 
 #[derive(Default)]
 struct HashedAssets {
-    /// Plain name to name with digest.
+    /// Maps each original file name to its hashed name.
     names: BTreeMap<String, String>,
-    /// Name with digest to content.
+    /// Maps each hashed file name to the file's content.
     contents: BTreeMap<String, Vec<u8>>,
 }
 
@@ -86,7 +86,7 @@ impl HashedAssets {
         self.contents.insert(hashed, content);
     }
 
-    /// Puts the names with digest where the plain ones stand.
+    /// Replaces the original file names in `text` with their hashed names.
     fn rewrite_references(&self, text: &str) -> String {
         self.names
             .iter()
@@ -135,7 +135,7 @@ fn write_asset(dist: &Path, path: String, content: &[u8], immutable: bool) -> Re
     })
 }
 
-/// As small as gzip can be: a twentieth smaller than what the usual encoders reach at their best.
+/// Compresses with zopfli, whose output is about 5% smaller than that of ordinary gzip encoders at their highest level.
 fn gzip(content: &[u8]) -> Result<Vec<u8>> {
     let options = zopfli::Options {
         iteration_count: NonZeroU64::new(5).context("five is not zero")?,
@@ -147,10 +147,10 @@ fn gzip(content: &[u8]) -> Result<Vec<u8>> {
     Ok(compressed)
 }
 
-/// The manifest of what was built before.
+/// Reads the manifest of the last build.
 ///
 /// # Errors
-/// It is missing or unreadable.
+/// The manifest is missing or unreadable.
 pub fn read_manifest(dist: &Path) -> Result<AssetManifest> {
     let path = dist.join("manifest.json");
     serde_json::from_slice(&read(&path)?).with_context(|| {

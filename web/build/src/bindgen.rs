@@ -1,10 +1,10 @@
-//! wasm-bindgen of exactly the version that the lock file names.
+//! Builds and runs wasm-bindgen in exactly the version that the lock file names.
 //!
-//! The library, in a program of ten lines of its own: it builds in a fraction of the time of `wasm-bindgen-cli`, which brings a
-//! TLS stack and a test server along, and it keeps this tool quick to build.
+//! The wasm-bindgen library is wrapped in a separate ten-line binary. That builds in a fraction of the time of
+//! `wasm-bindgen-cli`, which pulls in a TLS stack and a test server, and it keeps this crate quick to build.
 //!
-//! Before it does its work, exports go that nobody calls: leptos brings a library for streams of bytes, whose functions are exported
-//! for scripts that have none here, and all that they call would stay with them.
+//! The wrapper first removes unused exports. Leptos depends on a byte stream library that exports functions to JavaScript. No
+//! script here calls them, but they would keep all the code that they reach in the module.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,7 +12,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use sha2::{Digest, Sha256};
 
-/// The library with which wasm-bindgen reads modules, in the release that it uses.
+/// The version of walrus, the library that parses WebAssembly modules. It matches the one that wasm-bindgen uses.
 const WALRUS_VERSION: &str = "0.27";
 const WRAPPER_SOURCE: &str = r#"fn main() -> Result<(), Box<dyn std::error::Error>> {
     let args: Vec<String> = std::env::args().collect();
@@ -34,7 +34,7 @@ const WRAPPER_SOURCE: &str = r#"fn main() -> Result<(), Box<dyn std::error::Erro
 }
 "#;
 
-/// The program.
+/// The compiled wrapper binary around wasm-bindgen.
 #[derive(Clone, Debug)]
 pub struct BindgenTool {
     program: PathBuf,
@@ -44,7 +44,7 @@ impl BindgenTool {
     /// Writes `app.js` and `app_bg.wasm` into `out`.
     ///
     /// # Errors
-    /// The program failed.
+    /// The wrapper binary failed.
     pub fn generate(&self, wasm: &Path, out: &Path) -> Result<()> {
         super::run_tool(
             Command::new(&self.program).arg(wasm).arg(out),
@@ -53,10 +53,10 @@ impl BindgenTool {
     }
 }
 
-/// Builds the program unless it is in the cache.
+/// Builds the wrapper binary unless it is already cached.
 ///
 /// # Errors
-/// The lock file names no version, or the build failed.
+/// The lock file names no wasm-bindgen version, or the build failed.
 pub fn ensure_built(root: &Path, cache: &Path) -> Result<BindgenTool> {
     let lock = std::fs::read_to_string(root.join("Cargo.lock")).context("read Cargo.lock")?;
     let version = locked_version(&lock)

@@ -1,4 +1,4 @@
-//! Whether the dashboard must be built at all.
+//! Hashes the build inputs to decide whether the dashboard needs rebuilding.
 
 use std::path::{Path, PathBuf};
 
@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use sha2::{Digest, Sha256};
 
 const STAMP_FILE: &str = ".inputs";
-/// Everything that goes into the dashboard, and the tool that builds it.
+/// The directories that contain the sources of the dashboard and of this build tool.
 const INPUT_DIRS: [&str; 2] = ["web", "server/api"];
 const INPUT_FILES: [&str; 2] = ["Cargo.toml", "Cargo.lock"];
 
@@ -59,10 +59,10 @@ pub fn is_current(dist: &Path, digest: &str) -> bool {
     stamp == digest && dist.join("index.html").is_file()
 }
 
-/// Remembers what `dist` was built from.
+/// Records the digest of the inputs that `dist` was built from.
 ///
 /// # Errors
-/// The stamp cannot be written.
+/// The stamp file cannot be written.
 pub fn write_stamp(dist: &Path, digest: &str) -> Result<()> {
     std::fs::write(dist.join(STAMP_FILE), digest).context("write web/dist/.inputs")
 }

@@ -1,8 +1,8 @@
 //! Builds the dashboard, for `cargo xtask web` and for the manager's build script.
 //!
-//! Cargo compiles `krakend-web` for `wasm32-unknown-unknown`, wasm-bindgen writes the JavaScript around it, wasm-opt shrinks it when
-//! it is there, and the files get names with a digest of their content. What takes long (the standard library, the dependencies,
-//! wasm-bindgen) is kept under the user's cache directory, so a fresh clone builds only the dashboard itself.
+//! Cargo compiles `krakend-web` for `wasm32-unknown-unknown`, wasm-bindgen generates the JavaScript glue, wasm-opt shrinks the
+//! module if it is installed, and each file name gets a content hash. The slow parts (the standard library, the dependencies,
+//! wasm-bindgen) are cached in the user's cache directory, so a fresh clone builds only the dashboard itself.
 
 mod assets;
 mod bindgen;
@@ -18,7 +18,8 @@ use anyhow::{Context, Result, bail};
 
 pub use assets::read_manifest;
 
-/// The oldest wasm-opt that is used. Release 108 exports the wrong table where a module has two, and the page stays empty.
+/// The oldest wasm-opt release that is used. Release 108 exports the wrong table if a module has two, which leaves the page
+/// blank.
 const MIN_WASM_OPT_RELEASE: u32 = 116;
 
 /// The crates of this repository that the dashboard consists of.
@@ -53,10 +54,11 @@ pub fn build(root: &Path, dist: &Path, force: bool) -> Result<()> {
     Ok(())
 }
 
-/// `$XDG_CACHE_HOME` or `~/.cache`, then `krakend-cluster-manager`: what takes long and outlives a clone.
+/// Returns the directory `krakend-cluster-manager` in `$XDG_CACHE_HOME` or `~/.cache`. It caches slow build artifacts for all
+/// clones of the repository.
 ///
 /// # Errors
-/// Neither is known.
+/// Neither `XDG_CACHE_HOME` nor the home directory is known.
 pub fn cache_dir() -> Result<PathBuf> {
     let xdg_cache = std::env::var_os("XDG_CACHE_HOME")
         .filter(|dir| !dir.is_empty())
@@ -72,7 +74,7 @@ pub fn can_compile() -> bool {
     toolchain::find().is_ok()
 }
 
-/// All clones build in one directory, one after the other.
+/// Locks the cache until the returned file is dropped. All clones build in the same directory, so only one may build at a time.
 fn lock_cache(cache: &Path) -> Result<File> {
     let path = cache.join("web.lock");
     let file = std::fs::create_dir_all(cache).and_then(|()| File::create(&path));
@@ -80,7 +82,8 @@ fn lock_cache(cache: &Path) -> Result<File> {
         .with_context(|| format!("lock {}", path.display()))
 }
 
-/// A cargo that the surrounding build does not reach: its flags would make this one build everything anew, or for another target.
+/// Returns a cargo command without the environment variables of the enclosing build. Inherited flags would force a full rebuild,
+/// or select another target.
 fn cargo(program: &str) -> Command {
     const INHERITED_ENV_PREFIXES: [&str; 10] = [
         "RUSTFLAGS",
@@ -120,7 +123,8 @@ fn compile(root: &Path, toolchain: &toolchain::WasmToolchain, cache: &Path) -> R
             "dashboard: first build with this compiler; it takes some minutes, later ones seconds"
         );
     }
-    // All clones build here, and cargo tells by files' times whether a crate changed: another clone's may pass for this one's.
+    // Clean the workspace crates first. All clones share this directory and cargo detects changes by modification time, so it
+    // could mistake another clone's artifacts for up-to-date ones.
     let mut cargo = toolchain.cargo();
     cargo
         .current_dir(root)
@@ -173,7 +177,7 @@ fn shrink(wasm: &Path) -> Result<()> {
     run_tool(&mut tool, "shrink the module")
 }
 
-/// The number in `wasm-opt version 108`.
+/// Parses the release number from output such as `wasm-opt version 108`. Returns `None` if wasm-opt is not installed.
 fn wasm_opt_release() -> Option<u32> {
     let out = Command::new("wasm-opt").arg("--version").output().ok()?;
     let text = String::from_utf8_lossy(&out.stdout).into_owned();

@@ -1,4 +1,4 @@
-//! Which compiler builds for WebAssembly on this machine.
+//! Finds a compiler on this machine that can build for WebAssembly.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -6,15 +6,15 @@ use std::process::Command;
 use anyhow::{Result, bail};
 use sha2::{Digest, Sha256};
 
-/// The target of the dashboard.
+/// The compilation target of the dashboard.
 pub const TARGET: &str = "wasm32-unknown-unknown";
 
-/// A way to compile for [`TARGET`].
+/// A toolchain that can compile for [`TARGET`].
 #[derive(Clone, Debug)]
 pub enum WasmToolchain {
     /// The active toolchain has the target's standard library.
     Active { version: String },
-    /// Debian's compiler and its sources of the standard library, which cargo builds along.
+    /// Debian's compiler with its standard library sources, from which cargo builds the library for the target.
     Debian { version: String, linker: PathBuf },
 }
 
@@ -22,10 +22,10 @@ const DEBIAN_CARGO: &str = "/usr/bin/cargo";
 const DEBIAN_RUSTC: &str = "/usr/bin/rustc";
 const DEBIAN_STD: &str = "/usr/lib/rustlib/src/rust/library/std/Cargo.toml";
 
-/// Picks the plain way where it works.
+/// Picks the active toolchain if it supports the target, and Debian's otherwise.
 ///
 /// # Errors
-/// Neither way works; the message says what to install.
+/// Neither toolchain is usable. The message says what to install.
 pub fn find() -> Result<WasmToolchain> {
     let libraries = command_output("rustc", &["--print", "target-libdir", "--target", TARGET]);
     if libraries.is_some_and(|dir| Path::new(&dir).is_dir()) {
@@ -48,7 +48,8 @@ pub fn find() -> Result<WasmToolchain> {
 }
 
 impl WasmToolchain {
-    /// Names the directory of what this toolchain has built. Cargo itself notices changed dependencies inside it.
+    /// Returns the key that names this toolchain's target directory in the cache. Dependencies are not part of it, because cargo
+    /// detects their changes itself.
     #[must_use]
     pub fn cache_key(&self) -> String {
         let (kind, version) = match self {
@@ -59,7 +60,7 @@ impl WasmToolchain {
         digest.iter().take(6).map(|b| format!("{b:02x}")).collect()
     }
 
-    /// Cargo, ready for its arguments.
+    /// Returns a cargo command that is configured for this toolchain. The caller adds the subcommand.
     #[must_use]
     pub fn cargo(&self) -> Command {
         match self {
@@ -76,7 +77,7 @@ impl WasmToolchain {
     }
 }
 
-/// rustc's own lld, of any installed toolchain, or LLVM's.
+/// Finds `rust-lld` in any installed toolchain, or falls back to LLVM's `wasm-ld`.
 fn find_linker() -> Option<PathBuf> {
     let active = command_output("rustc", &["--print", "sysroot"]).map(PathBuf::from);
     let rustup = std::env::home_dir().map(|home| home.join(".rustup/toolchains"));
@@ -101,7 +102,7 @@ fn find_linker() -> Option<PathBuf> {
     })
 }
 
-/// Trimmed standard output of a tool that ended well.
+/// Runs a tool and returns its trimmed standard output, or `None` if it failed.
 fn command_output(program: &str, args: &[&str]) -> Option<String> {
     let out = Command::new(program)
         .args(args)

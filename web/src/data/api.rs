@@ -9,26 +9,26 @@ use serde_json::json;
 use std::sync::Arc;
 use web_sys::{RequestCache, RequestCredentials};
 
-/// Why a request gave no value.
+/// The reason why an API request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RequestError {
-    /// 401: the session is over or was never there.
+    /// Status 401: the session has expired or never existed.
     SignedOut(String),
-    /// The manager answered something else.
+    /// The manager responded with any other error status.
     Status {
         status: u16,
         detail: String,
-        /// All of the answer, where it is a problem document.
+        /// The full response body if it is a problem document, otherwise an empty default.
         problem: Box<Problem>,
     },
-    /// No answer.
+    /// No response was received.
     NoResponse,
-    /// An answer that is not what the API promises.
+    /// The response body does not match the API's schema.
     InvalidResponse,
 }
 
 impl RequestError {
-    /// The problem document of the answer, if it was one.
+    /// Returns the problem document of an error response.
     #[must_use]
     pub fn problem(&self) -> Option<&Problem> {
         match self {
@@ -37,19 +37,19 @@ impl RequestError {
         }
     }
 
-    /// True where the reader's role does not allow it: asking again would not help.
+    /// Whether the user's role forbids the request (403), so that retrying would not help.
     #[must_use]
     pub fn is_forbidden(&self) -> bool {
         matches!(self, Self::Status { status: 403, .. })
     }
 
-    /// True where the manager knows nothing by that name.
+    /// Whether the manager responded with 404.
     #[must_use]
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::Status { status: 404, .. })
     }
 
-    /// One line for people.
+    /// Returns a one-line error message for the user.
     #[must_use]
     pub fn message(&self) -> String {
         match self {
@@ -81,10 +81,10 @@ impl RequestError {
     }
 }
 
-/// Reads a resource.
+/// Fetches a resource and parses it as JSON.
 ///
 /// # Errors
-/// See [`Failure`].
+/// See [`RequestError`].
 pub async fn get<T: DeserializeOwned>(path: &str) -> Result<T, RequestError> {
     parse(&send(Method::GET, path, None, &[]).await?)
 }
@@ -92,15 +92,16 @@ pub async fn get<T: DeserializeOwned>(path: &str) -> Result<T, RequestError> {
 /// Reads a resource as text.
 ///
 /// # Errors
-/// See [`Failure`].
+/// See [`RequestError`].
 pub async fn get_text(path: &str) -> Result<String, RequestError> {
     send(Method::GET, path, None, &[]).await
 }
 
-/// Changes something; the answer as text, empty where it has no body. The same key makes a repetition harmless.
+/// Sends a write request and returns the response body, which may be empty. An idempotency key makes it harmless if the request
+/// is resent.
 ///
 /// # Errors
-/// See [`Failure`].
+/// See [`RequestError`].
 pub async fn write(
     method: Method,
     path: &str,
@@ -113,7 +114,7 @@ pub async fn write(
     send(method, path, body, &all_headers).await
 }
 
-/// A change whose answer tells nothing; `done` is what is said afterwards.
+/// Returns an action that sends a write request, ignores the response body and yields `success_message` for the toast.
 pub fn write_action(
     method: Method,
     path: String,
@@ -135,10 +136,10 @@ pub fn write_action(
     })
 }
 
-/// Sends a body and reads the answer.
+/// Sends a POST request and parses the response as JSON.
 ///
 /// # Errors
-/// See [`Failure`].
+/// See [`RequestError`].
 pub async fn post<T: DeserializeOwned>(path: &str, body: &str) -> Result<T, RequestError> {
     parse(&send(Method::POST, path, Some(body), &[]).await?)
 }
@@ -146,29 +147,29 @@ pub async fn post<T: DeserializeOwned>(path: &str, body: &str) -> Result<T, Requ
 /// Exchanges an access token, or a ticket from another manager, for this host's session.
 ///
 /// # Errors
-/// See [`Failure`].
+/// See [`RequestError`].
 pub async fn sign_in(token: &str) -> Result<Session, RequestError> {
     let body = json!({ "token": token });
     post("/v1/session", &body.to_string()).await
 }
 
-/// Deletes a resource; the answer has no body.
+/// Deletes a resource. The response has no body.
 ///
 /// # Errors
-/// See [`Failure`].
+/// See [`RequestError`].
 pub async fn delete(path: &str) -> Result<(), RequestError> {
     send(Method::DELETE, path, None, &[]).await.map(|_| ())
 }
 
-/// Asks whether the manager is ready, which it tells without a session: it has a leader then.
+/// Checks whether the manager is ready, which implies that it has a leader. This needs no session.
 ///
 /// # Errors
-/// Only when it does not answer at all.
+/// The manager did not respond at all.
 pub async fn ready() -> Result<bool, RequestError> {
     Ok(fetch(Method::GET, "/readyz", None, &[]).await?.ok())
 }
 
-/// Sends a request and gives the answer's text.
+/// Sends a request and returns the response body as text.
 async fn send(
     method: Method,
     path: &str,
@@ -201,7 +202,7 @@ async fn fetch(
         .method(method)
         .credentials(RequestCredentials::SameOrigin)
         .cache(RequestCache::NoStore)
-        // A page of another site cannot set this header without the manager's leave.
+        // CSRF protection: a page from another origin cannot set this header unless the manager allows it.
         .header("X-Requested-With", "krakend-dashboard")
         .header("Accept", "application/json");
     for (name, value) in headers {
@@ -217,10 +218,10 @@ async fn fetch(
     request.send().await.map_err(|_| RequestError::NoResponse)
 }
 
-/// Reads a value out of text.
+/// Parses a JSON response body.
 ///
 /// # Errors
-/// It is not what the API promises.
+/// The body does not match the API's schema.
 pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, RequestError> {
     serde_json::from_str(text).map_err(|_| RequestError::InvalidResponse)
 }

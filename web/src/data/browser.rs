@@ -1,4 +1,4 @@
-//! The little that the page needs from the browser: clock, zone, storage, clipboard.
+//! Thin wrappers around browser APIs: clock, time zone, location, local storage and clipboard.
 
 use wasm_bindgen::{JsCast, JsValue};
 
@@ -8,7 +8,7 @@ pub fn now_ms() -> i64 {
     js_sys::Date::now() as i64
 }
 
-/// Short name of the reader's zone, such as `CET` or `UTC`.
+/// Returns the short name of the user's time zone, such as `CET` or `UTC`.
 #[must_use]
 pub fn zone_name() -> String {
     let options = js_sys::Object::new();
@@ -20,7 +20,7 @@ pub fn zone_name() -> String {
     let text: String = js_sys::Date::new_0()
         .to_locale_date_string("en-GB", &options)
         .into();
-    // `21/11/2026, CET`: the name follows the date.
+    // The text looks like `21/11/2026, CET`, so the zone's name is the last word.
     match (set, text.rsplit(' ').next()) {
         (Ok(true), Some(name)) if name.contains(|c: char| c.is_ascii_alphabetic()) => {
             name.to_owned()
@@ -37,7 +37,7 @@ pub fn host() -> String {
         .unwrap_or_default()
 }
 
-/// `http:` or `https:`.
+/// Returns the page's URL scheme, `http:` or `https:`.
 #[must_use]
 pub fn scheme() -> String {
     web_sys::window()
@@ -45,7 +45,7 @@ pub fn scheme() -> String {
         .unwrap_or_default()
 }
 
-/// The fragment that `boot.js` took out of the address, once.
+/// Takes the failover fragment that `boot.js` removed from the URL. Later calls return `None`.
 #[must_use]
 pub fn take_failover_fragment() -> Option<String> {
     let (window, key) = (web_sys::window()?, JsValue::from_str("followed"));
@@ -54,14 +54,14 @@ pub fn take_failover_fragment() -> Option<String> {
     Some(take_failover_fragment)
 }
 
-/// Opens another address in the place of this page.
+/// Leaves this page and loads `url` in the same tab.
 pub fn navigate_to(url: &str) {
     if let Some(window) = web_sys::window() {
         window.location().assign(url).unwrap_or_default();
     }
 }
 
-/// Whether the page has something that a selector finds.
+/// Whether any element matches the CSS selector.
 #[must_use]
 pub fn has_element(selector: &str) -> bool {
     web_sys::window()
@@ -72,13 +72,13 @@ pub fn has_element(selector: &str) -> bool {
         })
 }
 
-/// A remembered choice.
+/// Reads a value from local storage.
 #[must_use]
 pub fn storage_get(key: &str) -> Option<String> {
     storage()?.get_item(key).ok().flatten()
 }
 
-/// Whether anything but an empty text is remembered under a name that begins so.
+/// Whether local storage has a non-empty value under a key that starts with `prefix`. Keys that end in `:parent` are ignored.
 #[must_use]
 pub fn storage_has_prefix(prefix: &str) -> bool {
     let Some(storage) = storage() else {
@@ -90,12 +90,13 @@ pub fn storage_has_prefix(prefix: &str) -> bool {
     names.any(|name| storage_get(&name).is_some_and(|text| !text.is_empty()))
 }
 
-/// Remembers a choice, or a draft. False where the browser has no room for it, or storage is off: then it holds until the page is left.
+/// Writes a preference or a draft to local storage. Returns false if storage is full or disabled, in which case the value does
+/// not outlive the page.
 pub fn storage_set(key: &str, value: &str) -> bool {
     storage().is_some_and(|storage| storage.set_item(key, value).is_ok())
 }
 
-/// Forgets all that is remembered but these choices.
+/// Clears local storage, except for the keys in `retained`.
 pub fn storage_clear_except(retained: &[&str]) {
     let retained: Vec<_> = retained
         .iter()
@@ -118,18 +119,18 @@ fn storage() -> Option<web_sys::Storage> {
 /// Puts text on the clipboard.
 pub fn copy_to_clipboard(text: &str) {
     if let Some(window) = web_sys::window() {
-        // The promise is not awaited: a refusal changes nothing that could be shown better than the text itself.
+        // The promise is not awaited. If the browser denies access, there is nothing more useful to show than the text itself.
         drop(window.navigator().clipboard().write_text(text));
     }
 }
 
-/// True when the system asks for a dark page.
+/// Whether the system prefers a dark colour scheme.
 #[must_use]
 pub fn system_is_dark() -> bool {
     matches_media("(prefers-color-scheme: dark)")
 }
 
-/// True while the page is as narrow as a phone.
+/// Whether the viewport is as narrow as a phone's.
 #[must_use]
 pub fn is_phone() -> bool {
     matches_media("(max-width: 639px)")
@@ -151,14 +152,14 @@ pub fn set_theme(theme: &str) {
     }
 }
 
-/// A key for one write, so that its repetition is recognised.
+/// Generates a random idempotency key, by which the manager recognises a repeated write.
 #[must_use]
 pub fn idempotency_key() -> String {
     let part = || (js_sys::Math::random() * 4_294_967_296.0) as u32;
     format!("web-{:x}-{:08x}{:08x}", now_ms(), part(), part())
 }
 
-/// Lets the reader keep text as a file.
+/// Offers `text` as a file download. Falls back to copying it to the clipboard.
 pub fn download(name: &str, content_type: &str, text: &str) {
     let save = || -> Result<(), JsValue> {
         let parts = js_sys::Array::of1(&JsValue::from_str(text));
@@ -179,7 +180,7 @@ pub fn download(name: &str, content_type: &str, text: &str) {
     }
 }
 
-/// Path and query of the page.
+/// Returns the path and query string of the current URL.
 #[must_use]
 pub fn current_url() -> String {
     let Some(location) = web_sys::window().map(|w| w.location()) else {
@@ -189,7 +190,7 @@ pub fn current_url() -> String {
     path + &location.search().unwrap_or_default()
 }
 
-/// Moves the focus to the first element of a selector.
+/// Moves the focus to the first element that matches the CSS selector.
 pub fn focus(selector: &str) {
     let found = web_sys::window()
         .and_then(|w| w.document())

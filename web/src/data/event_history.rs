@@ -1,4 +1,4 @@
-//! Events of past days, for pages that draw a history.
+//! Loads the events of past days, for pages that draw a history.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -13,14 +13,15 @@ use crate::pure::clock;
 use crate::pure::sort::SortExt;
 
 const DAY_MS: i64 = 86_400_000;
-/// Events of one answer, and how many answers are asked for at most when the page opens.
+/// The number of events per response, and the maximum number of requests for the initial load.
 const PAGE_SIZE: usize = 1_000;
 const MAX_PAGES: usize = 20;
 
-/// Which events are kept.
+/// Selects the events to retain.
 type EventPredicate = Arc<dyn Fn(&Event) -> bool + Send + Sync>;
 
-/// The `wanted` events of the last `days`, newest first: all of them once, then what is new with every beat.
+/// Returns the events of the last `days` that match `predicate`, newest first. Loads the whole history once, then only the newest
+/// page on every refresh.
 pub fn events(
     store: AppStore,
     days: i64,
@@ -36,7 +37,7 @@ pub fn events(
     target
 }
 
-/// Newest first; only what is wanted is kept.
+/// Fetches up to `pages` pages of events, newest first, and merges those that match `predicate` into `target`.
 async fn fetch_pages(
     target: RwSignal<RemoteData<EventList>>,
     predicate: EventPredicate,
@@ -47,7 +48,7 @@ async fn fetch_pages(
     for _ in 0..pages {
         let path = format!("/v1/events?history=true&limit={PAGE_SIZE}&consistency=stale{cursor}");
         let list = api::get::<EventList>(&path).await;
-        // The page may be gone by now.
+        // The component may have been unmounted during the request.
         let next = target.try_update(|target| match list {
             Ok(mut list) => {
                 let last = list.events.last().and_then(|e| clock::parse(&e.time));
@@ -78,7 +79,7 @@ fn empty_list() -> EventList {
     }
 }
 
-/// Answers may come in any order, and overlap.
+/// Sorts and deduplicates the events, because responses may overlap and arrive in any order.
 fn merge(all: &mut EventList, more: EventList) {
     all.events.extend(more.events);
     all.events.order_by_key(|e| Reverse((e.index, e.position)));

@@ -1,9 +1,9 @@
-//! Finds another manager when the one that served the page is gone, and opens the same page there.
+//! Fails over to another manager when the one that served the page is gone, and opens the same page there.
 //!
-//! Pages may not read what another address answers, so all that is asked is whether anybody answers; the manager's content
-//! security policy names the addresses that may be asked. The session's cookie is good at every manager that the browser
-//! knows by the same host name. Under another one the page exchanges a ticket, which the stream renews and which lives for minutes;
-//! without it the sign-in page opens, with the page that was asked for behind it.
+//! A page cannot read cross-origin responses, so the probe only checks that there is a response. The manager's content security
+//! policy lists the origins that may be probed. The session cookie is valid at every manager that has the same host name. For
+//! another host name, the page signs in with a ticket that the event stream renews and that lives for a few minutes. Without a
+//! ticket, the sign-in page opens first and then leads to the requested page.
 
 use leptos::prelude::*;
 use std::cell::RefCell;
@@ -18,26 +18,27 @@ use super::store::AppStore;
 use crate::pure::failover;
 
 thread_local! {
-    /// Keeps the reader signed in at another manager; nowhere else is it kept.
+    /// The ticket that signs the user in at another manager. It is stored only here, in memory.
     static TICKET: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// Keeps the newest ticket. An empty one forgets it.
+/// Stores the newest ticket. An empty string clears it.
 pub fn set_ticket(ticket: String) {
     TICKET.set(ticket);
 }
 
-/// The ticket, which is forgotten; empty without.
+/// Removes and returns the ticket, or an empty string if there is none.
 pub fn take_ticket() -> String {
     TICKET.take()
 }
 
-/// Opens a page at another manager, signed in as here.
+/// Opens `url` at another manager, and passes the ticket so that the user stays signed in.
 pub fn switch_to(url: &str) {
     TICKET.with_borrow(|ticket| browser::navigate_to(&failover::with_ticket(url, ticket)));
 }
 
-/// Once a second while nothing is heard. `turn` moves with every call.
+/// Probes another manager and fails over if it responds. Called periodically while the event stream is down, with an increasing
+/// `attempt`.
 pub fn probe_next_manager(store: AppStore, attempt: u64) {
     let EventStreamState::Reconnecting { last_message_ms } = store.connection.get_untracked()
     else {
@@ -85,7 +86,7 @@ pub fn probe_next_manager(store: AppStore, attempt: u64) {
     });
 }
 
-/// Takes over what the page brought along from another manager.
+/// After a failover, restores the preferences and the ticket that were passed in the URL fragment.
 pub fn restore_transferred_state() {
     let Some(fragment) = browser::take_failover_fragment() else {
         return;
@@ -96,19 +97,19 @@ pub fn restore_transferred_state() {
     set_ticket(failover::parse_ticket(&fragment).to_owned());
 }
 
-/// True while something is typed or shown that would be lost: then the reader says when to go.
+/// Whether leaving the page would lose a draft or an open dialog. If so, the user decides when to fail over.
 fn has_unsaved_input(store: AppStore) -> bool {
-    // Another address has a storage of its own: a draft would stay behind.
+    // Local storage is separate for each origin, so a draft would be left behind.
     has_draft(store) || browser::has_element("dialog[open]")
 }
 
-/// True while this browser keeps a draft for this address, of whichever fleet.
+/// Whether this browser has a draft for any fleet at this origin.
 pub fn has_draft(store: AppStore) -> bool {
     let unsaved = store.unsaved_drafts.with_untracked(|all| !all.is_empty());
     unsaved || browser::storage_has_prefix("draft:")
 }
 
-/// Whether anybody answers there; what it answers cannot be read.
+/// Whether a server responds at `url`. The cross-origin response itself is opaque.
 async fn is_reachable(url: &str) -> bool {
     let request = RequestBuilder::new(url)
         .mode(RequestMode::NoCors)

@@ -1,4 +1,4 @@
-//! How the store's signals are filled by requests.
+//! The API requests that fill the store's signals.
 
 use std::time::Duration;
 
@@ -16,20 +16,21 @@ use crate::pure::{clock, event, route};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 
-/// Pages of a thousand nodes that are read.
+/// The maximum number of pages of the node list that are fetched, with 1,000 nodes each.
 const MAX_NODE_PAGES: usize = 20;
-/// What could not be read at all is asked for again after this.
+/// The delay before a failed initial fetch is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 impl AppStore {
-    /// Reads an address. Nothing where another fleet is shown when the answer comes: all is read again for that one.
+    /// Fetches `path`. Returns `None` if the user selected another fleet in the meantime, because everything is refetched for
+    /// that fleet.
     async fn get<T: DeserializeOwned>(self, path: &str) -> Option<Result<T, RequestError>> {
         let fleet = self.fleet_name.get_untracked();
         let response = api::get(path).await;
         (self.fleet_name.get_untracked() == fleet).then_some(response)
     }
 
-    /// Reads an address; `take` gets what came, unless it could not be read: that `into` is told.
+    /// Fetches `path` in the background and passes the value to `on_success`. An error is recorded in `target`.
     fn fetch<T, W>(
         self,
         target: RwSignal<RemoteData<T>>,
@@ -48,7 +49,7 @@ impl AppStore {
         });
     }
 
-    /// All nodes of the fleet, page by page.
+    /// Fetches all nodes of the fleet, page by page.
     pub(super) fn fetch_nodes(self) {
         spawn_local(async move {
             let fleet = self.fleet_name.get_untracked();
@@ -75,7 +76,7 @@ impl AppStore {
         });
     }
 
-    /// The newest version of the fleet, if there is one.
+    /// Fetches the fleet's newest version, if it has one.
     pub(super) fn fetch_newest_version(self) {
         let fleet = route::encode(&self.fleet_name.get_untracked());
         let path = format!("/v1/fleets/{fleet}/versions?consistency=stale&limit=1");
@@ -119,7 +120,7 @@ impl AppStore {
         });
     }
 
-    /// Reads the windows of the chosen range.
+    /// Fetches the statistics for the selected time range.
     pub fn fetch_statistics(self) {
         let fleet = self.fleet_name.get_untracked();
         let path = selection::statistics_url(&fleet, "", self.range_s.get_untracked());
@@ -134,7 +135,7 @@ impl AppStore {
         });
     }
 
-    /// A group that has just begun is shown closely, unless the reader chose a range.
+    /// Selects the 10-minute range if there is less history than that, unless the user has chosen a range.
     fn adjust_initial_range(self, statistics: &Statistics) {
         let first = statistics
             .points
@@ -164,14 +165,14 @@ impl AppStore {
         });
     }
 
-    /// Old data stays; only the cell says that it could not be read again.
+    /// Records a failed fetch in `target`, which retains its previous value.
     pub(super) fn record_failure<T: Send + Sync + 'static>(
         self,
         target: RwSignal<RemoteData<T>>,
         failure: &RequestError,
     ) {
         if let Some(failure) = self.handle_expired_session(failure) {
-            // Where nothing has been shown yet, the next beat is too far away; once.
+            // If there is nothing to show yet, retry once without waiting for the next periodic refresh.
             let first = target.with_untracked(|r| r.value.is_none() && r.failure.is_none());
             if first && !failure.is_forbidden() {
                 self.refresh_in(RETRY_DELAY);
@@ -180,7 +181,7 @@ impl AppStore {
         }
     }
 
-    /// What a cell is told, unless the session is over: then the page ends.
+    /// Returns to the sign-in page if the session has expired. Any other error is returned for the caller to record.
     fn handle_expired_session(self, failure: &RequestError) -> Option<RequestError> {
         if matches!(failure, RequestError::SignedOut(_)) {
             self.on_signed_out();

@@ -1,4 +1,4 @@
-//! What comes from the managers: requests, the event stream, and the signals that the page reads.
+//! The data layer: API requests to the managers, the event stream, and the signals that the pages read.
 
 pub mod api;
 pub mod browser;

@@ -1,4 +1,4 @@
-//! What the signals hold.
+//! The types of the values in the store's signals.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -8,10 +8,10 @@ use serde::Deserialize;
 
 use super::api::RequestError;
 
-/// Who is signed in.
+/// Whether the user is signed in, and with which session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LoginState {
-    /// Not asked yet.
+    /// The session has not been checked yet.
     Unknown,
     SignedOut,
     SignedIn(Session),
@@ -22,13 +22,13 @@ pub enum LoginState {
 pub enum EventStreamState {
     Connecting,
     Live,
-    /// Since when nothing was heard, on the manager's clock.
+    /// The stream is interrupted. `last_message_ms` is the time of its last message, on the manager's clock.
     Reconnecting {
         last_message_ms: i64,
     },
 }
 
-/// A value from the manager, and why its newest reading failed.
+/// A value fetched from the manager, and the error if the latest fetch failed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RemoteData<T> {
     pub value: Option<T>,
@@ -36,12 +36,12 @@ pub struct RemoteData<T> {
 }
 
 impl<T> RemoteData<T> {
-    /// Why there is nothing to show. Old data stays, so there is none while there is a value.
+    /// Returns the error only if there is no value to show. A stale value takes precedence over an error.
     pub fn load_error(&self) -> Option<&RequestError> {
         self.failure.as_ref().filter(|_| self.value.is_none())
     }
 
-    /// A value that has just come.
+    /// Wraps a value that was just fetched successfully.
     pub const fn loaded(value: T) -> Self {
         Self {
             value: Some(value),
@@ -70,34 +70,34 @@ pub struct NewestVersion {
     pub rollout: RolloutProgress,
 }
 
-/// A question before something that matters.
+/// The content of a confirmation dialog, and the action that it guards.
 #[derive(Clone)]
 pub struct ConfirmPrompt {
     pub title: String,
-    /// What follows: the part in bold, then the rest.
+    /// The paragraphs that describe the effects, each as a bold lead and the remaining text.
     pub consequences: Vec<(String, String)>,
-    /// What must be typed, for what cannot be undone.
+    /// The text that the user must type to confirm an irreversible action.
     pub required_input: Option<String>,
     pub cancel_label: String,
     pub confirm_label: String,
-    /// False for what is only a decision.
+    /// Whether the dialog is styled as a warning. False for a harmless decision.
     pub dangerous: bool,
     pub run: AsyncAction,
 }
 
-/// Does it; the sentence for the toast.
+/// An action that the user triggers. On success it yields the message for the toast.
 pub type AsyncAction =
     Arc<dyn Fn() -> Pin<Box<dyn Future<Output = Result<String, RequestError>>>> + Send + Sync>;
 
-/// Another manager that answers while the page's own does not.
+/// Another manager that responds while the one that served the page does not.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailoverTarget {
     pub name: String,
-    /// Of the same page.
+    /// The URL of the current page at that manager.
     pub url: String,
 }
 
-/// A short message at the bottom.
+/// A short notification at the bottom of the screen.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ToastMessage {
     pub text: String,

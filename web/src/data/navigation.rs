@@ -1,4 +1,4 @@
-//! Addresses: links and the back button change the page without loading it anew.
+//! Client-side routing: links and the back button change the page without a reload.
 
 use wasm_bindgen::closure::Closure;
 use wasm_bindgen::{JsCast, JsValue};
@@ -9,14 +9,14 @@ use super::store::AppStore;
 use crate::pure::route::{self, PageLocation};
 use leptos::prelude::*;
 
-/// The address as it is shown: where there are several fleets, it names the one that the page is of.
+/// Adds the selected fleet to the URL's query if there are several fleets.
 fn with_fleet_param(store: AppStore, url: &str) -> String {
     let has_several_fleets = store.fleets.with_untracked(|fleets| fleets.len() > 1);
     let fleet = has_several_fleets.then(|| store.fleet_name.get_untracked());
     route::with_fleet(url, &fleet.unwrap_or_default())
 }
 
-/// Opens an address of the dashboard.
+/// Navigates to a dashboard URL and adds a history entry.
 pub fn navigate(store: AppStore, url: &str) {
     let url = &with_fleet_param(store, url);
     if browser::current_url() != *url
@@ -29,7 +29,7 @@ pub fn navigate(store: AppStore, url: &str) {
     apply_url(store, url, true);
 }
 
-/// Changes the address of the page that is open: a filter, say. The back button does not stop there.
+/// Replaces the current URL without adding a history entry, for example when a filter changes.
 pub fn replace(store: AppStore, url: &str) {
     let url = &with_fleet_param(store, url);
     if let Some(history) = web_sys::window().and_then(|w| w.history().ok()) {
@@ -40,7 +40,7 @@ pub fn replace(store: AppStore, url: &str) {
     apply_url(store, url, false);
 }
 
-/// Changes parts of the query of the page that is open; a part that is empty goes.
+/// Updates query parameters of the current URL. An empty value removes its parameter.
 pub fn update_query(store: AppStore, params: &[(&str, &str)]) {
     let query = store
         .location
@@ -48,7 +48,7 @@ pub fn update_query(store: AppStore, params: &[(&str, &str)]) {
     replace(store, &route::with_params(&path(), &query, params));
 }
 
-/// Shows another fleet.
+/// Navigates to the corresponding page of another fleet.
 pub fn choose_fleet(store: AppStore, name: &str) {
     let to_url = |location: &PageLocation| location.url_for_fleet(&path(), name);
     navigate(store, &store.location.with_untracked(to_url));
@@ -72,12 +72,12 @@ fn apply_url(store: AppStore, url: &str, reset_focus: bool) {
     }
     if reset_focus && !same_page {
         store.hover.set(None);
-        // Where readers go on.
+        // Focus the main content, so that screen readers continue there.
         browser::focus("#sheet");
     }
 }
 
-/// Listens to links and to the back button, as long as the page lives.
+/// Handles link clicks and the back button for the lifetime of the page.
 pub fn listen(store: AppStore) {
     let Some(window) = web_sys::window() else {
         return;
@@ -96,11 +96,12 @@ pub fn listen(store: AppStore) {
         document.set_onclick(Some(click.as_ref().unchecked_ref()));
     }
     click.forget();
-    // What a link opens in another tab takes the fleet from what all tabs remember: this one's, then.
+    // A link that opens in a new tab takes its fleet from local storage, which all tabs share. So the focused tab saves its own
+    // fleet there.
     let focus = Closure::<dyn FnMut()>::new(move || store.save_selected_fleet());
     window.set_onfocus(Some(focus.as_ref().unchecked_ref()));
     focus.forget();
-    // Whether there are several fleets is known after the page has opened.
+    // The fleet list arrives after the page has opened, so the fleet may have to be added to the URL later.
     Effect::new(move |_| {
         store.fleets.track();
         store.location.track();
@@ -111,7 +112,7 @@ pub fn listen(store: AppStore) {
     });
 }
 
-/// The address of a link that this page opens by itself: no new tab, no file, not the API.
+/// Returns the URL of the clicked link if the router should handle it. New tabs, downloads and API links are left to the browser.
 fn internal_link_url(event: &MouseEvent) -> Option<String> {
     let is_plain_click = event.button() == 0
         && !event.ctrl_key()

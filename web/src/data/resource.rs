@@ -1,4 +1,4 @@
-//! What only one page reads.
+//! Fetches API resources that only one page needs, and that are therefore not in the store.
 
 use leptos::prelude::*;
 use leptos::task::spawn_local;
@@ -8,9 +8,9 @@ use std::rc::Rc;
 use super::api::{self, RequestError};
 use super::store::{AppStore, RemoteData};
 
-/// Reads an address now, with every change of it, and with every beat of the store. An empty address reads nothing.
+/// Fetches `url` now, whenever it changes, and on every refresh of the store. An empty URL fetches nothing.
 ///
-/// When only the query changes, the old value stays until the new one is there.
+/// If only the query string changes, the old value remains until the new one arrives.
 pub fn polled<T>(
     store: AppStore,
     url: impl Fn() -> String + Send + Sync + 'static,
@@ -21,7 +21,7 @@ where
     create(store, url, true)
 }
 
-/// The same of what never changes: it is read until it is there.
+/// Like [`polled`], for an immutable resource: stops fetching a URL after the first success.
 pub fn once<T>(
     store: AppStore,
     url: impl Fn() -> String + Send + Sync + 'static,
@@ -58,7 +58,8 @@ where
     data
 }
 
-/// What is the same for every type, so that the browser loads it once. `take` says whether the address is done with.
+/// The non-generic part of a resource, which is separate so that the binary contains it only once. `on_response` returns true if
+/// the URL need not be fetched again.
 fn watch_url(
     store: AppStore,
     url: Box<dyn Fn() -> String + Send + Sync>,
@@ -66,7 +67,7 @@ fn watch_url(
     clear: Box<dyn Fn()>,
 ) {
     let url = Memo::new(move |_| url());
-    // What is not asked for again: it does not change, or the reader's role does not allow it.
+    // The URL that is not fetched again, because the resource is immutable or the user's role forbids it.
     let finished_url = StoredValue::new(String::new());
     Effect::new(move |previous: Option<String>| {
         store.refresh_count.track();
@@ -81,7 +82,7 @@ fn watch_url(
             let (requested, on_response) = (current.clone(), on_response.clone());
             spawn_local(async move {
                 let response = api::get_text(&requested).await;
-                // The page may be gone, or ask for something else by now.
+                // The component may have been unmounted, or the URL may have changed, during the request.
                 if url.try_get_untracked().as_ref() != Some(&requested) {
                     return;
                 }

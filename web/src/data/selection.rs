@@ -1,4 +1,4 @@
-//! What the reader chooses and may do, and what the page remembers of it.
+//! Store methods for the selected fleet and time range, which persist in local storage, and for the user's permissions.
 
 use krakend_api::{Event, Fleet, Role};
 use leptos::prelude::*;
@@ -10,7 +10,7 @@ use crate::pure::config_status::FleetConfigStatus;
 use crate::pure::series::LiveMetrics;
 use crate::pure::{event, route};
 
-/// Ranges of the charts, in seconds.
+/// The selectable time ranges of the charts, in seconds, with their labels.
 pub const TIME_RANGES: [(u32, &str); 6] = [
     (600, "10 min"),
     (3_600, "1 h"),
@@ -20,7 +20,7 @@ pub const TIME_RANGES: [(u32, &str); 6] = [
     (2_592_000, "30 d"),
 ];
 
-/// Length of a range's points, where the managers would choose a longer one.
+/// Returns the `step` query parameter for a range. It is empty unless the managers' default step would be too coarse.
 pub fn step_param(range_s: u32) -> &'static str {
     match range_s <= TIME_RANGES[0].0 {
         true => "10s",
@@ -28,9 +28,9 @@ pub fn step_param(range_s: u32) -> &'static str {
     }
 }
 
-/// Address of a range's windows, of a fleet or of one node.
+/// Returns the URL of the statistics for a time range, for one node or, if `node` is empty, for the whole fleet.
 pub fn statistics_url(fleet: &str, node: &str, range_s: u32) -> String {
-    // Where a whole fleet is drawn, nobody looks at rows.
+    // The fleet-wide charts do not use the per-endpoint rows, so request as few as possible.
     let top = if node.is_empty() { "1" } else { "" };
     route::build_url(
         "/v1/statistics",
@@ -46,12 +46,12 @@ pub fn statistics_url(fleet: &str, node: &str, range_s: u32) -> String {
 }
 
 impl AppStore {
-    /// The fleet that a page opens with whose address names none.
+    /// Saves the selected fleet as the default for URLs that name no fleet.
     pub fn save_selected_fleet(self) {
         browser::storage_set("fleet", &self.fleet_name.get_untracked());
     }
 
-    /// Shows the fleet that the address names.
+    /// Switches to the fleet that the URL names, and reloads its data.
     pub(super) fn select_fleet(self, name: String) {
         if self.fleet_name.get_untracked() == name {
             return;
@@ -67,7 +67,7 @@ impl AppStore {
         super::stream::open(self);
     }
 
-    /// Where the fleet stands with its configuration: the same wherever it is told.
+    /// Returns the fleet's configuration status. All views use this, so that they agree.
     #[must_use]
     pub fn config_status(&self) -> Option<FleetConfigStatus> {
         let (number, reported) = self.newest.with(|n| {
@@ -80,12 +80,12 @@ impl AppStore {
         }))
     }
 
-    /// Something of the fleet that is shown, once that has been read.
+    /// Applies `read` to the selected fleet. Returns `None` until the fleet has loaded.
     pub fn with_fleet<T>(&self, read: impl FnOnce(&Fleet) -> Option<T>) -> Option<T> {
         self.fleet.with(|f| read(f.value.as_ref()?.as_ref()?))
     }
 
-    /// An address below that fleet.
+    /// Returns the API path of a resource of the selected fleet.
     #[must_use]
     pub fn fleet_path(&self, rest: &str) -> String {
         format!(
@@ -94,7 +94,7 @@ impl AppStore {
         )
     }
 
-    /// Address of the newest version with its document; empty while there is none.
+    /// Returns the API URL of the newest version, including its document. The URL is empty while there is no version.
     #[must_use]
     pub fn newest_version_url(&self) -> String {
         let newest =
@@ -105,14 +105,14 @@ impl AppStore {
         })
     }
 
-    /// True while nodes switch.
+    /// Whether a rollout is currently switching nodes.
     #[must_use]
     pub fn is_publishing(&self) -> bool {
         self.config_status()
             .is_some_and(|status| status.is_switching())
     }
 
-    /// What the charts of the fleet mark.
+    /// Returns the events that are annotated on the selected fleet's charts.
     #[must_use]
     pub fn chart_annotations(&self) -> Vec<ChartAnnotation> {
         let fleet = self.fleet_name.get();
@@ -121,12 +121,12 @@ impl AppStore {
             .with(|e| annotate(e.value.as_deref().unwrap_or_default()))
     }
 
-    /// Another range for all charts.
+    /// Selects the time range of all charts.
     pub fn select_range(self, range_s: u32) {
         browser::storage_set("range_s", &range_s.to_string());
         self.range_s.set(range_s);
         self.fetch_statistics();
-        // A range ends now: a stretch that the address names does not go with it.
+        // Preset ranges end at the current time, so remove any custom range from the URL.
         if self
             .location
             .with_untracked(|location| location.get("from").is_some())
@@ -135,7 +135,7 @@ impl AppStore {
         }
     }
 
-    /// What the reader's role does not allow, in words.
+    /// Returns a message for the user if their role is lower than `required`.
     #[must_use]
     pub fn missing_role_reason(&self, required: Role) -> Option<String> {
         let role = match self.login.get() {
@@ -148,7 +148,7 @@ impl AppStore {
         })
     }
 
-    /// Why a write is not possible now, in words.
+    /// Returns a message for the user if a write is not possible right now.
     #[must_use]
     pub fn write_blocked_reason(&self, required: Role) -> Option<String> {
         if let Some(reason) = self.missing_role_reason(required) {
@@ -163,13 +163,13 @@ impl AppStore {
         no_leader.then(|| "No leader: changes are blocked.".to_owned())
     }
 
-    /// Says what came of something.
+    /// Shows the result of an action in a toast, and schedules a refresh.
     pub fn show_toast(self, text: String, failed: bool) {
         self.toast.set(Some(ToastMessage { text, failed }));
         self.refresh_soon();
     }
 
-    /// The next longer or shorter range.
+    /// Selects the next longer or shorter time range.
     pub fn step_range(self, longer: bool) {
         let current = self.range_s.get_untracked();
         let found = match longer {

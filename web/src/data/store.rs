@@ -1,4 +1,4 @@
-//! The signals that the page reads, and how they are filled.
+//! The application's shared state: the signals that the pages read, and the methods that update them.
 
 use krakend_api::{
     Event, Fleet, GroupStatus, License, Manager, Node, NodeList, Session, Statistics,
@@ -20,16 +20,16 @@ use crate::pure::rollout;
 use crate::pure::route::PageLocation;
 use crate::pure::series::LiveMetrics;
 
-/// Events kept for the list and the charts.
+/// The number of recent events that are retained for the event list and the charts.
 const MAX_EVENTS: usize = 300;
-/// So often everything is read again.
+/// The interval at which all data is refetched.
 const REFRESH_INTERVAL_S: u64 = 10;
-/// The fleet that is there from the beginning.
+/// The fleet that every group starts with.
 pub const DEFAULT_FLEET: &str = "default";
-/// Changes that come together are fetched together.
+/// The delay that lets a burst of changes share one refresh.
 const REFRESH_DEBOUNCE: Duration = Duration::from_millis(250);
 
-/// Everything on the page. Copies share the signals.
+/// The state that all pages share. Copies refer to the same signals.
 #[derive(Clone, Copy)]
 pub struct AppStore {
     pub login: RwSignal<LoginState>,
@@ -39,47 +39,47 @@ pub struct AppStore {
     pub nodes: RwSignal<RemoteData<Vec<Node>>>,
     pub fleet: RwSignal<RemoteData<Option<Fleet>>>,
     pub fleets: RwSignal<Vec<Fleet>>,
-    /// The fleet that all pages show: the one that the address names.
+    /// The selected fleet, which all pages show. It follows the URL.
     pub fleet_name: RwSignal<String>,
-    /// Path and query.
+    /// The parsed path and query of the current URL.
     pub location: RwSignal<PageLocation>,
-    /// Moves whenever what events change is read again; pages read theirs with it.
+    /// Incremented on every refresh. Pages track it to refetch their own resources.
     pub refresh_count: RwSignal<u64>,
-    /// When the next one is due, on the manager's clock.
+    /// The time of the next periodic refresh, on the manager's clock.
     pub next_refresh_ms: RwSignal<i64>,
     pub prompt: RwSignal<Option<ConfirmPrompt>>,
-    /// The question's check boxes, each a value and its label, and the values that are ticked.
+    /// The confirmation dialog's check boxes as (value, label) pairs, and the values that are checked.
     pub prompt_options: RwSignal<Vec<(String, String)>>,
     pub checked_options: RwSignal<Vec<String>>,
     pub toast: RwSignal<Option<ToastMessage>>,
-    /// Name of the manager that is asked whether it is there.
+    /// The name of the manager that is being probed for a failover.
     pub probed_manager: RwSignal<Option<String>>,
-    /// One that answers, while something keeps the reader here.
+    /// A reachable manager to offer the user when the failover cannot be automatic.
     pub failover_target: RwSignal<Option<FailoverTarget>>,
-    /// True while the list of keys is open.
+    /// Whether the keyboard shortcuts dialog is open.
     pub help_open: RwSignal<bool>,
-    /// `Some(None)`: nothing is published yet.
+    /// The fleet's newest version. A value of `Some(None)` means that nothing has been published yet.
     pub newest: RwSignal<RemoteData<Option<NewestVersion>>>,
     pub license: RwSignal<RemoteData<License>>,
     pub statistics: RwSignal<RemoteData<Statistics>>,
     pub events: RwSignal<RemoteData<Vec<Event>>>,
     pub live_metrics: RwSignal<LiveMetrics>,
-    /// The manager's clock, moved once a second.
+    /// The manager's clock, updated once a second.
     pub clock_ms: RwSignal<i64>,
     /// The manager's clock minus the browser's.
     skew_ms: RwSignal<i64>,
-    /// When the stream was heard last, on the browser's clock.
+    /// The time of the event stream's last message, on the browser's clock.
     last_message_ms: RwSignal<i64>,
     refresh_scheduled: RwSignal<bool>,
     pub range_s: RwSignal<u32>,
     /// Time under the pointer, shared by all charts.
     pub hover: RwSignal<Option<i64>>,
-    /// Keys and texts of drafts that this browser did not keep: they end with the page.
+    /// The storage keys and texts of drafts that could not be saved in local storage. They are lost when the page closes.
     pub unsaved_drafts: RwSignal<Vec<(String, String)>>,
 }
 
 impl AppStore {
-    /// Empty signals.
+    /// Creates a store that has no data yet, with the preferences from the URL and local storage.
     #[must_use]
     pub fn new() -> Self {
         let location = PageLocation::parse(&browser::current_url());
@@ -120,25 +120,25 @@ impl AppStore {
         }
     }
 
-    /// The reader's zone.
+    /// Returns the user's time zone.
     #[must_use]
     pub fn zone(&self) -> TimeZone {
         TimeZone::Local
     }
 
-    /// The manager's clock now.
+    /// Returns the current time on the manager's clock.
     #[must_use]
     pub fn now_ms(&self) -> i64 {
         browser::now_ms() + self.skew_ms.get_untracked()
     }
 
-    /// True while the stream is interrupted: numbers are old then.
+    /// Whether the event stream is interrupted, so that the displayed data is out of date.
     #[must_use]
     pub fn is_stale(&self) -> bool {
         matches!(self.connection.get(), EventStreamState::Reconnecting { .. })
     }
 
-    /// Asks who is signed in: here, or else at the manager that the page comes from.
+    /// Checks for an existing session. If there is none, tries to sign in with the ticket from a failover.
     pub fn check_session(self) {
         spawn_local(async move {
             let mut session = api::get::<Session>("/v1/session").await;
@@ -153,7 +153,7 @@ impl AppStore {
         });
     }
 
-    /// Opens the page for a session.
+    /// Stores the session, fetches all data and opens the event stream.
     pub fn on_signed_in(self, session: Session) {
         self.connection.set(EventStreamState::Connecting);
         self.last_message_ms.set(browser::now_ms());
@@ -162,13 +162,13 @@ impl AppStore {
         stream::open(self);
     }
 
-    /// Where this browser keeps the draft of the fleet.
+    /// Returns the local storage key of the selected fleet's draft.
     #[must_use]
     pub fn draft_key(&self) -> String {
         format!("draft:{}", self.fleet_name.get_untracked())
     }
 
-    /// The draft of the fleet, if somebody wrote one.
+    /// Returns the selected fleet's draft, if there is one.
     #[must_use]
     pub fn draft(&self) -> Option<String> {
         let key = self.draft_key();
@@ -180,7 +180,8 @@ impl AppStore {
         draft.filter(|text| !text.is_empty())
     }
 
-    /// Keeps the draft of the fleet in this browser, or, where that has no room for it, as long as the page lives. An empty one is forgotten.
+    /// Saves the selected fleet's draft in local storage. If that fails, retains it in memory and returns false. An empty text
+    /// deletes the draft.
     pub fn save_draft(&self, text: &str) -> bool {
         let key = self.draft_key();
         let is_saved = browser::storage_set(&key, text) || text.is_empty();
@@ -197,9 +198,9 @@ impl AppStore {
     pub fn sign_out(self) {
         stream::close();
         spawn_local(async move {
-            // When the manager does not answer, the cookie stays valid there: then the page stays as well.
+            // If the request fails, the session cookie remains valid, so the page stays signed in as well.
             if api::delete("/v1/session").await.is_ok() {
-                // Drafts may hold secrets, and the next one here may be somebody else.
+                // Drafts may contain secrets, and a different user may sign in next.
                 browser::storage_clear_except(&PREFERENCE_KEYS);
                 self.unsaved_drafts.set(Vec::new());
                 self.on_signed_out();
@@ -209,14 +210,14 @@ impl AppStore {
         });
     }
 
-    /// Ends the page. Nothing stays with which it could go on elsewhere.
+    /// Returns to the sign-in page. Also drops the ticket, so that the session cannot continue at another manager.
     pub(super) fn on_signed_out(self) {
         stream::close();
         failover::set_ticket(String::new());
         self.login.set(LoginState::SignedOut);
     }
 
-    /// Once a second: moves the clock, notices silence, reads again what no event announces.
+    /// Runs once a second. Advances the clock, detects a stalled event stream, and polls for changes that no event announces.
     pub fn tick(self, count: u64) {
         if !matches!(self.login.get_untracked(), LoginState::SignedIn(_)) {
             return;
@@ -252,14 +253,14 @@ impl AppStore {
         }
         if count.is_multiple_of(REFRESH_INTERVAL_S) {
             self.fetch_statistics();
-            // The stream brings them, once the first are there.
+            // After the first successful fetch, the stream delivers new events.
             if self.events.with_untracked(|e| e.value.is_none()) {
                 self.fetch_events();
             }
         }
     }
 
-    /// The stream broke or fell silent.
+    /// Enters the reconnecting state after the event stream failed or stalled.
     pub fn on_stream_lost(self) {
         if matches!(
             self.connection.get_untracked(),
@@ -273,7 +274,7 @@ impl AppStore {
         self.fetch_status();
     }
 
-    /// Anything came through the stream.
+    /// Records that the event stream delivered a message. After an interruption, refetches all data.
     pub fn on_stream_message(self) {
         self.last_message_ms.set(browser::now_ms());
         let before = self.connection.get_untracked();
@@ -287,14 +288,14 @@ impl AppStore {
         }
     }
 
-    /// Reads everything now.
+    /// Refetches all data immediately.
     pub fn fetch_all(self) {
         self.refresh();
         self.fetch_statistics();
         self.fetch_events();
     }
 
-    /// Takes a status, from the stream or from a request.
+    /// Stores a group status from the event stream or from a request, and updates the clock skew.
     pub fn set_status(self, status: GroupStatus) {
         if let Some(at) = clock::parse(&status.now) {
             self.skew_ms.set(at - browser::now_ms());
@@ -314,7 +315,7 @@ impl AppStore {
         }
     }
 
-    /// Takes one event of the stream.
+    /// Handles an event from the stream.
     pub fn add_event(self, event: Event) {
         if !event::is_visible(&event) {
             self.fetch_statistics();
@@ -326,10 +327,10 @@ impl AppStore {
         self.refresh_soon();
     }
 
-    /// Takes the live figures.
+    /// Stores the metrics and the node list of a `live` message.
     pub fn set_live_metrics(self, nodes: Option<NodeList>, metrics: LiveMetrics) {
         self.live_metrics.set(metrics);
-        // Of many nodes only some messages tell.
+        // In a large fleet, only some messages carry the node list.
         let Some(nodes) = nodes else {
             return;
         };
@@ -341,7 +342,7 @@ impl AppStore {
             .map(|n| n.id.clone());
         let mut all = nodes.nodes;
         if let Some(last_id) = last_id {
-            // The stream tells the first page; what lies beyond stays until it is read again.
+            // The stream carries only the first page of nodes. Retain the others until the next fetch.
             self.nodes.with_untracked(|n| {
                 let beyond = n.value.iter().flatten().filter(|n| n.id > last_id);
                 all.extend(beyond.cloned());
@@ -360,7 +361,7 @@ impl AppStore {
         });
     }
 
-    /// Reads everything that events change, a moment from now.
+    /// Schedules a refresh after a short debounce delay.
     pub fn refresh_soon(self) {
         self.refresh_in(REFRESH_DEBOUNCE);
     }
@@ -379,7 +380,7 @@ impl AppStore {
         );
     }
 
-    /// Reads everything that events change.
+    /// Refetches all data that an event can change.
     pub fn refresh(self) {
         self.refresh_count
             .update(|refresh_count| *refresh_count += 1);

@@ -1,4 +1,4 @@
-//! The event stream. One at a time; the browser holds it, this module its handle.
+//! The server-sent event stream. At most one is open at a time, and this module owns its `EventSource`.
 
 use krakend_api::{Event, GroupStatus, Latency, NodeList};
 use leptos::prelude::*;
@@ -14,7 +14,7 @@ use crate::pure::event::STREAM_KINDS;
 use crate::pure::route;
 use crate::pure::series::LiveMetrics;
 
-/// Data of a message `live`.
+/// The payload of a `live` message.
 #[derive(Deserialize)]
 struct LiveMessage {
     nodes: Option<NodeList>,
@@ -40,7 +40,7 @@ thread_local! {
     static STREAM: RefCell<Option<OpenEventStream>> = const { RefCell::new(None) };
 }
 
-/// Opens the stream, and closes the one before.
+/// Opens the event stream, closing any previous one.
 pub fn open(store: AppStore) {
     close();
     let fleet = route::encode(&store.fleet_name.get_untracked());
@@ -69,7 +69,7 @@ pub fn open(store: AppStore) {
     });
 }
 
-/// Closes the stream.
+/// Closes the event stream if it is open.
 pub fn close() {
     if let Some(open) = STREAM.with_borrow_mut(Option::take) {
         open.source.set_onerror(None);
@@ -77,8 +77,8 @@ pub fn close() {
     }
 }
 
-/// Closes the stream of a page that the browser keeps for the back button: it has six connections to a manager, and would
-/// leave the pages after it without one.
+/// Closes the stream while the page is in the back/forward cache. A browser allows only six connections to a manager, so the
+/// streams of cached pages would leave none for later pages.
 pub fn close_while_hidden(store: AppStore) {
     let Some(window) = web_sys::window() else {
         return;

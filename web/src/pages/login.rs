@@ -1,4 +1,4 @@
-//! Sign-in: a token for a session cookie.
+//! The sign-in page, which exchanges an access token for a session cookie.
 
 use crate::data::api::{self, RequestError};
 use crate::data::browser;
@@ -12,7 +12,7 @@ use leptos::html::Input;
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 
-/// The page without a session.
+/// The page that is shown while there is no session.
 #[component]
 pub fn LoginPage(store: AppStore) -> impl IntoView {
     view! {
@@ -116,7 +116,7 @@ fn LoginFooter() -> impl IntoView {
     }
 }
 
-/// Contour lines; nothing to read.
+/// Draws decorative contour lines, which are hidden from screen readers.
 #[component]
 fn ContourBackground() -> impl IntoView {
     let rings = (0..26)

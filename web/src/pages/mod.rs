@@ -1,4 +1,4 @@
-//! Pages.
+//! The pages of the dashboard.
 
 pub mod configuration;
 pub mod events;
@@ -16,7 +16,7 @@ use crate::data::store::AppStore;
 use crate::ui::layout::PageHeader;
 use leptos::prelude::*;
 
-/// An address that names nothing.
+/// The page for a URL that matches no route.
 #[component]
 pub fn NotFoundPage(store: AppStore) -> impl IntoView {
     view! {

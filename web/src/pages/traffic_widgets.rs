@@ -1,4 +1,4 @@
-//! What pages about traffic share.
+//! Table parts that the pages with traffic statistics share.
 
 pub use super::nodes::row::latency;
 use super::nodes::row::{no_data, with_unit};
@@ -8,9 +8,9 @@ use crate::ui::mark::MarkIcon;
 use krakend_api::BackendTotals;
 use leptos::prelude::*;
 
-/// The name of a row, which opens the traffic of what it names: `parts` are put into a query of the traffic page.
+/// Links a row's name to the traffic page, with `params` merged into `query` to filter by that row.
 pub fn row_link(query: &[(String, String)], params: &[(&str, &str)], name: AnyView) -> AnyView {
-    // Who is summed cannot be asked for.
+    // The aggregated "(other)" row cannot be used as a filter.
     if params.iter().any(|(_, value)| value.starts_with("(other)")) {
         return name;
     }
@@ -18,8 +18,8 @@ pub fn row_link(query: &[(String, String)], params: &[(&str, &str)], name: AnyVi
         .into_any()
 }
 
-/// A table of backends: their names, each with a strip beside or below it if it has one, then numbers. `heads` and `figures` are those of the
-/// numbers, `query` is what the links keep.
+/// Renders a table of backends. Each row has the name, an optional heat strip, and the numeric columns given by `headers` and
+/// `values`. The links preserve `query`.
 pub fn backends_table(
     backends: &[BackendTotals],
     headers: &[&'static str],
@@ -63,7 +63,7 @@ pub fn backends_table(
     .into_any()
 }
 
-/// Share of calls that failed, marked beyond the objective.
+/// Renders the percentage of failed calls, highlighted if it exceeds the error objective.
 pub fn error_rate(errors: u64, calls: u64) -> AnyView {
     if calls == 0 {
         return no_data();
@@ -71,7 +71,7 @@ pub fn error_rate(errors: u64, calls: u64) -> AnyView {
     error_percent(errors as f64 / calls as f64)
 }
 
-/// The same of a share that is known.
+/// Renders an error ratio as a percentage, highlighted if it exceeds the error objective.
 pub fn error_percent(ratio: f64) -> AnyView {
     if ratio <= ERROR_RATIO_OBJECTIVE {
         return with_unit(format::percent(ratio), "%");

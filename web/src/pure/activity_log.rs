@@ -1,4 +1,4 @@
-//! Events and the audit trail as one list.
+//! Merges events and the audit trail into one list.
 
 use std::cmp::Reverse;
 
@@ -8,10 +8,10 @@ use super::event::{self, StatusMark};
 use super::sort::SortExt;
 use super::{clock, timeline};
 
-/// Before an election is told there may be writes of the new leader.
+/// A new leader may write entries up to this long before its election event is recorded.
 const ELECTION_EVENT_DELAY_MS: i64 = 5_000;
 
-/// Which of the two lists.
+/// Selects whether the list shows events, audit records or both.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ActivityLogTab {
     #[default]
@@ -20,7 +20,7 @@ pub enum ActivityLogTab {
     Audit,
 }
 
-/// A row.
+/// One row of the list: an event, an audit record, or both for the same log entry.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ActivityLogRow {
     pub index: u64,
@@ -28,14 +28,14 @@ pub struct ActivityLogRow {
     pub at_ms: i64,
     pub mark: StatusMark,
     pub text: String,
-    /// One of [`KINDS`].
+    /// The row's category, one of [`KINDS`].
     pub kind: &'static str,
     pub actor: String,
     pub event: Option<Event>,
     pub record: Option<AuditRecord>,
 }
 
-/// Kinds of rows, for the filter.
+/// The categories that rows can be filtered by.
 pub const KINDS: [&str; 6] = [
     "node",
     "configuration",
@@ -45,19 +45,20 @@ pub const KINDS: [&str; 6] = [
     "alarm",
 ];
 
-/// What the reader wants to see.
+/// The user's filter for the list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ActivityLogFilter {
     pub tab: ActivityLogTab,
-    /// Lower case.
+    /// The search text, in lower case.
     pub text: String,
     pub kind: Option<String>,
     pub actor: Option<String>,
-    /// Unix milliseconds.
+    /// The earliest time to include, in Unix milliseconds.
     pub since_ms: Option<i64>,
 }
 
-/// Newest first, as both lists are. A write and the event that it caused are one row: they have the same log index.
+/// Merges and filters both lists. The inputs and the result are newest first. A write and the event that it caused have the same
+/// log index and share a row.
 #[must_use]
 pub fn rows(
     events: &[Event],
@@ -71,7 +72,7 @@ pub fn rows(
                 ActivityLogTab::All => find_by_index(records, event.index, |r| r.index),
                 _ => None,
             };
-            // The first event of an entry carries the record.
+            // Attach the audit record only to the first event of a log entry.
             out.push(event_row(event, record.filter(|_| event.position == 0)));
         }
     }
@@ -94,7 +95,7 @@ pub fn rows(
     out
 }
 
-/// One of what is ordered by falling index.
+/// Finds an item by log index in a list that is sorted by descending index.
 fn find_by_index<T>(list: &[T], index: u64, index_of: fn(&T) -> u64) -> Option<&T> {
     let found = list.binary_search_by(|it| index.cmp(&index_of(it)));
     found.ok().and_then(|find_by_index| list.get(find_by_index))
@@ -103,7 +104,7 @@ fn find_by_index<T>(list: &[T], index: u64, index_of: fn(&T) -> u64) -> Option<&
 fn matches_filter(row: &ActivityLogRow, filter: &ActivityLogFilter) -> bool {
     let text = || {
         let record = row.record.as_ref().map(|r| {
-            // The managers search these texts, too.
+            // Search these fields too, to match the managers' server-side search.
             let texts = [&r.actor.address, &r.before, &r.after].map(|t| t.as_deref());
             let texts = texts.map(Option::unwrap_or_default).join(" ");
             format!("{} {} {texts}", r.action, r.request)
@@ -157,7 +158,7 @@ fn record_row(record: &AuditRecord) -> ActivityLogRow {
     }
 }
 
-/// What was done in a sentence, as events tell it.
+/// Describes an audit record in a sentence, in the style of event messages.
 fn describe_record(record: &AuditRecord) -> String {
     let (actor, subject) = (&record.actor.name, &record.subject);
     let action = record.action.as_str();
@@ -196,7 +197,7 @@ fn describe_record(record: &AuditRecord) -> String {
         _ => "ed",
     };
     let object = object.replace('-', " ").replace("license", "licence");
-    // Some subjects say what they are.
+    // Omit the kind of object if the subject already names it.
     let is_self_describing =
         subject.ends_with(&object) || subject.starts_with("the ") || subject.starts_with("a ");
     let object = if is_self_describing {
@@ -207,7 +208,8 @@ fn describe_record(record: &AuditRecord) -> String {
     format!("{actor} {verb}{suffix} {object}{subject}")
 }
 
-/// The Raft term of a row, by the elections around it. `events` are newest first, `now` is the term of this moment.
+/// Infers a row's Raft term from the election events around it, or returns `None` if it is uncertain. `events` must be newest
+/// first.
 #[must_use]
 pub fn term(events: &[Event], row: &ActivityLogRow, current_term: Option<u64>) -> Option<u64> {
     let (mut next, mut before) = (None, None);
@@ -225,14 +227,14 @@ pub fn term(events: &[Event], row: &ActivityLogRow, current_term: Option<u64>) -
     }
 }
 
-/// When the record of a log index was verified as a part of its chain, in Unix milliseconds.
+/// Returns the time of the verification in Unix milliseconds, if it succeeded and covered the record at `index`.
 #[must_use]
 pub fn verified_at(chain: &AuditVerification, index: u64) -> Option<i64> {
     let is_covered = chain.from_index <= Some(index) && Some(index) <= chain.to_index;
     clock::parse(&chain.verified_at).filter(|_| chain.ok && is_covered)
 }
 
-/// The same of what somebody did, by the words of its name.
+/// Returns the category of an audit action, based on the words in its name.
 fn action_category(action: &str) -> &'static str {
     let has = |words: &[&str]| action.split('-').any(|word| words.contains(&word));
     match action {
@@ -245,7 +247,7 @@ fn action_category(action: &str) -> &'static str {
     }
 }
 
-/// The group that a kind of event belongs to.
+/// Returns the category of a kind of event, one of [`KINDS`].
 #[must_use]
 pub fn kind(kind: EventKind) -> &'static str {
     match kind {

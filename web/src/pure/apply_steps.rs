@@ -1,10 +1,10 @@
-//! How far a node is with a version, by what it writes into its log.
+//! Derives a node's progress in applying a version from its log.
 
 use krakend_api::{GatewayKind, NodeLogLine};
 
 use super::clock;
 
-/// Where one step stands.
+/// The state of one step of applying a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ApplyStepState {
     Done,
@@ -13,20 +13,21 @@ pub enum ApplyStepState {
     Refused,
 }
 
-/// One step.
+/// One step of applying a version on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VersionApplyStep {
     pub label: &'static str,
     pub state: ApplyStepState,
-    /// When it was done, Unix milliseconds.
+    /// The time at which the step finished, in Unix milliseconds.
     pub at: Option<i64>,
-    /// Milliseconds since the step before.
+    /// The time since the previous step finished.
     pub took_ms: Option<u64>,
 }
 
-/// The steps of `version`, from the log's lines (oldest first). Nothing where the log no longer, or not yet, has their begin.
+/// Parses the steps of applying `version` from log lines, oldest first. The result is empty if the log does not contain the first
+/// step.
 ///
-/// The words that are looked for are those of `server/node/src/applier.rs` and of the supervisor of gateways.
+/// The expected messages are logged by `server/node/src/applier.rs` and by the gateway supervisor.
 #[must_use]
 pub fn from_log(
     lines: &[NodeLogLine],
@@ -54,7 +55,7 @@ pub fn from_log(
         ));
     }
     expected.push(("Serving", template("serving version {}")));
-    // The first gateway of a node replaces none.
+    // A node's first gateway has no predecessor to drain.
     if lines
         .iter()
         .any(|l| starts_with(l, "the old gateway drains"))

@@ -1,4 +1,4 @@
-//! What wants an operator, worst first.
+//! Builds the list of items that need an operator's attention, most severe first.
 
 use krakend_api::{
     Alarm, GroupStatus, License, LicenseState, Manager, ManagerRole, Node, NodeState,
@@ -11,20 +11,20 @@ use super::format;
 use super::rollout::{self, ApplyStatus};
 use super::{route, verdict};
 
-/// One row of the list.
+/// One entry of the "Needs attention" list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AttentionItem {
     pub mark: StatusMark,
     pub title: String,
     pub detail: String,
-    /// Where it is dealt with.
+    /// The page where the operator can deal with the item.
     pub href: String,
 }
 
-/// What the list is made of. Parts that have not arrived are empty.
+/// The data that the list is built from. Fields that have not loaded yet are empty.
 #[derive(Clone, Copy, Debug)]
 pub struct AttentionInputs<'a> {
-    /// The one that is shown.
+    /// The name of the selected fleet.
     pub fleet: &'a str,
     pub status: Option<&'a GroupStatus>,
     pub managers: &'a [Manager],
@@ -35,7 +35,7 @@ pub struct AttentionInputs<'a> {
     pub zone: TimeZone,
 }
 
-/// The rows, worst first.
+/// Returns the items that need attention, most severe first.
 #[must_use]
 pub fn items(inputs: &AttentionInputs<'_>) -> Vec<AttentionItem> {
     let mut out = Vec::new();
@@ -51,7 +51,7 @@ pub fn items(inputs: &AttentionInputs<'_>) -> Vec<AttentionItem> {
     out
 }
 
-/// What is going on with the configuration, unless an alarm tells of it.
+/// Returns an item for the rollout in progress, unless an alarm already reports it.
 fn rollout_item(inputs: &AttentionInputs<'_>) -> Option<AttentionItem> {
     let config_status = inputs.config_status?;
     let (mark, title) = config_status.headline()?;
@@ -74,13 +74,13 @@ fn is_rollout_alarm(kind: &str) -> bool {
     kind.starts_with("rollout-")
 }
 
-/// What clients see comes first, the rest last.
+/// Adds either the `urgent` alarms, which affect clients or rollouts and are listed first, or all the others.
 fn add_alarms(inputs: &AttentionInputs<'_>, urgent: bool, out: &mut Vec<AttentionItem>) {
     for alarm in inputs.status.map_or(&[][..], |s| &s.alarms) {
         let affects_clients = alarm.kind.ends_with("-failing") || verdict::is_outage(&alarm.kind);
         if (affects_clients || is_rollout_alarm(&alarm.kind)) == urgent {
             let other_fleet = alarm.fleet.as_deref().filter(|f| *f != inputs.fleet);
-            // Some messages begin with it.
+            // Some messages already start with the fleet's name.
             let prefix = other_fleet.filter(|_| !alarm.message.starts_with("fleet "));
             let prefix = prefix.map_or_else(String::new, |fleet| format!("fleet {fleet}: "));
             out.push(AttentionItem {
@@ -93,7 +93,7 @@ fn add_alarms(inputs: &AttentionInputs<'_>, urgent: bool, out: &mut Vec<Attentio
     }
 }
 
-/// Where an alarm is dealt with, by the first word of its kind.
+/// Returns the page for dealing with an alarm, based on the first word of its kind.
 fn alarm_page(kind: &str) -> &'static str {
     match kind.split('-').next().unwrap_or_default() {
         "requests" | "endpoint" | "backend" | "traffic" => "/traffic",
@@ -107,7 +107,7 @@ fn alarm_page(kind: &str) -> &'static str {
     }
 }
 
-/// Without one nothing else can be mended.
+/// Adds an item if there is no leader. It comes first, because nothing else can be fixed without a leader.
 fn add_no_leader(inputs: &AttentionInputs<'_>, out: &mut Vec<AttentionItem>) {
     if let Some(status) = inputs.status
         && status.leader_id.is_none()
@@ -207,7 +207,7 @@ fn add_license(inputs: &AttentionInputs<'_>, license: &License, out: &mut Vec<At
             "Licence expired, grace period",
             format!("until {}", day(&license.grace_ends_at)),
         ),
-        // Free without a subscriber is a choice, not trouble.
+        // Running without a licence is a deliberate choice and needs no attention.
         LicenseState::Free if license.subscriber.is_none() => ("", String::new()),
         LicenseState::Free => ("Licence expired", "the free limit applies".to_owned()),
     };

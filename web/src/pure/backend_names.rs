@@ -1,40 +1,40 @@
-//! Names of backends that can be told apart where there is little room.
+//! Abbreviates backend names so that they remain distinguishable in a narrow column.
 //!
-//! Backends of one gateway often share a host, or differ in the last word of a long path. So what all share is written once, above
-//! the list, a path is left out where each has a host of its own, and a name has two halves: where the cell is too narrow, the first one is cut, and the second one, by which no other
-//! name ends, stays.
+//! The backends of a gateway often share a host, or differ only in the last segment of a long path. A shared host is therefore
+//! shown once above the list, and paths are omitted if all hosts differ. Each name is split into a prefix, which is truncated if
+//! the cell is too narrow, and a unique suffix, which always remains visible.
 
 use krakend_api::BackendTotals;
 
-/// The shortest and the longest second half that is aimed at, in letters.
+/// The minimum and maximum length of a name's suffix, in characters.
 const MIN_SUFFIX_CHARS: usize = 8;
 const MAX_SUFFIX_CHARS: usize = 24;
-/// Longer names need more room than a narrow table has beside its numbers.
+/// The longest name that fits next to the numbers in a narrow table.
 const MAX_INLINE_CHARS: usize = 22;
 
-/// How one backend is written.
+/// The display name of a backend: a prefix that may be truncated, and a suffix that may not.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackendName {
     pub prefix: String,
     pub suffix: String,
-    /// All of it, for a hint.
+    /// The unabbreviated name, for the tooltip.
     pub full: String,
 }
 
-/// How the backends of one table are written.
+/// The display names of all backends in a table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BackendNames {
-    /// The host of all of them.
+    /// The host, if all backends have the same one.
     pub shared_host: Option<String>,
-    /// What follows each name: a domain, a port. Where there is little room it can be left out.
+    /// The domain or port that follows every name. It can be omitted if space is tight.
     pub domain: Option<String>,
-    /// In the order of the backends.
+    /// One name for each backend, in the same order.
     pub names: Vec<BackendName>,
-    /// True where a narrow table should give each name a line.
+    /// Whether the names are long enough to need a line of their own in a narrow table.
     pub long: bool,
 }
 
-/// Names for all backends of a table.
+/// Computes the display names for the backends of a table.
 #[must_use]
 pub fn names(backends: &[BackendTotals]) -> BackendNames {
     let hosts: Vec<&str> = backends.iter().map(host).collect();
@@ -43,7 +43,7 @@ pub fn names(backends: &[BackendTotals]) -> BackendNames {
     let shared_host =
         (same_host && !first.is_empty() && backends.iter().all(|b| !b.url_pattern.is_empty()))
             .then(|| first.to_owned());
-    // Where each has a host of its own, that is enough.
+    // If all hosts differ, the host alone identifies a backend.
     let is_ambiguous = |n: usize| hosts[n].is_empty() || hosts[..n].contains(&hosts[n]);
     let distinct_hosts = hosts.len() > 1 && !(0..hosts.len()).any(is_ambiguous);
     let domain = common_domain(&hosts).filter(|_| distinct_hosts);
@@ -76,15 +76,15 @@ pub fn names(backends: &[BackendTotals]) -> BackendNames {
     }
 }
 
-/// Without the scheme.
+/// Returns the backend's host without the URL scheme.
 fn host(backend: &BackendTotals) -> &str {
     backend.host.split("://").last().unwrap_or_default()
 }
 
-/// What follows the first word of each host, where it is the same: `.internal:8080`.
+/// Returns the part after the first label, such as `.internal:8080`, if it is the same for all hosts.
 fn common_domain<'a>(hosts: &[&'a str]) -> Option<&'a str> {
     let rest = |host: &&'a str| {
-        // The first number of an address is no name.
+        // Do not split IP addresses, because their first number is not a name.
         let is_host_name = host.starts_with(|first: char| first.is_ascii_alphabetic());
         host.find(['.', ':'])
             .filter(|_| is_host_name)
@@ -95,7 +95,8 @@ fn common_domain<'a>(hosts: &[&'a str]) -> Option<&'a str> {
     same.then_some(first)
 }
 
-/// Where the second half of `text` begins: no other of `all` ends like it, if it need not be too long for that.
+/// Returns the byte offset at which the suffix of `text` starts. The suffix is unique among `all`, if that is possible within the
+/// length limit.
 fn suffix_start(text: &str, all: &[String]) -> usize {
     let offsets: Vec<usize> = text
         .char_indices()
@@ -114,10 +115,10 @@ fn suffix_start(text: &str, all: &[String]) -> usize {
         .find(|(_, offset)| unique(**offset))
         .map(|(chars, offset)| (chars, *offset));
     let Some((chars, offset)) = shortest_unique else {
-        // Told apart by their beginnings, or short in all.
+        // The names differ only near their start, or this name is short.
         return offsets.get(MIN_SUFFIX_CHARS - 1).copied().unwrap_or(0);
     };
-    // A whole word where that is not much longer.
+    // Extend the suffix to a whole path segment if that stays within the limit.
     let segment_start = text[..offset].rfind('/').filter(|segment_start| {
         let more = text[*segment_start..offset].chars().count();
         *segment_start > 0 && chars + 1 + more <= MAX_SUFFIX_CHARS

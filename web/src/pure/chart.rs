@@ -1,4 +1,4 @@
-//! Geometry of the line charts: from windows of statistics to SVG paths at real pixels.
+//! The geometry of the line charts: converts time series into SVG paths in pixel coordinates.
 
 mod lines;
 mod spark;
@@ -13,29 +13,29 @@ use super::scale::{
 };
 use super::sort::SortExt;
 
-/// One value over a stretch of time. A missing value breaks the line and is hatched.
+/// The value for one time interval. A missing value breaks the line, and the gap is hatched.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ChartSample {
-    /// Unix milliseconds.
+    /// The start of the interval, in Unix milliseconds.
     pub from: i64,
     pub to: i64,
     pub value: Option<f64>,
 }
 
-/// One line of a chart.
+/// One line of a chart, with its samples and style.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ChartSeries {
-    /// Class of the line; colour, width and dash come from the style sheet.
+    /// The line's CSS class, which sets its colour, width and dash pattern.
     pub class: &'static str,
-    /// Written at the line's end; empty for none.
+    /// The label at the end of the line, or an empty string for none.
     pub label: String,
     pub area: bool,
-    /// Drawn as steps: a count that holds for as long as its sample.
+    /// Whether to draw a step line, for a count that is constant during each sample.
     pub steps: bool,
     pub samples: Vec<ChartSample>,
 }
 
-/// A moment worth a dotted line.
+/// An event that is marked on a chart with a dotted vertical line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChartAnnotation {
     pub at: i64,
@@ -43,7 +43,7 @@ pub struct ChartAnnotation {
     pub title: String,
 }
 
-/// What a dotted line stands for.
+/// The kind of event that an annotation marks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AnnotationKind {
     Warning,
@@ -51,50 +51,50 @@ pub enum AnnotationKind {
     Elected,
 }
 
-/// What to draw, before it has pixels.
+/// The data and options of a chart, before layout.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ChartSpec {
     pub from: i64,
     pub to: i64,
     pub logarithmic: bool,
-    /// Values are bytes: the axis has their units.
+    /// Whether the values are bytes, so that the axis uses byte units.
     pub bytes: bool,
     pub series: Vec<ChartSeries>,
     pub annotations: Vec<ChartAnnotation>,
-    /// In which times are written.
+    /// The time zone of the axis labels.
     pub zone: TimeZone,
     /// A value that should not be exceeded, and its name.
     pub limit: Option<(f64, String)>,
 }
 
-/// A path of one series.
+/// The SVG paths of one series.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SeriesLayout {
     pub class: &'static str,
     pub line: String,
-    /// Empty without an area.
+    /// The path of the filled area, or an empty string if the series has none.
     pub area: String,
-    /// Label and its pixel height.
+    /// The label at the end of the line, and its y coordinate.
     pub end_label: Option<(String, f64)>,
-    /// Of its values.
+    /// The y axis that the series is plotted against.
     pub axis: ChartAxis,
 }
 
-/// Whether a mark is drawn above a moment, and whose, or was drawn for it with a later one's.
+/// Whether an annotation has an icon, and of which kind, or is merged into the icon of a later annotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AnnotationIcon {
     Visible(AnnotationKind),
     Merged,
 }
 
-/// A mark's width and a pixel.
+/// The minimum distance between annotation icons: the width of an icon plus one pixel.
 const ICON_SPACING_PX: f64 = 13.0;
-/// Between two axes that lie one above the other.
+/// The vertical gap between two stacked y axes.
 const AXIS_GAP_PX: f64 = 16.0;
-/// Most times below a chart.
+/// The maximum number of labels on the time axis.
 const MAX_TIME_TICKS: usize = 7;
 
-/// A chart in pixels.
+/// A chart that is laid out in pixel coordinates.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ChartLayout {
     pub width: f64,
@@ -106,18 +106,18 @@ pub struct ChartLayout {
     pub y_ticks: Vec<(f64, String)>,
     pub x_ticks: Vec<(f64, String)>,
     pub series: Vec<SeriesLayout>,
-    /// Left edge and width of what is missing.
+    /// The left edge and width of each hatched gap in the data.
     pub gaps: Vec<(f64, f64)>,
-    /// A dotted line for each, and the mark above where it has room.
+    /// The x coordinate of each annotation's dotted line, and its icon if there is room for one.
     pub annotations: Vec<(f64, ChartAnnotation, AnnotationIcon)>,
-    /// Height of the limit and its name, where the axis reaches it.
+    /// The y coordinate and name of the limit, if it is within the axis range.
     pub limit: Option<(f64, String)>,
     pub from: i64,
     pub to: i64,
 }
 
 impl ChartLayout {
-    /// The time under a pixel, inside the plot.
+    /// Converts an x coordinate to a time. Returns `None` outside the plot.
     #[must_use]
     pub fn time_at(&self, x: f64) -> Option<i64> {
         if self.right <= self.left || x < self.left - 2.0 || x > self.right + 2.0 {
@@ -127,7 +127,7 @@ impl ChartLayout {
         Some(self.from + (fraction * (self.to - self.from) as f64) as i64)
     }
 
-    /// The pixel of a time, when it is inside the plot.
+    /// Converts a time to an x coordinate. Returns `None` outside the plot.
     #[must_use]
     pub fn x_of(&self, at: i64) -> Option<f64> {
         (self.from..=self.to)
@@ -158,7 +158,7 @@ impl ChartSpec {
                 .flat_map(|(_, ticks)| ticks.iter().cloned()),
         );
         let longest = y_ticks.iter().map(|t| t.1.len()).max().unwrap_or(1);
-        // Charts beside each other begin alike.
+        // A minimum left margin aligns neighbouring charts.
         let left = (12.0 + 6.4 * longest as f64).max(32.0);
         let right = (width - right_margin).max(left + 1.0);
         let x = time_axis(self.from, self.to, left, right);
@@ -200,7 +200,7 @@ impl ChartSpec {
         }
     }
 
-    /// Where each line has its value of a time: its class and the pixel.
+    /// Returns the CSS class and coordinates of each series' point at the time `at`.
     #[must_use]
     pub fn dots(&self, layout: &ChartLayout, at: i64) -> Vec<(&'static str, f64, f64)> {
         let lines = self.series.iter().zip(&layout.series);
@@ -213,8 +213,8 @@ impl ChartSpec {
         lines.filter_map(dot).collect()
     }
 
-    /// How many series share the first axis. Requests that failed are too few beside all to be seen there: where they are told apart
-    /// by their kind, they have an axis of their own below.
+    /// Returns how many series use the upper y axis. Failed requests are too few to be visible on the scale of all requests, so a
+    /// chart that splits them by status gives them a second axis below.
     fn upper_series_count(&self) -> usize {
         match self.series.as_slice() {
             [_, .., last] if last.class == "s-5xx" => 1,
@@ -222,7 +222,7 @@ impl ChartSpec {
         }
     }
 
-    /// The axis of some series, and its ticks with their pixels.
+    /// Returns the y axis for `series`, and the position and label of each tick.
     fn y_axis(
         &self,
         series: &[ChartSeries],
@@ -252,7 +252,7 @@ impl ChartSpec {
         (axis, ticks)
     }
 
-    /// Every step's begin, oldest first.
+    /// Returns the start time of every step, oldest first.
     fn step_starts(&self) -> Vec<i64> {
         let mut times: Vec<i64> = self
             .series
@@ -266,7 +266,7 @@ impl ChartSpec {
         times
     }
 
-    /// Every step's begin with the value of each series, oldest first.
+    /// Returns the start time of every step with the value of each series, oldest first.
     #[must_use]
     pub fn rows(&self) -> Vec<(i64, Vec<Option<f64>>)> {
         let values = |at: i64| self.series.iter().map(|s| s.value_at(at)).collect();
@@ -274,7 +274,7 @@ impl ChartSpec {
         steps.map(|at| (at, values(at))).collect()
     }
 
-    /// The begin of the step before or after the one that holds a time; the newest step where there is no time yet.
+    /// Returns the start of the step before or after the one that contains `at`, or of the newest step if `at` is `None`.
     #[must_use]
     pub fn adjacent_step(&self, at: Option<i64>, later: bool) -> Option<i64> {
         let steps = self.step_starts();
@@ -286,7 +286,8 @@ impl ChartSpec {
         steps.get(next).copied()
     }
 
-    /// With the limit, unless what is drawn is far below it and would be flat.
+    /// Returns the highest value that the axis must show. This includes the limit, unless the data is so far below it that the
+    /// line would look flat.
     fn max_value(&self, series: &[ChartSeries]) -> f64 {
         let max = values(series).fold(0.0, f64::max);
         match &self.limit {
@@ -295,8 +296,8 @@ impl ChartSpec {
         }
     }
 
-    /// Moments with their pixels, oldest first. Marks that would lie over each other become one: trouble before anything else, with
-    /// the titles of all.
+    /// Positions the annotations, oldest first. Overlapping icons are merged into one that has all their titles, and a warning
+    /// icon takes precedence.
     fn layout_annotations(&self, x: &ChartAxis) -> Vec<(f64, ChartAnnotation, AnnotationIcon)> {
         let inside = |m: &&ChartAnnotation| (self.from..=self.to).contains(&m.at);
         let mut annotations: Vec<&ChartAnnotation> =
@@ -345,7 +346,8 @@ impl ChartSpec {
         }
     }
 
-    /// Stretches without a value after the first one, in pixels. What lies before the first is not missing: nothing ran yet.
+    /// Returns the left edge and width of each gap in the data. The time before the first value is not a gap, because nothing was
+    /// running yet.
     fn gaps(&self, x: &ChartAxis) -> Vec<(f64, f64)> {
         let Some(first) = self.series.first() else {
             return Vec::new();
@@ -373,7 +375,7 @@ impl ChartSpec {
 }
 
 impl ChartSeries {
-    /// The word for readers: the label, or what its class stands for.
+    /// Returns the name for screen readers: the label, or a name derived from the CSS class.
     #[must_use]
     pub fn name(&self) -> &str {
         if !self.label.is_empty() {
@@ -389,7 +391,7 @@ impl ChartSeries {
         }
     }
 
-    /// The value that holds at a time.
+    /// Returns the value of the sample that contains the time `at`.
     #[must_use]
     pub fn value_at(&self, at: i64) -> Option<f64> {
         self.samples
@@ -399,7 +401,7 @@ impl ChartSeries {
     }
 }
 
-/// All that is known.
+/// Returns all finite values of the series.
 fn values(series: &[ChartSeries]) -> impl Iterator<Item = f64> {
     let samples = series.iter().flat_map(|s| &s.samples);
     samples.filter_map(|s| s.value).filter(|v| v.is_finite())
@@ -415,7 +417,7 @@ fn time_axis(from: i64, to: i64, left: f64, right: f64) -> ChartAxis {
     }
 }
 
-/// `M0.0 1.0L…`, rounded to a tenth of a pixel.
+/// Formats points as an SVG path such as `M0.0 1.0L…`, rounded to a tenth of a pixel.
 #[must_use]
 pub fn polyline(points: &[(f64, f64)]) -> String {
     let mut out = String::with_capacity(points.len() * 12);

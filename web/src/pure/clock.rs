@@ -1,4 +1,4 @@
-//! Times of the API (RFC 3339 in UTC) and how they are written in the reader's zone.
+//! Parses the API's timestamps (RFC 3339 in UTC), and formats them in the user's time zone.
 
 const MONTHS: [&str; 12] = [
     "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
@@ -6,7 +6,7 @@ const MONTHS: [&str; 12] = [
 const MINUTE_MS: i64 = 60_000;
 const DAY_MS: i64 = 86_400_000;
 
-/// Unix milliseconds of an RFC 3339 time, or nothing when it is not one.
+/// Parses an RFC 3339 timestamp into Unix milliseconds. Returns `None` if it is invalid.
 #[must_use]
 pub fn parse(text: &str) -> Option<i64> {
     let bytes = text.as_bytes();
@@ -73,28 +73,28 @@ fn civil_from_days(days: i64) -> (i64, i64, i64) {
     (year, month, day_of_year - (153 * shifted + 2) / 5 + 1)
 }
 
-/// How far clocks are ahead of UTC where the reader is, at an instant.
+/// Returns the user's UTC offset at the given time, in minutes east.
 #[cfg(target_arch = "wasm32")]
 fn minutes_east(ms: i64) -> i64 {
     let at = js_sys::Date::new(&wasm_bindgen::JsValue::from_f64(ms as f64));
     -(at.get_timezone_offset() as i64)
 }
 
-/// Central Europe's in 2026: tests have a reader there.
+/// Returns the UTC offset of Central Europe in 2026, which native tests use as the user's time zone.
 #[cfg(not(target_arch = "wasm32"))]
 fn minutes_east(ms: i64) -> i64 {
     let summer = 1_774_746_000_000..1_792_890_000_000;
     if summer.contains(&ms) { 120 } else { 60 }
 }
 
-/// A zone in which times are written.
+/// The time zone in which times are formatted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TimeZone {
     #[default]
     Utc,
-    /// The reader's, where an instant of summer may have another offset than one of winter.
+    /// The user's time zone, whose offset may change with daylight saving time.
     Local,
-    /// So many minutes east of UTC all year.
+    /// A fixed offset, in minutes east of UTC.
     #[cfg(test)]
     FixedOffset(i64),
 }
@@ -110,39 +110,40 @@ impl TimeZone {
             }
     }
 
-    /// What clocks show there at an instant, as if it were UTC.
+    /// Converts a Unix time to this zone's wall-clock time, expressed as if it were UTC.
     #[must_use]
     pub fn to_local(self, ms: i64) -> i64 {
         ms + self.offset_ms(ms)
     }
 
-    /// The instant at which clocks there show this. Of two, when they were put back, it is the second.
+    /// Converts a wall-clock time in this zone to a Unix time. If it occurs twice because the clocks were put back, returns the
+    /// later one.
     #[must_use]
     pub fn to_utc(self, local: i64) -> i64 {
         local - self.offset_ms(local - self.offset_ms(local))
     }
 
-    /// Begin of the day that an instant has there.
+    /// Returns the start of the local day that contains `ms`.
     #[must_use]
     pub fn midnight(self, ms: i64) -> i64 {
         self.to_utc(self.to_local(ms).div_euclid(DAY_MS) * DAY_MS)
     }
 
-    /// `14:32:08`.
+    /// Formats a time as `14:32:08`.
     #[must_use]
     pub fn format_hms(self, ms: i64) -> String {
         let s = self.to_local(ms).rem_euclid(DAY_MS) / 1000;
         format!("{:02}:{:02}:{:02}", s / 3600, s / 60 % 60, s % 60)
     }
 
-    /// `14:32`.
+    /// Formats a time as `14:32`.
     #[must_use]
     pub fn format_hm(self, ms: i64) -> String {
         let s = self.to_local(ms).rem_euclid(DAY_MS) / 1000;
         format!("{:02}:{:02}", s / 3600, s / 60 % 60)
     }
 
-    /// `14 Dec`, with the year if it is not this one.
+    /// Formats a date as `14 Dec`, and adds the year if it is not the current one.
     #[must_use]
     pub fn format_day(self, ms: i64, now_ms: i64) -> String {
         let (year, month, format_day) = civil_from_days(self.to_local(ms).div_euclid(DAY_MS));
@@ -155,7 +156,7 @@ impl TimeZone {
         }
     }
 
-    /// `14:30` today, `12 Nov, 09:14` otherwise.
+    /// Formats a time as `14:30` if it is today, and as `12 Nov, 09:14` otherwise.
     #[must_use]
     pub fn format_datetime(self, ms: i64, now_ms: i64) -> String {
         if self.same_day(ms, now_ms) {
@@ -165,7 +166,7 @@ impl TimeZone {
         }
     }
 
-    /// Day and time without seconds in lists that are narrow: `14:30` today, `12 Nov` otherwise.
+    /// Formats a time for narrow lists: `14:30` if it is today, and `12 Nov` otherwise.
     #[must_use]
     pub fn format_compact(self, ms: i64, now_ms: i64) -> String {
         if self.same_day(ms, now_ms) {
@@ -175,10 +176,10 @@ impl TimeZone {
         }
     }
 
-    /// `14 Dec 2026, 23:59`: a date that people sign.
+    /// Formats a time in full as `14 Dec 2026, 23:59`, for contractual dates such as a licence's expiry.
     #[must_use]
     pub fn format_full(self, ms: i64) -> String {
-        // Another year's day has its year.
+        // Pass a current time in another year, so that the year is always included.
         let other_year = ms + 400 * DAY_MS;
         format!(
             "{}, {}",
@@ -187,7 +188,7 @@ impl TimeZone {
         )
     }
 
-    /// For lists of what just happened: `14:30:12` today, `12 Nov` otherwise.
+    /// Formats a time for lists of recent events: `14:30:12` if it is today, and `12 Nov` otherwise.
     #[must_use]
     pub fn format_event_time(self, ms: i64, now_ms: i64) -> String {
         if self.same_day(ms, now_ms) {
@@ -197,14 +198,14 @@ impl TimeZone {
         }
     }
 
-    /// `2026-11-17T14:32`, as a field for date and time wants it.
+    /// Formats a time as `2026-11-17T14:32`, for a `datetime-local` input.
     #[must_use]
     pub fn format_input(self, ms: i64) -> String {
         let (year, month, day) = civil_from_days(self.to_local(ms).div_euclid(DAY_MS));
         format!("{year:04}-{month:02}-{day:02}T{}", self.format_hm(ms))
     }
 
-    /// Reads what such a field holds, with or without seconds.
+    /// Parses the value of a `datetime-local` input, with or without seconds.
     #[must_use]
     pub fn parse_input(self, text: &str) -> Option<i64> {
         let seconds = if text.len() == 16 { ":00Z" } else { "Z" };
@@ -216,13 +217,13 @@ impl TimeZone {
     }
 }
 
-/// `13:30:12 UTC`, for hover and focus.
+/// Formats a time as `13:30:12 UTC`, for tooltips.
 #[must_use]
 pub fn format_utc(ms: i64) -> String {
     format!("{} UTC", TimeZone::default().format_hms(ms))
 }
 
-/// `2026-11-17T13:32:00Z`.
+/// Formats a time as `2026-11-17T13:32:00Z`.
 #[must_use]
 pub fn rfc3339(ms: i64) -> String {
     let s = ms.rem_euclid(60_000) / 1000;
@@ -255,7 +256,7 @@ mod tests {
         assert_eq!(zone.format_datetime(summer, now), "1 Jul, 12:00");
         assert_eq!(zone.format_datetime(now, now), "14:32");
         assert_eq!(zone.midnight(summer), at("2026-06-30T22:00:00Z"));
-        // Around both changes of the clocks, but for the hour that they show twice.
+        // Times round-trip around both daylight saving transitions, except in the hour that occurs twice.
         for hour in -30..30 {
             for change in ["2026-03-29T01:00:00Z", "2026-10-25T02:00:00Z"] {
                 let ms = at(change) + hour * 60 * MINUTE_MS;

@@ -1,6 +1,6 @@
-//! The columns of the table of nodes: which there are, and which the reader wants.
+//! The columns of the node table, and the user's selection of them.
 
-/// A column that sorts.
+/// A sortable column of the node table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeColumn {
     State,
@@ -24,7 +24,7 @@ pub enum NodeColumn {
 }
 
 impl NodeColumn {
-    /// All, in the order of the table.
+    /// All columns, in display order.
     pub const ALL: [Self; 18] = [
         Self::State,
         Self::Node,
@@ -46,10 +46,10 @@ impl NodeColumn {
         Self::Lease,
     ];
 
-    /// Those that say which row it is: always there.
+    /// The number of leading columns that identify a row and cannot be hidden.
     pub const FIXED_COUNT: usize = 3;
 
-    /// Head of the column.
+    /// Returns the column's header text.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -74,7 +74,7 @@ impl NodeColumn {
         }
     }
 
-    /// The word in classes, test ids and what the browser remembers.
+    /// Returns the identifier that is used in CSS classes, test ids and local storage.
     #[must_use]
     pub fn key(self) -> &'static str {
         match self {
@@ -99,7 +99,7 @@ impl NodeColumn {
         }
     }
 
-    /// Numbers begin with the largest, words with the first.
+    /// Whether the first click sorts in descending order. Metrics start with the largest value, and text sorts alphabetically.
     #[must_use]
     pub fn descending_by_default(self) -> bool {
         matches!(
@@ -115,7 +115,7 @@ impl NodeColumn {
         )
     }
 
-    /// True for columns of numbers, which stand at the right.
+    /// Whether the column is numeric, and therefore right-aligned.
     #[must_use]
     pub fn is_number(self) -> bool {
         matches!(
@@ -144,7 +144,7 @@ impl NodeColumn {
     }
 }
 
-/// What the browser remembers; without it the usual ones.
+/// Parses the column list from local storage, or returns the default columns if none was saved.
 #[must_use]
 pub fn from_saved(saved: Option<&str>) -> Vec<NodeColumn> {
     let is_visible = |index: usize, column: NodeColumn| {
@@ -159,14 +159,14 @@ pub fn from_saved(saved: Option<&str>) -> Vec<NodeColumn> {
         .collect()
 }
 
-/// The list with one column more or less, in the order of the table.
+/// Returns `columns` with `column` added or removed, in display order.
 #[must_use]
 pub fn toggled(columns: &[NodeColumn], column: NodeColumn) -> Vec<NodeColumn> {
     let is_visible = |c: &NodeColumn| columns.contains(c) != (*c == column);
     NodeColumn::ALL.into_iter().filter(is_visible).collect()
 }
 
-/// For the browser to remember.
+/// Serialises the column list for local storage.
 #[must_use]
 pub fn to_saved(columns: &[NodeColumn]) -> String {
     let keys: Vec<&str> = columns.iter().map(|c| c.key()).collect();

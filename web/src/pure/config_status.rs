@@ -1,4 +1,4 @@
-//! Where the fleet stands with its configuration. Badge, verdict, overview, tables and the list of versions all tell it from here.
+//! The fleet's configuration status. The sidebar badge, verdict, overview, tables and version list all derive it from here.
 
 use krakend_api::{
     Fleet, GatewayKind, Node, RolloutChange, RolloutPhase, RolloutProgress, RolloutSummary,
@@ -9,20 +9,21 @@ use super::event::StatusMark;
 use super::format;
 use super::rollout::{self, ApplyStatus};
 
-/// The version that counts, and how far the nodes are with it.
+/// The fleet's effective version, and the nodes' progress in applying it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FleetConfigStatus {
-    /// The newest, or the one that the nodes went back to.
+    /// The effective version: the newest, or the one that the nodes rolled back to.
     pub version: u64,
     pub progress: RolloutProgress,
-    /// The newest version, where it failed and the nodes went back.
+    /// The newest version, if it failed and was rolled back.
     pub failed: Option<u64>,
-    /// The fleet's newest staged rollout, running or over.
+    /// The fleet's newest staged rollout, whether running or finished.
     pub staged: Option<RolloutSummary>,
 }
 
 impl FleetConfigStatus {
-    /// `told` is what a manager said of the `newest` version; the nodes, once they are there, are more recent.
+    /// Computes the status. `reported` is a manager's progress report for the `newest` version. `nodes` is more recent, so it
+    /// takes precedence once it has loaded.
     #[must_use]
     pub fn new(
         newest: u64,
@@ -30,7 +31,7 @@ impl FleetConfigStatus {
         fleet: Option<&Fleet>,
         nodes: Option<&[Node]>,
     ) -> Self {
-        // What was read of the fleet before this version was published says nothing of it.
+        // Ignore fleet data that was fetched before this version was published.
         let fleet = fleet.filter(|fleet| fleet.version >= Some(newest));
         let staged = fleet.and_then(|fleet| fleet.rollout.clone());
         let version = match &staged {
@@ -53,13 +54,14 @@ impl FleetConfigStatus {
         }
     }
 
-    /// The staged rollout that is not over.
+    /// Returns the staged rollout, unless it has finished.
     #[must_use]
     pub fn active_rollout(&self) -> Option<&RolloutSummary> {
         self.staged.as_ref().filter(|it| !it.phase.is_over())
     }
 
-    /// True while nodes switch, so that it is worth looking often. A rollout may wait for hours.
+    /// Whether nodes are switching right now, so that frequent polling is worthwhile. A waiting rollout does not count, because
+    /// it may wait for hours.
     #[must_use]
     pub fn is_switching(&self) -> bool {
         use RolloutPhase::{Canary, Pending, Rolling, RollingBack};
@@ -69,7 +71,7 @@ impl FleetConfigStatus {
         }
     }
 
-    /// What is going on, if anything is: `Publishing v7`, `v7 awaits approval`.
+    /// Summarises the rollout in progress, if any: `Publishing v7`, `v7 awaits approval`.
     #[must_use]
     pub fn headline(&self) -> Option<(StatusMark, String)> {
         match self.active_rollout() {
@@ -82,7 +84,8 @@ impl FleetConfigStatus {
         }
     }
 
-    /// How far that is. A restart changes no version, so only its rollout can count.
+    /// Returns the progress of the current rollout. A restart or engine change does not change the version, so its progress comes
+    /// from the rollout's own counts.
     #[must_use]
     pub fn active_progress(&self) -> RolloutProgress {
         match self.active_rollout() {
@@ -96,7 +99,7 @@ impl FleetConfigStatus {
         }
     }
 
-    /// The mark beside the version in the side.
+    /// Returns the status mark next to the version in the sidebar.
     #[must_use]
     pub fn mark(&self) -> Option<StatusMark> {
         if self.progress.refused > 0 {
@@ -106,7 +109,7 @@ impl FleetConfigStatus {
         active.or(self.failed.map(|_| StatusMark::RolledBack))
     }
 
-    /// Mark and words of a version in the list.
+    /// Returns the status mark and label of a version in the version list.
     #[must_use]
     pub fn version_label(&self, version: &VersionSummary, nodes: &[Node]) -> (StatusMark, String) {
         let number = version.number;
@@ -145,7 +148,7 @@ impl FleetConfigStatus {
     }
 }
 
-/// Whether a rollout is the one that brings this version.
+/// Whether `rollout` is the one that deploys `version`.
 #[must_use]
 pub fn rolls_out_version(rollout: &RolloutSummary, version: u64) -> bool {
     rollout.change == RolloutChange::Version && rollout.version == version
@@ -163,7 +166,7 @@ fn refusal_text(nodes: &[Node], version: u64) -> Option<String> {
     })
 }
 
-/// Mark and word of a phase.
+/// Returns the status mark and label of a rollout phase.
 #[must_use]
 pub fn phase(phase: RolloutPhase) -> (StatusMark, &'static str) {
     match phase {
@@ -181,7 +184,7 @@ pub fn phase(phase: RolloutPhase) -> (StatusMark, &'static str) {
     }
 }
 
-/// What a rollout brings, inside a sentence: `v7`, `the restart`.
+/// Names the change that is rolled out, for use inside a sentence: `v7`, `the restart`.
 #[must_use]
 pub fn subject(rollout: &RolloutSummary) -> String {
     match rollout.change {
@@ -191,7 +194,7 @@ pub fn subject(rollout: &RolloutSummary) -> String {
     }
 }
 
-/// A rollout in a few words.
+/// Returns a short title with the rollout's change and phase.
 #[must_use]
 pub fn title(rollout: &RolloutSummary) -> String {
     use RolloutChange::{Gateway, Restart, Version};
@@ -218,7 +221,8 @@ pub fn title(rollout: &RolloutSummary) -> String {
     format!("{} {state}", subject.replace("the ", "The "))
 }
 
-/// Generation and digest of what a node is to serve, as far as they are known. With staged rollouts the fleet's are not every node's.
+/// Returns the generation and digest that a node should serve, as far as they are known. With staged rollouts, they can differ
+/// from the fleet's.
 #[must_use]
 pub fn desired_config(node: &Node, fleet: &Fleet) -> (Option<u64>, Option<String>) {
     let is_newest = node.desired_version == fleet.version;
@@ -234,7 +238,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::pure::rollout::tests::node;
 
-    /// From v1 to v2, on one node of three.
+    /// Returns a rollout from v1 to v2 that has switched one of three nodes.
     pub(crate) fn summary(phase: RolloutPhase) -> RolloutSummary {
         RolloutSummary {
             blocking_nodes: Vec::new(),
@@ -357,7 +361,7 @@ pub(crate) mod tests {
     #[test]
     fn a_version_for_all_at_once_is_published_until_all_have_it() {
         let reported = RolloutProgress::default();
-        // The fleet was read before v3 came.
+        // The fleet was fetched before v3 was published.
         let old = fleet(summary(RolloutPhase::RolledBack));
         let status = FleetConfigStatus::new(3, &reported, Some(&old), Some(&nodes(0)));
         assert_eq!(status.headline().expect("it runs").1, "Publishing v3");

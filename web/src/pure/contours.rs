@@ -1,4 +1,4 @@
-//! The contour lines behind login and empty pages: rings of a hill that is not quite round.
+//! The decorative contour lines behind the sign-in page and empty pages, shaped like those of an irregular hill.
 
 /// Harmonics of the outline: frequency, phase, strength near the middle, strength outside.
 const HARMONICS: [(f64, f64, f64, f64); 5] = [

@@ -1,25 +1,25 @@
-//! A unified diff as rows of two columns, with what changed inside a line.
+//! Converts a unified diff into side-by-side rows, and marks the changes within each line.
 
-/// One side of a row.
+/// The old or the new side of a diff row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiffSide {
-    /// From 1.
+    /// The line number, starting at 1.
     pub line: usize,
     pub changed: bool,
-    /// Before, the part that differs, after.
+    /// The line's text, split into the common prefix, the changed part and the common suffix.
     pub parts: [String; 3],
 }
 
-/// One row of the two columns.
+/// One row of a side-by-side diff.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiffRow {
-    /// Lines that are equal and not shown.
+    /// The number of unchanged lines that are collapsed here.
     Unchanged(usize),
-    /// A missing side is hatched.
+    /// The old and the new line. A missing side is drawn hatched.
     Pair(Option<DiffSide>, Option<DiffSide>),
 }
 
-/// Equal lines around a change.
+/// The number of unchanged lines that are shown before and after a change.
 const CONTEXT_LINES: usize = 3;
 
 enum UnifiedDiffLine<'a> {
@@ -28,7 +28,7 @@ enum UnifiedDiffLine<'a> {
     New(&'a str),
 }
 
-/// Rows of a unified diff that has every line of both documents.
+/// Parses a unified diff into rows. The diff must contain every line of both documents.
 #[must_use]
 pub fn rows(unified: &str) -> Vec<DiffRow> {
     let lines: Vec<UnifiedDiffLine<'_>> = without_header(unified).filter_map(parse_line).collect();
@@ -57,7 +57,7 @@ pub fn rows(unified: &str) -> Vec<DiffRow> {
     collapse_unchanged(out)
 }
 
-/// Only the first lines are a header: a removed Lua comment begins with `---` too.
+/// Skips the file header. Only leading lines count as a header, because a removed Lua comment also starts with `---`.
 fn without_header(unified: &str) -> impl Iterator<Item = &str> {
     let lines = unified.lines();
     lines.skip_while(|it| it.starts_with("---") || it.starts_with("+++"))
@@ -83,7 +83,7 @@ fn unchanged_side(line: usize, text: &str) -> DiffSide {
     }
 }
 
-/// Puts removed and added lines of one stretch beside each other, in order.
+/// Pairs the removed and added lines of one block of changes, in order.
 fn pair_lines(
     lines: &[UnifiedDiffLine<'_>],
     left: &mut usize,
@@ -141,7 +141,8 @@ fn pair_lines(
     }
 }
 
-/// Cuts two lines into what they share at both ends and what differs. Lines with little in common are not marked inside.
+/// Splits two lines into their common prefix, the differing part and their common suffix. Lines with little in common get no
+/// inline highlight.
 fn inline_diff(old: &str, new: &str) -> ([String; 3], [String; 3]) {
     let (a, b): (Vec<char>, Vec<char>) = (old.chars().collect(), new.chars().collect());
     let start = a.iter().zip(&b).take_while(|(x, y)| x == y).count();
@@ -169,7 +170,7 @@ fn inline_diff(old: &str, new: &str) -> ([String; 3], [String; 3]) {
     (cut(&a), cut(&b))
 }
 
-/// Leaves out equal lines that are far from a change.
+/// Collapses the unchanged lines that are not near a change.
 fn collapse_unchanged(rows: Vec<DiffRow>) -> Vec<DiffRow> {
     let is_change =
         |row: &DiffRow| !matches!(row, DiffRow::Pair(Some(a), Some(b)) if !a.changed && !b.changed);

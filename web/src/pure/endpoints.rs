@@ -1,4 +1,4 @@
-//! What a published configuration says of its endpoints: which backends each has, and where a search leads.
+//! Extracts the endpoints and their backends from a published configuration, and searches them.
 
 use krakend_api::{BackendTotals, Node};
 use serde_json::Value;
@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::nodes::NodeFilter;
 use super::route;
 
-/// An endpoint of a document.
+/// An endpoint as a configuration document defines it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfiguredEndpoint {
     pub method: String,
@@ -20,7 +20,7 @@ struct ConfiguredBackend {
     url_pattern: String,
 }
 
-/// All endpoints of a document, in its order.
+/// Returns all endpoints of a configuration, in document order.
 #[must_use]
 pub fn from_document(document: &Value) -> Vec<ConfiguredEndpoint> {
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
@@ -52,13 +52,13 @@ pub fn from_document(document: &Value) -> Vec<ConfiguredEndpoint> {
     endpoints.iter().map(endpoint).collect()
 }
 
-/// Without scheme and last slash: gateways add the one and leave out the other.
+/// Strips the scheme and trailing slashes, because gateways add a missing scheme and drop the slash.
 fn normalize_host(host: &str) -> String {
     let host = host.split("://").last().unwrap_or_default();
     host.trim_end_matches('/').to_owned()
 }
 
-/// Gateways write parameters in their own ways: `/{id}`, `/{{.Id}}`.
+/// Removes the parameter names from a URL pattern, because gateways spell them differently: `/{id}` or `/{{.Id}}`.
 fn normalize_pattern(text: &str) -> String {
     let parts = text.split('/').map(|part| match part.find('{') {
         Some(at) => &part[..=at],
@@ -68,7 +68,7 @@ fn normalize_pattern(text: &str) -> String {
 }
 
 impl ConfiguredEndpoint {
-    /// Whether it calls a backend.
+    /// Whether this endpoint calls `backend`.
     #[must_use]
     pub fn calls(&self, backend: &BackendTotals) -> bool {
         let (host, called) = (
@@ -83,7 +83,7 @@ impl ConfiguredEndpoint {
     }
 }
 
-/// Where a search leads that names no node: to the traffic of the endpoint whose path has the text, the shortest of several.
+/// Returns the traffic page URL of the endpoint that matches the search text. If several match, the shortest path wins.
 #[must_use]
 pub fn search_url(endpoints: &[ConfiguredEndpoint], text: &str) -> Option<String> {
     let text = text.trim().to_lowercase();
@@ -103,7 +103,7 @@ pub fn search_url(endpoints: &[ConfiguredEndpoint], text: &str) -> Option<String
     Some(route::build_url("/traffic", &pairs))
 }
 
-/// Whether a search means nodes.
+/// Whether the search text matches any node.
 #[must_use]
 pub fn matches_any_node(nodes: &[Node], text: &str) -> bool {
     let filter = NodeFilter {

@@ -1,4 +1,4 @@
-//! Which mark an event gets, and which events the overview shows.
+//! Maps events to status marks, and selects the events for lists and charts.
 
 use krakend_api::{Event, EventKind};
 
@@ -75,7 +75,7 @@ pub const STREAM_KINDS: [&str; 66] = [
     "other",
 ];
 
-/// Mark beside an event, or beside anything else that has a state.
+/// The status icon next to an event, a node, or anything else that has a state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StatusMark {
     Active,
@@ -100,7 +100,7 @@ pub enum StatusMark {
     Dot,
 }
 
-/// The mark of an event.
+/// Returns the status mark for a kind of event.
 #[must_use]
 pub fn mark(kind: EventKind) -> StatusMark {
     match kind {
@@ -167,13 +167,13 @@ pub fn mark(kind: EventKind) -> StatusMark {
     }
 }
 
-/// True for events that people read; windows of statistics close every minute and would push the rest out.
+/// Whether an event is shown to users. Statistics windows close every minute, so their events would crowd out all others.
 #[must_use]
 pub fn is_visible(event: &Event) -> bool {
     event.kind != EventKind::StatisticsWindow
 }
 
-/// Puts `event` in front, once, and keeps at most `limit`.
+/// Inserts `event` into a newest-first list unless it is a duplicate, and truncates the list to `limit`.
 pub fn insert_sorted(events: &mut Vec<Event>, event: Event, limit: usize) {
     let key = |e: &Event| (e.index, e.position);
     if events.iter().any(|known| key(known) == key(&event)) {
@@ -187,7 +187,7 @@ pub fn insert_sorted(events: &mut Vec<Event>, event: Event, limit: usize) {
     events.truncate(limit);
 }
 
-/// The newest moments for the charts of a fleet: trouble and publications, at most six.
+/// Returns annotations for a fleet's charts: its six most recent failures and published versions.
 #[must_use]
 pub fn chart_annotations(events: &[Event], fleet: &str) -> Vec<ChartAnnotation> {
     let in_fleet = |event: &&Event| event.fleet.as_deref().is_none_or(|f| f == fleet);

@@ -1,16 +1,16 @@
-//! Where the page goes when the manager that served it is gone.
+//! Chooses the manager and builds the URL for a failover, when the manager that served the page is gone.
 
 use krakend_api::Manager;
 
-/// For so long the manager may come back before another is asked, milliseconds.
+/// How long to wait for the current manager to recover before probing another one.
 pub const FAILOVER_DELAY_MS: i64 = 4_000;
-/// A manager that neither answers nor refuses is given up after this, milliseconds.
+/// How long to wait for a manager whose requests hang without failing.
 pub const STALL_TIMEOUT_MS: i64 = 15_000;
-/// Choices that the browser keeps for each address, and that go along.
+/// The local storage keys of the preferences. Storage is separate for each origin, so a failover transfers them.
 pub const PREFERENCE_KEYS: [&str; 4] = ["theme", "fleet", "range_s", "columns"];
 const TICKET_PARAM: &str = "&ticket=";
 
-/// The manager to ask next; they take turns.
+/// Picks the next manager to probe, round-robin among all except `host`.
 #[must_use]
 pub fn next_candidate<'a>(
     managers: &'a [Manager],
@@ -25,7 +25,8 @@ pub fn next_candidate<'a>(
     others.get(index).copied()
 }
 
-/// True when the page came from a manager's own address. Behind a balancer or a tunnel the way back is through that.
+/// Whether the page was loaded from a manager's own address. Behind a load balancer or tunnel, the page should reconnect through
+/// that instead.
 #[must_use]
 pub fn is_direct(managers: &[Manager], host: &str) -> bool {
     managers
@@ -33,13 +34,14 @@ pub fn is_direct(managers: &[Manager], host: &str) -> bool {
         .any(|m| is_same_address(&m.http_address, host))
 }
 
-/// Browsers write an IPv6 address in its shortest form, people as they like.
+/// Compares two addresses regardless of spelling. Browsers use the shortest form of an IPv6 address, but a configured one may be
+/// in any form.
 fn is_same_address(address: &str, host: &str) -> bool {
     let parsed = |text: &str| text.parse::<std::net::SocketAddr>().ok();
     address == host || parsed(address).is_some_and(|it| Some(it) == parsed(host))
 }
 
-/// The address of the same page elsewhere. What goes along is in the fragment, which no server sees.
+/// Returns the URL of the same page at the manager `to`. The preferences go in the fragment, which is not sent to any server.
 #[must_use]
 pub fn target_url(
     scheme: &str,
@@ -58,19 +60,19 @@ pub fn target_url(
     )
 }
 
-/// The address with what keeps the reader signed in there. Only for leaving: nothing that is shown or kept has it.
+/// Appends the sign-in ticket to a failover URL. Use the result only to navigate: it must never be displayed or stored.
 #[must_use]
 pub fn with_ticket(url: &str, ticket: &str) -> String {
     format!("{url}{TICKET_PARAM}{ticket}")
 }
 
-/// What [`with_ticket`] added; empty where nothing was.
+/// Extracts the ticket that [`with_ticket`] appended, or returns an empty string.
 #[must_use]
 pub fn parse_ticket(fragment: &str) -> &str {
     fragment.rsplit_once(TICKET_PARAM).map_or("", |(_, it)| it)
 }
 
-/// What came along; nothing when the page was opened in another way.
+/// Extracts the valid preferences from a failover fragment. Returns `None` if the page was not opened by a failover.
 #[must_use]
 pub fn parse_preferences(fragment: &str) -> Option<Vec<(&'static str, String)>> {
     let pairs = fragment.strip_prefix("#followed")?;

@@ -1,9 +1,9 @@
-//! How values are written. One form for each kind of value, everywhere on the screen.
+//! Formats values for display, so that each kind of value looks the same everywhere.
 
-/// What stands where a value is missing. Never a zero.
+/// The placeholder for a missing value, which must never be shown as zero.
 pub const NO_DATA: &str = "no data";
 
-/// `1842031` as `1,842,031`.
+/// Formats an integer with thousands separators: `1,842,031`.
 #[must_use]
 pub fn integer(value: u64) -> String {
     let digits = value.to_string();
@@ -17,13 +17,13 @@ pub fn integer(value: u64) -> String {
     out
 }
 
-/// `1,016 of 2,200`.
+/// Formats a part of a total: `1,016 of 2,200`.
 #[must_use]
 pub fn n_of_m(part: u64, total: u64) -> String {
     format!("{} of {}", integer(part), integer(total))
 }
 
-/// Requests per second without the unit: whole from 10, one decimal below.
+/// Formats a rate without its unit, with one decimal below 10 and as a whole number otherwise.
 #[must_use]
 pub fn rate(per_s: f64) -> String {
     if !per_s.is_finite() {
@@ -41,14 +41,14 @@ pub fn rate(per_s: f64) -> String {
     }
 }
 
-/// Requests per second in a column, where each row has one decimal: `4,812.0`.
+/// Formats a rate with exactly one decimal, so that it aligns in a column: `4,812.0`.
 #[must_use]
 pub fn tenths(per_s: f64) -> String {
     let tenths = (per_s.max(0.0) * 10.0).round() as u64;
     format!("{}.{}", integer(tenths / 10), tenths % 10)
 }
 
-/// The same text with a capital at its begin.
+/// Converts the first letter to upper case.
 #[must_use]
 pub fn capitalize(text: &str) -> String {
     let mut text = text.to_owned();
@@ -58,7 +58,7 @@ pub fn capitalize(text: &str) -> String {
     text
 }
 
-/// A share from 0 to 1 in per cent without the sign: `0.21`, `< 0.01`, `12.5`.
+/// Formats a ratio from 0 to 1 as a percentage without the `%` sign: `0.21`, `< 0.01`, `12.5`.
 #[must_use]
 pub fn percent(ratio: f64) -> String {
     if !ratio.is_finite() {
@@ -76,7 +76,7 @@ pub fn percent(ratio: f64) -> String {
     }
 }
 
-/// A latency as value and unit: `9 ms`, `1,480 ms`, from 10 s `12.4 s`.
+/// Formats a latency as value and unit: `9 ms`, `1,480 ms`, or `12.4 s` for 10 seconds and more.
 #[must_use]
 pub fn latency(ms: f64) -> (String, &'static str) {
     if !ms.is_finite() {
@@ -101,7 +101,7 @@ pub fn latency(ms: f64) -> (String, &'static str) {
     }
 }
 
-/// [`latency`] in one string.
+/// Like [`latency`], but joins the value and the unit into one string.
 #[must_use]
 pub fn latency_text(ms: Option<f64>) -> String {
     match ms.map(latency) {
@@ -120,7 +120,7 @@ pub fn latency_ms(ms: f64) -> String {
     }
 }
 
-/// `441 req/s`, or `no data`.
+/// Formats a request rate as `441 req/s`, or `no data` if it is missing.
 #[must_use]
 pub fn rate_text(per_s: Option<f64>) -> String {
     per_s.map_or_else(|| NO_DATA.to_owned(), |v| format!("{} req/s", rate(v)))
@@ -149,7 +149,7 @@ pub fn duration(ms: i64) -> String {
     }
 }
 
-/// The larger unit of [`duration`] alone, where room is short: `3 min`.
+/// Like [`duration`], but with only the largest unit, for tight spaces: `3 min`.
 #[must_use]
 pub fn duration_short(ms: i64) -> String {
     duration(ms)
@@ -159,7 +159,7 @@ pub fn duration_short(ms: i64) -> String {
         .join(" ")
 }
 
-/// Time that something took: `840 ms`, `1.2 s`, from a minute as [`duration`].
+/// Formats an elapsed time as `840 ms` or `1.2 s`, and like [`duration`] for a minute and more.
 #[must_use]
 pub fn elapsed(ms: u64) -> String {
     if ms < 1000 {
@@ -171,7 +171,7 @@ pub fn elapsed(ms: u64) -> String {
     }
 }
 
-/// `212 MiB`, `1.4 MiB`, `59.8 KiB`, `733 bytes`.
+/// Formats a byte size: `212 MiB`, `1.4 MiB`, `59.8 KiB`, `733 bytes`.
 #[must_use]
 pub fn bytes(value: u64) -> String {
     const MIB: u64 = 1024 * 1024;
@@ -185,7 +185,7 @@ pub fn bytes(value: u64) -> String {
     }
 }
 
-/// `733 bytes/s`, `59.8 KiB/s`, `212 MiB/s`.
+/// Formats a byte rate: `733 bytes/s`, `59.8 KiB/s`, `212 MiB/s`.
 #[must_use]
 pub fn byte_rate(per_s: f64) -> String {
     if !per_s.is_finite() {
@@ -195,7 +195,7 @@ pub fn byte_rate(per_s: f64) -> String {
     format!("{value} {unit}/s")
 }
 
-/// The same in two parts for a column whose head says that it is a rate.
+/// Formats bytes as a separate value and unit. There is no `/s`, so it also suits a column whose header names the rate.
 #[must_use]
 pub fn byte_parts(value: f64) -> (String, &'static str) {
     const KIB: f64 = 1024.0;
@@ -215,7 +215,7 @@ pub fn byte_parts(value: f64) -> (String, &'static str) {
     (digits, unit)
 }
 
-/// What a token may do.
+/// Returns the display name of a token's role.
 #[must_use]
 pub fn role(role: krakend_api::Role) -> &'static str {
     match role {
@@ -225,13 +225,13 @@ pub fn role(role: krakend_api::Role) -> &'static str {
     }
 }
 
-/// First eight digits of an id. The prefix is drawn apart, in a lighter ink.
+/// Returns the first eight characters of an id. The `krakend_` prefix is rendered separately, in a lighter colour.
 #[must_use]
 pub fn short_id(id: &str) -> &str {
     id.get(..8).unwrap_or(id)
 }
 
-/// `1 request`, `1,200 requests`, `no requests`.
+/// Formats a count with its noun: `1 request`, `1,200 requests`, `no requests`.
 #[must_use]
 pub fn count(n: u64, noun: &str) -> String {
     match n {
@@ -241,13 +241,13 @@ pub fn count(n: u64, noun: &str) -> String {
     }
 }
 
-/// `12 nodes`.
+/// Formats a node count: `12 nodes`.
 #[must_use]
 pub fn nodes(n: u32) -> String {
     count(n.into(), "node")
 }
 
-/// `3 managers`.
+/// Formats a manager count: `3 managers`.
 #[must_use]
 pub fn managers(n: u32) -> String {
     count(n.into(), "manager")
@@ -257,7 +257,7 @@ fn trim_zero(text: &str) -> String {
     text.strip_suffix(".0").unwrap_or(text).to_owned()
 }
 
-/// A number in a table whose head has the unit: three digits that count, `1,234`, `12.3`, `0.045`.
+/// Formats a number with about three significant digits, for a table whose header has the unit: `1,234`, `12.3`, `0.045`.
 #[must_use]
 pub fn significant_digits(value: f64) -> String {
     match value.abs() {

@@ -1,15 +1,16 @@
-//! Heat strips: one cell a step, coloured by fixed limits, so that two screens can be compared.
+//! Heat strips: one-row heatmaps with a cell for each time step. The colour thresholds are fixed, so that two screens can be
+//! compared.
 
 use krakend_api::SeriesPoint;
 
 use super::clock;
 
-/// Upper limits of the first five colours, in milliseconds.
+/// The upper latency limits of the first five colours, in milliseconds.
 pub const LIMITS_MS: [f64; 5] = [50.0, 100.0, 200.0, 400.0, 800.0];
-/// The same for shares of failed requests, in per cent.
+/// The upper error rate limits of the first five colours, in per cent.
 pub const LIMITS_PERCENT: [f64; 5] = [0.1, 0.5, 1.0, 5.0, 20.0];
 
-/// What the colour stands for.
+/// The metric that determines a cell's colour.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum HeatmapMetric {
     #[default]
@@ -18,22 +19,22 @@ pub enum HeatmapMetric {
     Rate,
 }
 
-/// One cell of a strip.
+/// One time step of a heat strip.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct HeatmapCell {
     pub x: f64,
     pub width: f64,
-    /// 0 to 5.
+    /// The colour level, from 0 to 5.
     pub level: u8,
 }
 
-/// Which of the six colours a value has.
+/// Returns the colour level of a value, from 0 to 5.
 #[must_use]
 pub fn level(value: f64, limits: &[f64; 5]) -> u8 {
     limits.iter().take_while(|limit| value >= **limit).count() as u8
 }
 
-/// Cells of one row between two times; steps without requests stay empty.
+/// Lays out the cells of one strip over `range`. Steps without requests get no cell.
 #[must_use]
 pub fn cells(
     points: &[SeriesPoint],
@@ -56,7 +57,7 @@ pub fn cells(
             let level = point_level(point, metric, max_requests)?;
             (end > x && start < to).then_some(HeatmapCell {
                 x,
-                // A gap of a pixel tells steps apart, while they are wide enough.
+                // Separate the cells with a one-pixel gap if they are wide enough.
                 width: (end - x - if end - x > 3.0 { 1.0 } else { 0.0 }).max(0.5),
                 level,
             })

@@ -1,30 +1,30 @@
-//! Room for texts along a line: what would lie over something else is written shorter, or left out.
+//! Positions labels along an axis. Labels that would overlap are shortened or omitted.
 
-/// The least space between two texts, in pixels.
+/// The minimum gap between two labels.
 const MIN_GAP_PX: f64 = 5.0;
-/// Between a text and the pixel that it belongs to.
+/// The distance between a label and its anchor.
 const ANCHOR_OFFSET_PX: f64 = 3.0;
-/// Of an average letter of the axes' type (11 px), in pixels.
+/// The average width of a character in the 11 px axis font.
 const CHAR_WIDTH_PX: f64 = 6.1;
 
-/// Pixels that a text of the axes' type takes.
+/// Estimates the width of a text in the axis font, in pixels.
 #[must_use]
 pub fn width(text: &str) -> f64 {
     text.chars().count() as f64 * CHAR_WIDTH_PX
 }
 
-/// A text with its left edge.
+/// A label and the x coordinate of its left edge.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PlacedLabel {
     pub x: f64,
     pub text: String,
 }
 
-/// Writes texts beside their pixels, which go from left to right up to `end`. Each pixel comes with what may stand there, the
-/// longest first; the answer has a place for each, in the same order, or nothing where there is no room.
+/// Places a label next to each anchor. `anchors` has ascending x coordinates up to `end`, each with its candidate texts, longest
+/// first. The result has an entry for each anchor, which is `None` if no text fits.
 ///
-/// A text stands right of its pixel and ends before the next one; the last one stands left of it where the line is over. `stroke`
-/// is the pixel of a stroke across the line: a text begins behind it.
+/// A label goes to the right of its anchor and ends before the next anchor. The last label goes to the left if it would extend
+/// past `end`. `stroke` is the x coordinate of a vertical line: a label that it would cross starts after it.
 #[must_use]
 pub fn arrange(
     anchors: &[(f64, Vec<String>)],
@@ -60,7 +60,8 @@ pub fn arrange(
     out
 }
 
-/// The indexes of those of `pixels` (in order) that keep `apart` from the one kept before, the last ones first: the newest stay.
+/// Returns the indexes of a subset of the ascending `pixels` that are at least `min_distance` apart. Selection starts at the end,
+/// so the newest positions are retained.
 #[must_use]
 pub fn thin_out(pixels: &[f64], min_distance: f64) -> Vec<usize> {
     let mut retained: Vec<usize> = Vec::new();
@@ -128,7 +129,7 @@ mod tests {
         );
         let last = placed[1].as_ref().expect("there is room on the left");
         assert!(last.x + width("v42") < 630.0, "{last:?}");
-        // With another text there, nothing: the stroke alone stays.
+        // If another label occupies the space on the left, the last label is omitted.
         let crowded = arrange(
             &[(590.0, texts(&["v41"])), (630.0, texts(&["v42"]))],
             640.0,

@@ -1,40 +1,40 @@
-//! The log ruler: all managers on one axis of log indexes.
+//! The axis of Raft log indexes on which all managers' replication progress is drawn.
 
 use krakend_api::Manager;
 
 use super::format;
 
-/// Where one manager's log ends, in shares of the ruler from 0 to 1.
+/// One manager's replication progress, in fractions of the axis from 0 to 1.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ReplicationBar {
-    /// Everything left of it is on the manager's disk.
+    /// The end of the entries that the manager has on disk.
     pub matched: f64,
-    /// Where the leader's log ends.
+    /// The end of the leader's log.
     pub end: f64,
 }
 
-/// The axis.
+/// The range of log indexes that the axis covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogIndexAxis {
     pub from: u64,
     pub to: u64,
-    /// The newest entry.
+    /// The index of the newest log entry.
     pub last: u64,
 }
 
-/// Entries that the axis shows at least.
+/// The minimum number of entries that the axis covers.
 const MIN_SPAN_ENTRIES: u64 = 100;
 const HEADROOM: f64 = 0.045;
 
 impl LogIndexAxis {
-    /// An axis on which the slowest living manager's end is well inside.
+    /// Chooses a range that comfortably includes the matched index of the slowest manager.
     #[must_use]
     pub fn new(managers: &[Manager], applied: u64) -> Self {
         let matched_indexes = || managers.iter().filter_map(|m| m.matched_index);
         let last = matched_indexes().max().unwrap_or(applied).max(applied);
         let behind = matched_indexes().map(|i| last - i).max().unwrap_or(0);
         let span = (behind as f64 * 1.7).max(MIN_SPAN_ENTRIES as f64);
-        // Round, so that it does not twitch with each entry.
+        // Round the range, so that the axis does not jitter with every new entry.
         let unit = 10u64.pow((span as u64).max(1).ilog10().saturating_sub(1));
         let span = (span as u64).div_ceil(unit) * unit;
         let from = (last.saturating_sub(span) / unit) * unit;
@@ -60,7 +60,7 @@ impl LogIndexAxis {
         }
     }
 
-    /// Indexes to write above the bars, with their shares.
+    /// Returns the position (0 to 1) and label of each tick above the bars.
     #[must_use]
     pub fn ticks(&self) -> Vec<(f64, String)> {
         let step = ((self.last - self.from) / 4).max(1);

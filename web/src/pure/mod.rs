@@ -1,4 +1,4 @@
-//! What needs no browser.
+//! Logic that needs no browser, so that it can be tested natively.
 
 pub mod activity_log;
 pub mod apply_steps;

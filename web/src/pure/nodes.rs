@@ -1,4 +1,4 @@
-//! The table of nodes: which rows, in which order, and their sums.
+//! Filters, sorts and totals the rows of the node table.
 
 use std::cmp::Ordering;
 
@@ -10,16 +10,17 @@ use super::rollout::{self, ApplyStatus};
 use super::sort::SortExt;
 use super::stable_order::StableRowOrder;
 
-/// Columns to sort by, the first one first; true descends.
+/// The columns to sort by, primary key first. `true` means descending.
 pub type NodeSortOrder = Vec<(NodeColumn, bool)>;
 
-/// Trouble first, then the slowest.
+/// Sorts unhealthy nodes first, then by descending p99 latency.
 #[must_use]
 pub fn default_order() -> NodeSortOrder {
     vec![(NodeColumn::State, true), (NodeColumn::P99, true)]
 }
 
-/// The order after a click on a head: it leads, and what led comes second. A click on the leader turns it.
+/// Returns the sort order after a click on a column header. The column becomes the primary key, and the previous one the
+/// secondary key. A click on the primary key reverses its direction.
 #[must_use]
 pub fn order_after_click(order: &NodeSortOrder, column: NodeColumn) -> NodeSortOrder {
     match order.first() {
@@ -36,18 +37,18 @@ pub fn order_after_click(order: &NodeSortOrder, column: NodeColumn) -> NodeSortO
     }
 }
 
-/// What the reader wants to see.
+/// The user's filter for the node table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeFilter {
-    /// In id, host, address or a label (`zone=ams`); lower case.
+    /// Lower-case text to search for in the id, host, addresses and labels (`zone=ams`).
     pub text: String,
     pub state: Option<NodeState>,
     pub configuration: VersionStatusFilter,
-    /// Key of the label whose values keep rows together; empty for none.
+    /// The key of the label to group rows by, or an empty string for no grouping.
     pub group: String,
 }
 
-/// Where a node stands with the version that it is to serve.
+/// Filters nodes by their status relative to their desired version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum VersionStatusFilter {
     #[default]
@@ -59,7 +60,7 @@ pub enum VersionStatusFilter {
 }
 
 impl VersionStatusFilter {
-    /// All choices with their words.
+    /// All options, with their names in the URL.
     pub const ALL: [(Self, &'static str); 5] = [
         (Self::Any, "any"),
         (Self::Newest, "newest"),
@@ -70,7 +71,7 @@ impl VersionStatusFilter {
 }
 
 impl NodeFilter {
-    /// True when the node is to be shown.
+    /// Whether the node passes the filter.
     #[must_use]
     pub fn matches(&self, node: &Node) -> bool {
         self.state.is_none_or(|state| state == node.state)
@@ -100,10 +101,11 @@ impl NodeFilter {
     }
 }
 
-/// Ids of the rows, with what their order follows from: filter and order, and how much each node wants an operator.
+/// The node ids in display order, with the inputs that determine it: the filter, the sort order and each node's severity.
 pub type NodeRowOrder = StableRowOrder<String, (NodeFilter, NodeSortOrder), Vec<(String, u8)>>;
 
-/// The rows to show after `before`. They stay where they are while only figures change, or somebody is `busy` with them.
+/// Computes the rows that follow `previous`. Rows do not move if only metrics changed, or while the user is `busy` with the
+/// table.
 #[must_use]
 pub fn stable_rows(
     previous: Option<&NodeRowOrder>,
@@ -118,7 +120,7 @@ pub fn stable_rows(
     StableRowOrder::next(previous, sorted, criteria, states, busy)
 }
 
-/// Positions of the rows to show, in order.
+/// Returns the indexes of the matching nodes, in sorted order.
 #[must_use]
 pub fn rows(nodes: &[Node], filter: &NodeFilter, order: &NodeSortOrder) -> Vec<usize> {
     let mut out: Vec<usize> = (0..nodes.len())
@@ -127,7 +129,7 @@ pub fn rows(nodes: &[Node], filter: &NodeFilter, order: &NodeSortOrder) -> Vec<u
     out.order_by(|a, b| {
         let (a, b) = (&nodes[*a], &nodes[*b]);
         let (group_a, group_b) = (a.labels.get(&filter.group), b.labels.get(&filter.group));
-        // Those without the label come last.
+        // Nodes without the grouping label come last.
         let grouped = (group_a.is_none(), group_a).cmp(&(group_b.is_none(), group_b));
         let sorted = order
             .iter()
@@ -164,7 +166,7 @@ fn compare(a: &Node, b: &Node, column: NodeColumn, descending: bool) -> Ordering
     }
 }
 
-/// What is missing comes last, whichever way the rest goes.
+/// Compares optional numbers. Missing values sort last in both directions.
 fn compare_optional(a: Option<f64>, b: Option<f64>, descending: bool) -> Ordering {
     match (a, b) {
         (Some(a), Some(b)) if descending => b.total_cmp(&a),
@@ -175,7 +177,7 @@ fn compare_optional(a: Option<f64>, b: Option<f64>, descending: bool) -> Orderin
     }
 }
 
-/// How much a node wants an operator; a removed one least of all.
+/// Ranks how urgently a node needs attention. Higher is more urgent, and removed nodes rank lowest.
 #[must_use]
 pub fn severity(node: &Node) -> u8 {
     match (node.state, rollout::apply_status(node)) {
@@ -189,14 +191,14 @@ pub fn severity(node: &Node) -> u8 {
     }
 }
 
-/// Share of requests that failed. Without a request there is no share.
+/// Returns the fraction of requests that failed, or `None` if there were no requests.
 #[must_use]
 pub fn error_ratio(node: &Node) -> Option<f64> {
     let requests = node.requests_per_s.filter(|r| *r > 0.0)?;
     Some((node.errors_per_s? / requests).clamp(0.0, 1.0))
 }
 
-/// When a node took its state, and why, where it was removed: `12 Nov, 09:14, stopped by its operator`.
+/// Appends the node's removal reason, if any, to a formatted time: `12 Nov, 09:14, stopped by its operator`.
 #[must_use]
 pub fn with_removal_reason(node: &Node, when: String) -> String {
     match &node.removal_reason {
@@ -205,7 +207,7 @@ pub fn with_removal_reason(node: &Node, when: String) -> String {
     }
 }
 
-/// A node's labels as they are written: `zone=ams`.
+/// Formats each of a node's labels like `zone=ams`.
 #[must_use]
 pub fn labels(node: &Node) -> Vec<String> {
     node.labels
@@ -227,14 +229,14 @@ pub fn label_keys(nodes: &[Node]) -> Vec<String> {
     keys
 }
 
-/// How many have not left the fleet.
+/// Counts the nodes that have not been removed from the fleet.
 #[must_use]
 pub fn count_members(nodes: &[Node]) -> usize {
     let count_members = |n: &&Node| n.state != NodeState::Removed;
     nodes.iter().filter(count_members).count()
 }
 
-/// Milliseconds that are left of the shortest lease of those that hold a seat.
+/// Returns the shortest remaining lease among the nodes that hold a seat, in milliseconds.
 #[must_use]
 pub fn shortest_lease(nodes: &[Node], now_ms: i64) -> Option<i64> {
     let seated = nodes.iter().filter(|n| n.holds_seat);
@@ -242,22 +244,22 @@ pub fn shortest_lease(nodes: &[Node], now_ms: i64) -> Option<i64> {
     leases.map(|at| at - now_ms).min()
 }
 
-/// The row above the rows.
+/// The values of the totals row at the top of the node table.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FleetTotals {
-    /// Not removed.
+    /// The number of nodes that have not been removed.
     pub total: usize,
-    /// With a figure of this moment.
+    /// The number of nodes that currently report a request rate.
     pub reporting: usize,
     pub requests_per_s: Option<f64>,
     pub error_ratio: Option<f64>,
     pub cpu_percent: Option<f64>,
     pub memory_bytes: Option<u64>,
-    /// Milliseconds of the shortest lease.
+    /// The time left on the shortest lease.
     pub lease_left_ms: Option<i64>,
 }
 
-/// Adds up what can be added; the percentiles of the fleet come from merged sketches, not from here.
+/// Aggregates the nodes' metrics. Percentiles cannot be added up, so the fleet's come from merged sketches instead.
 #[must_use]
 pub fn totals(nodes: &[Node], now_ms: i64) -> FleetTotals {
     let members: Vec<&Node> = nodes
@@ -283,7 +285,8 @@ pub fn totals(nodes: &[Node], now_ms: i64) -> FleetTotals {
     }
 }
 
-/// What makes a machine with a join token a node. Settings that it has already stay: a gateway may have run there alone.
+/// Returns the shell command that makes a machine with a join token join the fleet. It appends to the settings file, because a
+/// standalone gateway may already be configured there.
 #[must_use]
 pub fn join_command(managers: Option<&[Manager]>) -> String {
     let first = managers.and_then(|m| m.first());
@@ -293,7 +296,7 @@ pub fn join_command(managers: Option<&[Manager]>) -> String {
     )
 }
 
-/// First and one past the last row to draw, with some more on both sides.
+/// Returns the half-open range of rows to render: the visible ones and a few more on each side.
 #[must_use]
 pub fn visible_range(scroll_px: f64, height_px: f64, row_px: f64, rows: usize) -> (usize, usize) {
     const OVERSCAN_ROWS: usize = 12;

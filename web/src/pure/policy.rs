@@ -1,24 +1,25 @@
-//! A fleet's rollout policy as a form, and what a publication will do under it.
+//! Converts a fleet's rollout policy to and from a form, and describes a rollout under it.
 //!
-//! The answer of `GET .../policy` is read as plain JSON: a form holds texts anyway, and the browser is spared four parsers.
+//! The response of `GET .../policy` is read as untyped JSON. A form contains only strings anyway, and this saves four
+//! deserialisers in the binary.
 
 use krakend_api::Freeze;
 use serde_json::Value;
 
 use super::format;
 
-/// Batches whose sizes a sentence names.
+/// The maximum number of batch sizes that the preview lists.
 const MAX_LISTED_BATCHES: usize = 5;
 
-/// One value of a policy.
+/// One field of the policy form.
 #[derive(Clone, Copy, Debug)]
 pub struct PolicyField {
-    /// Its name in the API.
+    /// The field's name in the API.
     pub key: &'static str,
     pub label: &'static str,
-    /// Examples, for what is typed.
+    /// Example values, shown as the placeholder of a text input.
     pub hint: &'static str,
-    /// Values and their words, for what is chosen.
+    /// The (value, label) options of a drop-down. Empty for a text input.
     pub choices: &'static [(&'static str, &'static str)],
 }
 
@@ -31,7 +32,7 @@ const fn text_field(key: &'static str, label: &'static str, hint: &'static str) 
     }
 }
 
-/// All of them, in the order of the form.
+/// All fields, in the order of the form.
 pub const FIELDS: [PolicyField; 8] = [
     text_field("canary", "Canary", "e.g. 2, 5% or each:zone"),
     text_field("batches", "Batches", "e.g. 10%,50% or each:1"),
@@ -52,7 +53,8 @@ pub const FIELDS: [PolicyField; 8] = [
     },
 ];
 
-/// What the form holds: `none`, `recommended` or `own`, and a text for each of [`FIELDS`], empty for the default.
+/// Extracts the form's values: the policy kind (`none`, `recommended` or `own`), and a text for each of [`FIELDS`] that is empty
+/// for the default.
 #[must_use]
 pub fn form_values(response: &Value) -> (&'static str, Vec<String>) {
     let policy = &response["policy"];
@@ -69,10 +71,10 @@ pub fn form_values(response: &Value) -> (&'static str, Vec<String>) {
     (kind, FIELDS.iter().map(text).collect())
 }
 
-/// The body that sets what the form holds.
+/// Builds the request body from the form's values.
 ///
 /// # Errors
-/// Seconds that are no number. The managers judge the rest.
+/// A number of seconds is not a whole number. The managers validate everything else.
 pub fn request_body(kind: &str, texts: &[String]) -> Result<String, String> {
     let mut policy = serde_json::Map::new();
     policy.insert("recommended".to_owned(), (kind == "recommended").into());
@@ -94,7 +96,8 @@ pub fn request_body(kind: &str, texts: &[String]) -> Result<String, String> {
     Ok(Value::Object(policy).to_string())
 }
 
-/// What a rollout would do if it began now, as the part in bold and the rest. Nothing where it goes to all nodes at once.
+/// Describes a rollout that would start now, as a bold lead and the remaining text. Returns `None` if versions go to all nodes at
+/// once.
 #[must_use]
 pub fn preview(response: &Value) -> Option<(String, String)> {
     let (preview, rules) = (&response["preview"], &response["preview"]["rules"]);
@@ -137,7 +140,7 @@ pub fn preview(response: &Value) -> Option<(String, String)> {
     Some((format!("Goes to {nodes} in {steps}{duration_text}."), rest))
 }
 
-/// Who froze the fleet and why, as the part in bold and the rest.
+/// Describes a freeze with its author and reason, as a bold lead and the remaining text.
 #[must_use]
 pub fn freeze_notice(freeze: &Freeze) -> (String, String) {
     let suffix = match freeze.reason.as_str() {

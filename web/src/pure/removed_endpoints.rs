@@ -1,14 +1,15 @@
-//! What an endpoint still serves that a configuration removes.
+//! Reports the recent traffic of the endpoints that a new configuration removes.
 
 use krakend_api::{ChangeKind, ConfigurationChange, ConfigurationDiff, Statistics};
 
 use super::format;
 use super::sort::SortExt;
 
-/// Endpoints that a question names; the rest is counted.
+/// The maximum number of endpoints that the warning names. The others are only counted.
 const MAX_LISTED_ENDPOINTS: usize = 5;
 
-/// Requests to a removed endpoint; nothing for other changes, and where its own are not told apart from others'.
+/// Returns the number of requests to a removed endpoint. Returns `None` for other changes, or if its requests may be aggregated
+/// with those of other endpoints.
 #[must_use]
 pub fn request_count(change: &ConfigurationChange, statistics: &Statistics) -> Option<u64> {
     let endpoint = change.endpoint.as_ref()?;
@@ -25,8 +26,8 @@ pub fn request_count(change: &ConfigurationChange, statistics: &Statistics) -> O
     }
 }
 
-/// What a configuration takes away, for the question before it is published: how many endpoints, and the most used by their names with
-/// their requests of the last day, where those are known. Nothing where none goes.
+/// Builds the warning for the publish confirmation: the number of removed endpoints, and the busiest ones with their requests in
+/// the last day, if known. Returns `None` if no endpoint is removed.
 #[must_use]
 pub fn warning(
     diff: &ConfigurationDiff,

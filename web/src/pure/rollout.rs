@@ -1,24 +1,24 @@
-//! How far the nodes are with the newest version.
+//! Computes the nodes' progress in applying the newest version.
 
 use krakend_api::{Node, NodeState, RolloutProgress};
 
 use super::format;
 use super::sort::SortExt;
 
-/// What a node does about the version that it should run.
+/// A node's status in applying its desired version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ApplyStatus {
-    /// There is nothing to run yet.
+    /// The node has no desired version yet.
     None,
     Applied,
     Applying,
-    /// Cannot be told while the node is silent.
+    /// The node cannot receive the version, because it is not active.
     Pending,
     Refused,
 }
 
 impl ApplyStatus {
-    /// The word beside the mark.
+    /// Returns the label next to the status mark.
     #[must_use]
     pub fn label(self) -> &'static str {
         match self {
@@ -31,7 +31,7 @@ impl ApplyStatus {
     }
 }
 
-/// Where `node` stands with its desired version.
+/// Returns the status of `node` in applying its desired version.
 #[must_use]
 pub fn apply_status(node: &Node) -> ApplyStatus {
     match node.desired_version {
@@ -43,7 +43,7 @@ pub fn apply_status(node: &Node) -> ApplyStatus {
     }
 }
 
-/// `v42`, `to v42`, or nothing.
+/// Formats a node's version as `v42`, as `to v42` while it is being applied, or as `no version`.
 #[must_use]
 pub fn version_text(node: &Node) -> String {
     match (
@@ -57,13 +57,13 @@ pub fn version_text(node: &Node) -> String {
     }
 }
 
-/// The nodes that a publication goes to, as the managers count them.
+/// Returns the nodes that a new version is sent to. This matches how the managers count them.
 pub fn target_nodes(nodes: &[Node]) -> impl Iterator<Item = &Node> {
     let is_target = |n: &&Node| matches!(n.state, NodeState::Active | NodeState::Unreachable);
     nodes.iter().filter(is_target)
 }
 
-/// How many run a version, and of how many.
+/// Returns the number of target nodes that run `version`, and the total number of target nodes.
 #[must_use]
 pub fn count_on_version(nodes: &[Node], version: u64) -> (u32, u32) {
     let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
@@ -71,7 +71,8 @@ pub fn count_on_version(nodes: &[Node], version: u64) -> (u32, u32) {
     (count(running.count()), count(target_nodes(nodes).count()))
 }
 
-/// How far the nodes are with the newest version by now. `told` is what a manager said of it, which may be seconds old.
+/// Computes the current progress of `version` from the node list. `reported` is the progress according to a manager, which may be
+/// seconds old.
 #[must_use]
 pub fn progress(nodes: &[Node], version: u64, reported: &RolloutProgress) -> RolloutProgress {
     let (applied, total) = count_on_version(nodes, version);
@@ -94,14 +95,14 @@ pub fn is_running(progress: &RolloutProgress) -> bool {
     progress.total > 0 && progress.applied + progress.refused < progress.total
 }
 
-/// `7 of 12 applied`.
+/// Formats progress as `7 of 12 applied`.
 #[must_use]
 pub fn progress_text(progress: &RolloutProgress) -> String {
     let applied = format::n_of_m(progress.applied.into(), progress.total.into());
     applied + " applied"
 }
 
-/// `7 of 12 applied, 4 pending, 1 refused`.
+/// Formats progress as `7 of 12 applied, 4 pending, 1 refused`.
 #[must_use]
 pub fn detailed_progress_text(progress: &RolloutProgress) -> String {
     let mut text = progress_text(progress);
@@ -113,8 +114,8 @@ pub fn detailed_progress_text(progress: &RolloutProgress) -> String {
     text
 }
 
-/// What the nodes do that run a version, and what the others do: the share of their requests that failed, from 0 to 1, and the highest
-/// p99 of one in milliseconds. Nothing while only one side has traffic.
+/// Returns the error ratio (0 to 1) and the highest p99 in milliseconds, first for the nodes that run `version` and then for the
+/// others. Returns `None` unless both groups have traffic.
 #[must_use]
 pub fn compare_metrics(nodes: &[Node], version: u64) -> Option<[(f64, f64); 2]> {
     let side = |on_version: bool| {
@@ -131,7 +132,7 @@ pub fn compare_metrics(nodes: &[Node], version: u64) -> Option<[(f64, f64); 2]> 
     Some([side(true)?, side(false)?])
 }
 
-/// Nodes with trouble first, then by name.
+/// Sorts unhealthy nodes first, then by name.
 pub fn sort_unhealthy_first(nodes: &mut [Node]) {
     nodes.order_by(|a, b| rank(a).cmp(&rank(b)).then_with(|| a.name.cmp(&b.name)));
 }
@@ -213,7 +214,7 @@ pub(crate) mod tests {
         assert_eq!(version_text(&behind), "v1");
         behind.refusal = Some("port in use".to_owned());
         assert_eq!(apply_status(&behind), ApplyStatus::Refused);
-        // What it refused before says nothing of what it runs.
+        // An earlier refusal is irrelevant once the node runs the desired version.
         behind.applied_version = Some(2);
         assert_eq!(apply_status(&behind), ApplyStatus::Applied);
     }

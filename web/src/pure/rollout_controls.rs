@@ -1,22 +1,22 @@
-//! What people can do to a rollout, in words.
+//! The button labels and confirmation texts for the actions that control a rollout.
 
 use krakend_api::{RolloutAction, RolloutChange, RolloutPhase, RolloutSummary};
 
 use super::{config_status, format, rollout_view};
 
-/// One button.
+/// The texts of the button for one rollout action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RolloutControl {
-    /// The end of its address.
+    /// The last segment of the action's API path.
     pub verb: &'static str,
     pub label: &'static str,
-    /// What is said afterwards.
+    /// The toast message after the action has succeeded.
     pub success_message: String,
-    /// Title, consequence and the rest of the question before it. What is harmless has none.
+    /// The title, bold consequence and remaining text of the confirmation dialog. Harmless actions have none.
     pub confirmation: Option<[String; 3]>,
 }
 
-/// The words of an action that a rollout offers.
+/// Returns the texts for one of the rollout's available actions.
 #[must_use]
 pub fn for_action(rollout: &RolloutSummary, action: RolloutAction) -> RolloutControl {
     let subject = config_status::subject(rollout);
@@ -25,7 +25,7 @@ pub fn for_action(rollout: &RolloutSummary, action: RolloutAction) -> RolloutCon
     let finding = rollout.reason.as_ref().filter(|it| it.kind != "paused");
     let finding = finding.map(|it| rollout_view::as_sentence(&it.message));
     let (verb, label, past_tense, prompt) = match action {
-        // What a backend paused would go on by itself.
+        // A rollout that paused because of a backend would resume automatically, so the user can pause it explicitly.
         RolloutAction::Pause if rollout.phase == RolloutPhase::Paused => {
             ("pause", "Keep paused", "Paused", None)
         }

@@ -1,4 +1,5 @@
-//! The track of a staged rollout: its columns and rows, and new against old. Bounded, whatever the fleet's size.
+//! The view model of a staged rollout: batch columns, node rows, and the comparison of new and old. Its size is bounded for a
+//! fleet of any size.
 
 use krakend_api::{
     ComparedSide, NodeState, RolloutBatch, RolloutChange, RolloutNode, RolloutPhase, RolloutStep,
@@ -9,17 +10,19 @@ use serde::Deserialize;
 use super::event::StatusMark;
 use super::{clock, format, status_label};
 
-/// More batches than these are folded around the one at work.
+/// With more batches than this, those before and after the current one are collapsed.
 const MAX_COLUMNS: usize = 8;
 const MAX_ROWS: usize = 6;
 const MAX_ENDPOINTS: usize = 3;
-/// An endpoint is told where a share of its answers differs by this much, or its p99 by this factor and these milliseconds.
+/// An endpoint is listed if one of its failure ratios differs by this much, or if its p99 is higher by both the factor and the
+/// milliseconds in `MIN_SLOWDOWN`.
 const MIN_RATIO_DIFFERENCE: f64 = 0.01;
 const MIN_SLOWDOWN: (f64, f64) = (1.3, 20.0);
-/// A difference of fewer answers is chance.
+/// A difference of fewer responses than this is treated as noise.
 const MIN_RESPONSE_DIFFERENCE: f64 = 4.0;
 
-/// What the track needs of a `StagedRollout` besides its summary. Reading a flattened type would cost the browser a second parser.
+/// The fields of a `StagedRollout` that the view needs in addition to its summary. Deserialising the flattened type itself would
+/// add a second parser to the binary.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 pub struct RolloutPlan {
     pub rules: RolloutPlanRules,
@@ -29,26 +32,26 @@ pub struct RolloutPlan {
     pub batches: Vec<RolloutBatch>,
 }
 
-/// The same of its rules.
+/// The fields of the rollout's rules that the view needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct RolloutPlanRules {
     pub has_canary: bool,
     pub max_unavailable: u32,
 }
 
-/// One batch, or several that are folded.
+/// The column for one batch, or for several collapsed batches.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BatchColumn {
     pub title: String,
     pub note: String,
-    /// Share of its nodes that have the change, from 0 to 1.
+    /// The fraction of the column's nodes that have applied the change, from 0 to 1.
     pub done: f64,
     pub rows: Vec<BatchNodeRow>,
-    /// The nodes that have no row, counted; empty where all have one.
+    /// A summary of the nodes that have no row. Empty if all nodes have one.
     pub more: String,
 }
 
-/// One node.
+/// The row of one node in a batch column.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BatchNodeRow {
     pub id: String,
@@ -59,15 +62,15 @@ pub struct BatchNodeRow {
     pub refusal: Option<String>,
 }
 
-/// New against old, of all requests or of one endpoint.
+/// A comparison of the new and the old side, for all requests or for one endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ComparisonLine {
     pub title: String,
-    /// What is measured, its value on the new side, and the rest of the phrase.
+    /// For each metric: its name, its value on the new side, and the rest of the phrase with the old value.
     pub metrics: Vec<[String; 3]>,
 }
 
-/// Trouble first.
+/// The status mark and label of each step, in display order with problems first.
 const STEP_LABELS: [(RolloutStep, StatusMark, &str); 8] = [
     (RolloutStep::Refused, StatusMark::Refused, "refused"),
     (RolloutStep::Held, StatusMark::Held, "held"),
@@ -87,7 +90,8 @@ const STEP_LABELS: [(RolloutStep, StatusMark, &str); 8] = [
     (RolloutStep::Applied, StatusMark::Applied, "applied"),
 ];
 
-/// Mark and word of a step. Nothing is pending in a rollout that goes no further.
+/// Returns the status mark and label of a step. Pending nodes are labelled "untouched" once the rollout will not advance any
+/// more.
 fn step_label(step: RolloutStep, phase: RolloutPhase) -> (StatusMark, &'static str) {
     let found = STEP_LABELS.iter().find(|it| it.0 == step);
     let ended = phase.is_over() || phase == RolloutPhase::RollingBack;
@@ -98,7 +102,7 @@ fn step_label(step: RolloutStep, phase: RolloutPhase) -> (StatusMark, &'static s
     }
 }
 
-/// `7 applied, 2 applying, 1 held`.
+/// Formats the number of nodes at each step: `7 applied, 2 applying, 1 held`.
 fn format_step_counts(nodes: &[&RolloutNode], phase: RolloutPhase) -> String {
     let mut parts = Vec::new();
     for (step, ..) in STEP_LABELS.iter().rev() {
@@ -118,7 +122,7 @@ fn nodes(batches: &[RolloutBatch]) -> Vec<&RolloutNode> {
     batches.iter().flat_map(|batch| &batch.nodes).collect()
 }
 
-/// A manager's message as a sentence. One that begins with a version or a node's name keeps its spelling.
+/// Formats a manager's message as a sentence. A leading version or node name is not capitalised.
 #[must_use]
 pub fn as_sentence(message: &str) -> String {
     let text = message.trim_end_matches('.').to_owned() + ".";
@@ -129,7 +133,7 @@ pub fn as_sentence(message: &str) -> String {
     }
 }
 
-/// How long it has run, or took.
+/// Formats how long the rollout has been running, or how long it took.
 #[must_use]
 pub fn elapsed_text(rollout: &RolloutSummary, now_ms: i64) -> String {
     let started = clock::parse(&rollout.started_at).unwrap_or(now_ms);
@@ -140,13 +144,13 @@ pub fn elapsed_text(rollout: &RolloutSummary, now_ms: i64) -> String {
 }
 
 impl RolloutPlan {
-    /// All nodes by their steps.
+    /// Formats the number of nodes at each step, across all batches.
     #[must_use]
     pub fn counts(&self, phase: RolloutPhase) -> String {
         format_step_counts(&nodes(&self.batches), phase)
     }
 
-    /// A column a batch. Of many, the first and the one at work keep theirs.
+    /// Returns a column for each batch. If there are too many, all but the first and the current batch are collapsed.
     #[must_use]
     pub fn columns(&self, phase: RolloutPhase, now_ms: i64) -> Vec<BatchColumn> {
         let (all, current) = (self.batches.len(), self.batch as usize);
@@ -276,14 +280,14 @@ fn row(node: &RolloutNode, phase: RolloutPhase, now_ms: i64) -> BatchNodeRow {
     }
 }
 
-/// Errors, 4xx and rejections as shares; nothing without a request.
+/// Returns the ratios of errors, 4xx responses and rejections. They are NaN if there were no requests.
 fn failure_ratios(side: &ComparedSide) -> [f64; 3] {
     [side.errors, side.client_errors, side.rejections].map(|n| n as f64 / side.requests as f64)
 }
 
 fn differs(new: &ComparedSide, old: &ComparedSide) -> bool {
     let (a, b) = (failure_ratios(new), failure_ratios(old));
-    // An endpoint that only the new side has is held against no failures.
+    // An endpoint that exists only on the new side is compared with a failure ratio of zero.
     let threshold = MIN_RATIO_DIFFERENCE.max(MIN_RESPONSE_DIFFERENCE / new.requests as f64);
     let differs_at = |index: usize| (a[index] - b[index].max(0.0)).abs() >= threshold;
     let p99 = new.p99_ms.zip(old.p99_ms);
@@ -302,7 +306,7 @@ fn metrics(new: &ComparedSide, old: &ComparedSide) -> Vec<(&'static str, String,
         return out;
     }
     for (index, name) in ["errors", "4xx", "401, 403, 429"].into_iter().enumerate() {
-        // Rejections are among the 4xx. They matter where they vanish.
+        // Rejections are included in the 4xx count. Show them separately only if the new side has fewer of them.
         if index < 2 || b[index] - a[index] >= MIN_RATIO_DIFFERENCE {
             out.push((name, format_ratio(a[index]), format_ratio(b[index])));
         }

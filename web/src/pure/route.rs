@@ -1,14 +1,14 @@
-//! Which page an address names, and the address of a page.
+//! Parses URLs into routes, and builds URLs.
 
 /// A page of the dashboard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PageRoute {
     Overview,
     Nodes,
-    /// By id.
+    /// The page of the node with this id.
     Node(String),
     Traffic,
-    /// The versions; the newest unless one is named.
+    /// The versions page, with the selected version number. `None` selects the newest.
     Versions(Option<u64>),
     Editor,
     Drift,
@@ -16,11 +16,11 @@ pub enum PageRoute {
     Licence,
     Events,
     Tokens,
-    /// An address that names nothing.
+    /// The URL matches no page.
     Unknown,
 }
 
-/// Entry of the side that a page belongs to.
+/// The sidebar entry that a page belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NavSection {
     Overview,
@@ -34,7 +34,7 @@ pub enum NavSection {
 }
 
 impl NavSection {
-    /// All, in the order of the side.
+    /// All sections, in sidebar order.
     pub const ALL: [Self; 8] = [
         Self::Overview,
         Self::Nodes,
@@ -46,7 +46,7 @@ impl NavSection {
         Self::Tokens,
     ];
 
-    /// Address of its first page.
+    /// Returns the path of the section's main page.
     #[must_use]
     pub fn path(self) -> &'static str {
         match self {
@@ -61,7 +61,7 @@ impl NavSection {
         }
     }
 
-    /// The word in the side.
+    /// Returns the section's label in the sidebar.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -76,7 +76,7 @@ impl NavSection {
         }
     }
 
-    /// The letter that opens it after `g`.
+    /// Returns the key that opens the section when it is pressed after `g`.
     #[must_use]
     pub fn shortcut_key(self) -> char {
         match self {
@@ -92,7 +92,7 @@ impl NavSection {
     }
 }
 
-/// Path and query of the page.
+/// A parsed dashboard URL: the route and the query parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PageLocation {
     pub page: PageRoute,
@@ -100,7 +100,7 @@ pub struct PageLocation {
 }
 
 impl PageLocation {
-    /// Reads `/nodes?state=down`.
+    /// Parses a URL such as `/nodes?state=down`.
     #[must_use]
     pub fn parse(url: &str) -> Self {
         let url = url.split('#').next().unwrap_or_default();
@@ -117,14 +117,14 @@ impl PageLocation {
         }
     }
 
-    /// A value of the query; empty counts as absent.
+    /// Returns a query parameter. An empty value counts as absent.
     #[must_use]
     pub fn get(&self, key: &str) -> Option<&str> {
         let found = self.query.iter().find(|(k, _)| k == key);
         found.map(|(_, v)| v.as_str()).filter(|v| !v.is_empty())
     }
 
-    /// Where the page belongs.
+    /// Returns the sidebar section that the page belongs to.
     #[must_use]
     pub fn section(&self) -> Option<NavSection> {
         Some(match self.page {
@@ -142,7 +142,8 @@ impl PageLocation {
         })
     }
 
-    /// The same page of another fleet. Nodes and versions are one fleet's, so where the page is of one, the list takes its place.
+    /// Returns the URL of the same page for another fleet. A node or version belongs to one fleet, so its page is replaced by the
+    /// corresponding list.
     #[must_use]
     pub fn url_for_fleet(&self, path: &str, fleet: &str) -> String {
         let (path, query) = match (&self.page, self.section()) {
@@ -179,7 +180,7 @@ fn parse_path(path: &str) -> PageRoute {
     }
 }
 
-/// Per-cent encoding for a value of a query.
+/// Percent-encodes a query value.
 #[must_use]
 pub fn encode(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
@@ -215,7 +216,7 @@ fn decode(text: &str) -> String {
     String::from_utf8_lossy(&out).into_owned()
 }
 
-/// `path?a=b`, without the pairs that are empty.
+/// Builds a URL such as `path?a=b`, and omits parameters with empty values.
 #[must_use]
 pub fn build_url(path: &str, query: &[(&str, &str)]) -> String {
     let pairs: Vec<String> = query
@@ -230,7 +231,7 @@ pub fn build_url(path: &str, query: &[(&str, &str)]) -> String {
     }
 }
 
-/// An address that says which fleet it shows, so that whoever gets it sees the same; one that names a fleet stays.
+/// Adds `fleet` to the URL's query, so that a shared link shows the same fleet. A URL that already names a fleet is unchanged.
 #[must_use]
 pub fn with_fleet(url: &str, fleet: &str) -> String {
     if fleet.is_empty() || PageLocation::parse(url).get("fleet").is_some() {
@@ -240,7 +241,7 @@ pub fn with_fleet(url: &str, fleet: &str) -> String {
     format!("{url}{separator}fleet={}", encode(fleet))
 }
 
-/// [`address`] with a query of which some parts are changed.
+/// Like [`build_url`], with `params` overriding the same keys in `query`.
 #[must_use]
 pub fn with_params(path: &str, query: &[(String, String)], params: &[(&str, &str)]) -> String {
     let old = query

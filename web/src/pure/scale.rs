@@ -1,14 +1,14 @@
-//! Axes: which values get a grid line, and where they lie.
+//! Chart axes: chooses tick values and maps values to pixels.
 
 use super::clock::TimeZone;
 
-/// Ticks from zero to the first round value at or above `max`, three to five of them.
+/// Returns three to five ticks, from zero to the first round value at or above `max`.
 #[must_use]
 pub fn linear_ticks(max: f64) -> Vec<f64> {
     let max = if max.is_finite() && max > 0.0 {
         max
     } else {
-        // Whole numbers: most of what may be nothing is counted.
+        // Use whole-number ticks for an empty chart, because most series that can be all zero are counts.
         3.0
     };
     let raw = max / 3.0;
@@ -24,13 +24,13 @@ pub fn linear_ticks(max: f64) -> Vec<f64> {
 
 /// The exponent of the largest power of ten that is not above `value`.
 fn decade(value: f64) -> i32 {
-    // A thousand has a logarithm a little below 3.
+    // The epsilon corrects floating-point error, which can put the logarithm of 1000 slightly below 3.
     (value.log10() + 1e-9).floor() as i32
 }
 
 const MIB: f64 = 1024.0 * 1024.0;
 
-/// [`linear_ticks`] that are round in the unit in which they are written.
+/// Like [`linear_ticks`], but the ticks are round numbers in their byte unit.
 #[must_use]
 pub fn byte_ticks(max: f64) -> Vec<f64> {
     let unit = byte_unit(max).0;
@@ -40,7 +40,7 @@ pub fn byte_ticks(max: f64) -> Vec<f64> {
         .collect()
 }
 
-/// `40 KiB`, `1.5 MiB`, `2 GiB`.
+/// Formats a byte tick: `40 KiB`, `1.5 MiB`, `2 GiB`.
 #[must_use]
 pub fn byte_label(value: f64) -> String {
     let (unit, name) = byte_unit(value);
@@ -50,14 +50,15 @@ pub fn byte_label(value: f64) -> String {
 fn byte_unit(value: f64) -> (f64, &'static str) {
     match value {
         v if v >= 1024.0 * MIB => (1024.0 * MIB, " GiB"),
-        // A tick below the first whole one is still a round part of it.
+        // Switch units at a tenth of the unit, so that a tick such as 0.2 MiB stays a round number.
         v if v >= 0.1 * MIB => (MIB, " MiB"),
         v if v >= 102.4 => (1024.0, " KiB"),
         _ => (1.0, ""),
     }
 }
 
-/// Powers of ten from below `min` to the last one under `max`, at least two; where there are no more, with their threefolds.
+/// Returns at least two powers of ten, from the one below `min` to the last one below `max`. If there are only two, adds ticks at
+/// three times each.
 #[must_use]
 pub fn log_ticks(min: f64, max: f64) -> Vec<f64> {
     let low = decade(min.max(0.1));
@@ -94,7 +95,7 @@ pub fn tick_label(value: f64, shorten: bool) -> String {
 
 const DAY_MS: i64 = 86_400_000;
 
-/// Times at minutes, hours or days that are round in a zone, between `from` and `to`, at most `wanted` or one more.
+/// Returns ticks between `from` and `to` at round minutes, hours or days in `zone`. There may be one more than `max_ticks`.
 #[must_use]
 pub fn time_ticks(from: i64, to: i64, max_ticks: usize, zone: TimeZone) -> Vec<i64> {
     const STEPS_MIN: [i64; 12] = [1, 2, 5, 10, 15, 30, 60, 120, 180, 240, 360, 720];
@@ -113,14 +114,14 @@ pub fn time_ticks(from: i64, to: i64, max_ticks: usize, zone: TimeZone) -> Vec<i
         if at > to {
             return out;
         }
-        // Clocks that are put forward leave some out.
+        // Skip duplicates, which occur when daylight saving time skips an hour.
         if out.last().is_none_or(|last| *last < at) {
             out.push(at);
         }
     }
 }
 
-/// How a tick of [`time_ticks`] is written: the day where one begins and the axis has several, else hours and minutes.
+/// Formats a tick of [`time_ticks`]: as a date if it is midnight and the axis spans several days, otherwise as hours and minutes.
 #[must_use]
 pub fn time_label(at: i64, from: i64, to: i64, zone: TimeZone) -> String {
     if zone.midnight(at) == at && to - from > DAY_MS {
@@ -135,18 +136,18 @@ pub fn time_label(at: i64, from: i64, to: i64, zone: TimeZone) -> String {
 pub struct ChartAxis {
     pub min: f64,
     pub max: f64,
-    /// Pixel of `min`.
+    /// The pixel coordinate of `min`.
     pub from_px: f64,
-    /// Pixel of `max`.
+    /// The pixel coordinate of `max`.
     pub to_px: f64,
     pub logarithmic: bool,
 }
 
 impl ChartAxis {
-    /// Pixel of `value`, held inside the axis.
+    /// Returns the pixel coordinate of `value`, clamped to the axis.
     #[must_use]
     pub fn position(&self, value: f64) -> f64 {
-        // Not `clamp`: its panic writes floats, which is 8 kB of std.
+        // Avoid `clamp`, whose panic message formats floats and adds 8 kB of std to the binary.
         let value = value.max(self.min).min(self.max);
         let fraction = if self.logarithmic {
             (value / self.min).ln() / (self.max / self.min).ln()

@@ -1,4 +1,4 @@
-//! How many seats were taken, by what the events say.
+//! Reconstructs past seat usage from events.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,11 @@ use super::chart::ChartSample;
 use super::clock::{self, TimeZone};
 use super::sort::SortExt;
 
-/// The most seats that were taken on each day of `range`, oldest first; days before the first event are not known.
+/// Returns the maximum number of seats in use on each day of `range`, oldest first. Days before the first event are unknown and
+/// omitted.
 ///
-/// The events (any order) say when a node took its seat and when it gave it back; `taken` is how many have one now, from which the
-/// days are counted back. A seat that is kept for some minutes after a clean stop counts as given back.
+/// The events, in any order, show when each node took and released its seat. The count works backwards from `in_use`, the current
+/// number. A seat that is reserved for a few minutes after a clean shutdown counts as released.
 #[must_use]
 pub fn daily_max(
     events: &[Event],
@@ -53,7 +54,7 @@ pub fn daily_max(
     out
 }
 
-/// When seats were taken (1) or given back (-1), oldest first.
+/// Returns the times at which a seat was taken (1) or released (-1), oldest first.
 fn seat_changes(timed_events: &[(i64, &Event)]) -> Vec<(i64, i64)> {
     let mut seated: BTreeMap<&str, bool> = BTreeMap::new();
     let mut out = Vec::new();
@@ -61,7 +62,7 @@ fn seat_changes(timed_events: &[(i64, &Event)]) -> Vec<(i64, i64)> {
         let Some(id) = event.subject_id.as_deref() else {
             continue;
         };
-        // A node that is heard of for the first time had what its event ends, or lacked what it begins.
+        // For a node's first event, infer from the event's kind whether the node had a seat before.
         let (has_seat, had_seat) = match event.kind {
             EventKind::NodeJoined => (true, false),
             EventKind::NodeActive | EventKind::NodeUnreachable => (true, true),
@@ -112,7 +113,7 @@ mod tests {
         let range = (at("2026-11-01T00:00:00Z"), at("2026-11-15T06:00:00Z"));
         let days = daily_max(&events, 2, range, TimeZone::Utc);
         let values: Vec<_> = days.iter().filter_map(|d| d.value).collect();
-        // 11: b joins; 12: c joins; 14: c leaves at noon, so the day's most is still three.
+        // Node b joins on the 11th and c on the 12th. Node c leaves at noon on the 14th, so that day's maximum is still three.
         assert_eq!(values, [2.0, 3.0, 3.0, 3.0, 2.0]);
         assert_eq!(
             days[0].from,
@@ -124,7 +125,7 @@ mod tests {
         for pair in days.windows(2) {
             assert_eq!(pair[0].to, pair[1].from);
         }
-        // A day begins where the reader is.
+        // Days start at midnight in the user's time zone.
         let local_days = daily_max(&events, 2, range, TimeZone::FixedOffset(330));
         assert_eq!(local_days[1].from, at("2026-11-11T18:30:00Z"));
         assert!(daily_max(&[], 2, range, TimeZone::Utc).is_empty());

@@ -1,4 +1,4 @@
-//! From the API's windows to the lines of the three charts.
+//! Converts the API's statistics windows into the series of the request, error and latency charts.
 
 use krakend_api::{Latency, Statistics, StatisticsPoint, Totals};
 
@@ -6,13 +6,13 @@ use super::chart::{ChartAnnotation, ChartSample, ChartSeries, ChartSpec};
 use super::clock::{self, TimeZone};
 use super::format;
 
-/// Time after a window's end for which late batches are waited for before an open window is drawn.
+/// How long to wait for late batches after the end of a window, before drawing it although it is still open.
 const LATE_BATCH_GRACE_MS: i64 = 15_000;
 
-/// Failed requests and calls beyond this share are marked.
+/// Error ratios of requests and backend calls above this value are highlighted.
 pub const ERROR_RATIO_OBJECTIVE: f64 = 0.01;
 
-/// Figures of this moment, from the stream.
+/// The current metrics, from the event stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct LiveMetrics {
     pub requests_per_s: Option<f64>,
@@ -21,7 +21,7 @@ pub struct LiveMetrics {
 }
 
 impl LiveMetrics {
-    /// Share of requests that failed, from 0 to 1. Without a request there is no share.
+    /// Returns the fraction of requests that failed, or `None` if there were no requests.
     #[must_use]
     pub fn error_ratio(&self) -> Option<f64> {
         let requests = self.requests_per_s.filter(|r| *r > 0.0)?;
@@ -29,11 +29,11 @@ impl LiveMetrics {
     }
 }
 
-/// What the charts are made of.
+/// The data that the traffic charts are built from.
 #[derive(Clone, Copy, Debug)]
 pub struct ChartInputs<'a> {
     pub statistics: Option<&'a Statistics>,
-    /// Absent while the stream is interrupted: then the line ends where data ends.
+    /// The live metrics. `None` while the stream is interrupted, so that the line ends with the last window.
     pub live: Option<LiveMetrics>,
     pub now_ms: i64,
     pub range_s: u32,
@@ -42,7 +42,7 @@ pub struct ChartInputs<'a> {
 }
 
 impl ChartInputs<'_> {
-    /// Requests per second: all, and those answered 4xx or 5xx.
+    /// Charts requests per second: the total, and those with a 4xx or 5xx status.
     #[must_use]
     pub fn requests(&self) -> ChartSpec {
         let all = self.samples(|p| Some(p.requests_per_s), |n| n.requests_per_s);
@@ -63,7 +63,7 @@ impl ChartInputs<'_> {
         )
     }
 
-    /// Requests per second: all, those answered 4xx, those answered 5xx.
+    /// Charts requests per second: the total, 4xx and 5xx as separate series.
     #[must_use]
     pub fn by_status(&self) -> ChartSpec {
         let of = |count: fn(&StatisticsPoint) -> u64| {
@@ -85,7 +85,7 @@ impl ChartInputs<'_> {
         )
     }
 
-    /// Bytes of answers' bodies per second.
+    /// Charts response body bytes per second.
     #[must_use]
     pub fn bytes(&self) -> ChartSpec {
         let from = self.statistics.and_then(bytes_counted_from);
@@ -96,7 +96,7 @@ impl ChartInputs<'_> {
         }
     }
 
-    /// Share of failed requests in per cent.
+    /// Charts the percentage of failed requests.
     #[must_use]
     pub fn errors(&self) -> ChartSpec {
         let share = self.samples(
@@ -109,7 +109,7 @@ impl ChartInputs<'_> {
         }
     }
 
-    /// Four percentiles in milliseconds.
+    /// Charts four latency percentiles, in milliseconds.
     #[must_use]
     pub fn latency(&self) -> ChartSpec {
         let of = |class, label, pick: fn(&Latency) -> Option<f64>| {
@@ -140,7 +140,8 @@ impl ChartInputs<'_> {
         }
     }
 
-    /// Finished windows, then this moment's figure up to now. A window that still fills would show a dip that is none.
+    /// Returns the finished windows, followed by the live value up to now. A window that is still filling is skipped, because it
+    /// would show a false dip.
     fn samples(
         &self,
         point_value: impl Fn(&StatisticsPoint) -> Option<f64>,
@@ -180,15 +181,16 @@ impl ChartInputs<'_> {
     }
 }
 
-/// From where on the windows count bytes: nodes and groups of an older level do not, and their zero is none.
+/// Returns the start of the first window that has a byte count. Nodes and groups at an older feature level do not count bytes, so
+/// their zero means no data.
 fn bytes_counted_from(statistics: &Statistics) -> Option<String> {
     let counted = |p: &&StatisticsPoint| p.totals.bytes_sent > 0;
     let first = statistics.points.iter().find(counted)?;
     Some(first.start.clone())
 }
 
-/// Nothing where it was not counted: before anybody did, and where requests were answered without a byte. (An API whose answers
-/// have no bodies at all reads the same; that is no loss.)
+/// Returns a window's bytes per second, or `None` if bytes were not counted: before counting began, or if there were requests but
+/// no bytes. An API whose responses never have a body looks the same, which is harmless.
 fn sent_per_s(point: &StatisticsPoint, bytes_counted_from: Option<&str>) -> Option<f64> {
     let from = clock::parse(bytes_counted_from?)?;
     let bytes = point.totals.bytes_sent;
@@ -212,20 +214,21 @@ pub fn bytes_per_s(statistics: Option<&Statistics>, now_ms: i64) -> Vec<Option<f
     samples.map(|s| s.value).collect()
 }
 
-/// For how long of the range there was somebody to count, in seconds: rates of a fleet that has just begun are not thinned by the
-/// time before it.
+/// Returns how many seconds of the range have statistics. Dividing by this prevents the time before a new fleet started from
+/// diluting its rates.
 #[must_use]
 pub fn covered_seconds(statistics: &Statistics, now_ms: i64) -> f64 {
     let first = statistics.points.first().map(|p| p.start.as_str());
     let from = clock::parse(first.unwrap_or(&statistics.from)).unwrap_or(now_ms);
-    // One node's endpoints and backends are kept for a shorter time than its totals.
+    // A node's endpoint and backend statistics are retained for a shorter time than its totals.
     let detail_from = statistics.detail.endpoints_from.as_deref();
     let from = from.max(detail_from.and_then(clock::parse).unwrap_or(from));
     let to = clock::parse(&statistics.to).unwrap_or(now_ms).min(now_ms);
     ((to - from) as f64 / 1000.0).max(1.0)
 }
 
-/// How a rate of this moment differs from that of an earlier time, such as `+2.8 %`; nothing where nobody asked then.
+/// Formats the change of the current rate against an earlier period, such as `+2.8 %`. Returns `None` if that period had no
+/// requests.
 #[must_use]
 pub fn rate_change(requests_per_s: f64, earlier: &Statistics) -> Option<String> {
     let counted_ms: u64 = earlier.points.iter().map(|p| p.duration_ms).sum();
@@ -236,7 +239,8 @@ pub fn rate_change(requests_per_s: f64, earlier: &Statistics) -> Option<String> 
     tenths.is_finite().then(|| format!("{sign}{percent} %"))
 }
 
-/// What the charts draw of an answer: requests, or `calls` to the backend that was asked for.
+/// Extracts the data for the charts from a response: the client requests or, if `calls` is true, the calls to the selected
+/// backend.
 #[must_use]
 pub fn chart_statistics(s: &Statistics, calls: bool) -> Statistics {
     let mut out = Statistics {
@@ -268,7 +272,7 @@ pub fn chart_statistics(s: &Statistics, calls: bool) -> Statistics {
     out
 }
 
-/// Bytes of the whole range, where they are counted.
+/// Returns the bytes sent during the whole range, or `None` if they were not counted.
 #[must_use]
 pub fn bytes_sent(statistics: &Statistics) -> Option<u64> {
     let bytes = statistics.totals.bytes_sent;

@@ -1,8 +1,9 @@
-//! What a key means: `/` search, `g` and a letter, `j` `k` Enter, `[` `]`, `?`, Esc.
+//! Maps keys to actions: `/` searches, `g` and a letter open a page, `j` and `k` move between rows, `[` and `]` change the time
+//! range, `?` shows help, and Esc closes.
 
 use super::route::NavSection;
 
-/// What to do.
+/// The action that a keyboard shortcut triggers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShortcutAction {
     Search,
@@ -15,14 +16,14 @@ pub enum ShortcutAction {
     Close,
 }
 
-/// Remembers `g` for the key after it.
+/// Turns key presses into actions, and tracks the `g` prefix of two-key shortcuts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShortcutParser {
     g_pending: bool,
 }
 
 impl ShortcutParser {
-    /// Takes a key as the browser names it; `typing` while a field has the focus.
+    /// Handles a key, named as in `KeyboardEvent.key`. `typing` is true while an input field has the focus.
     pub fn press(&mut self, key: &str, typing: bool) -> Option<ShortcutAction> {
         let after_g = std::mem::take(&mut self.g_pending);
         if key == "Escape" {

@@ -1,13 +1,14 @@
-//! Sorting. The standard library's is compiled anew for each place that sorts, which a browser would have to load thirty times.
+//! Sorting with a small code size. The standard library's sort is monomorphised for each call site, so the browser would have to
+//! download about thirty copies.
 
 use std::cmp::Ordering;
 
-/// Stable sorts that share their code.
+/// Stable sorts that share one non-generic implementation.
 pub trait SortExt<T> {
-    /// As `sort_by`.
+    /// Sorts like `slice::sort_by`.
     fn order_by(&mut self, compare: impl Fn(&T, &T) -> Ordering);
 
-    /// As `sort_by_key`.
+    /// Sorts like `slice::sort_by_key`.
     fn order_by_key<K: Ord>(&mut self, key: impl Fn(&T) -> K) {
         self.order_by(|a, b| key(a).cmp(&key(b)));
     }
@@ -21,7 +22,7 @@ impl<T> SortExt<T> for [T] {
     }
 }
 
-/// The exchanges of positions that put a list in order.
+/// Returns the sequence of swaps that sorts a list of `len` elements.
 #[inline(never)]
 fn swaps(len: usize, compare: &dyn Fn(usize, usize) -> Ordering) -> Vec<(usize, usize)> {
     let mut from: Vec<usize> = (0..len).collect();

@@ -1,8 +1,8 @@
-//! Rows that stay where they are while somebody reads them.
+//! Keeps table rows from being reordered while the user reads them.
 
 use std::collections::BTreeSet;
 
-/// Rows by their keys, in an order that holds.
+/// The keys of a table's rows, in an order that is stable across updates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StableRowOrder<K, A, S> {
     pub rows: Vec<K>,
@@ -11,8 +11,9 @@ pub struct StableRowOrder<K, A, S> {
 }
 
 impl<K: Clone + Ord, A: PartialEq, S: PartialEq> StableRowOrder<K, A, S> {
-    /// The rows after `before`. What the reader `asked` for, a filter or an order, holds at once. States that change sort the rows
-    /// again as soon as nobody is `busy` with them; figures never do. Until then rows stay, and new ones come last.
+    /// Computes the order that follows `previous`. A change of the user's `criteria` (filter or sort order) applies immediately.
+    /// A change of `states` re-sorts the rows once the user is no longer `busy` with them, and changed metrics alone never do.
+    /// Until then, rows keep their positions and new ones are appended.
     #[must_use]
     pub fn next(previous: Option<&Self>, sorted: Vec<K>, criteria: A, states: S, busy: bool) -> Self
     where

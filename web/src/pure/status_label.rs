@@ -1,11 +1,11 @@
-//! What a state is called, and the mark beside it: the same on every page.
+//! The labels and status marks of node and manager states, so that they are the same on every page.
 
 use krakend_api::{ManagerRole, Node, NodeState};
 
 use super::event::StatusMark;
 use super::rollout::ApplyStatus;
 
-/// Mark and word of a node: its state, or what is more urgent about it.
+/// Returns the status mark and label of a node: its state, or a more urgent condition such as a duplicate id.
 #[must_use]
 pub fn for_node(node: &Node) -> (StatusMark, &'static str) {
     match node.state {
@@ -18,7 +18,7 @@ pub fn for_node(node: &Node) -> (StatusMark, &'static str) {
     }
 }
 
-/// Mark and word of a node's state.
+/// Returns the status mark and label of a node state.
 #[must_use]
 pub fn for_node_state(state: NodeState) -> (StatusMark, &'static str) {
     match state {
@@ -29,7 +29,7 @@ pub fn for_node_state(state: NodeState) -> (StatusMark, &'static str) {
     }
 }
 
-/// Mark and word of a manager's role.
+/// Returns the status mark and label of a manager's role.
 #[must_use]
 pub fn for_manager(role: ManagerRole) -> (StatusMark, &'static str) {
     match role {
@@ -40,7 +40,7 @@ pub fn for_manager(role: ManagerRole) -> (StatusMark, &'static str) {
     }
 }
 
-/// Mark of a step of publishing.
+/// Returns the status mark for a node's progress in applying a version.
 #[must_use]
 pub fn apply_status_mark(status: ApplyStatus) -> StatusMark {
     match status {

@@ -1,9 +1,9 @@
-//! Places in a text that somebody edits, and what the check found there.
+//! Converts positions in the editor's text, and maps the check's findings to its lines.
 
 use crate::pure::sort::SortExt;
 use krakend_api::Finding;
 
-/// Line and column, both from 1, of a place that the browser counts in UTF-16 units.
+/// Converts an offset in UTF-16 code units, as browsers report it, to a 1-based line and column.
 #[must_use]
 pub fn line_and_column(text: &str, offset: usize) -> (usize, usize) {
     let (mut remaining, mut line, mut column) = (offset, 1, 1);
@@ -20,7 +20,7 @@ pub fn line_and_column(text: &str, offset: usize) -> (usize, usize) {
     (line, column)
 }
 
-/// The other way round.
+/// Converts a 1-based line and column to an offset in UTF-16 code units.
 #[must_use]
 pub fn utf16_offset(text: &str, line: usize, column: usize) -> usize {
     let before = line.saturating_sub(1);
@@ -30,7 +30,7 @@ pub fn utf16_offset(text: &str, line: usize, column: usize) -> usize {
     above.encode_utf16().count() + line_prefix.map(char::len_utf16).sum::<usize>()
 }
 
-/// Where the lines of findings in `checked` are in `now`; nothing for a line that was changed since.
+/// Maps each finding's line in the `checked` text to its line in the `current` text, or to `None` if the line has been edited.
 #[must_use]
 pub fn remap_findings(checked: &str, current: &str, findings: &[Finding]) -> Vec<Option<usize>> {
     let equal = |(a, b): &(&str, &str)| a == b;
@@ -51,21 +51,21 @@ pub fn remap_findings(checked: &str, current: &str, findings: &[Finding]) -> Vec
     findings.iter().map(remap).collect()
 }
 
-/// Lines that are marked, from above, each with the place of its gravest finding.
+/// Returns the lines that have findings, in ascending order, each with the index of its most severe finding.
 #[must_use]
 pub fn marked_lines(findings: &[Finding], lines: &[Option<usize>]) -> Vec<(usize, usize)> {
     let found = lines.iter().enumerate();
     let mut out: Vec<_> = found
         .filter_map(|(index, line)| Some(((*line)?, index)))
         .collect();
-    // Errors come before warnings in the alphabet, too.
+    // Sorting by name works, because "error" comes before "warning".
     let severity = |index: usize| findings.get(index).map(|f| &f.severity);
     out.order_by_key(|(line, index)| (*line, severity(*index)));
     out.dedup_by_key(|(line, _)| *line);
     out
 }
 
-/// What stands before the thing that a finding is about, the thing itself, and the rest of its line.
+/// Splits a finding's line into the text before the offending token, the token, and the rest.
 #[must_use]
 pub fn split_at_finding<'a>(text: &'a str, finding: &Finding) -> [&'a str; 3] {
     let to_index = |one_based: u64| one_based.saturating_sub(1) as usize;

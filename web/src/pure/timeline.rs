@@ -1,4 +1,4 @@
-//! The licence's life and a node's history as stretches of one line.
+//! Builds timelines of the licence's lifecycle, a node's states and the group's leaders.
 
 use krakend_api::{Event, EventKind, License};
 
@@ -7,26 +7,27 @@ use super::sort::SortExt;
 
 const DAY_MS: i64 = 86_400_000;
 
-/// One stretch in shares of the line from 0 to 1.
+/// A segment of a timeline. `from` and `to` are fractions of its length, from 0 to 1.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TimelineSegment {
     pub from: f64,
     pub to: f64,
-    /// `valid`, `expiring`, `grace`, `free`; or a node's state.
+    /// A licence state (`valid`, `expiring`, `grace`, `free`), a node state, or `leader`.
     pub kind: &'static str,
     pub label: String,
-    /// Unix milliseconds at which it begins.
+    /// The start of the segment, in Unix milliseconds.
     pub at_ms: i64,
 }
 
-/// The line of the licence, and where today is on it.
+/// The licence's timeline, and today's position on it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LicenseTimeline {
     pub segments: Vec<TimelineSegment>,
     pub today: f64,
 }
 
-/// From 90 days before the end (or today, when that is earlier) to some days after grace. Nothing for a licence without an end.
+/// Builds the timeline from 90 days before expiry (or from today, if that is earlier) to a few days after the grace period.
+/// Returns `None` if the licence never expires.
 #[must_use]
 pub fn license_timeline(license: &License, now_ms: i64) -> Option<LicenseTimeline> {
     let end = clock::parse(license.expires_at.as_deref()?)?;
@@ -69,7 +70,8 @@ pub fn license_timeline(license: &License, now_ms: i64) -> Option<LicenseTimelin
     })
 }
 
-/// What a node was between two times, by its events (any order). Before the first of them it had not joined, unless it had long before.
+/// Reconstructs a node's states during `range` from its events, which may be in any order. The node counts as active from
+/// `joined_ms` until its first event.
 #[must_use]
 pub fn node_history(
     events: &[Event],
@@ -136,7 +138,7 @@ pub fn totals(segments: &[TimelineSegment], range: (i64, i64)) -> Vec<(&'static 
     out
 }
 
-/// Who led between two times.
+/// Returns the name and timeline segment of each leader during `range`.
 #[must_use]
 pub fn leaders(events: &[Event], range: (i64, i64)) -> Vec<(String, TimelineSegment)> {
     let (from, to) = range;
@@ -168,7 +170,7 @@ pub fn leaders(events: &[Event], range: (i64, i64)) -> Vec<(String, TimelineSegm
         .collect()
 }
 
-/// The number after the word `term`.
+/// Parses the Raft term from an event's message: the number after the word `term`.
 #[must_use]
 pub fn parse_term(message: &str) -> Option<u64> {
     let rest = message.split("term ").nth(1)?;

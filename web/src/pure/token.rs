@@ -1,11 +1,11 @@
-//! What a token is bound to beside its role.
+//! Parses and formats a token's rate limits and fleet restrictions.
 
 use super::format;
 
-/// The limit that was typed; nothing typed is none.
+/// Parses a limit that the user entered. Empty input means no limit.
 ///
 /// # Errors
-/// A sentence that says what is right.
+/// The input is invalid. The message describes the valid values.
 pub fn limit(text: &str) -> Result<Option<u32>, &'static str> {
     match text.trim() {
         "" => Ok(None),
@@ -16,7 +16,7 @@ pub fn limit(text: &str) -> Result<Option<u32>, &'static str> {
     }
 }
 
-/// `10 req/s, 2 concurrent`; `None` without limits.
+/// Formats the limits as `10 req/s, 2 concurrent`. Returns `None` if there are none.
 #[must_use]
 pub fn format_limits(requests_per_s: Option<u32>, concurrent: Option<u32>) -> Option<String> {
     let number = |limit: u32| format::integer(u64::from(limit));
@@ -28,7 +28,7 @@ pub fn format_limits(requests_per_s: Option<u32>, concurrent: Option<u32>) -> Op
     }
 }
 
-/// `default`, `default and 2 more`; `all` without any.
+/// Formats a token's fleets as `default` or `default and 2 more`, or as `all` if it is unrestricted.
 #[must_use]
 pub fn format_fleets(names: &[String]) -> String {
     match names {

@@ -1,4 +1,4 @@
-//! The sentence that opens the page: the state, then its consequence.
+//! The health verdict at the top of the overview: the fleet's state, followed by its consequences.
 
 use krakend_api::{Alarm, GroupStatus, Node, NodeState};
 
@@ -8,7 +8,7 @@ use super::event::StatusMark;
 use super::format;
 use super::rollout::{self, ApplyStatus};
 
-/// How bad it is.
+/// How severe the state in a verdict is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum VerdictSeverity {
     Neutral,
@@ -17,7 +17,7 @@ pub enum VerdictSeverity {
     Bad,
 }
 
-/// State and consequence.
+/// A title that states the fleet's health, and lines that explain the consequences.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthVerdict {
     pub severity: VerdictSeverity,
@@ -26,10 +26,10 @@ pub struct HealthVerdict {
     pub lines: Vec<String>,
 }
 
-/// What the verdict is made of.
+/// The data that the verdict is derived from.
 #[derive(Clone, Debug)]
 pub struct VerdictInputs<'a> {
-    /// The one that is shown.
+    /// The name of the selected fleet.
     pub fleet: &'a str,
     pub status: &'a GroupStatus,
     pub nodes: &'a [Node],
@@ -40,7 +40,7 @@ pub struct VerdictInputs<'a> {
 }
 
 impl HealthVerdict {
-    /// Judges the facts, the worst first.
+    /// Returns the verdict for the most severe condition that applies.
     #[must_use]
     pub fn evaluate(inputs: &VerdictInputs<'_>) -> Self {
         no_leader(inputs)
@@ -60,7 +60,7 @@ fn no_leader(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
     if status.leader_id.is_some() {
         return None;
     }
-    // Only a leader knows who answers.
+    // Only a leader knows how many managers are reachable, so state only how many are needed.
     let needed = status.voters / 2 + 1;
     Some(HealthVerdict {
         severity: VerdictSeverity::Bad,
@@ -95,7 +95,7 @@ fn no_nodes(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
         })
 }
 
-/// Whether an alarm says that a fleet does not do what it is there for.
+/// Whether an alarm of this kind means that the fleet is failing to serve its clients.
 pub fn is_outage(kind: &str) -> bool {
     let kinds = [
         "requests-failing",
@@ -106,12 +106,12 @@ pub fn is_outage(kind: &str) -> bool {
     kinds.contains(&kind)
 }
 
-/// Clients see this, so it comes before a node that is silent while others carry its traffic.
+/// Reports an outage alarm. It affects clients, so it takes precedence over an unresponsive node whose traffic others handle.
 fn outage(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
     let mut alarms = alarms(inputs).into_iter();
     let alarm = alarms.find(|alarm| is_outage(&alarm.kind))?;
     inputs.nodes.iter().find(|n| n.state == NodeState::Active)?;
-    // The figure of the alarm, so that the sentence and its line say the same.
+    // Take the percentage from the alarm's message, so that the title and the detail line agree.
     let share = alarm.message.split_once(" %");
     let share = share.and_then(|(before, _)| before.rsplit(' ').next());
     let share = share.map_or_else(String::new, |percent| format!("{percent} % of "));
@@ -134,14 +134,14 @@ fn outage(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
     })
 }
 
-/// Those of the group and of the fleet that is shown. The sentence is not about other fleets.
+/// Returns the alarms of the group and of the selected fleet. The verdict ignores other fleets.
 fn alarms<'a>(inputs: &VerdictInputs<'a>) -> Vec<&'a Alarm> {
     let alarms = inputs.status.alarms.iter();
     let is_relevant = |alarm: &&Alarm| alarm.fleet.as_deref().is_none_or(|f| f == inputs.fleet);
     alarms.filter(is_relevant).collect()
 }
 
-/// Every node answers, and yet something wants an operator.
+/// Reports any remaining alarms when all nodes are responding.
 fn other_alarms(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
     let alarms = alarms(inputs);
     let first = alarms.first()?;
@@ -237,7 +237,7 @@ fn unresponsive_nodes(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
     })
 }
 
-/// How far those that carry it are from their limits: `: highest CPU 52 %, on gw-par-2`.
+/// Names the busiest active node, to show how much headroom is left: `: highest CPU 52 %, on gw-par-2`.
 fn highest_cpu_text(inputs: &VerdictInputs<'_>) -> String {
     let active = inputs.nodes.iter().filter(|n| n.state == NodeState::Active);
     let busy = active.filter_map(|n| Some((n.cpu_percent?, &n.name)));
@@ -398,7 +398,7 @@ fn healthy(inputs: &VerdictInputs<'_>) -> HealthVerdict {
     }
 }
 
-/// Says what the fleet does: only what was measured counts as serving.
+/// Returns the verdict's opening sentence. It claims that the fleet serves traffic only if requests were measured.
 fn traffic_sentence(inputs: &VerdictInputs<'_>) -> &'static str {
     match inputs.requests_per_s {
         Some(rate) if rate > 0.0 => "Serving traffic.",
@@ -411,7 +411,7 @@ fn count_with_verb(n: u32, noun: &str, singular: &str, plural: &str) -> String {
     format!("{} {verb}", format::count(n.into(), noun))
 }
 
-/// `a`, `a and b`, `a, b and 3 more`.
+/// Formats node names as `a`, `a and b`, or `a, b and 3 more`.
 fn format_names<'a>(nodes: impl Iterator<Item = &'a Node>) -> String {
     let names: Vec<&str> = nodes.map(|n| n.name.as_str()).collect();
     match names.as_slice() {

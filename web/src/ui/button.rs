@@ -1,21 +1,21 @@
-//! Buttons that change something.
+//! Buttons for write actions, and helpers that run or confirm an action.
 
 use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt};
 use krakend_api::Role;
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 
-/// A button for what needs a role and a leader. While it cannot be used it says why.
+/// A button for an action that requires the role `need` and a leader. While it is disabled, its tooltip gives the reason.
 #[component]
 pub fn ActionButton(
     store: AppStore,
     #[prop(into)] label: Signal<String>,
     need: Role,
-    /// Its look: `primary`, `danger`, `small`.
+    /// Extra CSS classes, such as `primary`, `danger` or `small`.
     #[prop(optional, into)]
     class: String,
     #[prop(optional)] testid: &'static str,
-    /// Why it cannot be used for a reason of its own.
+    /// An additional reason, specific to this action, why the button is disabled.
     #[prop(optional, into)]
     blocked: Option<Signal<Option<String>>>,
     #[prop(into)] run: Callback<()>,
@@ -35,7 +35,8 @@ pub fn ActionButton(
     }
 }
 
-/// A link that saves what the manager answers, under the name that it gives. While it cannot be used it says why. A phone has no place for the file.
+/// A link that downloads an API response under the file name that the manager gives. While it is disabled, its tooltip gives the
+/// reason. It is hidden on phones, which have no use for the file.
 #[component]
 pub fn DownloadLink(
     store: AppStore,
@@ -59,7 +60,7 @@ pub fn DownloadLink(
     }
 }
 
-/// Does something at once and tells what came of it.
+/// Runs an action without confirmation, and shows the result in a toast.
 pub fn run_action(store: AppStore, run_action: &AsyncAction) {
     let future = run_action();
     spawn_local(async move {
@@ -70,12 +71,13 @@ pub fn run_action(store: AppStore, run_action: &AsyncAction) {
     });
 }
 
-/// Asks before it is done.
+/// Opens the confirmation dialog, which runs the prompt's action if the user confirms.
 pub fn confirm(store: AppStore, prompt: ConfirmPrompt) {
     confirm_with_options(store, prompt, Vec::new());
 }
 
-/// The same with check boxes, each a value and its label. None is ticked at first; the action reads `store.ticked`.
+/// Like [`confirm`], with check boxes given as (value, label) pairs. All start unchecked, and the action reads the selection from
+/// `store.checked_options`.
 pub fn confirm_with_options(
     store: AppStore,
     prompt: ConfirmPrompt,

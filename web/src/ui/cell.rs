@@ -1,4 +1,4 @@
-//! A cell of the ruled sheet, and the states that every cell has.
+//! The loading and error states of a cell, which is one panel in a page's grid.
 
 use super::mark::MarkIcon;
 use crate::data::api::RequestError;
@@ -6,7 +6,7 @@ use crate::data::store::{AppStore, RemoteData};
 use crate::pure::event::StatusMark;
 use leptos::prelude::*;
 
-/// Shows a remote value: grey bars before it is there, a sentence when it could not be read, else the content.
+/// Renders remote data: a skeleton while it loads, an error message if loading failed, and `content` otherwise.
 pub fn remote<T, V>(
     data: RwSignal<RemoteData<T>>,
     content: impl Fn(&T) -> V + Send + 'static,
@@ -23,7 +23,7 @@ where
     }
 }
 
-/// What stands in the place of something that is not there: why it could not be read, or grey bars while it is.
+/// Renders the placeholder for missing data: the error if there is one, otherwise a loading skeleton.
 pub fn placeholder(failure: Option<&RequestError>) -> AnyView {
     match failure {
         Some(failure) => view! { <LoadErrorMessage text=failure.clone() /> }.into_any(),
@@ -31,7 +31,7 @@ pub fn placeholder(failure: Option<&RequestError>) -> AnyView {
     }
 }
 
-/// While there is nothing to draw a chart from: why, once that is known.
+/// Derives whether a chart's data is missing, and the error if loading it failed.
 pub fn missing_state<T: Send + Sync + 'static>(
     data: RwSignal<RemoteData<T>>,
 ) -> Signal<MissingDataState> {
@@ -43,10 +43,10 @@ pub fn missing_state<T: Send + Sync + 'static>(
     })
 }
 
-/// See [`lost`].
+/// `None` if the data has loaded, `Some(None)` while it is loading, and `Some(Some(_))` if loading failed.
 pub type MissingDataState = Option<Option<RequestError>>;
 
-/// Grey bars, after 200 ms.
+/// A loading skeleton of grey bars, which appears after 200 ms.
 #[component]
 pub fn LoadingSkeleton() -> impl IntoView {
     view! {
@@ -58,7 +58,8 @@ pub fn LoadingSkeleton() -> impl IntoView {
     }
 }
 
-/// A cell fails alone. What the reader's role does not allow is not tried again.
+/// Shows a load error inside one cell, leaving the rest of the page intact. Offers a retry, unless the user's role forbids the
+/// request.
 #[component]
 pub fn LoadErrorMessage(text: RequestError) -> impl IntoView {
     let store = use_context::<AppStore>().filter(|_| !text.is_forbidden());

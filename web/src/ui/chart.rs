@@ -1,4 +1,4 @@
-//! A line chart at real pixels with a cross-hair that all charts share.
+//! A line chart that is drawn at its actual pixel size, with a cross-hair that all charts share.
 
 use crate::pure::chart::{AnnotationIcon, AnnotationKind, ChartLayout, ChartSpec};
 use crate::pure::event::StatusMark;
@@ -14,19 +14,19 @@ use super::{cell, chart_table};
 
 const HEIGHT: f64 = 154.0;
 const TALL_HEIGHT: f64 = 190.0;
-/// Width of the time below the cross-hair.
+/// The width of the time label below the cross-hair.
 const TIME_BADGE_WIDTH: f64 = 40.0;
 
 /// Draws `chart` as wide as its cell.
 #[component]
 pub fn LineChart(
     #[prop(into)] chart: Signal<ChartSpec>,
-    /// The sentence that readers hear.
+    /// The chart's description for screen readers.
     #[prop(into)]
     sentence: Signal<String>,
     hover: RwSignal<Option<i64>>,
     #[prop(optional)] tall: bool,
-    /// See [`cell::lost`].
+    /// Whether the data is still loading or failed to load. See [`cell::missing_state`].
     lost: Signal<cell::MissingDataState>,
 ) -> impl IntoView {
     let lost = Memo::new(move |_| lost.get());
@@ -35,7 +35,7 @@ pub fn LineChart(
     let width = observe_width(container);
     let layout = Memo::new(move |_| chart.with(|c| c.layout(width.get(), height)));
     let on_pointer_move = move |event: web_sys::PointerEvent| {
-        // The drawing takes no pointer, so the offset is the chart's own.
+        // The SVG ignores pointer events, so the offset is relative to the chart's container.
         let x = f64::from(event.offset_x());
         hover.set(layout.with_untracked(|d| d.time_at(x)));
     };
@@ -60,7 +60,7 @@ pub fn LineChart(
                 {move || layout.with(body)}
                 {move || hover.get().and_then(|at| layout.with(|d| d.x_of(at).map(|x| (at, x, d.width, d.top, d.bottom)))).map(|(at, x, width, top, bottom)| {
                     let zone = chart.with_untracked(|c| c.zone);
-                    // Whole at both ends of the axis.
+                    // Clamp the time label, so that it is not clipped at either end of the axis.
                     let middle = x.min(width - TIME_BADGE_WIDTH / 2.0).max(TIME_BADGE_WIDTH / 2.0);
                     let dots = chart.with_untracked(|c| layout.with(|d| c.dots(d, at)));
                     let dots = dots.into_iter().map(|(class, x, y)| view! { <circle class=format!("line dot {class}") cx=x cy=y r="3.5" /> });
@@ -153,7 +153,7 @@ fn body(d: &ChartLayout) -> impl IntoView + use<> {
     }
 }
 
-/// The pattern of missing time, once in the page.
+/// Defines the SVG hatch patterns for gaps in the data. It is rendered once per page.
 #[component]
 pub fn HatchPattern() -> impl IntoView {
     view! {
@@ -170,7 +170,8 @@ pub fn HatchPattern() -> impl IntoView {
     }
 }
 
-/// Draws what has no chart around it as wide as its cell, in pixels: letters that are stretched with a drawing have no size of their own.
+/// Calls `draw` with the container's width in pixels, for custom SVG graphics. Scaling a fixed-size SVG instead would also scale
+/// its text.
 pub fn with_measured_width(draw: impl Fn(f64) -> AnyView + Send + 'static) -> AnyView {
     let container = NodeRef::<Div>::new();
     let width = observe_width(container);
@@ -187,7 +188,7 @@ fn observe_width(container: NodeRef<Div>) -> RwSignal<f64> {
         let observed = element.clone();
         let on_resize = Closure::<dyn FnMut(JsValue, ResizeObserver)>::new(
             move |_, observer: ResizeObserver| {
-                // The chart is gone, but another one may have its element now.
+                // The chart has been unmounted. Disconnect, because another chart may be reusing its element.
                 let Some(previous) = width.try_get_untracked() else {
                     return observer.disconnect();
                 };
@@ -200,7 +201,7 @@ fn observe_width(container: NodeRef<Div>) -> RwSignal<f64> {
         if let Ok(observer) = ResizeObserver::new(on_resize.as_ref().unchecked_ref()) {
             observer.observe(&element);
         }
-        // The observer calls this until it is disconnected.
+        // Leak the closure, because the observer calls it until it is disconnected.
         on_resize.forget();
     });
     width

@@ -1,13 +1,13 @@
-//! The numbers of a chart as a table, for who cannot or does not want to read lines.
+//! Shows a chart's data as a table, as an accessible alternative to the graphic.
 
 use crate::pure::chart::{ChartSeries, ChartSpec};
 use crate::pure::format;
 use leptos::prelude::*;
 
-/// The newest first.
+/// The maximum number of rows. The newest steps are shown.
 const MAX_ROWS: usize = 400;
 
-/// All values, one row for each step.
+/// Renders the chart's values with one row for each time step, newest first.
 pub fn table(chart: &ChartSpec, description: String) -> AnyView {
     let has_5xx_series = chart.series.iter().any(|s| s.class == "s-5xx");
     let name = |s: &ChartSeries| match s.class {
@@ -19,7 +19,7 @@ pub fn table(chart: &ChartSpec, description: String) -> AnyView {
         .map(|s| view! { <th class="number" scope="col">{name(s)}</th> })
         .collect_view();
     let rows = chart.rows();
-    // Ten minutes have steps of ten seconds.
+    // The 10-minute range has 10-second steps, so its times need seconds.
     let in_seconds = chart.to - chart.from <= 600_000;
     let time = |at: i64| match in_seconds {
         true => chart.zone.format_hms(at),

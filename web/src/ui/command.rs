@@ -1,4 +1,4 @@
-//! A command to copy.
+//! Displays a shell command that the user can copy.
 
 use super::icon::{IconName, IconView};
 use crate::data::browser;

@@ -1,11 +1,11 @@
-//! Segments, choices, the search field, the range of the charts.
+//! Input controls: the time range picker, segmented control, drop-down and search field.
 
 use super::icon::{IconName, IconView};
 use crate::data::selection::TIME_RANGES;
 use crate::data::store::AppStore;
 use leptos::prelude::*;
 
-/// The range of all charts.
+/// Selects the time range of all charts.
 #[component]
 pub fn TimeRangePicker(store: AppStore) -> impl IntoView {
     let buttons = TIME_RANGES
@@ -21,7 +21,7 @@ pub fn TimeRangePicker(store: AppStore) -> impl IntoView {
     view! { <div class="segments ranges" role="group" aria-label="Time range">{buttons}</div> }
 }
 
-/// A few choices side by side.
+/// A row of buttons for choosing one of a few options.
 #[component]
 pub fn SegmentedControl<T>(
     label: &'static str,
@@ -44,11 +44,11 @@ where
     view! { <div class="segments" role="group" aria-label=label>{buttons}</div> }
 }
 
-/// A choice that opens: the browser's own list.
+/// A drop-down that uses the browser's native `select` element.
 #[component]
 pub fn Dropdown(
     label: &'static str,
-    /// Value and word.
+    /// The options, as (value, label) pairs.
     #[prop(into)]
     choices: Signal<Vec<(String, String)>>,
     #[prop(into)] chosen: Signal<String>,
@@ -69,7 +69,7 @@ pub fn Dropdown(
     }
 }
 
-/// The field that `/` finds.
+/// The search field, which the `/` shortcut focuses.
 #[component]
 pub fn SearchField(
     placeholder: &'static str,

@@ -1,4 +1,4 @@
-//! Dialogs: the browser's own, so focus stays inside and Esc closes.
+//! Modal dialogs. They use the native `dialog` element, which traps the focus and closes on Esc.
 
 use super::mark::MarkIcon;
 use crate::data::store::{AppStore, ConfirmPrompt};
@@ -33,7 +33,7 @@ pub fn ModalDialog(
     }
 }
 
-/// The question of the store.
+/// Shows the store's pending confirmation prompt.
 #[component]
 pub fn ConfirmDialog(store: AppStore) -> impl IntoView {
     let open = RwSignal::new(false);

@@ -1,13 +1,13 @@
-//! Two documents beside each other, or one below the other.
+//! Renders the diff of two documents, side by side or unified.
 
 use crate::pure::diff::{self, DiffRow, DiffSide};
 use crate::pure::format;
 use leptos::prelude::*;
 
-/// Rows drawn at most; a larger difference is exported.
+/// The maximum number of rendered rows. For a larger diff, the user has to export both versions.
 const MAX_ROWS: usize = 3_000;
 
-/// Side by side: left old, right new.
+/// Renders a diff in two columns, with the old text on the left and the new text on the right.
 #[component]
 pub fn SideBySideDiff(unified: String) -> impl IntoView {
     let rows = diff::rows(&unified);
@@ -55,7 +55,7 @@ fn half(half: Option<DiffSide>, side: &'static str, sign: &'static str) -> AnyVi
     .into_any()
 }
 
-/// The lines as the manager wrote them.
+/// Renders a diff in one column, in the unified format that the manager returns.
 #[component]
 pub fn UnifiedDiff(unified: String) -> impl IntoView {
     let rows = diff::rows(&unified);

@@ -1,4 +1,4 @@
-//! What is missing, one command, what happens next.
+//! The empty state of a page: an explanation, a command to get started, and the steps that follow.
 
 use super::command::CopyableCommand;
 use crate::pure::contours;
@@ -10,7 +10,7 @@ pub fn EmptyState(
     title: &'static str,
     text: &'static str,
     #[prop(into)] command: String,
-    /// What happens next: title and sentence.
+    /// The steps that follow the command, each as a title and a description.
     steps: Vec<(&'static str, AnyView)>,
     #[prop(optional)] children: Option<Children>,
 ) -> impl IntoView {

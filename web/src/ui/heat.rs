@@ -1,4 +1,4 @@
-//! Heat strips and their key.
+//! Renders heat strips (one-row heatmaps) and their legend.
 
 use crate::pure::heat::{self, HeatmapCell, HeatmapMetric, LIMITS_MS, LIMITS_PERCENT};
 use crate::pure::scale::tick_label;
@@ -8,7 +8,7 @@ use wasm_bindgen::JsCast;
 pub const WIDTH: f64 = 240.0;
 const HEIGHT: f64 = 18.0;
 
-/// One strip; the cross-hair is drawn over it without drawing it anew.
+/// Renders one heat strip. Moving the cross-hair does not re-render its cells.
 #[component]
 pub fn HeatStrip(
     cells: Vec<HeatmapCell>,
@@ -26,7 +26,7 @@ pub fn HeatStrip(
         (0.0..=1.0).contains(&fraction).then_some(fraction * WIDTH)
     };
     let on_pointer_move = move |e: web_sys::PointerEvent| {
-        // A narrow cell draws it narrower.
+        // Use the rendered width, because the strip shrinks in a narrow cell.
         let strip = e
             .current_target()
             .and_then(|t| t.dyn_into::<web_sys::Element>().ok());
@@ -45,7 +45,7 @@ pub fn HeatStrip(
     }
 }
 
-/// Colours with their limits.
+/// The legend that shows each colour with its upper limit.
 #[component]
 pub fn HeatLegend(#[prop(into)] measure: Signal<HeatmapMetric>) -> impl IntoView {
     move || {

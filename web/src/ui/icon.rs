@@ -1,8 +1,8 @@
-//! Icons, 16 px, stroke 1.4. Decoration: the control beside them has the name.
+//! Icons of 16 px with a 1.4 px stroke. They are decorative: the control that they belong to has the accessible name.
 
 use leptos::prelude::*;
 
-/// Which icon.
+/// Identifies one of the dashboard's icons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IconName {
     Overview,
@@ -28,7 +28,7 @@ pub enum IconName {
     SortedUp,
 }
 
-/// Draws an icon.
+/// Renders an icon as inline SVG.
 #[component]
 pub fn IconView(icon: IconName) -> impl IntoView {
     let (lines, fill) = match icon {
@@ -101,7 +101,7 @@ pub fn IconView(icon: IconName) -> impl IntoView {
     }
 }
 
-/// The product's sign: a K whose arms curl.
+/// The product's logo: a K with curled arms.
 #[component]
 pub fn Logo() -> impl IntoView {
     view! {

@@ -1,11 +1,11 @@
-//! Whether somebody is at a part of the page.
+//! Tracks whether the user is interacting with a table, so that its rows do not move in the meantime.
 
 use std::collections::BTreeMap;
 
 use crate::pure::stable_order::StableRowOrder;
 use leptos::prelude::*;
 
-/// Where pointer and keyboard focus are, of one element. Its rows hold still meanwhile.
+/// Tracks whether an element is hovered or contains the keyboard focus.
 #[derive(Clone, Copy)]
 pub struct HoverFocusTracker {
     hovered: RwSignal<bool>,
@@ -13,7 +13,7 @@ pub struct HoverFocusTracker {
 }
 
 impl HoverFocusTracker {
-    /// Nobody yet.
+    /// Creates a tracker that is neither hovered nor focused.
     pub fn new() -> Self {
         Self {
             hovered: RwSignal::new(false),
@@ -25,18 +25,19 @@ impl HoverFocusTracker {
         self.hovered.get() || self.focused.get()
     }
 
-    /// For `pointerenter` and `pointerleave`.
+    /// Records a `pointerenter` or `pointerleave` event.
     pub fn set_hovered(&self, inside: bool) {
         self.hovered.set(inside);
     }
 
-    /// For `focusin` and `focusout`.
+    /// Records a `focusin` or `focusout` event.
     pub fn set_focused(&self, inside: bool) {
         self.focused.set(inside);
     }
 }
 
-/// Rows whose order follows from figures: with every answer while nobody is at them, and not at all while somebody is.
+/// Stabilises rows that are sorted by metrics. They are re-sorted with every response, except while the user hovers or focuses
+/// them.
 #[derive(Clone, Copy)]
 pub struct RowOrderStabilizer {
     pub interaction: HoverFocusTracker,
@@ -51,7 +52,8 @@ impl RowOrderStabilizer {
         }
     }
 
-    /// Puts `rows`, sorted as `asked` by the figures of `answer`, into the order in which they are to be seen.
+    /// Puts `rows`, which are already sorted by `sort_key`, into their stable display order. `data_version` identifies the
+    /// response that they came from.
     pub fn arrange<T>(
         &self,
         rows: &mut [T],

@@ -1,4 +1,4 @@
-//! Keys that work on every page, and the list of them.
+//! The global keyboard shortcuts, and the dialog that lists them.
 
 use super::dialog::ModalDialog;
 use crate::data::browser;
@@ -11,7 +11,7 @@ use leptos::prelude::*;
 use wasm_bindgen::JsCast;
 use web_sys::{Element, HtmlElement, KeyboardEvent};
 
-/// Listens as long as the page lives.
+/// Handles keyboard shortcuts for the lifetime of the page.
 pub fn listen(store: AppStore) {
     let keys = StoredValue::new(ShortcutParser::default());
     let _listener = window_event_listener(ev::keydown, move |event: KeyboardEvent| {
@@ -83,7 +83,7 @@ fn move_row_focus(delta: i32) {
     }
 }
 
-/// All keys.
+/// The dialog that lists all keyboard shortcuts.
 #[component]
 pub fn ShortcutsDialog(store: AppStore) -> impl IntoView {
     let pages = || {

@@ -1,4 +1,4 @@
-//! Side, head and sheet around every page.
+//! The layout around every page: sidebar, header and main area.
 
 use super::button::confirm;
 use super::chart::HatchPattern;
@@ -18,7 +18,7 @@ use krakend_api::{LicenseState, Manager, ManagerRole, NodeState};
 use leptos::prelude::*;
 use std::sync::Arc;
 
-/// The frame with a page inside.
+/// Wraps a page in the sidebar, the status line and the global dialogs.
 #[component]
 pub fn AppLayout(store: AppStore, children: Children) -> impl IntoView {
     view! {
@@ -42,7 +42,7 @@ pub fn PageHeader(
     store: AppStore,
     #[prop(into)] title: Signal<String>,
     #[prop(optional, into)] context: Option<Signal<String>>,
-    /// Between title and actions: tabs, or an id.
+    /// The content between the title and the actions, such as tabs or an id.
     #[prop(optional)]
     middle: Option<AnyView>,
     #[prop(optional)] actions: Option<AnyView>,
@@ -60,10 +60,10 @@ pub fn PageHeader(
     }
 }
 
-/// Links to the parts of a page.
+/// The tabs in the header that link to a page's subpages.
 #[component]
 pub fn HeaderTabs(
-    /// Address, word, and how many.
+    /// The URL, label and optional count of each tab.
     tabs: Vec<(String, &'static str, Option<Signal<String>>)>,
     current: usize,
 ) -> impl IntoView {
@@ -121,14 +121,15 @@ fn FleetSwitch(store: AppStore) -> impl IntoView {
     view! { <div class="fleet">{fleet_selector(store)} <span>{count}</span></div> }
 }
 
-/// The fleet's name, to be changed where there are several. It stands in the side, or in the head where there is none.
+/// Shows the fleet's name, as a drop-down if there are several fleets. It appears in the sidebar, or in the header when the
+/// sidebar is hidden.
 fn fleet_selector(store: AppStore) -> impl IntoView {
     move || {
         let current = store.fleet_name.get();
         let mut names: Vec<String> = store
             .fleets
             .with(|fleets| fleets.iter().map(|f| f.name.clone()).collect());
-        // An address may name one that is gone.
+        // The URL may name a fleet that no longer exists.
         if !names.contains(&current) {
             names.push(current.clone());
         }
@@ -176,7 +177,7 @@ fn NavItem(store: AppStore, section: NavSection) -> impl IntoView {
     }
 }
 
-/// A mark and the count of what needs attention, else the total.
+/// Returns the sidebar badge of a section: a status mark and a count if something needs attention, otherwise the total.
 fn badge(store: AppStore, section: NavSection) -> Option<(Option<StatusMark>, String)> {
     match section {
         NavSection::Nodes => store.nodes.with(|nodes| {
@@ -194,7 +195,7 @@ fn badge(store: AppStore, section: NavSection) -> Option<(Option<StatusMark>, St
             Some((mark, format::integer(count as u64)))
         }),
         NavSection::Configuration => store.newest.with(|newest| {
-            // The list of fleets knows the number before the version itself has been read.
+            // Until the newest version has loaded, take its number from the fleet list.
             let Some(newest) = newest.value.as_ref() else {
                 return store.fleet.with(|fleet| {
                     let version = fleet.value.as_ref()?.as_ref()?.version;
@@ -210,7 +211,7 @@ fn badge(store: AppStore, section: NavSection) -> Option<(Option<StatusMark>, St
         }),
         NavSection::Managers => store.status.with(|status| {
             let s = status.value.as_ref()?;
-            // Without a leader nobody counts them but the manager that answers.
+            // Without a leader, the status has no count of reachable voters, so use the responding manager's own list.
             let count_reachable = |all: &Vec<Manager>| {
                 let reachable = all.iter().filter(|m| m.role != ManagerRole::Unreachable);
                 reachable.count().to_string()
@@ -244,7 +245,7 @@ fn badge(store: AppStore, section: NavSection) -> Option<(Option<StatusMark>, St
     }
 }
 
-/// Sign and name.
+/// The product's logo and name.
 #[component]
 pub fn Brand() -> impl IntoView {
     view! {
@@ -265,7 +266,7 @@ fn user_info(store: AppStore) -> impl IntoView {
             Some(view! {
                 <IconView icon=IconName::Person />
                 <strong title=session.name.clone()>{session.name.clone()}</strong>
-                // The first token is called what it may do; once is enough.
+                // The initial token is named after its role, so do not show the same word twice.
                 <span>{(role != session.name).then_some(role)}</span>
             })
         }
@@ -275,7 +276,7 @@ fn user_info(store: AppStore) -> impl IntoView {
 
 #[component]
 fn UserButtons(store: AppStore) -> impl IntoView {
-    // A draft goes with the session.
+    // Signing out deletes the draft, so confirm first if there is one.
     let sign_out = move |_| {
         match store.draft() {
         None => store.sign_out(),
@@ -308,7 +309,7 @@ fn UserButtons(store: AppStore) -> impl IntoView {
     }
 }
 
-/// Overrides the system's theme, and remembers it.
+/// The button that overrides the system's colour theme, and saves the choice.
 #[component]
 pub fn ThemeButton() -> impl IntoView {
     let toggle = move |_| {
@@ -325,7 +326,7 @@ pub fn ThemeButton() -> impl IntoView {
     }
 }
 
-/// How old the numbers are, while the stream is interrupted.
+/// Shows the age of the data while the event stream is interrupted.
 #[component]
 fn StaleDataTag(store: AppStore) -> impl IntoView {
     move || match store.connection.get() {
@@ -339,7 +340,7 @@ fn StaleDataTag(store: AppStore) -> impl IntoView {
     }
 }
 
-/// The bar of a phone.
+/// The navigation bar on phones.
 #[component]
 fn MobileTabBar(store: AppStore) -> impl IntoView {
     let open = RwSignal::new(false);

@@ -1,4 +1,4 @@
-//! State marks, 12 px. Always beside a word; readers hear the word only.
+//! Status marks: 12 px icons that always accompany a text label. Screen readers announce only the label.
 
 use crate::pure::event::StatusMark;
 use leptos::prelude::*;
@@ -7,7 +7,7 @@ const HEXAGON: &str = "M6 .8 10.5 3.4v5.2L6 11.2 1.5 8.6V3.4z";
 const RING: &str = "M10.5 6a4.5 4.5 0 1 1-9 0 4.5 4.5 0 0 1 9 0z";
 const CROSS: &str = "m4.3 4.3 3.4 3.4m0-3.4L4.3 7.7";
 
-/// Draws a mark.
+/// Renders a status mark as inline SVG.
 #[component]
 pub fn MarkIcon(mark: StatusMark) -> impl IntoView {
     let parts: &[(&str, &str)] = match mark {

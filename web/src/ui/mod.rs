@@ -1,4 +1,4 @@
-//! Parts that pages are made of.
+//! Reusable components that the pages are built from.
 
 pub mod button;
 pub mod cell;

@@ -1,4 +1,4 @@
-//! The line at the bottom of every page.
+//! The status line at the bottom of every page.
 
 use super::button::confirm;
 use super::mark::MarkIcon;
@@ -12,10 +12,10 @@ use krakend_api::GroupStatus;
 use leptos::prelude::*;
 use std::sync::Arc;
 
-/// So often at most readers are told what has changed.
+/// The minimum interval between screen reader announcements.
 const ANNOUNCE_INTERVAL_MS: i64 = 10_000;
 
-/// Connection, leader, managers, nodes, generation, index, zone, clock.
+/// Shows the connection state, leader, manager and node counts, generation, log index, time zone and clock.
 #[component]
 pub fn StatusLine(store: AppStore) -> impl IntoView {
     let stale = Memo::new(move |_| store.is_stale());
@@ -44,11 +44,12 @@ pub fn StatusLine(store: AppStore) -> impl IntoView {
     }
 }
 
-/// What readers hear of the line: at most every ten seconds, and only what is new.
+/// Returns the status text for screen readers. It is updated at most every ten seconds, and only if it has changed.
 fn announcement(store: AppStore) -> Memo<String> {
     let slot = Memo::new(move |_| store.clock_ms.get() / ANNOUNCE_INTERVAL_MS);
     Memo::new(move |_| {
-        // Read, not just tracked: nobody else does, and a memo that was never read follows nothing.
+        // Read the memo instead of only tracking it. Nothing else reads it, and a memo that was never read does not subscribe to
+        // its sources.
         slot.get();
         store.status.with_untracked(|s| {
             let parts = s
@@ -172,7 +173,7 @@ fn disconnected_notice(store: AppStore) -> impl IntoView {
     }
 }
 
-/// Opens the page at another manager. A draft cannot go along, so it is asked for.
+/// Opens the page at another manager. A draft cannot be transferred, so the user must confirm if there is one.
 fn switch_manager(store: AppStore, url: &str) {
     if !failover::has_draft(store) {
         return failover::switch_to(url);

@@ -1,4 +1,4 @@
-//! What came of an action, for a few seconds.
+//! Toasts, which briefly show the result of an action.
 
 use super::icon::{IconName, IconView};
 use super::mark::MarkIcon;
@@ -7,7 +7,7 @@ use crate::pure::event::StatusMark;
 use leptos::prelude::*;
 use std::time::Duration;
 
-/// A good one goes by itself, a bad one waits to be read.
+/// Shows the current toast. A success disappears automatically, and an error stays until it is dismissed.
 #[component]
 pub fn Toasts(store: AppStore) -> impl IntoView {
     Effect::new(move |_| {

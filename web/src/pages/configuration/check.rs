@@ -1,4 +1,4 @@
-//! What a gateway would say of the draft.
+//! Checks the draft as a gateway would, and shows the findings.
 
 use super::compare::{ChangeList, last_day_traffic, removes_endpoints};
 use super::editor::EditorDraft;
@@ -12,26 +12,26 @@ use krakend_api::{self as wire, ConfigurationDiff, Finding, FindingSummary};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 
-/// What the field of the text is described by.
+/// The id of the check summary, which the editor's text area references in `aria-describedby`.
 pub const SUMMARY_ID: &str = "check-summary";
 
-/// The newest answer.
+/// The result of the latest check of the draft.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DraftCheckResult {
     /// The text that was checked.
     pub text: String,
-    /// Each place.
+    /// Every finding, with its position in the text.
     pub findings: Vec<Finding>,
-    /// Each kind once.
+    /// One summary for each kind of finding.
     pub summaries: Vec<FindingSummary>,
     pub at_ms: i64,
     pub took_ms: u64,
-    /// Where it is not the configuration that is wrong.
+    /// The error message if the check request failed for a reason other than an invalid configuration.
     pub failure: Option<String>,
 }
 
 impl DraftCheckResult {
-    /// Kinds of findings of a severity.
+    /// Counts the kinds of findings that have this severity.
     pub fn count(&self, severity: &str) -> usize {
         self.summaries
             .iter()
@@ -39,10 +39,10 @@ impl DraftCheckResult {
             .count()
     }
 
-    /// Takes what another look at the same text found.
+    /// Replaces the findings with those from another check of the same text.
     pub fn set_findings(&mut self, result: wire::Checked) {
         self.summaries = match result.summary.is_empty() {
-            // An older manager tells of places alone.
+            // Older managers return only the individual findings, without a summary.
             true => result.findings.iter().map(single_summary).collect(),
             false => result.summary,
         };
@@ -100,7 +100,7 @@ fn single_summary(finding: &Finding) -> FindingSummary {
     }
 }
 
-/// What is wrong with the document, or with the request.
+/// Converts a failed request into findings if the document is invalid, or into an error message otherwise.
 pub fn split_failure(failure: RequestError) -> (wire::Checked, Option<String>) {
     match failure.problem() {
         Some(problem) if !problem.findings.is_empty() => (problem_findings(problem), None),
@@ -108,7 +108,7 @@ pub fn split_failure(failure: RequestError) -> (wire::Checked, Option<String>) {
     }
 }
 
-/// What a refusal says of the document.
+/// Extracts the findings from an error response.
 pub fn problem_findings(problem: &wire::Problem) -> wire::Checked {
     wire::Checked {
         findings: problem.findings.clone(),
@@ -116,7 +116,7 @@ pub fn problem_findings(problem: &wire::Problem) -> wire::Checked {
     }
 }
 
-/// The findings, the message, and what changed against the serving version.
+/// The editor's side panel: the findings, the publish message, and the changes against the serving version.
 #[component]
 pub fn FindingsPanel(store: AppStore, draft: EditorDraft) -> impl IntoView {
     let summary = move || {
@@ -178,7 +178,7 @@ pub fn FindingsPanel(store: AppStore, draft: EditorDraft) -> impl IntoView {
     }
 }
 
-/// Class, mark and word of a finding.
+/// Returns the CSS class, status mark and label for a finding's severity.
 pub fn severity_style(finding: &Finding) -> (&'static str, StatusMark, &'static str) {
     match finding.severity.as_str() {
         "error" => ("error", StatusMark::Refused, "Error"),
@@ -207,7 +207,7 @@ fn finding(
             field
                 .set_selection_range(offset, offset)
                 .unwrap_or_default();
-            // After the caret is there: then the browser scrolls to it.
+            // Focus after moving the caret, so that the browser scrolls to it.
             field.focus().unwrap_or_default();
             draft.cursor.set((line, column));
         }
@@ -223,7 +223,7 @@ fn finding(
     }
 }
 
-/// The structural difference of the draft to a version, where the manager can tell.
+/// Shows the structural diff between the version `parent` and the draft, if the manager can compute it.
 #[component]
 pub fn DraftChanges(
     store: AppStore,
@@ -246,7 +246,7 @@ pub fn DraftChanges(
                 route::encode(&store.fleet_name.get_untracked())
             );
             spawn_local(async move {
-                // An older manager cannot compare a draft: then nothing is shown.
+                // Older managers cannot diff a draft, in which case nothing is shown.
                 if let Ok(response) = api::write(Method::POST, &path, Some(&text), &[]).await {
                     diff.set(api::parse(&response).ok());
                 }

@@ -1,4 +1,4 @@
-//! What one version changed: by endpoint first, then the documents.
+//! The diff between two versions: first by endpoint, then line by line.
 
 use super::VersionsPageState;
 use super::document::DocumentView;
@@ -15,10 +15,10 @@ use krakend_api::{
 };
 use leptos::prelude::*;
 
-/// What the endpoints of the fleet served.
+/// The fleet's statistics for the last 24 hours, which show whether removed endpoints are still in use.
 pub type RecentTraffic = RwSignal<RemoteData<Statistics>>;
 
-/// Structural lines, then side by side or unified.
+/// Shows the structural changes, followed by a side-by-side or unified diff.
 #[component]
 pub fn VersionDiff(store: AppStore, page: VersionsPageState) -> impl IntoView {
     let view_mode = if browser::is_phone() {
@@ -74,12 +74,12 @@ pub fn VersionDiff(store: AppStore, page: VersionsPageState) -> impl IntoView {
     }
 }
 
-/// True when an endpoint goes.
+/// Whether the diff removes an endpoint.
 pub fn removes_endpoints(diff: &ConfigurationDiff) -> bool {
     diff.endpoints_removed > 0
 }
 
-/// What the fleet served in the last 24 hours, as long as it is `wanted`.
+/// Polls the fleet's statistics for the last 24 hours while `enabled` is true.
 pub fn last_day_traffic(store: AppStore, enabled: Signal<bool>) -> RecentTraffic {
     resource::polled(store, move || match enabled.get() {
         true => last_day_url(&store.fleet_name.get()),
@@ -87,7 +87,7 @@ pub fn last_day_traffic(store: AppStore, enabled: Signal<bool>) -> RecentTraffic
     })
 }
 
-/// The endpoints that a difference takes away, with what they served, for the question before it is published.
+/// Describes the endpoints that a diff removes and their recent traffic, for the publish confirmation.
 pub async fn removal_warning(
     fleet: &str,
     diff: Option<&ConfigurationDiff>,
@@ -97,7 +97,7 @@ pub async fn removal_warning(
     removed_endpoints::warning(diff, statistics.as_ref())
 }
 
-/// Address of what a fleet served in the last 24 hours.
+/// Returns the URL of a fleet's statistics for the last 24 hours.
 fn last_day_url(fleet: &str) -> String {
     let fleet = route::encode(fleet);
     format!("/v1/statistics?fleet={fleet}&range_s=86400&step=24h&top=2000&consistency=stale")
@@ -156,11 +156,11 @@ fn body(
     }
 }
 
-/// `~ GET /v1/orders/{id} timeout 2s, then 3s`.
+/// Lists structural changes, one per line, such as `~ GET /v1/orders/{id} timeout 2s, then 3s`.
 #[component]
 pub fn ChangeList(
     changes: Vec<ConfigurationChange>,
-    /// See [`last_day`]; removed endpoints tell of it.
+    /// The statistics from [`last_day_traffic`], used to show the request counts of removed endpoints.
     #[prop(optional)]
     served: Option<RecentTraffic>,
 ) -> impl IntoView {
@@ -177,7 +177,7 @@ pub fn ChangeList(
                 _ => change.subject.clone(),
             };
             let details = if change.details.is_empty() { label.to_owned() } else { change.details.join(", ") };
-            // The font has no arrow.
+            // The font has no arrow glyph.
             let details = details.replace('\u{2192}', "to");
             let requests = move || served?.with(|s| removed_endpoints::request_count(&change, s.value.as_ref()?)).map(|n| format!(", {} in the last 24 h", format::count(n, "request")));
             view! { <li><span class=class aria-label=label>{sign}</span> <code>{subject}</code> <span>{details} {requests}</span></li> }

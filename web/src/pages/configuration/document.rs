@@ -1,4 +1,4 @@
-//! The document itself: as it is shown, and as a file.
+//! Fetches, displays and exports the configuration document of a version.
 
 use super::VersionsPageState;
 use crate::data::api::{self, RequestError};
@@ -10,7 +10,7 @@ use krakend_api::{Version, VersionList};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 
-/// The document of a version, indented, its keys in the order in which they were published.
+/// Fetches a version's document and pretty-prints it, preserving the published key order.
 pub async fn fetch(fleet: &str, number: u64) -> Result<String, RequestError> {
     let path = format!(
         "/v1/fleets/{}/versions/{number}?consistency=stale",
@@ -20,7 +20,8 @@ pub async fn fetch(fleet: &str, number: u64) -> Result<String, RequestError> {
     serde_json::to_string_pretty(&version.document).map_err(|_| RequestError::InvalidResponse)
 }
 
-/// The number and document of the version that the fleet serves. Managers of release 0.1 name none, so then it is the `newest`.
+/// Fetches the number and document of the version that the fleet serves. Managers of release 0.1 do not report it, so `newest` is
+/// the fallback.
 pub async fn fetch_serving(fleet: &str, newest: u64) -> Result<(u64, String), RequestError> {
     let path = format!(
         "/v1/fleets/{}/versions?consistency=stale&limit=1",
@@ -31,14 +32,14 @@ pub async fn fetch_serving(fleet: &str, newest: u64) -> Result<(u64, String), Re
     Ok((number, fetch(fleet, number).await?))
 }
 
-/// The same document with a line for each value; what is no JSON stays as it is.
+/// Pretty-prints a JSON document. Text that is not valid JSON is returned unchanged.
 pub fn pretty_print(text: &str) -> String {
     let value = serde_json::from_str::<serde_json::Value>(text);
     let pretty = value.and_then(|value| serde_json::to_string_pretty(&value));
     pretty.unwrap_or_else(|_| text.to_owned())
 }
 
-/// Keeps the shown version as a file.
+/// The button that downloads the selected version as a file.
 #[component]
 pub fn ExportButton(store: AppStore, page: VersionsPageState) -> impl IntoView {
     let number = move || {
@@ -62,11 +63,11 @@ pub fn ExportButton(store: AppStore, page: VersionsPageState) -> impl IntoView {
     view! { <button type="button" class="button hide-phone" data-testid="export" on:click=export>{move || format!("Export v{}", number())}</button> }
 }
 
-/// All of the document.
+/// Shows the full document of the selected version.
 #[component]
 pub fn DocumentView(store: AppStore, page: VersionsPageState) -> impl IntoView {
     let text = RwSignal::new(RemoteData::<String>::default());
-    // Versions do not change: one that is there is not read again.
+    // Versions are immutable, so the loaded one is not fetched again.
     let loaded = StoredValue::new(None);
     Effect::new(move |_| {
         store.refresh_count.track();

@@ -1,4 +1,4 @@
-//! Files that are not what their node wrote.
+//! Shows drift: configuration files that were changed after their node wrote them.
 
 use super::{context, tabs};
 use crate::data::navigation;
@@ -12,7 +12,7 @@ use crate::ui::mark::MarkIcon;
 use krakend_api::{Node, Role};
 use leptos::prelude::*;
 
-/// The page.
+/// The page that lists the nodes with drift.
 #[component]
 pub fn DriftPage(store: AppStore) -> impl IntoView {
     view! {

@@ -1,4 +1,4 @@
-//! The editor: a draft that stays in this browser, with what the check found at its lines.
+//! The configuration editor. The draft is stored in this browser, and the check's findings are shown at their lines.
 
 use super::check::{self, DraftCheckResult, FindingsPanel};
 use super::publish::PublishButton;
@@ -18,29 +18,29 @@ use leptos::prelude::*;
 use leptos::task::spawn_local;
 use std::sync::Arc;
 
-/// After the name of a draft: number and digest of the newest version when it was begun.
+/// Suffix of the storage key for the draft's parent: the number and digest of the newest version when the draft was started.
 const PARENT_KEY_SUFFIX: &str = ":parent";
-/// After the name of a draft: the version whose text it started from.
+/// Suffix of the storage key for the version whose text the draft started from.
 const BASE_KEY_SUFFIX: &str = ":base";
 const TEMPLATE: &str = "{\n  \"version\": 3,\n  \"name\": \"\",\n  \"timeout\": \"3s\",\n  \"endpoints\": [\n    {\n      \"endpoint\": \"/example\",\n      \"backend\": [\n        {\n          \"url_pattern\": \"/example\",\n          \"host\": [\"http://127.0.0.1:8000\"]\n        }\n      ]\n    }\n  ]\n}";
 
-/// What the parts of the editor share.
+/// The state that the editor's components share.
 #[derive(Clone, Copy)]
 pub struct EditorDraft {
     pub text: RwSignal<String>,
-    /// Number and digest of the newest version when it was begun, which its publication must follow.
+    /// The number and digest of the newest version when the draft was started. Publishing requires that it is still the newest.
     pub parent: RwSignal<Option<(u64, String)>>,
-    /// The serving version, whose text it started from. `None` where that is the parent or a node's file.
+    /// The serving version whose text the draft started from. `None` if the text came from the parent or from a node's file.
     base: RwSignal<Option<u64>>,
     pub check_result: RwSignal<Option<DraftCheckResult>>,
-    /// Where the lines of findings are by now; nothing for those that were changed since the check.
+    /// The current line of each finding, or `None` if its line was edited after the check.
     pub finding_lines: Memo<Vec<Option<usize>>>,
-    /// How many it found.
+    /// The number of errors that the check found.
     pub error_count: Memo<usize>,
     pub checking: RwSignal<bool>,
-    /// Of the newest version, when somebody else published it since.
+    /// The error response that describes a newer version, if one was published after the draft was started.
     pub conflict: RwSignal<Option<Problem>>,
-    /// There once the text is; or why it could not be read.
+    /// Has a value once the text has loaded, or the error if loading failed.
     pub loaded: RwSignal<RemoteData<()>>,
     saved_ms: RwSignal<Option<i64>>,
     /// Line and column of the caret.
@@ -49,7 +49,7 @@ pub struct EditorDraft {
 }
 
 impl EditorDraft {
-    /// Takes what was typed and keeps it in this browser, where there is room for it.
+    /// Updates the text and saves the draft in local storage, if it fits.
     pub fn set_text(&self, store: AppStore, text: String) {
         let parent = self.parent.get_untracked().map(|(n, d)| format!("{n} {d}"));
         browser::storage_set(
@@ -66,13 +66,13 @@ impl EditorDraft {
         self.saved_ms.set(is_saved.then(|| store.now_ms()));
     }
 
-    /// Forgets the draft, after it was published.
+    /// Deletes the saved draft, after it was published or discarded.
     pub fn delete_saved(&self, store: AppStore) {
         store.save_draft("");
         self.saved_ms.set(None);
     }
 
-    /// Asks before what was written is gone, then begins anew.
+    /// Discards the draft and starts over. Prompts for confirmation first if there are changes.
     fn confirm_discard(self, store: AppStore) {
         let start_over = move || {
             self.delete_saved(store);
@@ -107,7 +107,7 @@ impl EditorDraft {
         self.loaded.set(RemoteData::loaded(()));
     }
 
-    /// Begins with the serving version again.
+    /// Starts a new draft from the serving version.
     fn reset(self, store: AppStore) {
         let newest = self.start_new(store);
         let fleet = store.fleet_name.get_untracked();
@@ -125,7 +125,7 @@ impl EditorDraft {
         }
     }
 
-    /// Forgets what was written; what comes follows the newest version.
+    /// Deletes the saved draft, and makes the newest version the parent of the next one. Returns that parent.
     fn start_new(self, store: AppStore) -> Option<(u64, String)> {
         let newest = store.newest.with_untracked(|n| {
             n.value
@@ -140,9 +140,9 @@ impl EditorDraft {
         newest
     }
 
-    /// Begins with what a node has and the fleet has not, on top of the newest version.
+    /// Starts a draft from a node's drifted file, with the newest version as its parent.
     fn adopt(self, store: AppStore, node: &str) {
-        // A link that somebody sent may be opened by whoever may not read the node's file.
+        // A user who may not read the node's file can still get here through a shared link.
         if let Some(reason) = store.missing_role_reason(Role::Operator) {
             store.show_toast(reason, true);
             return self.reset(store);
@@ -154,7 +154,7 @@ impl EditorDraft {
                     self.start_new(store);
                     self.set_text(store, document::pretty_print(&text));
                     self.loaded.set(RemoteData::loaded(()));
-                    // It is a draft like any other from here on.
+                    // Remove the node from the URL, because this is now an ordinary draft.
                     navigation::replace(store, "/configuration/editor");
                 }
                 Err(failure) => {
@@ -192,7 +192,7 @@ impl EditorDraft {
     }
 }
 
-/// The page.
+/// The page for editing, checking and publishing a draft.
 #[component]
 pub fn EditorPage(store: AppStore) -> impl IntoView {
     let (text, check_result) = (
@@ -221,7 +221,7 @@ pub fn EditorPage(store: AppStore) -> impl IntoView {
         cursor: RwSignal::new((1, 1)),
         field: NodeRef::new(),
     };
-    // The newest version is known, or known not to exist.
+    // Wait until the newest version has loaded, or is known not to exist.
     let ready = Memo::new(move |_| {
         store
             .newest
@@ -300,7 +300,7 @@ fn EditorHeader(store: AppStore, draft: EditorDraft) -> impl IntoView {
             .map(|at| format!(", saved in this browser {}", store.zone().format_hms(at)))
     };
     let unsaved = move || {
-        // It may be another fleet's.
+        // Re-evaluate when the text changes, because it may now belong to another fleet's draft.
         draft.text.track();
         let is_current = |(key, _): &(String, String)| *key == store.draft_key();
         store.unsaved_drafts.with(|all| all.iter().any(is_current))

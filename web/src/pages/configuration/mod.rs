@@ -1,4 +1,4 @@
-//! Versions, the editor, and files that somebody else changed.
+//! The configuration pages: versions, the editor, and drift.
 
 mod check;
 mod compare;
@@ -27,7 +27,7 @@ use crate::ui::layout::{HeaderTabs, PageHeader};
 use krakend_api::{Node, VersionList, VersionSummary};
 use leptos::prelude::*;
 
-/// The links to the three parts.
+/// Renders the tabs that link to the three configuration pages.
 pub fn tabs(store: AppStore, current: usize) -> AnyView {
     let drifted = Signal::derive(move || {
         store.nodes.with(|n| {
@@ -44,21 +44,21 @@ pub fn tabs(store: AppStore, current: usize) -> AnyView {
     view! { <HeaderTabs tabs current /> }.into_any()
 }
 
-/// The name of the fleet, beside the title.
+/// Returns the fleet's name, which appears next to the page title.
 pub fn context(store: AppStore) -> Signal<String> {
     Signal::derive(move || store.fleet_name.get())
 }
 
-/// What the cells of the page share.
+/// The state that the components of the versions page share.
 #[derive(Clone, Copy)]
 pub struct VersionsPageState {
     pub versions: Memo<Vec<VersionSummary>>,
-    /// The version that is looked at, and the one that it is compared with.
+    /// The selected version, and the baseline that it is compared with.
     pub selected: Memo<Option<VersionSummary>>,
     pub baseline: Memo<Option<VersionSummary>>,
 }
 
-/// The page of versions.
+/// The page that lists and compares versions.
 #[component]
 pub fn VersionsPage(store: AppStore) -> impl IntoView {
     let list = resource::polled::<VersionList>(store, move || {
@@ -100,7 +100,7 @@ pub fn VersionsPage(store: AppStore) -> impl IntoView {
             Some(number) if from.get().is_some() || v.iter().any(|v| v.number == number) => {
                 v.iter().find(|v| v.number == number).cloned()
             }
-            // The replaced version is older than those that were read.
+            // The replaced version is not among the loaded ones, so use the closest earlier version.
             _ => v.iter().find(|v| v.number < selected.number).cloned(),
         })
     });
@@ -157,8 +157,8 @@ pub fn VersionsPage(store: AppStore) -> impl IntoView {
     }
 }
 
-/// Events and nodes lead to versions that are not in the list: they are read by their numbers, with the one before, which is what a
-/// version is compared with.
+/// Fetches versions that are too old for the list, which events and nodes may still link to. The preceding version is included as
+/// the baseline for the comparison.
 fn older_versions(
     store: AppStore,
     list: RwSignal<RemoteData<VersionList>>,

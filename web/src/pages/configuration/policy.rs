@@ -1,4 +1,4 @@
-//! How the fleet's rollouts go, and whether it is frozen.
+//! The dialog that edits the fleet's rollout policy and freezes or unfreezes the fleet.
 
 use crate::data::api::{self, RequestError};
 use crate::data::store::{AppStore, AsyncAction};
@@ -12,24 +12,24 @@ use leptos::prelude::*;
 use leptos::task::spawn_local;
 use serde_json::{Value, json};
 
-/// What is typed and chosen.
+/// The state of the policy dialog's inputs.
 #[derive(Clone, Copy)]
 struct PolicyForm {
     open: RwSignal<bool>,
     kind: RwSignal<String>,
     texts: RwSignal<Vec<String>>,
-    /// What the policy that is saved would do.
+    /// Describes how a rollout would proceed under the saved policy.
     preview: RwSignal<String>,
     reason: RwSignal<String>,
     error: RwSignal<String>,
 }
 
-/// The policy of the fleet that is shown, with its preview.
+/// Fetches the selected fleet's policy and its preview.
 pub async fn fetch(store: AppStore) -> Result<Value, RequestError> {
     api::get(&untrack(|| store.fleet_path("policy?consistency=stale"))).await
 }
 
-/// The button, and the dialog that it opens once the policy has been read.
+/// Returns the policy button, and the dialog that it opens once the policy has loaded.
 pub fn dialog(store: AppStore) -> (AnyView, AnyView) {
     let form = PolicyForm {
         open: RwSignal::new(false),
@@ -74,7 +74,7 @@ impl PolicyForm {
         self.open.set(true);
     }
 
-    /// A refusal is told in the dialog, which covers the toasts.
+    /// Runs the action. An error is shown inside the dialog, because the dialog covers the toasts.
     fn send(self, store: AppStore, action: &AsyncAction) {
         let future = action();
         spawn_local(async move {

@@ -1,4 +1,4 @@
-//! A version that goes to all nodes at once, node by node.
+//! Shows the progress on each node of a version that is published to all nodes at once.
 
 use super::VersionsPageState;
 use crate::data::store::AppStore;
@@ -14,7 +14,7 @@ use leptos::prelude::*;
 const MAX_NODES: usize = 24;
 const BAR_WIDTH: f64 = 600.0;
 
-/// Shown for the newest version only, unless that has a staged rollout.
+/// Shows the progress of publishing. It appears only for the newest version, and only if that has no staged rollout.
 #[component]
 pub fn PublishProgress(store: AppStore, page: VersionsPageState) -> impl IntoView {
     let newest = Memo::new(move |_| {
@@ -60,12 +60,12 @@ pub fn PublishProgress(store: AppStore, page: VersionsPageState) -> impl IntoVie
     }
 }
 
-/// A bar that is filled to a share from 0 to 1.
+/// Renders a progress bar. `done` ranges from 0 to 1.
 pub fn progress_bar(done: f64) -> AnyView {
     view! { <svg class="publish-track" viewBox="0 0 600 4" preserveAspectRatio="none" aria-hidden="true"><rect class="rest" width=BAR_WIDTH height="4" /><rect class="done" width=done * BAR_WIDTH height="4" /></svg> }.into_any()
 }
 
-/// How a version does on the nodes that run it, beside the others.
+/// Compares the error rate and latency of the nodes that run version `number` with those of the other nodes.
 pub fn version_comparison(store: AppStore, number: u64) -> impl IntoView {
     move || {
         let compare = |all: &Vec<Node>| rollout::compare_metrics(all, number);
@@ -105,7 +105,7 @@ fn node_list(store: AppStore, number: u64, published: Option<i64>) -> impl IntoV
     }
 }
 
-/// What is unfinished is seen first.
+/// Returns a sort key that lists unfinished nodes first.
 fn sort_rank(step: ApplyStatus) -> u8 {
     match step {
         ApplyStatus::Refused => 0,
@@ -134,7 +134,7 @@ fn node_row(store: AppStore, node: &Node, published: Option<i64>) -> impl IntoVi
         .and_then(clock::parse)
         .filter(|_| step == ApplyStatus::Applied);
     let when = at.map(|at| store.zone().format_datetime(at, store.now_ms()));
-    // It began when there was something to apply and the node was there.
+    // Applying started when the version was published or when the node became active, whichever was later.
     let started_ms = published.max(clock::parse(&node.state_since));
     let applying = started_ms.filter(|_| step == ApplyStatus::Applying);
     let since = applying.map(|at| move || format::duration(store.clock_ms.get() - at));

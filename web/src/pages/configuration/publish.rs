@@ -1,4 +1,4 @@
-//! Publishing the draft.
+//! The button and dialogs for publishing the draft.
 
 use super::check::{DraftChanges, problem_findings};
 use super::compare::{self, ChangeList};
@@ -19,7 +19,7 @@ use wasm_bindgen::JsCast;
 const MESSAGE_FIELD_ID: &str = "publish-message";
 const MAX_MESSAGE_LEN: usize = 500;
 
-/// Why, for the list of versions.
+/// The input for the message that explains the change in the version list.
 #[component]
 pub fn MessageField(store: AppStore) -> impl IntoView {
     let plan = move || match store.with_fleet(|f| f.version.filter(|_| f.has_policy)) {
@@ -41,7 +41,7 @@ pub fn MessageField(store: AppStore) -> impl IntoView {
     }
 }
 
-/// How many a publication goes to.
+/// Formats the number of nodes that would receive a new version, such as `12 nodes`.
 pub fn target_nodes_text(store: AppStore) -> String {
     let all = |n: &RemoteData<Vec<Node>>| {
         rollout::count_on_version(n.value.as_deref().unwrap_or_default(), 0).1
@@ -59,7 +59,7 @@ fn message() -> String {
         .unwrap_or_default()
 }
 
-/// The button; it works once the text has passed its check.
+/// The publish button, which is enabled once the text has passed the check.
 #[component]
 pub fn PublishButton(store: AppStore, draft: EditorDraft) -> impl IntoView {
     let blocked = Signal::derive(move || {
@@ -78,7 +78,7 @@ pub fn PublishButton(store: AppStore, draft: EditorDraft) -> impl IntoView {
             let removed =
                 compare::removal_warning(&store.fleet_name.get_untracked(), diff.as_ref()).await;
             let plan = describe_rollout(store).await;
-            // The page may be gone by now.
+            // The component may have been unmounted during the requests.
             let Some(parent) = draft.parent.try_get_untracked() else {
                 return;
             };
@@ -86,7 +86,7 @@ pub fn PublishButton(store: AppStore, draft: EditorDraft) -> impl IntoView {
             let frozen =
                 untrack(|| store.with_fleet(|f| f.freeze.as_ref().map(policy::freeze_notice)));
             let dangerous = removed.is_some() || frozen.is_some();
-            // Only a staged rollout has a judge.
+            // Intended changes are declared to the judge, which only a staged rollout has.
             let is_staged = untrack(|| store.with_fleet(|f| f.has_policy.then_some(()))).is_some();
             let declarable = diff
                 .filter(|_| is_staged)
@@ -131,10 +131,10 @@ pub fn PublishButton(store: AppStore, draft: EditorDraft) -> impl IntoView {
     }
 }
 
-/// What a publication touches, and how long it takes.
+/// Describes how many nodes the rollout would affect and how long it would take, as a bold lead and the remaining text.
 async fn describe_rollout(store: AppStore) -> (String, String) {
     let (nodes, fleet) = untrack(|| (target_nodes_text(store), store.fleet_name.get()));
-    // A fleet's first version goes to all at once, whatever its policy.
+    // A fleet's first version goes to all nodes at once, regardless of the policy.
     if untrack(|| store.with_fleet(|f| f.version)).is_some() {
         let response = super::policy::fetch(store).await;
         let is_staged = untrack(|| store.with_fleet(|f| f.has_policy.then_some(()))).is_some();
@@ -153,7 +153,7 @@ async fn describe_rollout(store: AppStore) -> (String, String) {
     )
 }
 
-/// That a rollout under way ends with it.
+/// Returns a notice that publishing supersedes the rollout in progress, if there is one.
 pub fn supersede_notice(store: AppStore) -> Option<(String, String)> {
     let subject = config_status::subject(store.config_status()?.active_rollout()?);
     Some((
@@ -162,7 +162,7 @@ pub fn supersede_notice(store: AppStore) -> Option<(String, String)> {
     ))
 }
 
-/// The draft against the version that the fleet serves, which after a failed rollout is not the newest.
+/// Diffs the draft against the version that the fleet serves. After a failed rollout, that is not the newest version.
 async fn diff_against_serving(store: AppStore, draft: EditorDraft) -> Option<ConfigurationDiff> {
     let (parent, _) = draft.parent.get_untracked()?;
     let served = untrack(|| store.with_fleet(|f| f.completed_version));
@@ -175,7 +175,8 @@ async fn diff_against_serving(store: AppStore, draft: EditorDraft) -> Option<Con
     diff.and_then(|response| api::parse(&response)).ok()
 }
 
-/// Somebody else published since the draft began: who, what, and the way on.
+/// Opens if another version was published after the draft was started. Shows its author and changes, and offers to publish on top
+/// of it.
 #[component]
 fn ConflictDialog(store: AppStore, draft: EditorDraft) -> impl IntoView {
     let open = RwSignal::new(false);
@@ -189,7 +190,7 @@ fn ConflictDialog(store: AppStore, draft: EditorDraft) -> impl IntoView {
     let publish_anyway = move |_| {
         open.set(false);
         draft.parent.set(newer().map(|v| (v.number, v.digest)));
-        // With its new parent, should it be refused again.
+        // Save the draft with its new parent, in case publishing is rejected again.
         draft.set_text(store, draft.text.get_untracked());
         run_action(store, &publish_action(store, draft));
     };
@@ -212,7 +213,7 @@ fn ConflictDialog(store: AppStore, draft: EditorDraft) -> impl IntoView {
     view! { <ModalDialog open title="A newer version exists" wide=true>{body}</ModalDialog> }
 }
 
-/// With the changes that were ticked as intended.
+/// Returns the action that publishes the draft, and declares the changes that the user checked as intended.
 fn publish_action(store: AppStore, draft: EditorDraft) -> AsyncAction {
     Arc::new(move || {
         let text = draft.text.get_untracked();
@@ -247,7 +248,7 @@ fn publish_action(store: AppStore, draft: EditorDraft) -> AsyncAction {
                 Err(failure) => {
                     let problem = failure.problem().cloned().unwrap_or_default();
                     if problem.current.is_some() {
-                        // Instead of the question whether to publish.
+                        // Replace the publish confirmation with the conflict dialog.
                         store.prompt.set(None);
                         draft.conflict.set(Some(problem));
                     } else if !problem.findings.is_empty() {

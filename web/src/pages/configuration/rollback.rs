@@ -1,4 +1,4 @@
-//! Rolling back: an old content as a new version.
+//! Rolls back by publishing the content of an old version as a new version.
 
 use super::{VersionsPageState, publish};
 use crate::data::api;
@@ -12,7 +12,7 @@ use leptos::prelude::*;
 use serde_json::json;
 use std::sync::Arc;
 
-/// Rolls back to the shown version, or, from the newest, to the last that served well.
+/// The button that rolls back to the selected version or, if that is the newest, to the last known good version.
 #[component]
 pub fn RollBackButton(store: AppStore, page: VersionsPageState) -> impl IntoView {
     let newest = move || page.versions.with(|v| v.first().cloned());

@@ -1,4 +1,4 @@
-//! A staged rollout: a column a batch, a row a node, new against old below.
+//! Shows a staged rollout, with a column for each batch, a row for each node, and the comparison of new and old below.
 
 use super::VersionsPageState;
 use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt};
@@ -15,10 +15,11 @@ use krakend_api::{Role, RolloutChange, RolloutList, RolloutSummary};
 use leptos::prelude::*;
 use std::sync::Arc;
 
-/// A restart or an engine change that is over stays in sight this long.
+/// How long a finished restart or engine change remains visible.
 const SHOW_AFTER_END_MS: i64 = 3_600_000;
 
-/// The rollout that the page shows: beside the newest version the fleet's own, else that of the version.
+/// Returns the rollout of the selected version. For the newest version, the fleet's current or recent restart or engine change
+/// takes precedence.
 pub fn selected_rollout(store: AppStore, page: VersionsPageState) -> Memo<Option<RolloutSummary>> {
     let current = move || {
         let number = page.selected.with(|s| s.as_ref().map(|s| s.number))?;
@@ -48,7 +49,7 @@ pub fn selected_rollout(store: AppStore, page: VersionsPageState) -> Memo<Option
     })
 }
 
-/// The track, while there is a rollout to show.
+/// Renders the rollout panel, with its title, control buttons and batches.
 pub fn panel(store: AppStore, rollout: Memo<Option<RolloutSummary>>) -> AnyView {
     let rollout_text = move |text: &dyn Fn(&RolloutSummary) -> String| {
         rollout.with(|it| it.as_ref().map(text).unwrap_or_default())
@@ -60,7 +61,7 @@ pub fn panel(store: AppStore, rollout: Memo<Option<RolloutSummary>>) -> AnyView 
         plan.with(|p| p.value.as_ref().map(|p| p.counts(it.phase)))
             .unwrap_or_default()
     };
-    // Buttons are made anew only when others are offered, so that they keep the focus.
+    // Recreate the buttons only when the available actions change, so that they do not lose the focus.
     let button_labels = Memo::new(move |_| {
         rollout_text(&|it| {
             let controls = it
@@ -71,7 +72,7 @@ pub fn panel(store: AppStore, rollout: Memo<Option<RolloutSummary>>) -> AnyView 
         })
     });
     let buttons = move || {
-        // A memo that nobody reads never runs.
+        // Read the memo instead of only tracking it, because a memo that is never read never runs.
         button_labels.with(|_| ());
         let it = rollout.get_untracked();
         let all = it.iter().flat_map(|it| {
@@ -156,7 +157,7 @@ fn button(
 
 fn body(rollout: &RolloutSummary, plan: &RolloutPlan, now_ms: i64) -> AnyView {
     let mark = match (config_status::phase(rollout.phase).0, &rollout.reason) {
-        // Something was found after it was complete.
+        // Show a warning if there was a finding after the rollout completed.
         (StatusMark::Applied, Some(_)) => StatusMark::Unreachable,
         (mark, _) => mark,
     };
@@ -196,7 +197,7 @@ fn column(column: BatchColumn) -> AnyView {
 }
 
 fn row(row: BatchNodeRow) -> AnyView {
-    // The tick says it to the eye.
+    // The check mark already conveys "applied", so that label is for screen readers only.
     let class = match (row.mark, row.label.as_str()) {
         (_, "applied") => "reader",
         (StatusMark::Refused, _) => "word bad",

@@ -1,7 +1,7 @@
-//! The text of the draft, with what the check found at its lines.
+//! The editor's text area, with the check's findings shown at their lines.
 //!
-//! Text is edited in a field as high as all its lines, so keys, input methods and readers have what browsers give them. Marks lie below
-//! it; a drawing of nothing keeps the lines between them free.
+//! The text is edited in a native `textarea` that is as tall as its content, so keyboard handling, input methods and screen
+//! readers work as usual. The markers are in a layer behind it, where empty SVG elements act as spacers between them.
 
 use super::check;
 use super::editor::EditorDraft;
@@ -12,13 +12,13 @@ use krakend_api::Finding;
 use leptos::prelude::*;
 
 const LINE_PX: usize = 20;
-/// Numbers are written for so many lines at once, so that a new line draws none of them anew.
+/// Line numbers are rendered in chunks of this size, so that adding a line rarely re-renders them.
 const LINE_NUMBER_CHUNK: usize = 500;
 
 #[component]
 pub fn DraftTextArea(store: AppStore, draft: EditorDraft) -> impl IntoView {
     let count = Memo::new(move |_| draft.text.with(|t| t.matches('\n').count() + 1));
-    // In bytes, which are as many as there are columns or more.
+    // The length of the longest line in bytes, which is an upper bound on its columns.
     let widest = Memo::new(move |_| {
         let widest = |t: &String| t.split('\n').map(str::len).max();
         draft.text.with(widest).unwrap_or(0)
@@ -46,7 +46,7 @@ pub fn DraftTextArea(store: AppStore, draft: EditorDraft) -> impl IntoView {
             draft.cursor.set(update_cursor);
         }
     };
-    // What is typed is in the field already.
+    // Set the field's value only after loading, because typed text is already in the field.
     let text = move || {
         draft.loaded.track();
         draft.text.get_untracked()
@@ -70,10 +70,10 @@ pub fn DraftTextArea(store: AppStore, draft: EditorDraft) -> impl IntoView {
     }
 }
 
-/// Marked lines, each with the place of its finding.
+/// The marked lines, as (line number, index of the finding) pairs.
 type MarkedLines = Memo<Vec<(usize, usize)>>;
 
-/// Draws marked lines at their heights.
+/// Renders a marker at the vertical position of each marked line.
 fn marker_rows(
     draft: EditorDraft,
     marks: MarkedLines,
@@ -94,7 +94,7 @@ fn marker_rows(
     }
 }
 
-/// What is wrong in the line of the caret: told as it comes there.
+/// Returns the finding on the caret's line, which screen readers announce when the caret gets there.
 fn finding_at_caret(draft: EditorDraft, marks: MarkedLines) -> Option<String> {
     let line = draft.cursor.get().0;
     let index = marks.with(|m| m.iter().find(|m| m.0 == line).map(|m| m.1))?;
@@ -108,13 +108,13 @@ fn finding_at_caret(draft: EditorDraft, marks: MarkedLines) -> Option<String> {
     })
 }
 
-/// Beside the number of a line.
+/// Renders a finding's icon next to the line number.
 fn gutter_icon(_: &str, finding: &Finding) -> AnyView {
     let (class, mark, _) = check::severity_style(finding);
     view! { <p class=class><MarkIcon mark /></p> }.into_any()
 }
 
-/// Below the thing that is wrong, and after the end of its line.
+/// Underlines the offending token, and renders the finding's message after the end of the line.
 fn inline_message(text: &str, finding: &Finding) -> AnyView {
     let (class, _, label) = check::severity_style(finding);
     let [before, token, after] = text_position::split_at_finding(text, finding).map(str::to_owned);

@@ -1,4 +1,4 @@
-//! All versions, newest first.
+//! The list of all versions, newest first.
 
 use super::VersionsPageState;
 use crate::data::navigation;
@@ -10,7 +10,7 @@ use crate::ui::mark::MarkIcon;
 use krakend_api::VersionSummary;
 use leptos::prelude::*;
 
-/// The list; two can be chosen to compare.
+/// Lists the versions, and lets the user select two to compare.
 #[component]
 pub fn VersionListPanel(store: AppStore, page: VersionsPageState) -> impl IntoView {
     let comparing = RwSignal::new(false);
@@ -79,7 +79,7 @@ fn row(
         _ => format!("/configuration/{number}"),
     };
     let open = move |e: web_sys::MouseEvent| {
-        // The list stays where it is scrolled to.
+        // Navigate here, so that the list retains its scroll position.
         e.prevent_default();
         navigation::navigate(store, &href());
     };

@@ -1,4 +1,5 @@
-//! The audit trail: the newest records follow the group, older ones are searched by the managers and read as the reader comes to them.
+//! Paginates the audit trail. The newest records are polled. Older ones are filtered by the managers and fetched when the user
+//! reaches them.
 
 use super::EventsPageState;
 use crate::data::api;
@@ -9,16 +10,16 @@ use krakend_api::{AuditList, AuditRecord};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 
-/// What was read of it.
+/// The part of the audit trail that has been loaded.
 #[derive(Clone, Copy)]
 pub struct LoadedAuditTrail {
     pub newest: RwSignal<RemoteData<AuditList>>,
-    /// Older ones that fit the filter, behind what was the newest when they were read.
+    /// The older records that match the filter, appended to a copy of `newest` from when the first of them were fetched.
     pub older: RwSignal<Option<AuditList>>,
 }
 
 impl LoadedAuditTrail {
-    /// All of it, newest first.
+    /// Returns all loaded records, newest first.
     pub fn records(&self) -> Vec<AuditRecord> {
         let newest = |a: &RemoteData<AuditList>| a.value.as_ref().map(|a| a.records.clone());
         let mut all = self.newest.with(newest).unwrap_or_default();
@@ -30,7 +31,7 @@ impl LoadedAuditTrail {
         all
     }
 
-    /// Index below which there are records that were not read.
+    /// Returns the log index below which records have not been loaded yet, or `None` if there are no more.
     pub fn next_cursor(&self) -> Option<u64> {
         let cursor = |list: &AuditList| list.next_cursor.as_ref()?.parse().ok();
         match self.older.with(|o| o.as_ref().map(cursor)) {
@@ -51,10 +52,10 @@ impl LoadedAuditTrail {
     }
 }
 
-/// Reads on whenever the rows that are shown reach the end of what was read.
+/// Fetches the next page whenever the visible rows reach the end of the loaded records.
 pub fn load_more_on_demand(store: AppStore, page: EventsPageState) {
     let requested_url = StoredValue::new(String::new());
-    // Another filter finds others among those that were not read.
+    // The older records were filtered by the server, so discard them when the filter changes.
     Effect::new(move |_| {
         page.filter.with(|_| ());
         requested_url.update_value(String::clear);
@@ -76,7 +77,7 @@ pub fn load_more_on_demand(store: AppStore, page: EventsPageState) {
         requested_url.update_value(|a| a.clone_from(&path));
         spawn_local(async move {
             let response = api::get::<AuditList>(&path).await;
-            // Another filter may hold by now, or another page.
+            // The filter may have changed, or the user may have left the page, during the request.
             if requested_url.try_update_value(|a| *a == path) != Some(true) {
                 return;
             }
@@ -91,7 +92,7 @@ pub fn load_more_on_demand(store: AppStore, page: EventsPageState) {
     });
 }
 
-/// Of the records below an index that fit; empty where the filter wants none.
+/// Returns the URL of the matching records below a log index. It is empty if the filter needs no older records.
 fn page_url(filter: &ActivityLogFilter, below: u64) -> String {
     if filter.tab == ActivityLogTab::Events
         || (filter.tab == ActivityLogTab::All && filter.kind.is_some())

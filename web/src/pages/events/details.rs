@@ -1,4 +1,4 @@
-//! One row whole, and the chain of the trail.
+//! The details of one row of the events page, and the verification of the audit trail's hash chain.
 
 use super::EventsPageState;
 use crate::data::api;
@@ -12,7 +12,7 @@ use krakend_api::{AuditRecord, AuditVerification, Role};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 
-/// Beside the list.
+/// The panel next to the list that shows the details of the selected row.
 #[component]
 pub fn EventDetails(store: AppStore, page: EventsPageState) -> impl IntoView {
     let found = Memo::new(move |_| {
@@ -27,7 +27,7 @@ pub fn EventDetails(store: AppStore, page: EventsPageState) -> impl IntoView {
         found.get().map(|row| {
         let when = format!("{} {}.{:03}", store.zone().format_day(row.at_ms, store.now_ms()), store.zone().format_hms(row.at_ms), row.at_ms.rem_euclid(1000));
         let fleet = row.event.as_ref().and_then(|e| e.fleet.clone());
-        // The list is of all fleets, and each has nodes and versions of its own.
+        // The list covers all fleets, but nodes and versions belong to one, so links must name the event's fleet.
         let fleet_url = |path: String| route::with_fleet(&path, fleet.as_deref().unwrap_or_default());
         let subject = row.event.as_ref().and_then(|e| {
             let (id, name) = (e.subject_id.clone()?, e.subject_name.clone()?);
@@ -95,10 +95,10 @@ fn audit_details(store: AppStore, page: EventsPageState, r: AuditRecord) -> impl
     }
 }
 
-/// What came of verifying the trail, once that was done.
+/// The result of verifying the audit trail's hash chain, or `None` before the first verification.
 pub type AuditChainResult = Option<Result<AuditVerification, String>>;
 
-/// Verifies the trail, once by itself, and saves it.
+/// The buttons that verify and export the audit trail. The verification also runs once on mount.
 #[component]
 pub fn AuditActions(store: AppStore, chain: RwSignal<AuditChainResult>) -> impl IntoView {
     let busy = RwSignal::new(false);
@@ -107,7 +107,7 @@ pub fn AuditActions(store: AppStore, chain: RwSignal<AuditChainResult>) -> impl 
         spawn_local(async move {
             let path = "/v1/audit/verify?consistency=stale";
             let response = api::get::<AuditVerification>(path).await;
-            // The page may be gone.
+            // The component may have been unmounted during the request.
             if busy.try_update(|b| *b = false).is_some() {
                 chain.set(Some(response.map_err(|f| f.message())));
             }

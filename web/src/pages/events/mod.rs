@@ -1,4 +1,4 @@
-//! Events and the audit trail, newest first, with the details of one beside them.
+//! The events page: events and the audit trail, newest first, next to the details of the selected row.
 
 mod audit_pagination;
 mod details;
@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 const PAGE_SIZE: usize = 100;
 const DAY_MS: i64 = 86_400_000;
-/// The managers keep 5,000 events, whatever their age.
+/// Effectively no age limit, because the managers retain 5,000 events regardless of their age.
 const ALL_DAYS: i64 = 36_500;
 const TABS: [(&str, ActivityLogTab); 3] = [
     ("", ActivityLogTab::All),
@@ -35,21 +35,21 @@ const TABS: [(&str, ActivityLogTab); 3] = [
     ("audit", ActivityLogTab::Audit),
 ];
 
-/// What the parts of the page share.
+/// The state that the components of the events page share.
 #[derive(Clone, Copy)]
 pub struct EventsPageState {
     filter: Memo<ActivityLogFilter>,
     rows: Memo<Vec<ActivityLogRow>>,
     interaction: HoverFocusTracker,
     row_limit: RwSignal<usize>,
-    /// Index and position of the row whose details are open.
+    /// The log index and position of the row whose details are open.
     open: RwSignal<Option<(u64, u32)>>,
     events: RwSignal<RemoteData<EventList>>,
     trail: LoadedAuditTrail,
     chain: RwSignal<AuditChainResult>,
 }
 
-/// The page.
+/// The page that lists events and audit records.
 #[component]
 pub fn EventsPage(store: AppStore) -> impl IntoView {
     let events = event_history::events(store, ALL_DAYS, Arc::new(event::is_visible));
@@ -81,7 +81,7 @@ pub fn EventsPage(store: AppStore) -> impl IntoView {
             filter.with(|f| activity_log::rows(events.unwrap_or_default(), &records, f))
         })
     });
-    // New rows come in above: not while somebody reads below.
+    // New rows are inserted at the top. Hold them back while the user interacts with the table, so that the rows do not shift.
     let rows = Memo::new(
         move |previous: Option<&(ActivityLogFilter, Vec<ActivityLogRow>)>| {
             let (filter, mut rows) = (filter.get(), matching.get());
@@ -194,7 +194,7 @@ fn EventTable(store: AppStore, page: EventsPageState) -> impl IntoView {
         page.rows
             .with(|rows| rows.iter().take(row_limit).cloned().collect::<Vec<_>>())
     };
-    // The record of a write may come after its event.
+    // A write's audit record may arrive after its event. The key then changes, so that the row is rendered again.
     let key = |row: &ActivityLogRow| (row.index, row.position, row.record.is_some());
     view! {
         <div class="events-list">
@@ -219,7 +219,7 @@ fn EventTable(store: AppStore, page: EventsPageState) -> impl IntoView {
     }
 }
 
-/// What stands in the place of a list that could not be read, or is not there yet.
+/// Returns a loading indicator or an error if the current tab's list has not loaded.
 fn loading_placeholder(page: EventsPageState) -> Option<AnyView> {
     let state = |is_missing: bool, failure: Option<&RequestError>| {
         is_missing.then(|| cell::placeholder(failure))

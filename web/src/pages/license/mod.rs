@@ -1,4 +1,4 @@
-//! The licence: when it ends, who sits on it, and what changes when.
+//! The licence page: the expiry date, the nodes that hold seats, and the effects of each licence state.
 
 mod seats;
 
@@ -28,7 +28,7 @@ use std::sync::Arc;
 const MAX_SEAT_ROWS: usize = 40;
 const NO_SEAT_MESSAGE: &str = "Your current subscription does not allow more nodes running. Please upgrade to add more nodes.";
 
-/// The page.
+/// The page that shows, installs and removes the licence.
 #[component]
 pub fn LicensePage(store: AppStore) -> impl IntoView {
     let installing = RwSignal::new(false);
@@ -172,7 +172,7 @@ fn page(store: AppStore, l: &License) -> impl IntoView + use<> {
 fn lifecycle(store: AppStore, lifecycle: &LicenseTimeline, w: f64) -> AnyView {
     let (now, today) = (store.now_ms(), lifecycle.today * w);
     let day = |s: &timeline::TimelineSegment| store.zone().format_day(s.at_ms, now);
-    // `expiring, 30 d`, or `30 d` where there is no room for that.
+    // Each label has a long form such as `expiring, 30 d`, and a short form such as `30 d` for when space is tight.
     let labels = |s: &timeline::TimelineSegment| {
         let short = s.label.split(", ").last().unwrap_or_default();
         (s.from * w, vec![s.label.clone(), short.to_owned()])
@@ -238,7 +238,7 @@ fn claims(store: AppStore, l: &License) -> impl IntoView + use<> {
         || "not yet".to_owned(),
         |at| store.zone().format_datetime(at, store.now_ms()),
     );
-    // Without one there is nothing to verify and nothing that ends.
+    // Without a licence, there is no signature to verify and no expiry date.
     let installed = l.subscriber.is_some();
     let (mark, label) = match (installed, failed.is_empty()) {
         (false, _) => (StatusMark::Pending, "no licence"),

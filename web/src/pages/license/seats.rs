@@ -1,4 +1,4 @@
-//! Seats over the last 30 days, by the events.
+//! The chart of seat usage over the last 30 days, reconstructed from events.
 
 use crate::data::event_history;
 use crate::data::store::AppStore;
@@ -13,10 +13,10 @@ use std::sync::Arc;
 const HISTORY_DAYS: i64 = 30;
 const DAY_MS: i64 = 86_400_000;
 
-/// The most seats that were taken, day by day, and how many there are.
+/// Charts the daily maximum of seats in use against the licence's limit.
 #[component]
 pub fn SeatUsageChart(store: AppStore) -> impl IntoView {
-    // All are wanted: the oldest says from when on the past is known.
+    // Retain events of every kind, because the oldest one marks the start of the known history.
     let events = event_history::events(store, HISTORY_DAYS, Arc::new(|_| true));
     let license = move || {
         store
@@ -24,7 +24,7 @@ pub fn SeatUsageChart(store: AppStore) -> impl IntoView {
             .with(|l| l.value.as_ref().map(|l| (l.seats_used, l.max_nodes)))
     };
     let chart = Memo::new(move |_| {
-        // Days do not change with each second.
+        // Round down to the minute, so that the chart is not redrawn every second.
         let to = store.clock_ms.get() / 60_000 * 60_000;
         let range = (to - HISTORY_DAYS * DAY_MS, to);
         let zone = store.zone();
@@ -33,7 +33,7 @@ pub fn SeatUsageChart(store: AppStore) -> impl IntoView {
             let list = e.value.as_ref().map(|e| e.events.as_slice());
             seats::daily_max(list.unwrap_or_default(), used, range, zone)
         });
-        // A young group is shown closely.
+        // If the history is shorter than the range, zoom in on it.
         let first = samples.first().map_or(range.0, |s| s.from);
         ChartSpec {
             from: first.clamp(range.0, to - 600_000),

@@ -1,4 +1,4 @@
-//! Adding, removing, promoting, handing leadership over.
+//! The actions that add, remove and promote managers, and that transfer leadership.
 
 use crate::data::api::{self, RequestError};
 use crate::data::browser;
@@ -15,7 +15,7 @@ use leptos::task::spawn_local;
 use serde_json::json;
 use std::sync::Arc;
 
-/// Take a snapshot, transfer leadership, add a manager.
+/// The header buttons that download a backup, transfer leadership and add a manager.
 #[component]
 pub fn GroupActions(store: AppStore) -> impl IntoView {
     let adding = RwSignal::new(false);
@@ -34,7 +34,7 @@ pub fn GroupActions(store: AppStore) -> impl IntoView {
     }
 }
 
-/// Asks, then hands leadership to a voter: the one with the longest log unless one is named.
+/// After confirmation, transfers leadership to the voter `to`, or by default to the voter with the longest log.
 fn confirm_transfer(store: AppStore, to: Option<String>) {
     let leader = store
         .status
@@ -128,7 +128,8 @@ fn confirm_remove(store: AppStore, manager: &Manager) {
     );
 }
 
-/// What can be done with one manager. `opened` has the id of the one whose menu is open: its row is drawn anew with each figure.
+/// The action menu of one manager. `opened` is the id of the manager whose menu is open. It lives outside the row, because every
+/// metrics update re-renders the row.
 #[component]
 pub fn ManagerMenu(
     store: AppStore,

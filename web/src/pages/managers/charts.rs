@@ -1,4 +1,4 @@
-//! Commits, lag and leaders over time, as the managers measured them.
+//! Charts of commit latency, replication lag and leadership over time.
 
 use crate::data::store::{AppStore, RemoteData};
 use crate::pure::chart::{AnnotationKind, ChartAnnotation, ChartSample, ChartSeries, ChartSpec};
@@ -12,10 +12,10 @@ use leptos::prelude::*;
 const DAY_MS: i64 = 86_400_000;
 const MINUTE_MS: i64 = 60_000;
 const LINE_CLASSES: [&str; 6] = ["s-p99", "s-p90", "s-p50", "s-p999", "s-p90", "s-p50"];
-/// Letters of a manager's name that have room at the end of its line.
+/// The number of characters of a manager's name that fit at the end of its line in the chart.
 const MAX_LABEL_CHARS: usize = 12;
 
-/// What the leader measured in the last hour: commits, or who was behind.
+/// Charts one of the leader's measurements over the last hour: commit latency or replication lag.
 #[component]
 pub fn LastHourChart(
     store: AppStore,
@@ -74,7 +74,7 @@ fn build_chart(
     }
 }
 
-/// One value a minute.
+/// Builds a series from one value per minute.
 fn minute_series(
     m: &Measurements,
     class: &'static str,
@@ -96,13 +96,13 @@ fn minute_series(
     }
 }
 
-/// How long writes took.
+/// Returns the series of the p99 commit latency.
 pub fn commit_latency_series(_: AppStore, m: &Measurements) -> Vec<ChartSeries> {
     let values = m.minutes_commit_p99_ms.clone();
     vec![minute_series(m, "s-all", String::new(), values)]
 }
 
-/// How far each follower was behind.
+/// Returns a series for each follower with the number of entries that it was behind the leader.
 pub fn replication_lag_series(store: AppStore, m: &Measurements) -> Vec<ChartSeries> {
     let leader_id = store.managers.with(|managers| {
         let mut all = managers.value.iter().flatten();
@@ -122,7 +122,7 @@ pub fn replication_lag_series(store: AppStore, m: &Measurements) -> Vec<ChartSer
     lines.collect()
 }
 
-/// Who led in the last day, by the events.
+/// Shows which manager was the leader during the last 24 hours, based on election events.
 #[component]
 pub fn LeadersCell(store: AppStore, events: RwSignal<RemoteData<EventList>>) -> impl IntoView {
     view! {
@@ -137,7 +137,7 @@ fn leader_timeline(store: AppStore, events: &EventList) -> AnyView {
     const LEFT: f64 = 78.0;
     const WIDTH: f64 = 360.0;
     let now = store.now_ms();
-    // A young group is shown closely.
+    // If the history is shorter than a day, zoom in on it.
     let first = events
         .events
         .last()
@@ -162,7 +162,7 @@ fn leader_timeline(store: AppStore, events: &EventList) -> AnyView {
         let y = 22.0 + 26.0 * n as f64;
         view! { <text class="axis" x="0" y=y + 4.0>{name.clone()}</text> <line class="grid" x1=LEFT x2=WIDTH y1=y y2=y /> }
     }).collect_view();
-    // Over all lanes at once: a text may hang over the lane of the one that led next.
+    // Lay out the labels of all lanes together, because a label may extend over the next leader's lane.
     let candidates: Vec<_> = terms
         .iter()
         .map(|(_, s)| (x(s.from) - 3.0, vec![s.label.clone()]))

@@ -1,4 +1,4 @@
-//! What a loss means, and what to do when it is there.
+//! Explains the consequences of manager failures, and how to recover from a lost quorum.
 
 use crate::data::store::AppStore;
 use crate::pure::event::StatusMark;
@@ -9,7 +9,7 @@ use crate::ui::mark::MarkIcon;
 use krakend_api::ManagerRole;
 use leptos::prelude::*;
 
-/// How many may go, and what then.
+/// Lists how many managers can fail, and the consequence of each kind of failure.
 #[component]
 pub fn FailureScenarios(store: AppStore) -> impl IntoView {
     let rows = move || {
@@ -77,7 +77,7 @@ pub fn FailureScenarios(store: AppStore) -> impl IntoView {
     }
 }
 
-/// Without a leader: what works, what to do.
+/// Shown while there is no leader. Explains how to recover, and which functions still work.
 #[component]
 pub fn RecoveryGuide(store: AppStore) -> impl IntoView {
     let unreachable_names = move || {

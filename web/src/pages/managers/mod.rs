@@ -1,4 +1,4 @@
-//! The Raft group: can it write, who is behind, who led, and what a loss would mean.
+//! The page about the Raft group: quorum, replication lag, leader history, and the consequences of losing managers.
 
 mod actions;
 mod charts;
@@ -17,10 +17,11 @@ use krakend_api::{EventKind, EventList, GroupStatus, KeyringStatus, ManagerRole,
 use leptos::prelude::*;
 
 const MAX_EVENTS: usize = 6;
-/// What happened to the group itself: asked for by name, because many tokens or nodes would push it out of the newest events.
+/// The URL of the events about the group itself. It filters by kind, because many token or node events would push these out of
+/// the newest page.
 const GROUP_EVENTS_URL: &str = "/v1/events?history=true&limit=1000&consistency=stale&kind=group_formed,group_restored,group_recovered,leader_elected,leadership_transferred,manager_joined,manager_promoted,manager_removed,manager_moved,feature_level_raised,secret_rotated,gossip_keys_changed,clock_held,clock_confirmed,clock_reset,clock_off,clock_right,backup_failed,backup_saved";
 
-/// The page.
+/// The page that shows the managers and the health of their Raft group.
 #[component]
 pub fn ManagersPage(store: AppStore) -> impl IntoView {
     let group = Signal::derive(move || {
@@ -61,7 +62,7 @@ pub fn ManagersPage(store: AppStore) -> impl IntoView {
         cell::missing_state(store.status),
         cell::missing_state(store.managers),
     );
-    // Until both are known nothing can be said, least of all with a 0.
+    // Show a placeholder until both the status and the managers have loaded, instead of misleading zeros.
     let missing = Memo::new(move |_| status.get().or_else(|| managers.get()));
     view! {
         <PageHeader store title="Managers" context=group actions=view! { <actions::GroupActions store /> }.into_any() />

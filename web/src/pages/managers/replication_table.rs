@@ -1,4 +1,4 @@
-//! All managers on one axis of log indexes.
+//! The table of managers, which shows their replication progress on a shared axis of log indexes.
 
 use super::actions::ManagerMenu;
 use crate::data::store::AppStore;
@@ -14,10 +14,11 @@ use leptos::prelude::*;
 
 const WIDTH: f64 = 520.0;
 const LAG_WARNING_ENTRIES: u64 = 100;
-/// A disk that takes longer holds up every write that it is needed for.
+/// An fsync p99 above this is highlighted, because a slow disk delays every write whose quorum needs it.
 const SLOW_FSYNC_MS: f64 = 20.0;
 
-/// The table of managers with their bars; without a leader nobody knows these, and the managers' last words stand there.
+/// The table of managers with their replication bars. Without a leader the progress is unknown, so each manager's last error is
+/// shown instead.
 #[component]
 pub fn ReplicationTable(store: AppStore, lost: Memo<bool>) -> impl IntoView {
     let axis = Memo::new(move |_| {
@@ -57,7 +58,7 @@ pub fn ReplicationTable(store: AppStore, lost: Memo<bool>) -> impl IntoView {
         view! { <span class="reader">"Log"</span><svg class="ruler-axis" viewBox="0 0 520 16" preserveAspectRatio="xMinYMid meet" aria-hidden="true">{ticks} <text class="axis axis-y strong" x=move || last().0 y="12">{move || last().1}</text></svg> }.into_any()
     };
     let opened = RwSignal::new(None::<String>);
-    // Rows are drawn with their menus: an open one would be another one under the pointer, or elsewhere. So they wait.
+    // Freeze the rows while a menu is open. Re-rendering them would replace or move the menu under the pointer.
     let displayed = Memo::new(move |previous: Option<&Vec<Manager>>| match previous {
         Some(previous) if opened.with(Option::is_some) => previous.clone(),
         _ => store.managers.with(|m| m.value.clone().unwrap_or_default()),
@@ -109,7 +110,7 @@ fn row(
     let (icon, label) = status_label::for_manager(manager.role);
     let is_unreachable = manager.role == ManagerRole::Unreachable;
     let is_lagging = manager.behind.is_some_and(|n| n > LAG_WARNING_ENTRIES);
-    // A former leader still knows how far the others were; the column is for their last words then.
+    // A former leader still knows the others' matched indexes, but without a leader this column shows their last errors.
     let bar = manager.matched_index.filter(|_| !leaderless).map(|index| {
         let mark = axis.bar(index);
         let (matched, end) = (mark.matched * WIDTH, mark.end * WIDTH);

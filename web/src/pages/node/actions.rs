@@ -1,4 +1,4 @@
-//! What an operator does to a node.
+//! The actions that an operator can perform on a node.
 
 use super::NodePageState;
 use crate::data::api;
@@ -22,7 +22,7 @@ fn request_action(method: Method, path: String, success_message: String) -> Asyn
     })
 }
 
-/// Drain, restart, remove.
+/// The buttons that drain the node, restart its gateway and remove it.
 #[component]
 pub fn NodeActions(store: AppStore, page: NodePageState) -> impl IntoView {
     let name = move || {

@@ -1,4 +1,4 @@
-//! What the node should run against what it runs.
+//! Compares the version that the node should run with the one that it runs.
 
 use super::NodePageState;
 use crate::data::store::AppStore;
@@ -11,7 +11,7 @@ use crate::ui::mark::MarkIcon;
 use krakend_api::Node;
 use leptos::prelude::*;
 
-/// Desired, applied, and what stands between.
+/// Shows the desired and the applied version, and the reason for any difference.
 #[component]
 pub fn DesiredVersionCell(store: AppStore, page: NodePageState) -> impl IntoView {
     let diff = move || {
@@ -29,7 +29,7 @@ pub fn DesiredVersionCell(store: AppStore, page: NodePageState) -> impl IntoView
     }
 }
 
-/// What the node's log says of the version that it should run.
+/// Lists the steps of applying the desired version, as parsed from the node's log.
 fn steps(page: NodePageState) -> Option<AnyView> {
     let (desired, gateway) = page.node.with(|n| {
         let node = n.as_ref()?;
@@ -86,7 +86,7 @@ fn body(store: AppStore, node: &Node) -> impl IntoView + use<> {
     }
 }
 
-/// What happened with the version, or stands in its way, in the node's own words.
+/// Describes the status of the desired version, and quotes the node's refusal or drift report.
 fn status_text(store: AppStore, node: &Node) -> impl IntoView + use<> {
     let step = rollout::apply_status(node);
     let (mark, label) = row::version_status(node);

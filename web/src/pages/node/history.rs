@@ -1,4 +1,4 @@
-//! What the node was in the last days, by its events.
+//! The node's state history over the last days, reconstructed from its events.
 
 use super::NodePageState;
 use crate::data::event_history;
@@ -13,13 +13,13 @@ use std::sync::Arc;
 
 const HISTORY_DAYS: i64 = 14;
 const DAY_MS: i64 = 86_400_000;
-/// The node's own events of these days.
+/// Loads the node's events of the last [`HISTORY_DAYS`] days.
 pub fn events(store: AppStore, id: String) -> RwSignal<RemoteData<EventList>> {
     let is_about_node = move |e: &Event| e.subject_id.as_deref() == Some(id.as_str());
     event_history::events(store, HISTORY_DAYS, Arc::new(is_about_node))
 }
 
-/// One line of 14 days with the versions that were applied.
+/// Shows a 14-day timeline of the node's states and the versions that it applied.
 #[component]
 pub fn HistoryCell(store: AppStore, page: NodePageState) -> impl IntoView {
     view! {
@@ -103,7 +103,7 @@ fn render_timeline(
             }
         })
         .collect_view();
-    // Where there is room for a day's name every other day.
+    // Label every second day if there is room, otherwise every fourth.
     let label_step_days = if w < 500.0 { 4 } else { 2 };
     let days = (1..HISTORY_DAYS)
         .step_by(label_step_days)

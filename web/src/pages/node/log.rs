@@ -1,4 +1,4 @@
-//! The newest lines of the node program and its gateway.
+//! The newest log lines of the node process and its gateway.
 
 use super::NodePageState;
 use crate::data::store::{AppStore, RemoteData};
@@ -13,12 +13,12 @@ use leptos::prelude::*;
 
 const LEVELS: [&str; 4] = ["ERROR", "WARN", "INFO", "DEBUG"];
 
-/// Follows until it is paused.
+/// Tails the node's log until the user pauses it.
 #[component]
 pub fn LogCell(store: AppStore, page: NodePageState) -> impl IntoView {
     let is_following = RwSignal::new(true);
     let level = RwSignal::new("INFO".to_owned());
-    // A pause keeps what is there.
+    // A copy of the log that is not updated while paused.
     let displayed = RwSignal::new(RemoteData::<NodeLog>::default());
     Effect::new(move |_| {
         let new = page.log.get();

@@ -1,4 +1,4 @@
-//! One node: what it is, what it serves, what it was told, and its log.
+//! The page of one node: its properties, traffic, desired version and log.
 
 mod actions;
 mod desired_version;
@@ -19,10 +19,10 @@ use crate::ui::layout::PageHeader;
 use krakend_api::{EventList, Node, NodeLog, Statistics};
 use leptos::prelude::*;
 
-/// Lines of the log that are read.
+/// The number of log lines to fetch.
 const LOG_LINES: u32 = 200;
 
-/// What the cells of the page share.
+/// The state that the components of the node page share.
 #[derive(Clone, Copy)]
 pub struct NodePageState {
     pub id: StoredValue<String>,
@@ -30,23 +30,23 @@ pub struct NodePageState {
     pub statistics: RwSignal<RemoteData<Statistics>>,
     pub events: RwSignal<RemoteData<EventList>>,
     pub log: RwSignal<RemoteData<NodeLog>>,
-    /// The node as it is read by itself: lists do not tell how gossip stands with it.
+    /// The node as fetched individually. Unlike the node list, this includes its gossip status.
     pub detail: RwSignal<RemoteData<Node>>,
 }
 
 impl NodePageState {
-    /// A value of the node.
+    /// Applies `read` to the node. Returns the default value until the node has loaded.
     pub fn with_node<T: Default>(&self, read: impl FnOnce(&Node) -> T) -> T {
         self.node.with(|n| n.as_ref().map(read).unwrap_or_default())
     }
 
-    /// A time of the node.
+    /// Parses the node's timestamp that `read` selects into Unix milliseconds.
     pub fn timestamp(&self, read: impl FnOnce(&Node) -> Option<String>) -> Option<i64> {
         self.with_node(read).as_deref().and_then(clock::parse)
     }
 }
 
-/// The page.
+/// The detail page of the node `id`.
 #[component]
 pub fn NodePage(store: AppStore, id: String) -> impl IntoView {
     let target_id = id.clone();
@@ -54,7 +54,8 @@ pub fn NodePage(store: AppStore, id: String) -> impl IntoView {
         let path = format!("/v1/nodes/{}?consistency=stale", route::encode(&id));
         move || path.clone()
     });
-    // The list is live; a node of another fleet, or beyond the first thousand, is read by itself.
+    // Prefer the node list, which the stream updates. Fall back to the individual fetch for a node of another fleet or beyond the
+    // first thousand.
     let node = Memo::new(move |_| {
         let listed = store.nodes.with(|n| {
             let nodes = n.value.as_deref().unwrap_or_default();
@@ -79,7 +80,7 @@ pub fn NodePage(store: AppStore, id: String) -> impl IntoView {
         log,
         detail,
     };
-    // All on this page is of the node's fleet, whichever the address names.
+    // Everything on this page belongs to the node's fleet, so switch to it if the URL names another one.
     Effect::new(move |_| {
         let fleet = page.with_node(|n| n.fleet.clone());
         let is_current_page = |location: &PageLocation| {
@@ -92,7 +93,7 @@ pub fn NodePage(store: AppStore, id: String) -> impl IntoView {
         }
     });
     let exists = Memo::new(move |_| node.with(Option::is_some));
-    // The figures of a removed node outlive its record.
+    // The statistics of a removed node outlive its record, so link to them.
     let traffic_link = move || {
         let href = (page.id).with_value(|id| route::build_url("/traffic", &[("node", id)]));
         let unknown = detail.with(|a| a.failure.as_ref().is_some_and(RequestError::is_not_found));

@@ -1,4 +1,4 @@
-//! The strip below the head.
+//! The summary bar below the header of the node page.
 
 use super::NodePageState;
 use crate::data::store::AppStore;
@@ -11,7 +11,7 @@ use crate::ui::mark::MarkIcon;
 use krakend_api::{Node, NodeState};
 use leptos::prelude::*;
 
-/// State, address, runtime, gossip, session, lease.
+/// Shows the node's state, address, runtime, gossip status, session and lease.
 #[component]
 pub fn NodeSummary(store: AppStore, page: NodePageState) -> impl IntoView {
     let format_time =
@@ -90,7 +90,7 @@ pub fn NodeSummary(store: AppStore, page: NodePageState) -> impl IntoView {
             }
         }
     };
-    // Sessions are with the leader, which alone knows when it heard of the node.
+    // Nodes have their sessions with the leader, so only the leader knows the time of the last contact.
     let leader = move || {
         let name = store.status.with(|s| s.value.as_ref()?.leader_name.clone());
         name.map_or_else(|| "open".to_owned(), |name| format!("to {name}"))
@@ -136,7 +136,7 @@ pub fn NodeSummary(store: AppStore, page: NodePageState) -> impl IntoView {
     }
 }
 
-/// Each label leads to the nodes that have it.
+/// Renders each label as a link to the nodes that have it.
 fn label_links(labels: Vec<String>) -> AnyView {
     if labels.is_empty() {
         return ().into_any();
@@ -149,7 +149,7 @@ fn label_links(labels: Vec<String>) -> AnyView {
     view! { <div class="labels" data-testid="labels">"Labels" {links}</div> }.into_any()
 }
 
-/// That two processes use the node's id, at once or in turn.
+/// Returns the title and text of a warning if two processes use the node's id, simultaneously or alternately.
 fn duplicate_id_warning(node: &Node) -> Option<(&'static str, String)> {
     if let [one, other] = &node.duplicate_addresses[..] {
         return Some((

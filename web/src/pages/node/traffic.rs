@@ -36,7 +36,7 @@ fn chart_memo(
     })
 }
 
-/// The traffic of this node, in an order.
+/// Returns the URL of the traffic page for this node, sorted by `order`.
 fn traffic_url(page: NodePageState, order: &str) -> String {
     page.id
         .with_value(|id| route::build_url("/traffic", &[("node", id), ("order", order)]))
@@ -46,7 +46,7 @@ fn live_metric(page: NodePageState, read: fn(&Node) -> Option<f64>) -> Option<f6
     page.with_node(|n| (n.state == NodeState::Active).then(|| read(n)).flatten())
 }
 
-/// Requests per second.
+/// Shows the node's request rate and its chart.
 #[component]
 pub fn RequestsCell(store: AppStore, page: NodePageState) -> impl IntoView {
     let chart = chart_memo(store, page, |input| input.requests());
@@ -84,7 +84,7 @@ pub fn RequestsCell(store: AppStore, page: NodePageState) -> impl IntoView {
     }
 }
 
-/// Percentiles.
+/// Shows the node's p99 latency and the chart of its percentiles.
 #[component]
 pub fn LatencyCell(store: AppStore, page: NodePageState) -> impl IntoView {
     let chart = chart_memo(store, page, |input| input.latency());
@@ -114,7 +114,7 @@ pub fn LatencyCell(store: AppStore, page: NodePageState) -> impl IntoView {
     }
 }
 
-/// Backends as this node sees them.
+/// Shows the statistics of this node's calls to each backend.
 #[component]
 pub fn BackendsCell(store: AppStore, page: NodePageState) -> impl IntoView {
     view! {
@@ -126,7 +126,7 @@ pub fn BackendsCell(store: AppStore, page: NodePageState) -> impl IntoView {
     }
 }
 
-/// Ejected hosts get no calls, so the table of backends may lack them.
+/// Lists the ejected hosts separately. They receive no calls, so the backend table may not include them.
 fn ejected_hosts(node: &Node) -> Option<AnyView> {
     let hosts = node.ejected_hosts.iter();
     let lines: Vec<_> = hosts
@@ -143,7 +143,7 @@ fn ejected_hosts(node: &Node) -> Option<AnyView> {
     })
 }
 
-/// The node's own, or those of the whole answer where it does not tell nodes apart.
+/// Renders the node's backends. Uses the response's overall backend totals if it has no breakdown by node.
 fn backends(statistics: &Statistics, page: NodePageState, seconds: f64) -> AnyView {
     let list: &[BackendTotals] = match statistics.nodes.first() {
         Some(node) if statistics.nodes.len() == 1 && !node.backends.is_empty() => &node.backends,
@@ -163,7 +163,7 @@ fn backends(statistics: &Statistics, page: NodePageState, seconds: f64) -> AnyVi
     })
 }
 
-/// CPU, memory, connections, bytes of answers, restarts.
+/// Shows CPU, memory, connections, response bytes and restarts.
 #[component]
 pub fn ProcessCell(store: AppStore, page: NodePageState) -> impl IntoView {
     let points = Memo::new(move |_| {

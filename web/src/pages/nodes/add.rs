@@ -1,4 +1,4 @@
-//! What a new node needs: a join token, and one line.
+//! The dialog that provides the join token and the setup command for a new node.
 
 use crate::data::api::{self, RequestError};
 use crate::data::store::AppStore;
@@ -15,7 +15,7 @@ use serde_json::json;
 const MAX_USES_OPTIONS: [(u32, &str); 3] = [(1, "1 node"), (10, "10 nodes"), (100, "100 nodes")];
 const TOKEN_TTL_S: u64 = 86_400;
 
-/// Makes a join token and shows where it goes. The token is shown this once.
+/// Creates a join token and explains where to save it. The token is shown only once.
 #[component]
 pub fn AddNodeDialog(store: AppStore, open: RwSignal<bool>) -> impl IntoView {
     let uses = RwSignal::new(1u32);

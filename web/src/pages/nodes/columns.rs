@@ -1,4 +1,4 @@
-//! Which columns the table has; this browser remembers it.
+//! Lets the user choose the node table's columns, and saves the choice in local storage.
 
 use crate::data::browser;
 use crate::pure::columns::{self, NodeColumn};
@@ -8,7 +8,8 @@ use leptos::prelude::*;
 
 const STORAGE_KEY: &str = "columns";
 
-/// The columns as they were the last time. Whoever never chose any gets the labels in the place of the generation, once nodes have some.
+/// Loads the saved columns. If the user has never chosen any, the labels column replaces the generation column once nodes have
+/// labels.
 pub fn load(label_keys: Memo<Vec<String>>) -> RwSignal<Vec<NodeColumn>> {
     let visible = RwSignal::new(columns::from_saved(
         browser::storage_get(STORAGE_KEY).as_deref(),
@@ -22,7 +23,7 @@ pub fn load(label_keys: Memo<Vec<String>>) -> RwSignal<Vec<NodeColumn>> {
     visible
 }
 
-/// Button and dialog.
+/// The button and dialog for choosing the columns.
 #[component]
 pub fn ColumnChooser(columns: RwSignal<Vec<NodeColumn>>) -> impl IntoView {
     let open = RwSignal::new(false);

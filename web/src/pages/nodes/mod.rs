@@ -1,4 +1,4 @@
-//! All nodes of the fleet: filter, sort, and a table that draws what is seen.
+//! The nodes page: a virtualised table of the fleet's nodes, with filtering and sorting.
 
 mod add;
 mod columns;
@@ -22,7 +22,7 @@ use crate::ui::mark::MarkIcon;
 use krakend_api::{NodeState, Role};
 use leptos::prelude::*;
 
-/// Filter and order of the page. The filter is in the address, so it can be sent to somebody.
+/// The filter, sort order and columns of the nodes page. The filter is stored in the URL, so that it can be shared.
 #[derive(Clone, Copy)]
 pub struct NodesPageState {
     pub filter: Memo<NodeFilter>,
@@ -41,7 +41,7 @@ const STATES: [NodeState; 4] = [
     NodeState::Removed,
 ];
 
-/// The page.
+/// The page that lists the fleet's nodes.
 #[component]
 pub fn NodesPage(store: AppStore) -> impl IntoView {
     let filter = Memo::new(move |_| store.location.with(read_filter));
@@ -117,7 +117,7 @@ fn read_filter(location: &route::PageLocation) -> NodeFilter {
     }
 }
 
-/// Puts the filter into the address.
+/// Writes the filter to the URL's query string.
 fn write_filter(store: AppStore, filter: &NodeFilter) {
     let configuration = filter.configuration;
     let name = VersionStatusFilter::ALL
@@ -177,7 +177,7 @@ fn NodesToolbar(store: AppStore, page: NodesPageState) -> impl IntoView {
     });
     let choices: Vec<(String, String)> = VersionStatusFilter::ALL
         .iter()
-        // During a rollout what a node is to serve need not be the newest version.
+        // During a rollout, a node's desired version is not necessarily the newest.
         .map(|(_, name)| ((*name).to_owned(), name.replace("newest", "as desired")))
         .collect();
     let choose = move |name: String| {

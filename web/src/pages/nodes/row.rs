@@ -1,4 +1,4 @@
-//! One row of the table.
+//! Renders one row of the node table.
 
 use crate::data::selection::TIME_RANGES;
 use crate::data::store::AppStore;
@@ -14,18 +14,18 @@ use crate::ui::mark::MarkIcon;
 use krakend_api::{GatewayKind, Node, NodeState};
 use leptos::prelude::*;
 
-/// An outlier is above this multiple of its peers' median.
+/// A node is an outlier if its p99 exceeds the fleet's median by this factor.
 const OUTLIER_FACTOR: f64 = 1.3;
 const BAR_PX: f64 = 48.0;
 
-/// Median p99 of those that report, when there are enough to speak of peers.
+/// Returns the median of the nodes' p99 latencies, or `None` if fewer than three nodes report one.
 pub fn median_p99(nodes: &[Node]) -> Option<f64> {
     let mut values: Vec<f64> = nodes.iter().filter_map(|n| n.latency_p99_ms).collect();
     values.order_by(f64::total_cmp);
     (values.len() >= 3).then(|| values[values.len() / 2])
 }
 
-/// A number with its unit in a lighter ink.
+/// Renders a number, followed by its unit in a lighter colour.
 pub fn with_unit(value: String, unit: &'static str) -> AnyView {
     if unit.is_empty() {
         return value.into_any();
@@ -33,12 +33,12 @@ pub fn with_unit(value: String, unit: &'static str) -> AnyView {
     view! { {value} " " <span class="unit">{unit}</span> }.into_any()
 }
 
-/// What stands where a value is missing.
+/// Renders the placeholder for a missing value.
 pub fn no_data() -> AnyView {
     view! { <span class="none">{format::NO_DATA}</span> }.into_any()
 }
 
-/// A latency, or that there is none.
+/// Renders a latency, or the placeholder if there is none.
 pub fn latency(ms: Option<f64>) -> AnyView {
     ms.map_or_else(no_data, |ms| {
         let (value, unit) = format::latency(ms);
@@ -46,7 +46,7 @@ pub fn latency(ms: Option<f64>) -> AnyView {
     })
 }
 
-/// A size in its unit.
+/// Renders a byte size with a suitable unit.
 pub fn bytes(value: u64) -> AnyView {
     let text = format::bytes(value);
     match text.split_once(' ') {
@@ -56,7 +56,7 @@ pub fn bytes(value: u64) -> AnyView {
     }
 }
 
-/// Mark and words of what a node does about its version.
+/// Returns the status mark and label for a node's progress towards its desired version.
 pub fn version_status(node: &Node) -> (StatusMark, String) {
     if node.drift.is_some() {
         return (
@@ -80,30 +80,30 @@ pub fn version_status(node: &Node) -> (StatusMark, String) {
     }
 }
 
-/// `KrakenD 2.13.8`.
+/// Formats the gateway's kind and version, such as `KrakenD 2.13.8`.
 pub fn runtime(node: &Node) -> String {
     let name = match node.gateway {
         GatewayKind::Krakend => "KrakenD",
         GatewayKind::Embedded => "embedded",
     };
-    // The embedded gateway names its program, too.
+    // The embedded gateway prefixes its version with the binary's name and a slash.
     let version = node.gateway_version.rsplit('/').next().unwrap_or_default();
     format!("{name} {version}")
 }
 
-/// What a row is drawn with.
+/// The table-wide values that every row needs for rendering.
 #[derive(Clone, PartialEq)]
 pub struct NodeRowContext {
     pub columns: Vec<NodeColumn>,
-    /// Key of the label that rows are grouped by: it is the one that is shown then.
+    /// The key of the label that rows are grouped by. The labels column then shows only this label.
     pub group: String,
-    /// Of those that report, when there are enough to speak of peers.
+    /// The median of the nodes' p99 latencies, if enough nodes report one.
     pub median_p99: Option<f64>,
-    /// The largest p99, for the bars.
+    /// The highest p99, which sets the scale of the latency bars.
     pub max_p99: f64,
 }
 
-/// One row. What changes is written over what is there, so focus stays.
+/// The row of one node. It is updated in place, so that it does not lose the focus.
 #[component]
 pub fn NodeRow(store: AppStore, id: String, peers: Memo<NodeRowContext>) -> impl IntoView {
     let node = Memo::new(move |_| {
@@ -152,12 +152,13 @@ fn removed_cell(store: AppStore, node: &Node, columns: usize) -> AnyView {
         "removed {}; its statistics are kept until they expire",
         with_removal_reason(node, when.unwrap_or_default())
     );
-    // The line beside the rate is a column of its own.
+    // The sparkline next to the request rate takes an extra column.
     let span = columns.saturating_sub(NodeColumn::FIXED_COUNT) + 1;
     view! { <td class="c-rest" colspan=span title=at.map(clock::format_utc)>{text}</td> }.into_any()
 }
 
-/// Requests over the range of the charts, up to where the node fell silent. The newest samples tell the shortest one more closely.
+/// Draws the node's request rate over the selected range, up to when it stopped reporting. The shortest range uses the node's
+/// recent samples, which have a finer resolution.
 pub fn sparkline(store: AppStore, node: &Node, (width, height): (f64, f64)) -> AnyView {
     let history = store.statistics.with(|s| {
         let mut all = s.value.iter().flat_map(|s| &s.nodes);

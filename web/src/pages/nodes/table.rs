@@ -1,4 +1,4 @@
-//! The table: only the rows that are seen are in the page.
+//! The virtualised node table: only the visible rows are in the DOM.
 
 use super::NodesPageState;
 use super::row;
@@ -15,13 +15,13 @@ use wasm_bindgen::closure::Closure;
 const ROW_PX: f64 = 36.0;
 const PHONE_ROW_PX: f64 = 63.0;
 
-/// The rows that the filter lets through.
+/// The table of the nodes that match the filter.
 #[component]
 pub fn NodeTable(store: AppStore, page: NodesPageState) -> impl IntoView {
     let container = NodeRef::<Div>::new();
     let scroll = RwSignal::new((0.0, 900.0, ROW_PX));
     let measure = move || {
-        // The observer calls once more when the page is gone.
+        // The resize observer fires once more after the component is unmounted.
         let element = container.try_get_untracked().flatten();
         if let (Some(element), Some(previous)) = (element, scroll.try_get_untracked()) {
             let phone = element.client_width() < 640;
@@ -31,7 +31,7 @@ pub fn NodeTable(store: AppStore, page: NodesPageState) -> impl IntoView {
                 f64::from(element.client_height()),
                 row,
             );
-            // Steps of four rows: scrolling by a pixel draws nothing anew.
+            // Round the scroll offset to four rows, so that small scrolls cause no re-render.
             let step = row * 4.0;
             let current = ((current.0 / step).floor() * step, current.1, current.2);
             if previous != current {
@@ -47,7 +47,7 @@ pub fn NodeTable(store: AppStore, page: NodesPageState) -> impl IntoView {
         if let Ok(observer) = web_sys::ResizeObserver::new(on_resize.as_ref().unchecked_ref()) {
             observer.observe(&element);
         }
-        // It ends with the element.
+        // Leak the closure, because the observer calls it for as long as the element exists.
         on_resize.forget();
     });
     let visible_range = Memo::new(move |_| {

@@ -1,4 +1,4 @@
-//! The newest version and how far the nodes are with it.
+//! The overview's cell for the newest version and its rollout progress.
 
 use crate::data::store::{AppStore, NewestVersion};
 use crate::pages::configuration::version_comparison;
@@ -8,11 +8,11 @@ use crate::ui::command::CopyableCommand;
 use krakend_api::RolloutProgress;
 use leptos::prelude::*;
 
-/// Nodes drawn one by one; beyond, in proportion.
+/// Up to this many nodes get a box each. Larger fleets are drawn proportionally.
 const MAX_BOXES: u32 = 24;
 const WIDTH: f64 = 320.0;
 
-/// Publishing while it runs, else the configuration.
+/// Shows the progress while a rollout is running, and the current version otherwise.
 #[component]
 pub fn ConfigurationCell(store: AppStore) -> impl IntoView {
     let title = move || {
@@ -75,7 +75,7 @@ fn version(store: AppStore, newest: &NewestVersion) -> impl IntoView + use<> {
         newest.message.clone()
     };
     let digest = newest.digest.get(..12).unwrap_or(&newest.digest).to_owned();
-    // What follows is of the newest version, so it is named where the nodes serve another.
+    // The details below describe the newest version, so name it if the nodes serve a different one.
     let (label, linked_version) = match status.failed {
         Some(failed) => (format!("v{failed}, rolled back"), status.version),
         None => ("Message".to_owned(), newest.number),
@@ -98,7 +98,7 @@ fn version(store: AppStore, newest: &NewestVersion) -> impl IntoView + use<> {
     }
 }
 
-/// One box a node: applied, refused, pending.
+/// Draws one box for each node, coloured as applied, refused or pending.
 fn progress_boxes(progress: &RolloutProgress) -> impl IntoView + use<> {
     let total = progress.total.max(1);
     let label = rollout::detailed_progress_text(progress);

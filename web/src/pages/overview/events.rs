@@ -1,4 +1,4 @@
-//! What just happened, newest first.
+//! The overview's list of recent events, newest first.
 
 use crate::data::store::AppStore;
 use crate::pure::{clock, event};
@@ -7,10 +7,10 @@ use crate::ui::mark::MarkIcon;
 use krakend_api::Event;
 use leptos::prelude::*;
 
-/// Fills a tall screen; where there is less room fewer are seen.
+/// Enough events to fill a tall screen. Fewer are visible on a smaller one.
 const MAX_EVENTS: usize = 24;
 
-/// The newest events.
+/// Lists the most recent events.
 #[component]
 pub fn EventsCell(store: AppStore) -> impl IntoView {
     view! {

@@ -1,4 +1,4 @@
-//! The licence with its seats.
+//! The overview's cell for the licence and its seat usage.
 
 use crate::data::store::AppStore;
 use crate::pure::event::StatusMark;
@@ -8,11 +8,11 @@ use crate::ui::mark::MarkIcon;
 use krakend_api::{License, LicenseState, NodeState};
 use leptos::prelude::*;
 
-/// Seats drawn one by one; beyond, in proportion.
+/// Up to this many seats get a box each. More are drawn proportionally.
 const MAX_BOXES: u32 = 30;
 const WIDTH: f64 = 320.0;
 
-/// State, days left, seats.
+/// Shows the licence's state, the days left and the seats in use.
 #[component]
 pub fn LicenseCell(store: AppStore) -> impl IntoView {
     let owner = move || {
@@ -46,7 +46,7 @@ pub fn LicenseCell(store: AppStore) -> impl IntoView {
     }
 }
 
-/// Seats that are held by nodes that do not answer.
+/// Counts the seats that are held by nodes that are not active.
 fn count_inactive_seats(store: AppStore) -> u32 {
     store.nodes.with(|nodes| {
         let nodes = nodes.value.iter().flatten();
@@ -102,7 +102,7 @@ fn body(store: AppStore, license: &License, inactive: u32) -> impl IntoView + us
     }
 }
 
-/// Managers whose key does not fit the licence.
+/// Returns a warning that names the managers whose key failed to verify the licence, if there are any.
 fn verification_warning(license: &License) -> Option<String> {
     let failed = license.checks.iter().filter(|it| it.problem.is_some());
     let names: Vec<_> = failed.map(|it| it.manager.as_str()).collect();
@@ -114,7 +114,7 @@ fn verification_warning(license: &License) -> Option<String> {
     })
 }
 
-/// What happens next, in one sentence.
+/// Describes the upcoming expiry and grace period, and their effects.
 fn expiry_note(store: AppStore, license: &License) -> String {
     let day = |text: &Option<String>| {
         let at = text.as_deref().and_then(clock::parse)?;

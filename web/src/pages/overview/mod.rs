@@ -1,4 +1,4 @@
-//! The overview: the answer first, then the numbers that prove it.
+//! The overview page: the health verdict first, then the metrics that support it.
 
 mod configuration;
 mod events;
@@ -17,7 +17,7 @@ use krakend_api::{Node, Version};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 
-/// The page.
+/// The dashboard's start page.
 #[component]
 pub fn OverviewPage(store: AppStore) -> impl IntoView {
     let text = RwSignal::new(String::new());

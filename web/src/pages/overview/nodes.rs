@@ -1,4 +1,4 @@
-//! The nodes in a grid, trouble first.
+//! The overview's grid of nodes, with unhealthy nodes first.
 
 use super::traffic::stale_label;
 use crate::data::store::AppStore;
@@ -13,12 +13,12 @@ use crate::ui::mark::MarkIcon;
 use krakend_api::{Node, NodeState};
 use leptos::prelude::*;
 
-/// Nodes in the grid. The rest is counted.
+/// The maximum number of nodes in the grid. The others are only counted.
 const MAX_TILES: usize = 60;
-/// An outlier is above this multiple of its peers' median.
+/// A node is an outlier if its p99 exceeds the fleet's median by this factor.
 const OUTLIER_FACTOR: f64 = 1.3;
 
-/// All nodes of the fleet but those that left it.
+/// Shows a tile for each node of the fleet that has not been removed.
 #[component]
 pub fn NodesCell(store: AppStore) -> impl IntoView {
     view! {
@@ -40,7 +40,7 @@ pub fn NodesCell(store: AppStore) -> impl IntoView {
     }
 }
 
-/// How many there are of each state; each number opens those nodes.
+/// Renders the number of nodes in each state, as links to the filtered node list.
 fn summary(nodes: &[Node]) -> AnyView {
     let states = [NodeState::Active, NodeState::Unreachable, NodeState::Down];
     let mut parts = Vec::new();

@@ -1,4 +1,4 @@
-//! Requests, errors, latency: a leading number each, and its hour.
+//! The overview's cells for requests, errors and latency. Each has a headline number and a chart.
 
 use crate::data::resource;
 use crate::data::store::{AppStore, EventStreamState};
@@ -15,7 +15,7 @@ use leptos::prelude::*;
 const MINUTE_MS: i64 = 60_000;
 const DAY_MS: i64 = 1_440 * MINUTE_MS;
 
-/// A chart that follows the store.
+/// Returns a chart that is rebuilt whenever the store's statistics change.
 fn chart_memo(store: AppStore, build: fn(&ChartInputs<'_>) -> ChartSpec) -> Memo<ChartSpec> {
     let annotations = Memo::new(move |_| store.chart_annotations());
     Memo::new(move |_| {
@@ -34,7 +34,7 @@ fn chart_memo(store: AppStore, build: fn(&ChartInputs<'_>) -> ChartSpec) -> Memo
     })
 }
 
-/// The value under the cross-hair with its time, or what stands beside the number otherwise.
+/// Renders the value and time under the cross-hair, or `fallback` while no chart is hovered.
 fn hover_value_or(
     store: AppStore,
     chart: Memo<ChartSpec>,
@@ -61,7 +61,7 @@ fn hover_value_or(
     }
 }
 
-/// From when numbers are that cannot be read anew.
+/// While the event stream is interrupted, returns a label with the time of the last update.
 pub(super) fn stale_label(store: AppStore) -> Option<String> {
     match store.connection.get() {
         EventStreamState::Reconnecting { last_message_ms } => {
@@ -71,12 +71,12 @@ pub(super) fn stale_label(store: AppStore) -> Option<String> {
     }
 }
 
-/// Text that needs a figure of this moment.
+/// Returns `text`, which depends on live metrics, or the time of the last update if those are stale.
 fn stale_label_or(store: AppStore, text: impl Fn() -> String) -> String {
     stale_label(store).unwrap_or_else(text)
 }
 
-/// What stands for a leading number that is missing: nothing until an answer could have brought it.
+/// Returns the placeholder for a missing headline number. It is empty while the first request is pending.
 fn placeholder(store: AppStore) -> String {
     let is_loading = store
         .statistics
@@ -84,7 +84,7 @@ fn placeholder(store: AppStore) -> String {
     if is_loading { "" } else { format::NO_DATA }.to_owned()
 }
 
-/// How this moment compares with the same five minutes of yesterday.
+/// Compares the current request rate with the five minutes from the same time yesterday.
 fn change_since_yesterday(store: AppStore) -> impl Fn() -> Option<String> {
     let from = move || store.clock_ms.get() / MINUTE_MS * MINUTE_MS - DAY_MS;
     let yesterday = resource::polled::<Statistics>(store, move || {
@@ -107,7 +107,7 @@ fn change_since_yesterday(store: AppStore) -> impl Fn() -> Option<String> {
     }
 }
 
-/// Requests per second.
+/// Shows the fleet's request rate and its chart.
 #[component]
 pub fn RequestsCell(store: AppStore) -> impl IntoView {
     let chart = chart_memo(store, |input| input.requests());
@@ -153,7 +153,7 @@ pub fn RequestsCell(store: AppStore) -> impl IntoView {
     }
 }
 
-/// Share of failed requests.
+/// Shows the fleet's error rate and its chart.
 #[component]
 pub fn ErrorsCell(store: AppStore) -> impl IntoView {
     let chart = chart_memo(store, |input| input.errors());
@@ -181,7 +181,7 @@ pub fn ErrorsCell(store: AppStore) -> impl IntoView {
     }
 }
 
-/// Percentiles of the fleet.
+/// Shows the fleet's p99 latency and the chart of its percentiles.
 #[component]
 pub fn LatencyCell(store: AppStore) -> impl IntoView {
     let chart = chart_memo(store, |input| input.latency());

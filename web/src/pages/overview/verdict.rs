@@ -1,4 +1,4 @@
-//! The sentence, and what wants an operator.
+//! The overview's health verdict, and the list of items that need an operator's attention.
 
 use crate::data::api::RequestError;
 use crate::data::store::{AppStore, RemoteData};
@@ -10,10 +10,10 @@ use crate::ui::icon::{IconName, IconView};
 use crate::ui::mark::MarkIcon;
 use leptos::prelude::*;
 
-/// As many as there is room for beside the sentence: a new alarm pushes nothing down.
+/// The number of items that fit next to the verdict, so that a new alarm does not shift the layout.
 const MAX_COLLAPSED_ITEMS: usize = 3;
 
-/// State and consequence.
+/// Shows the fleet's overall health and its consequences.
 #[component]
 pub fn VerdictCell(store: AppStore) -> impl IntoView {
     let verdict = Memo::new(move |_| current_verdict(store));
@@ -37,12 +37,12 @@ pub fn VerdictCell(store: AppStore) -> impl IntoView {
     }
 }
 
-/// Without the figures behind it, for which there is no room.
+/// Removes the numbers in parentheses from the end of a detail text, because there is no room for them.
 fn strip_parenthetical(detail: &str) -> String {
     detail.split(" (").next().unwrap_or_default().to_owned()
 }
 
-/// The sentence, with each node that it names as a link.
+/// Renders a line of the verdict with every node name as a link.
 fn link_node_names(store: AppStore, line: &str) -> AnyView {
     store.nodes.with_untracked(|nodes| {
         let nodes = nodes.value.as_deref().unwrap_or_default();
@@ -78,7 +78,7 @@ fn current_verdict(store: AppStore) -> Option<HealthVerdict> {
     })
 }
 
-/// What wants an operator.
+/// Lists the items that need an operator's attention.
 #[component]
 pub fn AttentionCell(store: AppStore) -> impl IntoView {
     let items = Memo::new(move |_| attention_items(store));
@@ -125,7 +125,7 @@ pub fn AttentionCell(store: AppStore) -> impl IntoView {
     }
 }
 
-/// Whether something that could want an operator was never read, and why.
+/// Returns `Some` if any input of the attention list has not loaded, with the error if there is one.
 fn missing_inputs(store: AppStore) -> Option<Option<RequestError>> {
     let parts = [
         missing_state(store.status),

@@ -1,4 +1,4 @@
-//! A new access token: who uses it, what for, until when, and how much of it.
+//! The dialog that creates an access token with a name, role, lifetime, fleets and rate limits.
 
 use super::{AccessToken, role_description};
 use crate::data::api::{self, RequestError};
@@ -22,7 +22,7 @@ const TTL_OPTIONS: [(u64, &str); 4] = [
     (0, "Never"),
 ];
 
-/// What is typed and chosen.
+/// The state of the token dialog's inputs.
 #[derive(Clone, Copy)]
 struct TokenForm {
     name: NodeRef<Input>,
@@ -45,7 +45,7 @@ impl TokenForm {
         }
     }
 
-    /// The body of the request, or what is wrong.
+    /// Builds the request body, or returns a validation error.
     fn body(self) -> Result<String, &'static str> {
         let text = |field: NodeRef<Input>| {
             let value = field.get_untracked().map(|f| f.value());
@@ -69,7 +69,7 @@ impl TokenForm {
     }
 }
 
-/// The dialog. The text of the token is shown this once.
+/// The dialog that creates an access token. The secret is shown only once.
 #[component]
 pub fn CreateTokenDialog(store: AppStore, open: RwSignal<bool>) -> impl IntoView {
     let form = TokenForm::new();
@@ -134,7 +134,7 @@ pub fn CreateTokenDialog(store: AppStore, open: RwSignal<bool>) -> impl IntoView
     }
 }
 
-/// The fleets that it may change; with none chosen, all.
+/// Selects the fleets that the token may change. Selecting none allows all fleets.
 #[component]
 fn FleetCheckboxes(store: AppStore, chosen: RwSignal<Vec<String>>) -> impl IntoView {
     let toggle = move |name: &str| {

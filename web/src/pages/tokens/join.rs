@@ -1,4 +1,4 @@
-//! What nodes and managers join by.
+//! The list of join tokens for nodes and managers.
 
 use super::{expiry, revoke_action};
 use crate::data::resource;
@@ -10,7 +10,7 @@ use crate::ui::cell;
 use krakend_api::{JoinRole, JoinToken, JoinTokenList, Role};
 use leptos::prelude::*;
 
-/// The list, those that still let somebody in first.
+/// Lists the join tokens, with the usable ones first.
 #[component]
 pub fn JoinTokens(store: AppStore) -> impl IntoView {
     let list = resource::polled(store, || "/v1/join-tokens?consistency=stale".to_owned());

@@ -1,4 +1,4 @@
-//! Tokens: who may do what until when, and what nodes and managers join by.
+//! The tokens page: access tokens with their roles and expiry dates, and join tokens for nodes and managers.
 
 mod create;
 mod join;
@@ -20,10 +20,10 @@ use leptos::prelude::*;
 use serde::Deserialize;
 use std::sync::Arc;
 
-/// So long before its end an access token has a mark.
+/// An access token gets a warning icon when it has less than this time left.
 const EXPIRY_WARNING_MS: i64 = 7 * 86_400_000;
 
-/// A token as the list tells it.
+/// An access token as the API returns it.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 struct AccessToken {
     id: String,
@@ -31,7 +31,7 @@ struct AccessToken {
     role: Role,
     created_by: String,
     expires_at: Option<String>,
-    /// The only ones that it may change; none are all.
+    /// The fleets that the token may change. An empty list means all fleets.
     fleets: Vec<String>,
     requests_per_s: Option<u32>,
     concurrent: Option<u32>,
@@ -51,7 +51,7 @@ fn role_description(role: Role) -> &'static str {
     }
 }
 
-/// The page.
+/// The page that lists, creates and revokes tokens.
 #[component]
 pub fn TokensPage(store: AppStore) -> impl IntoView {
     let list = resource::polled::<TokenList>(store, || "/v1/tokens?consistency=stale".to_owned());
@@ -145,7 +145,7 @@ fn row(store: AppStore, t: AccessToken) -> impl IntoView {
     }
 }
 
-/// When a token ends, with a mark when less than `soon_ms` is left.
+/// Renders a token's expiry, with a warning icon if less than `warning_ms` is left.
 fn expiry(store: AppStore, expires_at: Option<&str>, warning_ms: i64) -> AnyView {
     let now = store.now_ms();
     let expiry = expires_at.and_then(clock::parse);
@@ -158,7 +158,7 @@ fn expiry(store: AppStore, expires_at: Option<&str>, warning_ms: i64) -> AnyView
     view! { <time title=expiry.map(clock::format_utc)>{soon.then(|| view! { <MarkIcon mark=StatusMark::Expiring /> " " })} {label}</time> }.into_any()
 }
 
-/// Revokes a token of either kind; `said` is what is told then.
+/// Returns the action that revokes an access token or a join token.
 fn revoke_action(id: &str, success_message: String) -> AsyncAction {
     let path = format!("/v1/tokens/{}", route::encode(id));
     Arc::new(move || {

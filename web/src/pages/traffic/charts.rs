@@ -1,4 +1,4 @@
-//! Requests or calls, and latency, over time.
+//! The traffic page's charts of throughput and latency.
 
 use super::{TrafficPageState, range};
 use crate::data::store::AppStore;
@@ -29,7 +29,7 @@ fn build_chart(
     })
 }
 
-/// Values under the cross-hair, with their time here and in UTC.
+/// Shows the values under the cross-hair, with their local and UTC time.
 #[component]
 fn ChartTooltip(
     store: AppStore,
@@ -49,7 +49,7 @@ fn ChartTooltip(
                 })
                 .collect_view()
         });
-        // Away from the cross-hair, so that it never lies over what it tells.
+        // Place the tooltip on the side opposite the cross-hair, so that it never covers the values that it describes.
         let is_right_half = chart.with(|c| at - c.from > c.to - at);
         Some(
             view! { <div class="readout" class:left=is_right_half><p><strong>{store.zone().format_hm(at)}</strong> " " {clock::format_utc(at)}</p><ul>{rows}</ul></div> },
@@ -57,12 +57,12 @@ fn ChartTooltip(
     }
 }
 
-/// What the first chart counts.
+/// The metric that the throughput chart shows.
 #[derive(Clone, Copy, PartialEq)]
 enum ThroughputMetric {
     Requests,
     Bytes,
-    /// Of the backend that the address names.
+    /// Calls to the backend that the URL selects.
     Calls,
 }
 
@@ -75,7 +75,7 @@ impl ThroughputMetric {
         }
     }
 
-    /// What its lines are.
+    /// Returns the names of the chart's series for this metric.
     fn series_names(self) -> &'static [&'static str] {
         match self {
             Self::Requests => &["all", "4xx", "5xx"],

@@ -1,4 +1,5 @@
-//! Endpoints and backends: lines, heat, top errors. The address says of what: a node, an endpoint, a backend, a stretch of time.
+//! The traffic page: charts, heat strips and top errors for endpoints and backends. The URL can filter by node, endpoint, backend
+//! and time range.
 
 mod charts;
 mod range;
@@ -24,33 +25,33 @@ use leptos::prelude::*;
 
 const COLLAPSED_ENDPOINTS: usize = 12;
 const DEFAULT_TOP: usize = 50;
-/// As many as there can be.
+/// The highest possible number of rows, requested when all of them are needed.
 const MAX_TOP: usize = 2_000;
 const SORT_KEYS: [&str; 4] = ["requests", "errors", "p99", "bytes"];
 
-/// What the cells of the page share.
+/// The state that the components of the traffic page share.
 #[derive(Clone, Copy)]
 struct TrafficPageState {
     statistics: RwSignal<RemoteData<Statistics>>,
-    /// What the charts draw: requests, or calls to the backend that the address names.
+    /// The data for the charts: client requests, or backend calls if the URL selects a backend.
     chart_statistics: Memo<Option<Statistics>>,
-    /// The stretch that the address names.
+    /// The custom time range from the URL, if there is one.
     custom_range: Memo<Option<(i64, i64)>>,
     endpoints: RowOrderStabilizer,
     backends: RowOrderStabilizer,
     measure: RwSignal<HeatmapMetric>,
-    /// How endpoints are ordered, from the address, too.
+    /// The sort key of the endpoints, from the URL.
     order: Memo<&'static str>,
-    /// The endpoint, or else the backend that the address names.
+    /// The endpoint or the backend that the URL filters by. Each is empty if unset.
     endpoint: Memo<String>,
     backend: Memo<String>,
-    /// The same endpoint in the newest version, which knows its backends.
+    /// The selected endpoint's definition in the newest version, which lists its backends.
     configured_endpoint: Memo<Option<ConfiguredEndpoint>>,
     all_endpoints: RwSignal<bool>,
     all_backends: RwSignal<bool>,
 }
 
-/// The page.
+/// The page that shows the fleet's traffic by endpoint and backend.
 #[component]
 pub fn TrafficPage(store: AppStore) -> impl IntoView {
     let query_param = move |key: &'static str| {
@@ -190,7 +191,7 @@ pub fn TrafficPage(store: AppStore) -> impl IntoView {
     }
 }
 
-/// Ids and names of the fleet's nodes, and of those that are gone and have figures here yet.
+/// Returns the ids and names of the fleet's nodes, and of removed nodes that still have statistics.
 fn nodes(store: AppStore, statistics: RwSignal<RemoteData<Statistics>>) -> Vec<(String, String)> {
     let mut out = store.nodes.with(|n| {
         let nodes = n.value.iter().flatten();
@@ -209,7 +210,7 @@ fn nodes(store: AppStore, statistics: RwSignal<RemoteData<Statistics>>) -> Vec<(
     out
 }
 
-/// From when to when the tables are.
+/// Returns the start and end of the time range that the tables cover.
 fn time_range(store: AppStore, s: &Statistics) -> (i64, i64) {
     let now = store.now_ms();
     (
@@ -218,7 +219,7 @@ fn time_range(store: AppStore, s: &Statistics) -> (i64, i64) {
     )
 }
 
-/// A row over time; nothing for rows of which that is not told.
+/// Renders the heat strip of a table row, or `None` if the row has no time series.
 fn heat_strip(
     store: AppStore,
     page: TrafficPageState,
@@ -236,7 +237,7 @@ fn heat_strip(
     Some(view! { <HeatStrip cells range hover=store.hover sentence /> }.into_any())
 }
 
-/// How many rows are left out, and the button that shows them.
+/// Renders the number of hidden rows, and the button that shows them.
 fn show_more(is_expanded: RwSignal<bool>, hidden: usize, noun: &'static str) -> Option<AnyView> {
     let nouns = if hidden == 1 {
         noun.to_owned()

@@ -1,4 +1,4 @@
-//! A stretch of time that the reader names, beside the ranges that end now.
+//! Lets the user enter a custom time range, as an alternative to the preset ranges that end now.
 
 use crate::data::navigation;
 use crate::data::store::AppStore;
@@ -9,11 +9,11 @@ use crate::ui::icon::{IconName, IconView};
 use leptos::html::Input;
 use leptos::prelude::*;
 
-/// The longest that the managers answer for.
+/// The longest range that the managers accept.
 const MAX_RANGE_MS: i64 = 31 * 86_400_000;
 const MIN_RANGE_MS: i64 = 60_000;
 
-/// The stretch that the address names, Unix milliseconds.
+/// Parses the custom range in the URL into Unix milliseconds.
 pub fn from_location(location: &PageLocation) -> Option<(i64, i64)> {
     let (from, to) = (
         clock::parse(location.get("from")?)?,
@@ -22,7 +22,8 @@ pub fn from_location(location: &PageLocation) -> Option<(i64, i64)> {
     (from < to).then_some((from, to))
 }
 
-/// The stretch of the charts: the named one, or the range that ends now.
+/// Returns the end time and the length in seconds of the charts' range: the custom range if there is one, otherwise the selected
+/// preset.
 pub fn effective_range(store: AppStore, custom: Option<(i64, i64)>) -> (i64, u32) {
     match custom {
         Some((from, to)) => (to, u32::try_from((to - from) / 1000).unwrap_or(u32::MAX)),
@@ -30,7 +31,7 @@ pub fn effective_range(store: AppStore, custom: Option<(i64, i64)>) -> (i64, u32
     }
 }
 
-/// Button and dialog.
+/// The button and dialog for choosing a custom time range.
 #[component]
 pub fn CustomRangePicker(store: AppStore, named: Memo<Option<(i64, i64)>>) -> impl IntoView {
     let open = RwSignal::new(false);

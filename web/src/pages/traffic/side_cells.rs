@@ -1,4 +1,4 @@
-//! Backends and top errors, beside the endpoints.
+//! The cells for backends and top errors, next to the endpoint table.
 
 use super::{TrafficPageState, heat_strip, range, show_more};
 use crate::data::store::AppStore;
@@ -8,7 +8,7 @@ use crate::ui::cell;
 use krakend_api::{BackendTotals, Statistics};
 use leptos::prelude::*;
 
-/// How many there is room for, and how many where the names of backends take a line of their own.
+/// The number of rows in a collapsed list. Fewer fit if long backend names need a line of their own.
 const COLLAPSED_ROWS: usize = 5;
 const COLLAPSED_ROWS_LONG_NAMES: usize = 4;
 

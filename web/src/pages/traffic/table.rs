@@ -1,4 +1,4 @@
-//! Endpoints with their heat.
+//! The table of endpoints, with their heat strips.
 
 use std::cmp::Reverse;
 
@@ -62,7 +62,8 @@ fn endpoint_table(store: AppStore, page: TrafficPageState, s: &Statistics) -> An
         return view! { <p class="cell calm">"No requests in this range."</p> }.into_any();
     }
     let mut list: Vec<&EndpointTotals> = s.endpoints.iter().collect();
-    // As everywhere: what clients did wrong is among the top errors, and no failure of the fleet.
+    // Only 5xx responses count as errors, as on the other pages. 4xx responses appear among the top errors, but are not failures
+    // of the fleet.
     let errors = |e: &EndpointTotals| e.totals.status_5xx;
     let has_byte_counts = series::bytes_sent(s).is_some();
     match page.order.get() {
@@ -140,12 +141,12 @@ fn endpoint_table(store: AppStore, page: TrafficPageState, s: &Statistics) -> An
     .into_any()
 }
 
-/// How many there are, those that are summed included.
+/// Returns the number of endpoints, including those that are aggregated into one row.
 fn endpoint_count(s: &Statistics) -> usize {
     s.endpoints.len().max(s.detail.endpoints as usize)
 }
 
-/// Bytes of answers per second, where somebody counts them.
+/// Renders the response bytes per second, or a placeholder if the nodes do not report bytes.
 fn sent_rate(totals: &Totals, seconds: f64, has_byte_counts: bool) -> AnyView {
     if !has_byte_counts {
         return no_data();

@@ -1,3 +1,5 @@
+//! Tests for merging, filtering and describing events and audit records.
+
 use super::*;
 use krakend_api::AuditActor;
 
@@ -157,7 +159,7 @@ fn a_rows_term_is_that_of_the_election_before_it_where_that_is_sure() {
         elected(50, "2026-11-17T13:00:02Z", 7),
         elected(20, "2026-11-17T11:00:00Z", 4),
     ];
-    // All rows are of 13:00:00.
+    // Every row has the timestamp 13:00:00.
     let term_at = |events: &[Event], index| {
         let row = record_row(&record(index, "publish"));
         term(events, &row, Some(12))

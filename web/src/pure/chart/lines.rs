@@ -1,9 +1,9 @@
-//! The lines themselves, and the labels at their ends.
+//! Builds the SVG paths of a chart's lines, and positions the labels at their ends.
 
 use super::{ChartAxis, ChartSample, ChartSeries, SeriesLayout, polyline};
 use crate::pure::sort::SortExt;
 
-/// Stretches of samples that touch each other.
+/// Splits the samples into contiguous runs without gaps.
 fn runs(samples: &[ChartSample]) -> Vec<Vec<(ChartSample, f64)>> {
     let mut runs: Vec<Vec<(ChartSample, f64)>> = Vec::new();
     let mut end = None;
@@ -63,14 +63,14 @@ pub(super) fn layout_series(series: &ChartSeries, x: &ChartAxis, y: &ChartAxis) 
     }
 }
 
-/// Keeps labels at the lines' ends 13 px apart, in the lines' order.
+/// Moves the labels at the line ends at least 13 px apart, preserving their vertical order.
 pub(super) fn spread_labels(series: &mut [SeriesLayout], top: f64, bottom: f64) {
     const MIN_SPACING_PX: f64 = 13.0;
     let mut order: Vec<usize> = (0..series.len())
         .filter(|i| series[*i].end_label.is_some())
         .collect();
     let height = |s: &SeriesLayout| s.end_label.as_ref().map_or(0.0, |e| e.1);
-    // Percentiles are ordered; on equal heights the later series lies higher.
+    // Percentile series are in ascending order, so on a tie the later series gets the higher label.
     order.order_by(|a, b| {
         height(&series[*a])
             .total_cmp(&height(&series[*b]))

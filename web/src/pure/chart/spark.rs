@@ -1,8 +1,8 @@
-//! Lines of recent rates, without axes.
+//! Sparklines: small lines of recent rates, without axes.
 
 use super::polyline;
 
-/// Line of a node's recent rates in a box of `width` by `height`; gaps stay gaps.
+/// Returns the SVG path of `values` in a box of `width` by `height`. Missing values break the line.
 #[must_use]
 pub fn sparkline(values: &[Option<f64>], width: f64, height: f64) -> String {
     let finite = || values.iter().flatten().copied().filter(|v| v.is_finite());
@@ -29,7 +29,7 @@ pub fn sparkline(values: &[Option<f64>], width: f64, height: f64) -> String {
     out
 }
 
-/// Where a line of recent rates is over before its box is, in shares of it.
+/// If the last values are missing, returns where that gap starts, as a fraction of the sparkline's width.
 #[must_use]
 pub fn trailing_gap_start(values: &[Option<f64>]) -> Option<f64> {
     let last = values.iter().rposition(Option::is_some)?;

@@ -1,3 +1,5 @@
+//! Tests for chart layout and sparklines.
+
 use super::*;
 
 #[test]
@@ -50,7 +52,7 @@ fn the_table_has_every_step_of_every_series_once() {
     );
     assert_eq!(chart.series[0].name(), "all");
     assert_eq!(chart.series[1].name(), "p99");
-    // An arrow key goes from step to step, whatever their length, and stays at both ends.
+    // An arrow key moves by one step, regardless of its length, and stops at both ends.
     let cases = [
         (None, false),
         (Some(30), false),
@@ -246,7 +248,7 @@ fn annotation(at: i64, kind: AnnotationKind, title: &str) -> ChartAnnotation {
 #[test]
 fn marks_that_would_lie_over_each_other_become_one_with_all_their_titles() {
     let mut chart = chart(&[Some(1.0); 60]);
-    // Newest first, as events come.
+    // The annotations are newest first, like the events that they come from.
     chart.annotations = vec![
         annotation(31 * MINUTE, AnnotationKind::Published, "v42"),
         annotation(30 * MINUTE, AnnotationKind::Warning, "gw-par-3"),

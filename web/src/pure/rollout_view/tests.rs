@@ -1,10 +1,12 @@
+//! Tests for the view model of a staged rollout.
+
 use super::*;
 use crate::pure::config_status::tests::summary;
 use krakend_api::{
     ComparedEndpoint, Comparison, OnFailure, RolloutRules, StagedRollout, WhenQuiet,
 };
 
-/// As the browser reads it: those before the batch at work have the change.
+/// Builds a plan through JSON, as the browser receives it. The batches before `batch` have applied the change.
 fn plan(sizes: &[usize], batch: u32) -> RolloutPlan {
     let make_batch = |(index, size): (u32, &usize)| RolloutBatch {
         nodes: (0..*size)

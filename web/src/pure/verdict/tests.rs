@@ -1,3 +1,5 @@
+//! Tests for the health verdict and the precedence of its conditions.
+
 use super::*;
 use crate::pure::config_status::tests::{fleet_status, nodes, summary};
 use crate::pure::rollout::tests::node;
