@@ -1,4 +1,4 @@
-//! The managers' HTTP API as an operator's script would use it.
+//! A client that uses the managers' HTTP API the way an operator's script would.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,14 +12,14 @@ use crate::http::{HttpRequest, HttpResponse};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Asks whichever manager answers.
+/// An API client that fails over between managers.
 #[derive(Clone, Debug)]
 pub struct ApiClient {
     servers: Vec<SocketAddr>,
     token: String,
 }
 
-/// What a publication gave.
+/// The number and digest of a newly published version.
 #[derive(Clone, Debug)]
 pub struct PublishedVersion {
     pub number: u64,
@@ -27,28 +27,28 @@ pub struct PublishedVersion {
 }
 
 impl ApiClient {
-    /// A client for these managers with the admin's token.
+    /// Creates a client for these managers that authenticates with the admin token.
     pub fn new(servers: Vec<SocketAddr>, token: String) -> Self {
         Self { servers, token }
     }
 
-    /// The admin's token.
+    /// Returns the admin token.
     pub fn token(&self) -> &str {
         &self.token
     }
 
-    /// JSON of a `GET` from the first manager that gives a good answer.
+    /// Sends a `GET` and returns the JSON body of the first successful response.
     ///
     /// # Errors
-    /// No manager gave one; the last one's words.
+    /// No manager responded successfully. The error is that of the last manager tried.
     pub async fn get(&self, path: &str) -> Result<Value> {
         self.send(&HttpRequest::get(path)).await?.json()
     }
 
-    /// JSON of a `GET` from this manager alone.
+    /// Sends a `GET` to this manager only, and returns the JSON body.
     ///
     /// # Errors
-    /// It gave no good answer.
+    /// The manager did not respond successfully.
     pub async fn get_from(&self, server: SocketAddr, path: &str) -> Result<Value> {
         self.with_auth(HttpRequest::get(path))
             .send(server, REQUEST_TIMEOUT)
@@ -57,10 +57,10 @@ impl ApiClient {
             .json()
     }
 
-    /// Sends to one manager after the other until one gives a good answer.
+    /// Tries the managers in order until one responds successfully.
     ///
     /// # Errors
-    /// None did. An answer below 500 is a manager's decision and ends the search.
+    /// No manager responded successfully. An error status below 500 is definitive, so no further manager is tried.
     pub async fn send(&self, request: &HttpRequest) -> Result<HttpResponse> {
         let request = self.with_auth(request.clone());
         let mut last_error = anyhow!("there is no manager to ask");
@@ -83,10 +83,10 @@ impl ApiClient {
         )))
     }
 
-    /// Repeats a write with one idempotency key until a manager takes it: it is done once, however often it was sent.
+    /// Retries a write until a manager accepts it. All attempts share one idempotency key, so the write is applied only once.
     ///
     /// # Errors
-    /// Not taken within `limit`.
+    /// The write was not accepted within `timeout`.
     pub async fn write(&self, request: HttpRequest, timeout: Duration) -> Result<HttpResponse> {
         let request = request.header("idempotency-key", Uuid::new_v4().to_string());
         let start = std::time::Instant::now();
@@ -99,10 +99,10 @@ impl ApiClient {
         }
     }
 
-    /// Publishes a version of fleet `default`; `parent` is the digest of the newest, none for the first.
+    /// Publishes a version to the fleet `default`. `parent` is the digest of the newest version, or `None` for the first.
     ///
     /// # Errors
-    /// Not taken within `limit`.
+    /// The version was not accepted within `timeout`.
     pub async fn publish(
         &self,
         document: &Value,
@@ -132,10 +132,10 @@ impl ApiClient {
         })
     }
 
-    /// A join token for fleet `default`.
+    /// Creates a join token for the fleet `default`.
     ///
     /// # Errors
-    /// Not taken by any manager.
+    /// No manager accepted the request.
     pub async fn create_join_token(&self) -> Result<String> {
         let body = json!({"fleet": "default", "ttl_s": 86_400, "max_uses": 100});
         let response = self
@@ -154,7 +154,7 @@ impl ApiClient {
     /// Installs a licence.
     ///
     /// # Errors
-    /// Refused, or not taken by any manager.
+    /// The licence was rejected, or no manager was available.
     pub async fn install_license(&self, token: &str) -> Result<()> {
         let request = HttpRequest::json("PUT", "/v1/license", &json!({"token": token}));
         self.write(request, REQUEST_TIMEOUT)
@@ -163,10 +163,10 @@ impl ApiClient {
             .map(drop)
     }
 
-    /// All nodes of the fleet.
+    /// Lists all nodes of the fleet.
     ///
     /// # Errors
-    /// No manager gave a good answer.
+    /// No manager responded successfully.
     pub async fn nodes(&self) -> Result<Vec<Value>> {
         let response = self.get("/v1/nodes").await?;
         Ok(response["nodes"].as_array().cloned().unwrap_or_default())

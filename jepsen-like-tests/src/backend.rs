@@ -1,4 +1,4 @@
-//! The sample backend: JSON documents over HTTP, and a count of every call.
+//! The sample backend, which serves JSON documents over HTTP and counts the calls.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,13 +17,13 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
-/// How long `/slow` takes.
+/// The response delay of `/slow`.
 pub const SLOW_DELAY: Duration = Duration::from_millis(1_000);
 
-/// What `/large/…` answers.
+/// The response body of `/large/…`.
 static LARGE_BODY: [u8; 1 << 20] = [0; 1 << 20];
 
-/// A running backend; ends when dropped.
+/// A running sample backend. Stops when dropped.
 #[derive(Debug)]
 pub struct SampleBackend {
     address: SocketAddr,
@@ -33,17 +33,17 @@ pub struct SampleBackend {
 
 #[derive(Debug, Default)]
 struct BackendState {
-    /// By first part of the path (`/users`).
+    /// Call counts by first path segment, such as `/users`.
     calls: BTreeMap<String, u64>,
     slow_in_flight: usize,
     is_failing: bool,
 }
 
 impl SampleBackend {
-    /// Listens on `port` of loopback.
+    /// Starts listening on the loopback interface.
     ///
     /// # Errors
-    /// The port is taken.
+    /// The port is in use.
     pub async fn start(port: u16) -> Result<Self> {
         let address = crate::ports::loopback(port);
         let listener = TcpListener::bind(address)
@@ -58,22 +58,22 @@ impl SampleBackend {
         })
     }
 
-    /// `http://host:port`.
+    /// Returns the base URL, `http://host:port`.
     pub fn url(&self) -> String {
         format!("http://{}", self.address)
     }
 
-    /// Calls so far, by first part of the path.
+    /// Returns the call counts by first path segment.
     pub fn calls(&self) -> BTreeMap<String, u64> {
         lock(&self.state).calls.clone()
     }
 
-    /// Whether every call gets 503.
+    /// Sets whether the backend responds to document requests with 503.
     pub fn set_failing(&self, is_failing: bool) {
         lock(&self.state).is_failing = is_failing;
     }
 
-    /// Calls of `/slow` that wait for their answer now.
+    /// Returns the number of `/slow` requests in flight.
     pub fn slow_in_flight(&self) -> usize {
         lock(&self.state).slow_in_flight
     }
@@ -88,7 +88,7 @@ impl Drop for SampleBackend {
 async fn serve(listener: TcpListener, state: Arc<Mutex<BackendState>>) {
     loop {
         let Ok((stream, _)) = listener.accept().await else {
-            // Out of file descriptors, say: a moment later there may be some.
+            // The error may be temporary, such as running out of file descriptors.
             tokio::time::sleep(Duration::from_millis(20)).await;
             continue;
         };
@@ -97,7 +97,7 @@ async fn serve(listener: TcpListener, state: Arc<Mutex<BackendState>>) {
         tokio::spawn(async move {
             let service = service_fn(move |request| handle_request(request, state.clone()));
             let mut server = hyper::server::conn::http1::Builder::new();
-            // A gateway that goes away ends its connection with an error here; that is its affair.
+            // Connection errors are expected when a gateway exits.
             let _ = server
                 .timer(TokioTimer::new())
                 .serve_connection(TokioIo::new(stream), service)
@@ -111,7 +111,7 @@ async fn handle_request(
     state: Arc<Mutex<BackendState>>,
 ) -> Result<Response<Full<Bytes>>, hyper::http::Error> {
     let (head, body) = request.into_parts();
-    // An answer before the body's end would end the connection.
+    // Drain the request body, because responding before its end would close the connection.
     let _ = body.collect().await;
     if head.uri.path().starts_with("/large/") {
         let cacheable = Response::builder().header(CACHE_CONTROL, "max-age=3600");

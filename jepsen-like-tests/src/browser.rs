@@ -12,13 +12,13 @@ use crate::http::HttpRequest;
 use crate::process::ChildProcess;
 use crate::wait::{PollResult, until};
 
-/// So often a page is opened again when the machine's network changes meanwhile.
+/// How many times loading a page is retried when a change of the machine's network interrupts it.
 const MAX_NETWORK_CHANGE_RETRIES: usize = 3;
 const WEBDRIVER_TIMEOUT: Duration = Duration::from_secs(180);
-/// The key of an element's reference, fixed by the standard.
+/// The JSON key of an element reference, defined by the WebDriver standard.
 const ELEMENT_KEY: &str = "element-6066-11e4-a52e-4f735466cecf";
 
-/// Chromium and chromedriver.
+/// The paths of Chromium and chromedriver.
 #[derive(Clone, Debug)]
 pub struct BrowserBinaries {
     pub chromium: PathBuf,
@@ -26,7 +26,7 @@ pub struct BrowserBinaries {
 }
 
 impl BrowserBinaries {
-    /// On the `PATH`, under the names that Debian and others give them.
+    /// Searches the `PATH` for the binary names that Debian and other distributions use.
     pub fn find() -> Option<Self> {
         let chromium = ["chromium", "chromium-browser", "google-chrome"]
             .iter()
@@ -38,7 +38,7 @@ impl BrowserBinaries {
     }
 }
 
-/// Whether an authority can be trusted for a browser.
+/// Whether `certutil` is installed, which is needed to make the browser trust a CA.
 pub fn has_certutil() -> bool {
     find_on_path("certutil").is_some()
 }
@@ -49,7 +49,7 @@ fn find_on_path(name: &str) -> Option<PathBuf> {
         .find(|path| path.is_file())
 }
 
-/// One browser with one page.
+/// A browser session with a single page.
 #[derive(Debug)]
 pub struct Browser {
     driver: SocketAddr,
@@ -59,18 +59,18 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// Starts both programs with an empty profile below `dir`.
+    /// Starts chromedriver and Chromium with an empty profile under `dir`.
     ///
     /// # Errors
-    /// One of them does not start.
+    /// Either process fails to start.
     pub async fn start(binaries: &BrowserBinaries, dir: &Path) -> Result<Self> {
         Self::start_with(binaries, dir, &[]).await
     }
 
-    /// The same for a user who trusts the authority in `ca_file`, as one who was told to would: by `certutil`.
+    /// Like [`Self::start`], but first trusts the CA in `ca_file` with `certutil`, as a user would be instructed to.
     ///
     /// # Errors
-    /// The authority is not taken, or a program does not start.
+    /// The CA cannot be imported, or a process fails to start.
     pub async fn start_trusting(
         binaries: &BrowserBinaries,
         dir: &Path,
@@ -145,11 +145,11 @@ impl Browser {
     /// Opens a page.
     ///
     /// # Errors
-    /// The browser says why not.
+    /// The browser cannot load the page.
     pub async fn open(&self, url: &str) -> Result<()> {
         for _ in 0..MAX_NETWORK_CHANGE_RETRIES {
             match self.post("url", &json!({"url": url})).await {
-                // Chromium gives up what is on its way when the machine gets or loses an interface.
+                // Chromium aborts in-flight requests when a network interface is added or removed.
                 Err(error) if format!("{error:#}").contains("ERR_NETWORK_CHANGED") => {}
                 opened => return opened.map(drop),
             }
@@ -157,16 +157,16 @@ impl Browser {
         self.post("url", &json!({"url": url})).await.map(drop)
     }
 
-    /// Runs the body of a function in the page; its return value.
+    /// Runs `script` as a function body in the page, and returns its result.
     ///
     /// # Errors
-    /// What the script threw.
+    /// The script threw an exception.
     pub async fn run_script(&self, script: &str) -> Result<Value> {
         self.post("execute/sync", &json!({"script": script, "args": []}))
             .await
     }
 
-    /// Types into the field with this `data-testid`, as keys.
+    /// Sends `text` as keystrokes to the field with this `data-testid`.
     ///
     /// # Errors
     /// There is no such field.
@@ -177,12 +177,12 @@ impl Browser {
             .map(drop)
     }
 
-    /// Clicks on what has this `data-testid`.
+    /// Clicks the element with this `data-testid`.
     ///
     /// # Errors
-    /// There is no such thing, or something lies over it.
+    /// The element does not exist, or another element covers it.
     pub async fn click(&self, test_id: &str) -> Result<()> {
-        // The page may render the element anew between the lookup and the click, which WebDriver answers with 404.
+        // The page may re-render the element between the lookup and the click, in which case WebDriver responds with 404.
         until(
             &format!("{test_id} is clicked"),
             WEBDRIVER_TIMEOUT,
@@ -201,10 +201,10 @@ impl Browser {
         .await
     }
 
-    /// The text of what has this `data-testid`, once it is there.
+    /// Waits until the element with this `data-testid` has text, and returns the text.
     ///
     /// # Errors
-    /// Not within `limit`.
+    /// No text appears within `timeout`.
     pub async fn text(&self, test_id: &str, timeout: Duration) -> Result<String> {
         let script = format!(
             "const e = document.querySelector('[data-testid=\"{test_id}\"]'); return e && e.innerText.trim()"
@@ -219,13 +219,13 @@ impl Browser {
         .await
     }
 
-    /// The file that the page saves, by the end of its name, once it is whole.
+    /// Waits for a completed download whose name ends in `suffix`, and returns its path.
     ///
     /// # Errors
-    /// Not within `limit`.
+    /// No such download completes within `timeout`.
     pub async fn wait_for_download(&self, suffix: &str, timeout: Duration) -> Result<PathBuf> {
         until(&format!("*{suffix} is saved"), timeout, || async {
-            // The browser gives a file its name at the end.
+            // A download gets its final name only when it is complete.
             for entry in std::fs::read_dir(&self.downloads)? {
                 let file = entry?.path();
                 if file.to_string_lossy().ends_with(suffix) {
@@ -237,10 +237,10 @@ impl Browser {
         .await
     }
 
-    /// Keeps a picture of the page.
+    /// Saves a screenshot of the page.
     ///
     /// # Errors
-    /// It cannot be taken or written.
+    /// The screenshot cannot be taken or written.
     pub async fn screenshot(&self, file: &Path) -> Result<()> {
         let response = HttpRequest::get(self.path("screenshot"))
             .send(self.driver, WEBDRIVER_TIMEOUT)
@@ -254,10 +254,10 @@ impl Browser {
         std::fs::write(file, image).with_context(|| format!("write {}", file.display()))
     }
 
-    /// Sets size in CSS pixels and colour scheme (`light` or `dark`).
+    /// Sets the viewport size in CSS pixels and the colour scheme (`light` or `dark`).
     ///
     /// # Errors
-    /// The browser refuses.
+    /// The browser rejects the command.
     pub async fn emulate_screen(&self, width: u32, height: u32, scheme: &str) -> Result<()> {
         let phone = width < 600;
         let size = json!({"width": width, "height": height, "deviceScaleFactor": if phone { 2 } else { 1 }, "mobile": phone});
@@ -269,51 +269,52 @@ impl Browser {
             .map(drop)
     }
 
-    /// Sets the reader's zone by its name, such as `Europe/Berlin`; empty for the machine's own.
+    /// Sets the browser's time zone, such as `Europe/Berlin`. An empty name restores the machine's zone.
     ///
     /// # Errors
-    /// The browser refuses.
+    /// The browser rejects the command.
     pub async fn set_time_zone(&self, zone: &str) -> Result<()> {
         let zone = json!({"timezoneId": zone});
         let set = self.send_devtools_command("Emulation.setTimezoneOverride", zone);
         set.await.map(drop)
     }
 
-    /// Runs a script in each page that is opened from now on, before the page's own. The key takes it back.
+    /// Runs `script` in every page opened from now on, before the page's own scripts. Returns the key for
+    /// [`Self::remove_init_script`].
     ///
     /// # Errors
-    /// The browser refuses.
+    /// The browser rejects the command.
     pub async fn add_init_script(&self, script: &str) -> Result<Value> {
         let source = json!({"source": script});
         let added = self.send_devtools_command("Page.addScriptToEvaluateOnNewDocument", source);
         Ok(added.await?["identifier"].take())
     }
 
-    /// Takes such a script back.
+    /// Removes a script added by [`Self::add_init_script`].
     ///
     /// # Errors
-    /// The browser refuses.
+    /// The browser rejects the command.
     pub async fn remove_init_script(&self, key: Value) -> Result<()> {
         let key = json!({"identifier": key});
         let removed = self.send_devtools_command("Page.removeScriptToEvaluateOnNewDocument", key);
         removed.await.map(drop)
     }
 
-    /// Forgets what it has loaded.
+    /// Clears the browser's HTTP cache.
     ///
     /// # Errors
-    /// The browser refuses.
+    /// The browser rejects the command.
     pub async fn clear_cache(&self) -> Result<()> {
         self.send_devtools_command("Network.clearBrowserCache", json!({}))
             .await
             .map(drop)
     }
 
-    /// Ends browser and driver.
+    /// Stops the browser and chromedriver.
     pub async fn quit(mut self) {
         let request =
             HttpRequest::get(format!("/session/{}", self.session)).with_body("DELETE", "{}".into());
-        // A browser that is already gone is as good.
+        // Errors are ignored, because the browser may have exited already.
         let _ = request.send(self.driver, WEBDRIVER_TIMEOUT).await;
         let _ = self.process.terminate();
         let _ = self.process.wait(Duration::from_secs(5)).await;
@@ -356,7 +357,7 @@ impl Browser {
 fn capabilities(chromium: &Path, profile: &Path, downloads: &Path) -> Value {
     let flags = json!([
         "--headless=new",
-        // Without it Chromium refuses to run as root; the page is our own.
+        // Chromium does not run as root without this flag. It only loads our own page.
         "--no-sandbox",
         "--disable-gpu",
         "--disable-quic",
@@ -369,7 +370,7 @@ fn capabilities(chromium: &Path, profile: &Path, downloads: &Path) -> Value {
     ]);
     json!({"capabilities": {"alwaysMatch": {
         "browserName": "chrome",
-        // A busy machine is no failure.
+        // The timeouts are generous, so that a busy machine does not fail a test.
         "timeouts": {"script": 150_000, "pageLoad": 150_000},
         "goog:chromeOptions": {"binary": chromium, "args": flags, "prefs": {"download.default_directory": downloads}},
     }}})

@@ -1,8 +1,8 @@
-//! The KrakenD configurations that the scenario publishes, and what each of their endpoints must answer.
+//! The KrakenD configurations that the scenario publishes, and the expected response of each endpoint.
 
 use serde_json::{Value, json};
 
-/// The endpoints, all of method GET. Their order is their number in the ledger.
+/// The endpoints, which all use GET. The ledger identifies an endpoint by its index here.
 pub const ENDPOINTS: [SampleEndpoint; 5] = [
     SampleEndpoint {
         pattern: "/users/{id}",
@@ -25,11 +25,11 @@ pub const ENDPOINTS: [SampleEndpoint; 5] = [
         backends: &["/slow"],
     },
 ];
-/// Those that the steady traffic goes to.
+/// The indexes of the endpoints that receive steady traffic.
 pub const STEADY_ENDPOINTS: std::ops::Range<usize> = 0..4;
-/// Says which version a node serves.
+/// The index of the endpoint that returns the version a node serves.
 pub const VERSION_ENDPOINT: usize = 3;
-/// Takes a second.
+/// The index of the endpoint that takes one second to respond.
 pub const SLOW_ENDPOINT: usize = 4;
 
 /// One endpoint of the configuration.
@@ -48,7 +48,7 @@ impl SampleEndpoint {
             .replace("{name}", &format!("document-{id}"))
     }
 
-    /// Whether `body` is what the sample backend and the gateway make of [`Endpoint::path`].
+    /// Whether `body` is the expected gateway response for [`SampleEndpoint::path`].
     pub fn is_expected_body(&self, id: u64, body: &Value) -> bool {
         match self.pattern {
             "/users/{id}" => body["user_id"] == id && body.get("order_id").is_none(),
@@ -60,7 +60,7 @@ impl SampleEndpoint {
     }
 }
 
-/// Version `number` of the configuration, with `backend` (`http://host:port`) behind all endpoints.
+/// Builds version `number` of the configuration, in which all endpoints proxy to `backend` (`http://host:port`).
 pub fn version(number: u64, backend: &str) -> Value {
     let endpoints: Vec<Value> = ENDPOINTS
         .iter()
@@ -79,7 +79,7 @@ fn endpoint_config(endpoint: &SampleEndpoint, number: u64) -> Value {
     let is_no_op = endpoint.pattern.starts_with("/documents");
     let mut backends = Vec::new();
     for pattern in endpoint.backends {
-        // The one thing that tells the versions apart: the answer comes from another document of the backend.
+        // The only behaviour that differs between versions: `/version` fetches a different backend document in each.
         let suffix = if endpoint.pattern == "/version" {
             format!("/{number}")
         } else {

@@ -1,4 +1,4 @@
-//! A small HTTP/1.1 client: one connection a request, bodies bounded.
+//! A small HTTP/1.1 client that uses one connection per request and limits the size of response bodies.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::net::TcpStream;
 
-/// Screenshots and statistics are the largest answers.
+/// The limit on a response body. Screenshots and statistics are the largest responses.
 const MAX_BODY_BYTES: usize = 32 * 1024 * 1024;
 
-/// A request: method, path with query, header lines, body.
+/// An HTTP request. `path` includes the query string.
 #[derive(Clone, Debug, Default)]
 pub struct HttpRequest {
     pub method: &'static str,
@@ -24,7 +24,7 @@ pub struct HttpRequest {
     pub body: Option<Bytes>,
 }
 
-/// An answer.
+/// An HTTP response with a fully buffered body.
 #[derive(Clone, Debug)]
 pub struct HttpResponse {
     pub status: StatusCode,
@@ -33,7 +33,7 @@ pub struct HttpResponse {
 }
 
 impl HttpRequest {
-    /// A GET.
+    /// Creates a GET request.
     pub fn get(path: impl Into<String>) -> Self {
         Self {
             method: "GET",
@@ -42,29 +42,29 @@ impl HttpRequest {
         }
     }
 
-    /// Any method with a JSON body.
+    /// Creates a request with a JSON body.
     pub fn json(method: &'static str, path: impl Into<String>, body: &Value) -> Self {
         Self::get(path).with_body(method, Bytes::from(body.to_string()))
     }
 
-    /// Any method with a JSON document given as bytes.
+    /// Sets the method and an already serialized JSON body.
     pub fn with_body(mut self, method: &'static str, body: Bytes) -> Self {
         self.method = method;
         self.body = Some(body);
         self.header(CONTENT_TYPE.as_str(), "application/json")
     }
 
-    /// Adds a header line.
+    /// Adds a request header.
     #[must_use]
     pub fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {
         self.headers.push((name, value.into()));
         self
     }
 
-    /// Sends it.
+    /// Sends the request on a new connection.
     ///
     /// # Errors
-    /// No connection, no HTTP, or no answer within `limit`.
+    /// Connecting fails, the response is not valid HTTP, or it does not arrive within `timeout`.
     pub async fn send(&self, server: SocketAddr, timeout: Duration) -> Result<HttpResponse> {
         let describe = || format!("{} http://{server}{}", self.method, self.path);
         let response = tokio::time::timeout(timeout, self.exchange(server)).await;
@@ -78,10 +78,11 @@ impl HttpRequest {
         self.exchange_on(stream, server).await
     }
 
-    /// Sends it on a connection that the caller made, and so knows whether anything was sent at all.
+    /// Sends the request on a connection that the caller opened, so that the caller can distinguish a request that was never
+    /// sent.
     ///
     /// # Errors
-    /// No HTTP, or the connection ended.
+    /// The response is not valid HTTP, or the connection was closed.
     pub async fn exchange_on(&self, stream: TcpStream, server: SocketAddr) -> Result<HttpResponse> {
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
@@ -113,16 +114,16 @@ impl HttpRequest {
 }
 
 impl HttpResponse {
-    /// The body as JSON.
+    /// Parses the body as JSON.
     ///
     /// # Errors
-    /// It is none; the message shows its beginning.
+    /// The body is not JSON. The error includes an excerpt.
     pub fn json(&self) -> Result<Value> {
         serde_json::from_slice(&self.body)
             .with_context(|| format!("no JSON in the answer {}: {}", self.status, self.excerpt()))
     }
 
-    /// The beginning of the body, for messages.
+    /// Returns the start of the body, for error messages.
     pub fn excerpt(&self) -> String {
         String::from_utf8_lossy(&self.body)
             .chars()
@@ -130,10 +131,10 @@ impl HttpResponse {
             .collect()
     }
 
-    /// Fails unless the status is 2xx.
+    /// Checks that the status is 2xx.
     ///
     /// # Errors
-    /// Shows status and body.
+    /// The status is not 2xx. The error includes the status and an excerpt of the body.
     pub fn ok(self) -> Result<Self> {
         if self.status.is_success() {
             Ok(self)

@@ -1,4 +1,4 @@
-//! The account of every request that was sent to a node.
+//! Records every request that was sent to a node.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -6,13 +6,13 @@ use serde::Serialize;
 
 use crate::documents::ENDPOINTS;
 
-/// Failures beyond this many are counted, not kept.
+/// Failures beyond this limit are counted but not stored.
 const MAX_STORED_FAILURES: usize = 200;
 
-/// One answered request.
+/// A request that received a response.
 #[derive(Clone, Copy, Debug)]
 pub struct LedgerEntry {
-    /// When its answer was complete, UTC milliseconds.
+    /// When the response was complete, in Unix milliseconds.
     pub at_ms: u64,
     /// Index of the node.
     pub node: usize,
@@ -21,7 +21,7 @@ pub struct LedgerEntry {
     pub status: u16,
 }
 
-/// One request that did not end as it must.
+/// A request that did not get the expected response.
 #[derive(Clone, Debug, Serialize)]
 pub struct FailedRequest {
     pub at: String,
@@ -30,7 +30,7 @@ pub struct FailedRequest {
     pub reason: String,
 }
 
-/// Shared by all that send requests.
+/// The record of all requests, shared by every sender.
 #[derive(Clone, Debug, Default)]
 pub struct RequestLedger(Arc<Mutex<LedgerState>>);
 
@@ -44,7 +44,7 @@ struct LedgerState {
 }
 
 impl RequestLedger {
-    /// Notes an answer.
+    /// Records that a request received a response.
     pub fn record_response(&self, node: usize, endpoint: usize, status: u16) {
         let at_ms = now_ms();
         self.lock().entries.push(LedgerEntry {
@@ -55,7 +55,7 @@ impl RequestLedger {
         });
     }
 
-    /// Notes a failure. One that has an answer is noted as answered as well: the node counted it.
+    /// Records a failed request. If it received a response, the caller records that too, because the node counted the request.
     pub fn record_failure(&self, node: &str, endpoint: usize, reason: String) {
         let at = jiff::Timestamp::now().to_string();
         let mut state = self.lock();
@@ -70,42 +70,42 @@ impl RequestLedger {
         }
     }
 
-    /// A connection that a stopping node did not accept: no request was on it.
+    /// Records a connection that a stopping node refused. No request was sent on it.
     pub fn record_refused_connect(&self) {
         self.lock().refused_connects += 1;
     }
 
-    /// A connection that the server closed between two requests.
+    /// Records a connection that the server closed between two requests.
     pub fn record_clean_reconnect(&self) {
         self.lock().clean_reconnects += 1;
     }
 
-    /// Failed requests so far.
+    /// Returns the number of failed requests so far.
     pub fn failed_requests(&self) -> u64 {
         self.lock().failed
     }
 
-    /// The first failures.
+    /// Returns the earliest failures, up to `MAX_STORED_FAILURES`.
     pub fn failures(&self) -> Vec<FailedRequest> {
         self.lock().failures.clone()
     }
 
-    /// See [`Ledger::refused_connect`].
+    /// Returns the number of connections that stopping nodes refused.
     pub fn refused_connects(&self) -> u64 {
         self.lock().refused_connects
     }
 
-    /// See [`Ledger::clean_reconnect`].
+    /// Returns the number of connections that servers closed between two requests.
     pub fn clean_reconnects(&self) -> u64 {
         self.lock().clean_reconnects
     }
 
-    /// Answered requests so far.
+    /// Returns the number of requests that have received a response.
     pub fn completed_requests(&self) -> u64 {
         self.lock().entries.len() as u64
     }
 
-    /// Every answered request.
+    /// Returns every request that has received a response.
     pub fn entries(&self) -> Vec<LedgerEntry> {
         self.lock().entries.clone()
     }
@@ -115,7 +115,7 @@ impl RequestLedger {
     }
 }
 
-/// UTC milliseconds.
+/// Returns the current time in Unix milliseconds.
 pub fn now_ms() -> u64 {
     u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or_default()
 }

@@ -1,12 +1,12 @@
-//! Black box tests: they start the real programs, treat them badly, and check what can be seen from outside.
+//! Black-box tests that start the real binaries, inject faults, and check the externally visible behaviour.
 //!
-//! - [`process`], [`managers`], [`nodes`]: the programs as processes with settings, ports and logs of their own
-//! - [`backend`], [`traffic`], [`ledger`]: a sample backend, steady traffic, and the account of every request
-//! - [`steps`]: the scenario, one file a step; [`scenario`] runs them in order, [`report`] says how it went
-//! - [`browser`]: a real browser on the dashboard
-//! - [`robustness`]: managers on hosts of their own under faults from a seed, and checkers of what clients saw
+//! - [`process`], [`managers`], [`nodes`]: the processes, each with its own settings, ports and log
+//! - [`backend`], [`traffic`], [`ledger`]: a sample backend, steady traffic, and a record of every request
+//! - [`steps`]: the scenario, one file per step; [`scenario`] runs them in order, [`report`] formats the results
+//! - [`browser`]: drives the dashboard in a real browser
+//! - [`robustness`]: managers on separate hosts under seeded faults, and checkers for the clients' histories
 //!
-//! Nothing here knows how the programs work inside: only their files, flags, HTTP, and log lines.
+//! This crate knows nothing of the binaries' internals. It uses only their files, flags, HTTP interfaces and log lines.
 
 pub mod api;
 pub mod backend;

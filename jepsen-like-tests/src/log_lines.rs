@@ -1,16 +1,16 @@
-//! Log lines in the form of the documents of 2017, checked letter by letter.
+//! Parses log lines, requiring exactly the format shown in the documents of 2017.
 
 use std::path::Path;
 
 use anyhow::{Context, Result};
 
-/// What a node gets to read, and the manager logs, when there is no seat left.
+/// The message that a node receives, and the manager logs, when no seat is left.
 pub const NO_SEAT_MESSAGE: &str = "Your current subscription does not allow more nodes running. Please upgrade to add more nodes.";
 const LIMITS_SENT_PREFIX: &str = "Sending the limits to the krakend: krakend_";
-/// `9` stands for any digit.
+/// The timestamp format, in which `9` stands for any digit.
 const TIME_PATTERN: &str = "9999/99/99 - 99:99:99.999";
 
-/// Level and message of a line `CM  2017/02/13 - 18:18:23.290 ▶ LEVEL message`; nothing for any other form.
+/// Returns the level and message of a line like `CM  2017/02/13 - 18:18:23.290 ▶ LEVEL message`, or `None` for any other format.
 pub fn parse_line(line: &str) -> Option<(&str, &str)> {
     let rest = line.strip_prefix("CM  ")?;
     let time = rest.get(..TIME_PATTERN.len())?;
@@ -29,7 +29,7 @@ pub fn parse_line(line: &str) -> Option<(&str, &str)> {
     }
 }
 
-/// The node that this line says the limits were sent to.
+/// Returns the node id if this line logs that the licence limits were sent to a node.
 pub fn limits_sent_to(line: &str) -> Option<&str> {
     match parse_line(line)? {
         ("INFO", message) => message
@@ -39,15 +39,15 @@ pub fn limits_sent_to(line: &str) -> Option<&str> {
     }
 }
 
-/// Whether a manager says here that a node was refused.
+/// Whether this manager log line reports that a node was rejected for lack of a seat.
 pub fn is_no_seat_warning(line: &str) -> bool {
     parse_line(line) == Some(("WARNIN", NO_SEAT_MESSAGE))
 }
 
-/// All lines of a log.
+/// Reads all lines of a log.
 ///
 /// # Errors
-/// It cannot be read.
+/// The file cannot be read.
 pub fn read(log: &Path) -> Result<Vec<String>> {
     let bytes = std::fs::read(log).with_context(|| format!("read the log {}", log.display()))?;
     Ok(String::from_utf8_lossy(&bytes)
@@ -56,7 +56,7 @@ pub fn read(log: &Path) -> Result<Vec<String>> {
         .collect())
 }
 
-/// The last lines of a log, for a failure's report.
+/// Returns the last lines of a log, for a failure report.
 pub fn tail(log: &Path, lines: usize) -> Vec<String> {
     let all = read(log).unwrap_or_else(|error| vec![format!("{error:#}")]);
     all[all.len().saturating_sub(lines)..].to_vec()

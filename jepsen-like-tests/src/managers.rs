@@ -11,28 +11,28 @@ use rand::RngCore;
 use crate::ports::loopback;
 use crate::process::ChildProcess;
 
-/// Ports that one manager listens on.
+/// The number of ports that a manager listens on.
 pub const PORTS_PER_MANAGER: usize = 3;
 
-/// One manager, running or not.
+/// A manager under test, whether or not it is running.
 #[derive(Debug)]
 pub struct ManagerProcess {
     pub name: String,
     pub dir: PathBuf,
     pub http: SocketAddr,
-    /// Node service and gossip.
+    /// The address of the node service and of gossip.
     pub node_address: SocketAddr,
-    /// Other managers.
+    /// The address that other managers connect to.
     pub peer_address: SocketAddr,
     pub process: Option<ChildProcess>,
     program: PathBuf,
 }
 
 impl ManagerProcess {
-    /// Lays out one manager below `dir` without starting it.
+    /// Creates the manager's directory under `dir`, without starting the manager.
     ///
     /// # Errors
-    /// The directory cannot be made.
+    /// The directory cannot be created.
     pub fn new(
         number: usize,
         dir: &Path,
@@ -54,7 +54,7 @@ impl ManagerProcess {
         })
     }
 
-    /// Writes its settings file.
+    /// Writes the manager's settings file.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -74,10 +74,10 @@ impl ManagerProcess {
         std::fs::write(&file, text).with_context(|| format!("write {}", file.display()))
     }
 
-    /// Starts it, for the first time or again.
+    /// Starts or restarts the manager.
     ///
     /// # Errors
-    /// The program cannot be started.
+    /// The process cannot be started.
     pub fn start(&mut self) -> Result<()> {
         let settings = self.settings_path();
         let arguments = [
@@ -95,10 +95,10 @@ impl ManagerProcess {
         Ok(())
     }
 
-    /// `kill -9`.
+    /// Kills the manager with SIGKILL.
     ///
     /// # Errors
-    /// It was not running.
+    /// The manager was not running.
     pub async fn kill(&mut self) -> Result<()> {
         self.process
             .as_mut()
@@ -107,28 +107,28 @@ impl ManagerProcess {
             .await
     }
 
-    /// Its settings file.
+    /// The path of the manager's settings file.
     pub fn settings_path(&self) -> PathBuf {
         self.dir.join("cluster-manager.yml")
     }
 
-    /// Its data directory.
+    /// The path of the manager's data directory.
     pub fn data_dir(&self) -> PathBuf {
         self.dir.join("data")
     }
 
-    /// Its log.
+    /// The path of the manager's log file.
     pub fn log_path(&self) -> PathBuf {
         self.dir.join("log")
     }
 
-    /// Where it puts the admin's token.
+    /// The file to which the manager writes the admin token.
     pub fn admin_token_path(&self) -> PathBuf {
         self.data_dir().join("admin-token")
     }
 }
 
-/// Writes a new group secret into a file that only its owner reads.
+/// Writes a new group secret to a file that only its owner can read.
 ///
 /// # Errors
 /// The file exists or cannot be written.

@@ -1,4 +1,4 @@
-//! The nodes as processes; their `service.yml` names a seed and what a test must move.
+//! Runs nodes as processes. Their `service.yml` has only a seed and the settings that a test must override.
 
 use std::fmt::Write;
 use std::net::SocketAddr;
@@ -11,26 +11,26 @@ use crate::ports::loopback;
 use crate::process::ChildProcess;
 use crate::traffic::TrafficTarget;
 
-/// Ports that one node listens on.
+/// The number of ports that a node listens on.
 pub const PORTS_PER_NODE: usize = 3;
-/// Seconds from sample to sample; ten unless a setting says otherwise, two so that the scenario need not wait.
+/// The statistics sampling period. Shorter than the default of ten seconds, to speed up the scenario.
 pub const SAMPLE_PERIOD_S: u64 = 2;
 
-/// One node, running or not.
+/// A node under test, whether or not it is running.
 #[derive(Debug)]
 pub struct NodeProcess {
     pub target: TrafficTarget,
     pub dir: PathBuf,
-    /// Its id in the group, bare; known after it joined.
+    /// The node id, without a prefix. Empty until the node has joined.
     pub id: String,
-    /// When it was killed with -9, UTC milliseconds.
+    /// When the node was killed with SIGKILL, in Unix milliseconds.
     pub killed_at_ms: Option<u64>,
     pub process: Option<ChildProcess>,
     program: PathBuf,
 }
 
 impl NodeProcess {
-    /// Lays out one node below `options.dir` and writes its settings, without starting it.
+    /// Creates the node's directory under `options.dir` and writes its settings, without starting the node.
     ///
     /// # Errors
     /// A file cannot be written.
@@ -75,10 +75,10 @@ impl NodeProcess {
         Ok(node)
     }
 
-    /// Starts it, for the first time or again.
+    /// Starts or restarts the node.
     ///
     /// # Errors
-    /// The program cannot be started.
+    /// The process cannot be started.
     pub fn start(&mut self) -> Result<()> {
         let settings = self.settings_path();
         let arguments = [
@@ -100,22 +100,22 @@ impl NodeProcess {
         Ok(())
     }
 
-    /// Its process.
+    /// Returns the node's process.
     ///
     /// # Errors
-    /// It was never started.
+    /// The node was never started.
     pub fn process(&mut self) -> Result<&mut ChildProcess> {
         self.process
             .as_mut()
             .with_context(|| format!("{} was never started", self.target.name))
     }
 
-    /// Its settings file.
+    /// The path of the node's settings file.
     pub fn settings_path(&self) -> PathBuf {
         self.dir.join("service.yml")
     }
 
-    /// Its log.
+    /// The path of the node's log file.
     pub fn log_path(&self) -> PathBuf {
         self.dir.join("log")
     }

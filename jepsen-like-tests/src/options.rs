@@ -1,4 +1,4 @@
-//! What a run of the scenario was asked for.
+//! The options of a scenario run, and the lookup of the binaries under test.
 
 use std::path::{Path, PathBuf};
 
@@ -15,7 +15,7 @@ pub enum GatewayKind {
 }
 
 impl GatewayKind {
-    /// As the node's settings spell it.
+    /// The value for the node's `gateway` setting.
     pub fn name(self) -> &'static str {
         match self {
             Self::Krakend => "krakend",
@@ -24,25 +24,25 @@ impl GatewayKind {
     }
 }
 
-/// A run.
+/// The options of one scenario run.
 #[derive(Clone, Debug)]
 pub struct ScenarioOptions {
     pub gateway: GatewayKind,
-    /// Nodes that the licence allows, and that are started; at least three for the whole scenario.
+    /// How many nodes are licensed and started. The full scenario needs at least three.
     pub nodes: usize,
-    /// Everything that the run writes; made when missing, must be empty.
+    /// The directory for all files of the run. It is created if missing, and must be empty.
     pub dir: PathBuf,
-    /// Where `krakend-cluster-manager` and `krakend-node` are.
+    /// The directory that contains `krakend-cluster-manager` and `krakend-node`.
     pub bin_dir: PathBuf,
-    /// The KrakenD program; needed for [`Gateway::Krakend`] only.
+    /// The KrakenD binary. Only [`GatewayKind::Krakend`] needs it.
     pub krakend_bin: Option<PathBuf>,
 }
 
 impl ScenarioOptions {
-    /// Path of a program under test.
+    /// Returns the path of a binary under test.
     ///
     /// # Errors
-    /// It is not there; the message says how to build it.
+    /// The binary is missing. The error explains how to build it.
     pub fn binary_path(&self, name: &str) -> Result<PathBuf> {
         let path = self.bin_dir.join(name);
         if path.is_file() {
@@ -55,10 +55,10 @@ impl ScenarioOptions {
     }
 }
 
-/// The directory of the running program's siblings: `target/debug` also for a test, which lies one deeper.
+/// Returns the directory of the running binary, such as `target/debug`. For a test binary, this is the parent of `deps`.
 ///
 /// # Errors
-/// The system does not say where this program is.
+/// The path of the running binary is unavailable.
 pub fn sibling_bin_dir() -> Result<PathBuf> {
     let current_exe = std::env::current_exe().context("find this program's own path")?;
     let dir = current_exe
@@ -72,7 +72,7 @@ pub fn sibling_bin_dir() -> Result<PathBuf> {
     Ok(dir.to_owned())
 }
 
-/// A KrakenD: `KRAKEND_BIN`, one on the `PATH`, the one that `cargo xtask setup` built, or the one built in the repository.
+/// Finds a KrakenD binary. Tries `KRAKEND_BIN`, the `PATH`, and then the repository's own build (see `cargo xtask setup`).
 pub fn find_krakend() -> Option<PathBuf> {
     let from_env = std::env::var_os("KRAKEND_BIN").map(PathBuf::from);
     let on_path = std::env::var_os("PATH").map(|path| {

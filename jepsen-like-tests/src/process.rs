@@ -1,4 +1,4 @@
-//! One program under test: started in a process group of its own, its output in a file, never left behind.
+//! Runs a binary under test in its own process group, logs its output to a file, and kills it on drop.
 
 use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
 
-/// A running or ended program. Dropping it kills its whole process group.
+/// A running or exited child process. Dropping it kills its whole process group.
 #[derive(Debug)]
 pub struct ChildProcess {
     name: String,
@@ -18,13 +18,13 @@ pub struct ChildProcess {
     child: Child,
     pid: Pid,
     exit_status: Option<ExitStatus>,
-    /// Process groups of earlier runs, which may still hold what those had started.
+    /// The process groups from before restarts, which may still contain orphaned children.
     previous_groups: Vec<Pid>,
     handed_over: bool,
 }
 
-/// A program that was just written may be busy for a moment: another thread began a process meanwhile, which has the file
-/// open until it is a program of its own.
+/// Retries on `ETXTBSY`. A binary that was just written can be busy briefly if another thread forked meanwhile, because that
+/// child holds the file open until it calls `exec`.
 fn spawn(command: &mut Command) -> std::io::Result<Child> {
     let mut retries_left = 100;
     loop {
@@ -49,10 +49,10 @@ impl ChildProcess {
         Self::start_with_env(name, program, arguments, &[], log)
     }
 
-    /// The same with environment variables.
+    /// Like [`Self::start`], with additional environment variables.
     ///
     /// # Errors
-    /// The log cannot be opened, or the program cannot be started.
+    /// The log cannot be opened, or the process cannot be started.
     pub fn start_with_env(
         name: &str,
         program: &Path,
@@ -71,7 +71,7 @@ impl ChildProcess {
             .process_group(0)
             .kill_on_drop(true);
         for (key, _) in std::env::vars_os() {
-            // The caller's own settings must not move the programs under test.
+            // The caller's environment must not configure the processes under test.
             if key.to_string_lossy().starts_with("KRAKEND_") {
                 command.env_remove(key);
             }
@@ -99,7 +99,8 @@ impl ChildProcess {
         })
     }
 
-    /// Takes over from an earlier run: what that one left behind stays as it is until this one is dropped, as on a real machine.
+    /// Takes over the process groups of the process that this one replaces. Its orphans keep running, as on a real machine, until
+    /// this process is dropped.
     pub fn adopt_groups_of(&mut self, mut previous: Self) {
         self.previous_groups.append(&mut previous.previous_groups);
         self.previous_groups.push(previous.pid);
@@ -107,22 +108,22 @@ impl ChildProcess {
         previous.handed_over = true;
     }
 
-    /// Name for people.
+    /// The process's name in messages.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The process's id.
+    /// The operating system's process id.
     pub fn pid(&self) -> i32 {
         self.pid.as_raw()
     }
 
-    /// Where its output goes.
+    /// The file that receives the process's output.
     pub fn log(&self) -> &Path {
         &self.log
     }
 
-    /// How it ended, if it has.
+    /// Returns the exit status, or `None` while the process is running.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
         if self.exit_status.is_none() {
             self.exit_status = self.child.try_wait().ok().flatten();
@@ -130,10 +131,10 @@ impl ChildProcess {
         self.exit_status
     }
 
-    /// Fails when the program is no longer there.
+    /// Checks that the process is still running.
     ///
     /// # Errors
-    /// Says how it ended.
+    /// The process has exited. The error includes its exit status.
     pub fn expect_running(&mut self) -> Result<()> {
         match self.exit_status() {
             Some(status) => bail!("{} ended by itself: {status}", self.name),
@@ -141,10 +142,10 @@ impl ChildProcess {
         }
     }
 
-    /// `kill -9` to the program alone, as a crash would; what it had started itself is not touched.
+    /// Simulates a crash by sending SIGKILL to this process only. Its children keep running.
     ///
     /// # Errors
-    /// It was not running.
+    /// The process was not running.
     pub async fn kill(&mut self) -> Result<()> {
         self.expect_running()?;
         kill(self.pid, Signal::SIGKILL).with_context(|| format!("kill -9 {}", self.name))?;
@@ -155,16 +156,16 @@ impl ChildProcess {
     /// Sends SIGTERM.
     ///
     /// # Errors
-    /// It was not running.
+    /// The process was not running.
     pub fn terminate(&mut self) -> Result<()> {
         self.expect_running()?;
         kill(self.pid, Signal::SIGTERM).with_context(|| format!("SIGTERM to {}", self.name))
     }
 
-    /// Waits until it has ended.
+    /// Waits for the process to exit.
     ///
     /// # Errors
-    /// It is still running after `limit`.
+    /// The process is still running after `timeout`.
     pub async fn wait(&mut self, timeout: Duration) -> Result<ExitStatus> {
         if let Some(status) = self.exit_status() {
             return Ok(status);
@@ -190,7 +191,8 @@ impl Drop for ChildProcess {
         for group in &self.previous_groups {
             let _ = killpg(*group, Signal::SIGKILL);
         }
-        // The group, not the process: a killed node leaves its gateway behind. An empty group is the usual case and no error.
+        // Kill the whole group, because a killed node leaves its gateway behind. The group is usually empty already, so the error
+        // is ignored.
         let _ = killpg(self.pid, Signal::SIGKILL);
     }
 }

@@ -1,38 +1,39 @@
-//! How a run went: one line a step for people, one line of JSON at the end for programs.
+//! The results of a scenario run: one human-readable line per step, and a final line of JSON.
 
 use serde::Serialize;
 use serde_json::Value;
 
-/// A whole run.
+/// The result of a whole scenario run.
 #[derive(Debug, Serialize)]
 pub struct ScenarioReport {
     pub ok: bool,
     pub steps: Vec<StepReport>,
-    /// Requests of the traffic program that did not end as they must.
+    /// The number of generated requests that did not get the expected response.
     pub failed_requests: u64,
     pub gateway: crate::GatewayKind,
     pub duration_ms: u64,
 }
 
-/// One step of the scenario.
+/// The result of one scenario step.
 #[derive(Clone, Debug, Serialize)]
 pub struct StepReport {
     pub number: u8,
     pub name: &'static str,
     pub ok: bool,
-    /// What was measured; for a failed step `error` and the last log lines; `{"skipped": reason}` for one that could not be tried.
+    /// The step's measurements. A failed step has `error` instead, and a step that could not be attempted has `{"skipped":
+    /// reason}`.
     pub figures: Value,
     pub took_ms: u64,
 }
 
 impl ScenarioReport {
-    /// The last line.
+    /// Formats the report as the final line of JSON.
     pub fn json(&self) -> String {
         serde_json::to_string(self)
             .unwrap_or_else(|error| format!("{{\"ok\":false,\"error\":\"{error}\"}}"))
     }
 
-    /// What went wrong, for a test's message.
+    /// Describes the failures, for a test's assertion message.
     pub fn failure_message(&self) -> String {
         let failed = self.steps.iter().filter(|step| !step.ok);
         let texts: Vec<String> = failed
@@ -54,7 +55,7 @@ impl ScenarioReport {
 }
 
 impl StepReport {
-    /// For people: number, verdict, name, figures.
+    /// Formats the step's number, verdict, name and measurements as a human-readable line.
     pub fn format_line(&self) -> String {
         let verdict = if !self.ok {
             "FAILED "

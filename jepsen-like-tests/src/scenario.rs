@@ -1,4 +1,4 @@
-//! The scenario: all steps in order, or the stage set for someone to play on.
+//! Runs the scenario's steps in order, or starts the cluster as an interactive demo.
 
 use std::time::Instant;
 
@@ -16,29 +16,29 @@ use crate::steps::{
 };
 use crate::wait::ms_since;
 
-/// Log lines of each program in a failure's report.
+/// How many log lines of each process a failure report includes.
 const LOG_TAIL_LINES: usize = 40;
-/// The port that the manual names, taken for the demo's first manager when it is free.
+/// The port that the manual names. The demo's first manager uses it if it is free.
 const DASHBOARD_PORT: u16 = 9897;
 
-/// Steps so far, and whose logs the next one would show.
+/// Collects and prints the results of the steps.
 struct StepRunner<'a> {
     steps: Vec<StepReport>,
     failed: bool,
     print_line: &'a mut dyn FnMut(&str),
 }
 
-/// Whose log lines belong to a step's failure.
+/// Selects the processes whose logs are printed when a step fails.
 #[derive(Clone, Copy)]
 enum LogScope {
     Managers,
     All,
 }
 
-/// Goes through the scenario. Everything that it started has ended when it returns.
+/// Runs the whole scenario. All processes have exited when this returns.
 ///
 /// # Errors
-/// The stage could not be set; whatever happens later is in the report.
+/// The cluster could not be prepared. Later failures appear in the report instead.
 pub async fn run_once(
     options: ScenarioOptions,
     print_line: &mut dyn FnMut(&str),
@@ -94,7 +94,8 @@ pub async fn run_once(
         All,
         publish_under_traffic::run(&mut stage)
     );
-    // While the traffic flows and everything lives; the last in the list because it is the last floor.
+    // This step runs now, while traffic flows and all processes are alive. It is numbered last because the dashboard is the top
+    // layer.
     step!(
         9,
         "the dashboard in a browser",
@@ -149,7 +150,7 @@ async fn browse_value(cluster: &ScenarioCluster) -> Result<Value> {
 }
 
 impl StepRunner<'_> {
-    /// False after a failure: the later steps stand on the earlier ones.
+    /// Returns whether the step should run. It should not after a failure, because later steps depend on earlier ones.
     fn begin(&mut self, number: u8, name: &'static str) -> bool {
         if self.failed {
             let measurements = json!({"error": "not reached: an earlier step failed"});
@@ -222,10 +223,10 @@ impl StepRunner<'_> {
     }
 }
 
-/// Sets the stage with traffic and leaves it to the user until `until_told` is ready.
+/// Starts the cluster with traffic, and leaves it running for the user until `shutdown` completes.
 ///
 /// # Errors
-/// Something does not start.
+/// Part of the cluster fails to start.
 pub async fn run_interactively(
     options: ScenarioOptions,
     print_line: &mut dyn FnMut(&str),
@@ -266,7 +267,7 @@ async fn start_demo(cluster: &mut ScenarioCluster, print_line: &mut dyn FnMut(&s
     {
         cluster.traffic.add(target);
     }
-    // The next version lies ready, so that publishing it is one command.
+    // Write the next version to a file, so that the user can publish it with one command.
     let next = cluster.options.dir.join("version-2.json");
     std::fs::write(
         &next,
@@ -276,7 +277,8 @@ async fn start_demo(cluster: &mut ScenarioCluster, print_line: &mut dyn FnMut(&s
     std::future::pending().await
 }
 
-/// Ends the nodes as an operator would, so that their gateways end with them; what remains is killed when the stage is dropped.
+/// Stops the nodes with SIGTERM, so that their gateways exit too, and then the managers. Dropping the cluster kills any remaining
+/// processes.
 async fn shut_down(mut cluster: ScenarioCluster) {
     cluster.traffic.stop().await;
     let timeout = std::time::Duration::from_secs(10);

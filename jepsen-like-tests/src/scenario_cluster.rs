@@ -1,4 +1,4 @@
-//! Everything that a run has started, and how its parts find each other.
+//! The managers, nodes, backend and traffic of a scenario run, and how they are wired together.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -16,25 +16,26 @@ use crate::options::ScenarioOptions;
 use crate::traffic::{TrafficGenerator, TrafficTarget};
 use crate::wait::{PollResult, until};
 
-/// Managers of the group.
+/// The number of managers in the group.
 pub const MANAGER_COUNT: usize = 3;
-/// From unreachable to down; sixty unless a setting says otherwise, five so that the scenario need not wait.
+/// The grace period after which an unreachable node is marked down. Shorter than the default of sixty seconds, to speed up the
+/// scenario.
 pub const GRACE_S: u64 = 5;
 /// Requests per second over all nodes.
 pub const REQUESTS_PER_S: u64 = 330;
 
-/// A run's programs. Dropping it ends them all.
+/// All processes of a scenario run. Dropping the cluster kills them.
 #[derive(Debug)]
 pub struct ScenarioCluster {
     pub options: ScenarioOptions,
     pub managers: Vec<ManagerProcess>,
     pub nodes: Vec<NodeProcess>,
-    /// The one that finds no seat.
+    /// The extra node that is rejected for lack of a seat.
     pub rejected_node: Option<NodeProcess>,
     pub backend: SampleBackend,
     pub ledger: RequestLedger,
     pub traffic: TrafficGenerator,
-    /// Known once the group has formed.
+    /// The API client. It is usable only after the group has formed.
     pub api: ApiClient,
     /// Digests of the versions published so far, oldest first.
     pub digests: Vec<String>,
@@ -42,10 +43,10 @@ pub struct ScenarioCluster {
 }
 
 impl ScenarioCluster {
-    /// Chooses ports and writes settings; starts nothing but the sample backend.
+    /// Chooses ports and writes settings. Only the sample backend is started.
     ///
     /// # Errors
-    /// The directory is not empty or cannot be written, a program is missing, no ports.
+    /// The directory is not empty or not writable, a binary is missing, or too few ports are free.
     pub async fn prepare(
         mut options: ScenarioOptions,
         dashboard_port: Option<u16>,
@@ -103,10 +104,10 @@ impl ScenarioCluster {
         })
     }
 
-    /// Reads the admin's token, which appears at every manager when the group has formed.
+    /// Waits for the admin token, which every manager writes once the group has formed, and creates the API client.
     ///
     /// # Errors
-    /// It is not there in time.
+    /// The token does not appear within `timeout`.
     pub async fn wait_for_admin_token(&mut self, timeout: Duration) -> Result<()> {
         let mut token = String::new();
         for manager in &self.managers {
@@ -129,10 +130,10 @@ impl ScenarioCluster {
         Ok(())
     }
 
-    /// Issues a licence for `max_nodes` with the operator's command line and installs it.
+    /// Issues a licence for `max_nodes` with the CLI, and installs it.
     ///
     /// # Errors
-    /// The command fails, or the licence is refused.
+    /// The command fails, or the licence is rejected.
     pub async fn install_license(&self, max_nodes: usize) -> Result<()> {
         let mut command = Command::new(self.options.binary_path("krakend-cluster-manager")?);
         command.args([
@@ -161,10 +162,10 @@ impl ScenarioCluster {
             .await
     }
 
-    /// Lays out the next node; its seed is another manager than that of the node before.
+    /// Prepares the next node. Consecutive nodes use different managers as their seed.
     ///
     /// # Errors
-    /// More nodes than ports were kept for, or a file cannot be written.
+    /// No reserved ports are left, or a file cannot be written.
     pub fn prepare_node(&mut self, index: usize) -> Result<NodeProcess> {
         let ports = self
             .spare_node_ports
@@ -174,15 +175,15 @@ impl ScenarioCluster {
         NodeProcess::new(index, &self.options, seed, &self.join_token_file(), ports)
     }
 
-    /// The join token that all nodes use.
+    /// The path of the join token that all nodes use.
     pub fn join_token_file(&self) -> PathBuf {
         self.options.dir.join("join-token")
     }
 
-    /// What the API says of a node, by name.
+    /// Returns a node's entry in the API's node list.
     ///
     /// # Errors
-    /// No manager answers, or none knows the node.
+    /// No manager responds, or the node is not listed.
     pub async fn node_status(&self, index: usize) -> Result<Value> {
         let node = &self.nodes[index];
         let all = self.api.nodes().await?;
@@ -192,10 +193,10 @@ impl ScenarioCluster {
         found.with_context(|| format!("{} ({}) is not in /v1/nodes", node.target.name, node.id))
     }
 
-    /// Waits until the API says this state of a node.
+    /// Waits until the API reports this state for a node.
     ///
     /// # Errors
-    /// Not within `limit`.
+    /// The state is not reached within `timeout`.
     pub async fn wait_for_node_state(
         &self,
         index: usize,
@@ -217,7 +218,7 @@ impl ScenarioCluster {
     /// Waits until every node has acknowledged and serves this version.
     ///
     /// # Errors
-    /// Not within `limit`.
+    /// A node does not do so within `timeout`.
     pub async fn wait_until_all_serve(&self, version: u64, timeout: Duration) -> Result<()> {
         until(
             &format!("every node has acknowledged version {version}"),
@@ -251,10 +252,10 @@ impl ScenarioCluster {
         Ok(())
     }
 
-    /// Waits until a node answers requests with this version.
+    /// Waits until a node serves requests with this version.
     ///
     /// # Errors
-    /// Not within `limit`.
+    /// The node does not do so within `timeout`.
     pub async fn wait_until_serves(
         &self,
         target: &TrafficTarget,
@@ -276,10 +277,10 @@ impl ScenarioCluster {
         .await
     }
 
-    /// The leader's index among the managers, waiting for one whose name is not `other_than`.
+    /// Waits for a leader whose name is not `other_than`, and returns its index among the managers.
     ///
     /// # Errors
-    /// None within `limit`.
+    /// There is no such leader within `timeout`.
     pub async fn wait_for_leader(
         &self,
         other_than: Option<&str>,
@@ -303,10 +304,10 @@ impl ScenarioCluster {
         .await
     }
 
-    /// Fails when traffic failed since `before`, with the first of these failures.
+    /// Checks that the number of failed requests is still `before`.
     ///
     /// # Errors
-    /// As said.
+    /// More requests have failed. The error lists the first few.
     pub fn expect_no_failures_since(&self, before: u64) -> Result<()> {
         let failed = self.ledger.failed_requests();
         if failed == before {
@@ -328,7 +329,7 @@ impl ScenarioCluster {
     }
 }
 
-/// What to look at and to try, for the demo's user.
+/// Returns the demo's instructions: addresses to open and commands to try.
 pub fn demo_guide(cluster: &ScenarioCluster, next_version: &std::path::Path) -> String {
     let manager = cluster.options.bin_dir.join("krakend-cluster-manager");
     let server = format!(

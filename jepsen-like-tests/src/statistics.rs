@@ -1,4 +1,4 @@
-//! Comparing the statistics of the API with the ledger of what was sent.
+//! Compares the API's statistics with the ledger of sent requests.
 
 use std::collections::BTreeMap;
 
@@ -10,16 +10,17 @@ use crate::documents::ENDPOINTS;
 use crate::ledger::LedgerEntry;
 use crate::nodes::{NodeProcess, SAMPLE_PERIOD_S};
 
-/// A killed node lacks at most what came after its last sample was on disk: a period, and the time that writing it takes.
+/// A killed node may lose only the requests after its last persisted sample: one sampling period, plus the time to write the
+/// sample.
 const LOSS_WINDOW_MS: u64 = SAMPLE_PERIOD_S * 1_000 + 700;
 
-/// What was sent.
+/// Derives the expected statistics from the ledger's entries.
 #[derive(Debug)]
 pub struct SentRequests<'a> {
     entries: &'a [LedgerEntry],
 }
 
-/// One node, sent against reported.
+/// The sent and the reported counts of one node.
 #[derive(Debug, Serialize)]
 pub struct NodeReconciliation {
     pub name: String,
@@ -32,12 +33,12 @@ pub struct NodeReconciliation {
 }
 
 impl<'a> SentRequests<'a> {
-    /// Over these entries.
+    /// Wraps the entries of a ledger.
     pub fn new(entries: &'a [LedgerEntry]) -> Self {
         Self { entries }
     }
 
-    /// Calls that all requests make at the backend.
+    /// Returns the total number of backend calls that the requests should cause.
     pub fn backend_calls(&self) -> u64 {
         self.entries
             .iter()
@@ -52,7 +53,7 @@ impl<'a> SentRequests<'a> {
         })
     }
 
-    /// Calls that these requests make, by first part of the backend's path.
+    /// Counts the backend calls that the requests to a node should cause, by first path segment.
     fn calls(&self, node: usize, since_ms: u64, until_ms: u64) -> BTreeMap<&'static str, u64> {
         self.count(node, since_ms, until_ms, |endpoint, counts| {
             for backend in ENDPOINTS[endpoint].backends {
@@ -80,10 +81,10 @@ impl<'a> SentRequests<'a> {
     }
 }
 
-/// Compares one node.
+/// Compares one node's statistics with the requests sent to it.
 ///
 /// # Errors
-/// Says endpoint or backend, what was sent and what is reported.
+/// The counts differ. The error names the endpoint or backend, and both counts.
 pub fn compare(
     sent_requests: &SentRequests<'_>,
     node: &NodeProcess,
@@ -134,7 +135,7 @@ pub fn compare(
     })
 }
 
-/// Reported equals sent, or is less by no more than what may be lacking; it is never more.
+/// Checks that each reported count is at most the sent count, and falls short by no more than `allowed_loss`.
 fn check(
     label: &str,
     sent: &BTreeMap<&str, u64>,
@@ -195,7 +196,7 @@ fn sums(
     sums
 }
 
-/// `/users` of `/users/{id}`: gateways spell parameters in their own ways.
+/// Returns `/users` for `/users/{id}`. The rest is ignored, because gateways spell path parameters differently.
 fn first_segment(path: &str) -> &str {
     let end = path
         .get(1..)
@@ -204,7 +205,7 @@ fn first_segment(path: &str) -> &str {
     &path[..end]
 }
 
-/// UTC milliseconds of an RFC 3339 text; 0 for none.
+/// Parses an RFC 3339 time into Unix milliseconds. Returns 0 if it is missing or invalid.
 pub fn time_ms(value: &Value) -> u64 {
     let time = value
         .as_str()

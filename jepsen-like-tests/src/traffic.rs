@@ -1,13 +1,14 @@
-//! Steady traffic on keep-alive connections, as clients behind a load balancer send it, and what counts as a failure.
+//! Generates steady traffic on keep-alive connections, like clients behind a load balancer, and defines which requests count as
+//! failed.
 //!
-//! - Every answer other than the expected 200 with the expected body fails, and so do a reset, an end of the connection or a time-out
-//!   while a request is under way, and a connection that cannot be made.
-//! - A connection that the server closed *between* two requests (with `Connection: close` or by closing while idle, seen before the next
-//!   request was written) is made anew and counts as nothing: HTTP/1.1 allows it at any time.
-//! - A node that is told to stop by SIGTERM stays in the list. Everything above goes on to hold for it, with one exception: when it no
-//!   longer accepts connections (refused), the client leaves it, as every balancer does; no request was on that connection. These are
-//!   counted as `refused_connects`.
-//! - A node is taken out of the list only before `kill -9`, and the requests under way are awaited first.
+//! - Any response other than 200 with the expected body is a failure. So is a failed connect, and a reset, close or timeout while
+//!   a request is in flight.
+//! - If the server closes a connection *between* two requests (with `Connection: close`, or while idle and before the next
+//!   request is written), the client reconnects. This is not a failure, because HTTP/1.1 allows it at any time.
+//! - A node that gets SIGTERM remains a target, and the same rules apply with one exception. Once it refuses connections, the
+//!   client stops using it, as any load balancer would. No request was sent on these connections, and they are counted as
+//!   `refused_connects`.
+//! - A running node is removed from the targets only before `kill -9`, after its in-flight requests have completed.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -28,7 +29,7 @@ use tokio::time::MissedTickBehavior;
 use crate::documents::{ENDPOINTS, SLOW_ENDPOINT, STEADY_ENDPOINTS};
 use crate::ledger::RequestLedger;
 
-/// Connections to one node.
+/// The number of concurrent connections to each node.
 const CONNECTIONS_PER_NODE: u64 = 8;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_BODY_BYTES: usize = 1024 * 1024;
@@ -36,13 +37,13 @@ const MAX_BODY_BYTES: usize = 1024 * 1024;
 /// One node as its clients see it.
 #[derive(Clone, Debug)]
 pub struct TrafficTarget {
-    /// Index in the ledger.
+    /// The node's index in the ledger.
     pub index: usize,
     pub name: String,
     pub address: SocketAddr,
 }
 
-/// The traffic program.
+/// Sends steady traffic to a set of nodes.
 #[derive(Debug)]
 pub struct TrafficGenerator {
     ledger: RequestLedger,
@@ -66,7 +67,7 @@ struct TrafficFlags {
 }
 
 impl TrafficGenerator {
-    /// No traffic yet. `requests_per_s` is shared by `nodes` nodes.
+    /// Creates a generator without any targets. `requests_per_s` is divided among `nodes` nodes.
     pub fn new(ledger: RequestLedger, requests_per_s: u64, nodes: usize) -> Self {
         let rate_per_node = requests_per_s.div_ceil(nodes.max(1) as u64);
         Self {
@@ -100,7 +101,7 @@ impl TrafficGenerator {
         });
     }
 
-    /// Takes a node out of the list, and waits for the requests under way.
+    /// Stops sending to a node, and waits for its in-flight requests.
     pub async fn remove(&mut self, index: usize) {
         let Some(position) = self
             .nodes
@@ -116,7 +117,7 @@ impl TrafficGenerator {
         }
     }
 
-    /// Tells that this node is about to stop; see the module's description for the one thing that changes.
+    /// Marks a node as about to stop, so that refused connections no longer count as failures.
     pub fn mark_stopping(&self, index: usize) {
         for stream in self
             .nodes
@@ -127,7 +128,7 @@ impl TrafficGenerator {
         }
     }
 
-    /// Ends all traffic and waits for the requests under way.
+    /// Stops all traffic and waits for the in-flight requests.
     pub async fn stop(&mut self) {
         let all: Vec<usize> = self
             .nodes
@@ -142,7 +143,7 @@ impl TrafficGenerator {
         }
     }
 
-    /// Sends `count` requests to the slow endpoint of a node at once; the handle gives the number that ended well.
+    /// Sends `count` concurrent requests to a node's slow endpoint. The task returns how many succeeded.
     pub fn slow_burst(&self, target: &TrafficTarget, count: usize) -> JoinHandle<usize> {
         let requests: Vec<_> = (0..count)
             .map(|_| {
@@ -163,12 +164,13 @@ impl TrafficGenerator {
     }
 }
 
-/// Half a wave of the traffic, in seconds: a rate that never moves cannot show that the dashboard does.
+/// The request rate alternates between a fast and a slow phase of this many seconds. A constant rate could not show that the
+/// dashboard updates.
 const RATE_PHASE_S: u64 = 4;
-/// In the second half of a wave each so-many-th request is left out.
+/// In the slow phase, one in this many requests is skipped.
 const SKIP_ONE_IN: u64 = 5;
 
-/// Sends one request after the other at an even pace, a fifth fewer in every second half of a wave.
+/// Sends sequential requests at a fixed interval, skipping a fifth of them in each slow phase.
 struct TrafficWorker {
     client: KeepAliveClient,
     next_id: Arc<AtomicU64>,
@@ -201,12 +203,12 @@ impl TrafficWorker {
     }
 }
 
-/// How a request ended.
+/// The outcome of one generated request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RequestOutcome {
     Succeeded,
     Failed,
-    /// A stopping node accepts no connection any more.
+    /// The node is stopping and no longer accepts connections.
     NodeStopped,
 }
 
@@ -228,7 +230,7 @@ impl KeepAliveClient {
         }
     }
 
-    /// Sends one request and judges its answer.
+    /// Sends one request and validates the response.
     async fn send(&mut self, endpoint: usize, id: u64) -> RequestOutcome {
         let deadline = tokio::time::Instant::now() + REQUEST_TIMEOUT;
         loop {
@@ -239,7 +241,7 @@ impl KeepAliveClient {
                     return RequestOutcome::NodeStopped;
                 }
                 Err(error) => {
-                    // No storm of connection attempts against a node that has just gone.
+                    // Back off, to avoid a storm of connection attempts to a node that has just exited.
                     tokio::time::sleep(Duration::from_millis(100)).await;
                     return self.fail(endpoint, format!("connect: {error}"));
                 }
@@ -264,7 +266,7 @@ impl KeepAliveClient {
         }
     }
 
-    /// The kept connection while it is open, otherwise a new one.
+    /// Reuses the existing connection if it is still open, and otherwise opens a new one.
     async fn connect(&mut self) -> std::io::Result<SendRequest<Empty<Bytes>>> {
         if let Some(mut sender) = self.connection.take() {
             if !sender.is_closed() && sender.ready().await.is_ok() {
@@ -278,7 +280,7 @@ impl KeepAliveClient {
         let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
             .await
             .map_err(std::io::Error::other)?;
-        // Errors of the connection arrive at the request that is on it.
+        // Connection errors are reported through the in-flight request.
         tokio::spawn(async move {
             let _ = connection.await;
         });
@@ -290,7 +292,7 @@ impl KeepAliveClient {
             && self.flags.stopping.load(Ordering::Relaxed)
     }
 
-    /// True when the connection can be used again.
+    /// Sends a request and reads the response. Returns whether the connection can be reused.
     async fn exchange(
         &self,
         sender: &mut SendRequest<Empty<Bytes>>,
@@ -302,7 +304,7 @@ impl KeepAliveClient {
         let request = request
             .body(Empty::new())
             .map_err(|error| ExchangeError::Failed(error.to_string()))?;
-        // A request that comes back unwritten was never on the wire.
+        // If hyper returns the request with the error, it was never written to the connection.
         let response =
             sender
                 .try_send_request(request)
@@ -375,16 +377,16 @@ fn format_error_chain(error: &dyn std::error::Error) -> String {
     text
 }
 
-/// Asks a node once which version it serves, outside of the steady traffic.
+/// Queries which version a node serves, separately from the steady traffic. Returns `None` if the status is not 200.
 ///
 /// # Errors
-/// No connection or no answer. A status other than 200 is no error: `None`.
+/// Connecting fails, or no response arrives.
 pub async fn served_version(target: &TrafficTarget, ledger: &RequestLedger) -> Result<Option<u64>> {
     let endpoint = crate::documents::VERSION_ENDPOINT;
     let request = crate::http::HttpRequest::get(ENDPOINTS[endpoint].path(0));
     let response = request.send(target.address, Duration::from_secs(5)).await?;
     if response.status != StatusCode::OK {
-        // Without a configuration the node has no such endpoint, so it counts none.
+        // An unconfigured node has no such endpoint and does not count the request, so the ledger must not either.
         return Ok(None);
     }
     ledger.record_response(target.index, endpoint, response.status.as_u16());

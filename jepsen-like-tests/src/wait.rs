@@ -1,4 +1,4 @@
-//! Waiting for conditions, never for time.
+//! Polls for conditions, so that tests need no fixed sleeps.
 
 use std::time::{Duration, Instant};
 
@@ -6,18 +6,19 @@ use anyhow::{Result, bail};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What a look at the world gave.
+/// The result of polling a condition once.
 pub enum PollResult<T> {
-    /// It is there.
+    /// The condition holds.
     Ready(T),
-    /// Not yet, and what was seen instead.
+    /// The condition does not hold yet. The text describes the observed state.
     Pending(String),
 }
 
-/// Looks until it is there. An error from `look` counts as not yet: programs under test are killed and restarted all the time.
+/// Polls until the condition holds. An error from `poll` counts as pending, because the processes under test are killed and
+/// restarted all the time.
 ///
 /// # Errors
-/// After `limit`, with what was seen last.
+/// `timeout` elapsed. The error includes the last observed state.
 pub async fn until<T, F>(
     description: &str,
     timeout: Duration,

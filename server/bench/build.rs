@@ -1,4 +1,4 @@
-//! Compiles the part of etcd's interface that the benchmark speaks, without protoc.
+//! Compiles the part of etcd's gRPC interface that the benchmark uses, without protoc.
 
 use std::io;
 

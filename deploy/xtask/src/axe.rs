@@ -1,4 +1,4 @@
-//! axe-core, which finds what keeps people with a screen reader or a keyboard out: from npm into the user's cache.
+//! Installs axe-core from npm into the user's cache. It finds accessibility problems for users of a screen reader or a keyboard.
 
 use std::process::Command;
 
@@ -8,10 +8,10 @@ use crate::run;
 
 const VERSION: &str = "4.14.1";
 
-/// Installs it, once.
+/// Installs axe-core unless it is already cached.
 ///
 /// # Errors
-/// With `CI=true` there is no npm, or the installation fails.
+/// With `CI=true`, npm is missing or the installation fails.
 pub fn ensure() -> Result<()> {
     let dir = run::cache_dir()?.join("axe-core");
     let marker = dir.join("installed");

@@ -1,4 +1,4 @@
-//! `cargo xtask bench`: builds for release, then becomes the benchmark.
+//! `cargo xtask bench`: builds for release, then replaces this process with the benchmark.
 
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -20,10 +20,10 @@ pub struct BenchArgs {
     arguments: Vec<String>,
 }
 
-/// Builds, then hands over; returns on failure only.
+/// Builds the benchmark and `exec`s it, so this returns only on failure.
 ///
 /// # Errors
-/// Something does not build, or the peer is not in the cache and there is no Go to build it.
+/// The build fails, or the system to compare with is not cached and there is no Go toolchain to build it.
 pub fn run(args: &BenchArgs) -> Result<()> {
     let benchmark = args.arguments.first().map_or("", String::as_str);
     if benchmark == "judge" {
@@ -62,7 +62,7 @@ pub fn run(args: &BenchArgs) -> Result<()> {
             .arg("--manager")
             .arg(release.join("krakend-cluster-manager"));
         let is_dir_flag = |argument: &String| argument == "--dir" || argument.starts_with("--dir=");
-        // Not the system's directory for temporary files: that is often in memory, where no fsync reaches a disk.
+        // Avoid the system's temporary directory: it is often in memory, where fsync never reaches a disk.
         if !args.arguments.iter().any(is_dir_flag) {
             bench.arg("--dir").arg(release.with_file_name("bench"));
         }
@@ -90,12 +90,12 @@ pub fn run(args: &BenchArgs) -> Result<()> {
     } else if let Some(memberlist) = peer {
         bench.arg("--memberlist").arg(memberlist);
     }
-    // In this process's place: Ctrl-C then reaches the one that has something to end.
+    // Replace this process, so that Ctrl-C goes directly to the benchmark, which has to clean up.
     let error = bench.exec();
     bail!("start {}: {error}", program.display())
 }
 
-/// Runs in virtual time, so the profile `release` is enough.
+/// Runs the benchmark of the rollout judge. It uses virtual time, so the `release` profile is enough.
 fn exec_judge_bench(arguments: &[String]) -> Result<()> {
     let mut cargo = run::cargo_command();
     cargo.args(["run", "--locked", "--release", "--package"]);
@@ -106,7 +106,7 @@ fn exec_judge_bench(arguments: &[String]) -> Result<()> {
     bail!("start cargo: {error}")
 }
 
-/// Needs neither optimised programs nor a peer.
+/// Prints the benchmark's help, which needs neither optimised binaries nor a system to compare with.
 fn exec_help(arguments: &[String]) -> Result<()> {
     build::debug_binaries()?;
     let program = build::bin_dir()?.join("krakend-bench");
@@ -114,7 +114,7 @@ fn exec_help(arguments: &[String]) -> Result<()> {
     bail!("start {}: {error}", program.display())
 }
 
-/// Built once, with Go.
+/// Returns the path of a Go program to compare with (etcd or memberlist), building it on first use.
 fn ensure_peer(
     name: &'static str,
     description: &'static str,

@@ -1,4 +1,4 @@
-//! `cargo xtask build`: the dashboard first, because the manager carries it inside.
+//! `cargo xtask build`: builds the dashboard and then the binaries, because the manager embeds the dashboard.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use crate::web::WebArgs;
 use crate::{run, web};
 
-/// What is built together, always: another choice would build dependencies again with other features.
+/// The packages that are always built together. A different selection would rebuild dependencies with different features.
 pub const PACKAGES: [&str; 4] = [
     "krakend-cluster-manager",
     "krakend-node",
@@ -24,10 +24,10 @@ pub struct BuildArgs {
     release: bool,
 }
 
-/// Builds the dashboard and the programs.
+/// Builds the dashboard and the binaries.
 ///
 /// # Errors
-/// A build fails, or the optimised programs fail the scenario.
+/// A build fails, or the optimised binaries fail the demo scenario.
 pub fn run(args: &BuildArgs) -> Result<()> {
     web::run(&WebArgs::default())?;
     match args.release {
@@ -39,7 +39,7 @@ pub fn run(args: &BuildArgs) -> Result<()> {
     }
 }
 
-/// Builds optimised programs alone.
+/// Builds the optimised binaries of `packages`, without building the dashboard.
 ///
 /// # Errors
 /// The build fails.
@@ -52,18 +52,18 @@ pub fn optimised_binaries(packages: &[&str]) -> Result<()> {
     run::run(&mut cargo)
 }
 
-/// Where optimised programs are.
+/// Returns the directory of the optimised binaries.
 ///
 /// # Errors
-/// The system does not say where this program is.
+/// The path of the current executable cannot be determined.
 pub fn optimised_dir() -> Result<PathBuf> {
     let debug = bin_dir()?;
     let target = debug.parent().context("the programs have no directory")?;
     Ok(target.join("dist"))
 }
 
-/// The tests run what is built without optimisation, and a compiler has been seen to optimise a condition away: so
-/// what people run is tried as well.
+/// Runs the demo scenario against the optimised binaries that users get. The tests only run unoptimised builds, and a compiler
+/// has been seen to optimise a condition away.
 fn smoke_test() -> Result<()> {
     let dir = optimised_dir()?;
     let mut scenario = Command::new(dir.join("scenario"));
@@ -80,7 +80,7 @@ fn smoke_test() -> Result<()> {
     Ok(())
 }
 
-/// Builds the programs alone.
+/// Builds the debug binaries, without building the dashboard.
 ///
 /// # Errors
 /// The build fails.
@@ -93,10 +93,10 @@ pub fn debug_binaries() -> Result<()> {
     run::run(&mut cargo)
 }
 
-/// Where the programs are: beside this one.
+/// Returns the directory of the debug binaries, which is that of the current executable.
 ///
 /// # Errors
-/// The system does not say where this program is.
+/// The path of the current executable cannot be determined.
 pub fn bin_dir() -> Result<PathBuf> {
     let current_exe = std::env::current_exe().context("find this program's own path")?;
     Ok(current_exe

@@ -7,15 +7,16 @@ use anyhow::{Context, Result};
 
 use crate::run;
 
-/// A conda environment.
+/// A named conda environment and the packages to install in it.
 pub struct CondaEnvironment {
     pub name: &'static str,
-    /// Match specifications, such as `kubernetes-client=1.34`.
+    /// Conda match specifications, such as `kubernetes-client=1.34`.
     pub packages: &'static [&'static str],
 }
 
 impl CondaEnvironment {
-    /// The directory with its programs, installed on first use; nothing if that needs micromamba and there is none.
+    /// Returns the environment's `bin` directory, installing it on first use. Returns `None` if it is not installed and
+    /// micromamba is missing.
     ///
     /// # Errors
     /// The installation fails.

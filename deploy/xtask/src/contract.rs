@@ -1,4 +1,4 @@
-//! Tools in Python that read the API's description as strangers do, in a virtual environment in the user's cache.
+//! Installs the third-party Python tools for the OpenAPI contract tests into a virtual environment in the user's cache.
 
 use std::process::Command;
 
@@ -13,10 +13,10 @@ const TOOLS: [&str; 3] = [
     "openapi-python-client==0.29.1",
 ];
 
-/// Installs them, once.
+/// Installs the tools unless they are already cached.
 ///
 /// # Errors
-/// With `CI=true` there is no Python, or the installation fails.
+/// With `CI=true`, Python is missing or the installation fails.
 pub fn ensure() -> Result<()> {
     let dir = run::cache_dir()?.join(VENV_DIR);
     let marker = dir.join("installed");

@@ -1,5 +1,4 @@
-//! Programs that tests need and that must not be installed, because that would start a service and needs root: Debian's
-//! packages unpacked into the user's cache.
+//! Unpacks Debian packages that tests need into the user's cache. Installing them would need root and would start services.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -8,16 +7,16 @@ use anyhow::{Context, Result};
 
 use crate::run;
 
-/// A program, its packages (with the libraries that a plain machine lacks), and where it is in them.
+/// A tool from Debian: its packages (including libraries that a minimal system lacks) and the path of its binary within them.
 pub struct DebianTool {
     pub name: &'static str,
     pub packages: &'static [&'static str],
     pub program: &'static str,
-    /// Other programs of the package that are needed: one on the `PATH` without them does not do.
+    /// Other required binaries of the package. The tool is taken from the `PATH` only if these are there too.
     pub companions: &'static [&'static str],
 }
 
-/// The balancer of the tests.
+/// The load balancer used in tests.
 pub const HAPROXY: DebianTool = DebianTool {
     name: "haproxy",
     packages: &[
@@ -30,7 +29,7 @@ pub const HAPROXY: DebianTool = DebianTool {
     companions: &[],
 };
 
-/// What scrapes in the tests, and checks rules.
+/// Prometheus scrapes metrics in tests, and its `promtool` checks rule files.
 pub const PROMETHEUS: DebianTool = DebianTool {
     name: "prometheus",
     packages: &["prometheus"],
@@ -46,7 +45,7 @@ pub const NGINX: DebianTool = DebianTool {
     companions: &[],
 };
 
-/// Its client.
+/// The load generator of the gateway's benchmark.
 pub const WRK: DebianTool = DebianTool {
     name: "wrk",
     packages: &["wrk", "libluajit2-5.1-2"],
@@ -55,7 +54,7 @@ pub const WRK: DebianTool = DebianTool {
 };
 
 impl DebianTool {
-    /// The program: the one on the `PATH`, or the unpacked one; nothing where there is no way to get it.
+    /// Returns the binary from the `PATH`, or else from the unpacked packages. Returns `None` if it cannot be fetched.
     ///
     /// # Errors
     /// A package cannot be unpacked.
@@ -70,7 +69,7 @@ impl DebianTool {
         Ok(self.unpack()?.map(|root| root.join(self.program)))
     }
 
-    /// The directory with the packages' files, whatever is on the `PATH`; nothing where there is no way to get them.
+    /// Returns the directory of the unpacked packages, ignoring the `PATH`. Returns `None` if they cannot be fetched.
     ///
     /// # Errors
     /// A package cannot be unpacked.
@@ -87,7 +86,7 @@ impl DebianTool {
             self.name,
             dir.display()
         );
-        // Renamed when it is whole: what was interrupted must not look like what is done.
+        // Unpack under a temporary name and rename at the end, so that an interrupted run does not look complete.
         let temp_dir = dir.with_extension(std::process::id().to_string());
         std::fs::create_dir_all(&temp_dir)
             .with_context(|| format!("make {}", temp_dir.display()))?;

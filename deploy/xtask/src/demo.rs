@@ -1,4 +1,4 @@
-//! `cargo xtask demo`: sets everything up, then becomes the scenario.
+//! `cargo xtask demo`: sets everything up, then replaces this process with the demo scenario.
 
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -36,10 +36,10 @@ enum GatewayKind {
     Embedded,
 }
 
-/// Builds, then hands over; returns on failure only.
+/// Builds the scenario and `exec`s it, so this returns only on failure.
 ///
 /// # Errors
-/// Something is missing or does not build.
+/// A tool is missing or a build fails.
 pub fn run(args: &DemoArgs) -> Result<()> {
     let started = Instant::now();
     let step = |text| eprintln!("{text} ({} s so far)", started.elapsed().as_secs());
@@ -81,12 +81,13 @@ pub fn run(args: &DemoArgs) -> Result<()> {
     if args.once {
         scenario.arg("--once");
     }
-    // In this process's place: Ctrl-C then reaches the one that has something to end.
+    // Replace this process, so that Ctrl-C goes directly to the scenario, which has to clean up.
     let error = scenario.exec();
     bail!("start {}: {error}", bin_dir.join("scenario").display())
 }
 
-/// Always of the same packages: another choice would build dependencies again with other features.
+/// Builds `binaries`, always selecting the same packages. A different selection would rebuild dependencies with different
+/// features.
 fn compile(binaries: &[&str]) -> Result<()> {
     let mut cargo = run::cargo_command();
     cargo.args(["build", "--locked"]);

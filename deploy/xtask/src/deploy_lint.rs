@@ -14,13 +14,13 @@ pub const LINTERS: CondaEnvironment = CondaEnvironment {
     name: "helm",
     packages: &["kubernetes-helm=4.2", "shellcheck=0.11"],
 };
-/// Brings the schemas of Kubernetes with it, so it works offline.
+/// This validator ships with the Kubernetes schemas, so it works offline.
 const VALIDATOR: &str = "kubernetes-validate==1.37.0";
-/// The chart's oldest supported release, and the one that `e2e kubernetes` runs.
+/// The oldest Kubernetes release that the chart supports, and the release that `e2e kubernetes` runs.
 const KUBERNETES_VERSIONS: [&str; 2] = ["1.27", "1.34"];
 const VALUES_FILES: [&str; 2] = ["ci/minimal-values.yaml", "ci/full-values.yaml"];
 
-/// A `--set` on top of the minimal values, and what its rejection must mention.
+/// Invalid `--set` assignments on top of the minimal values, each with text that its error must contain.
 const INVALID_VALUES: [(&str, &str); 8] = [
     ("managers.replicas=2", "replicas"),
     ("fleets.default.replica=3", "replica"),
@@ -134,7 +134,7 @@ fn check_scripts(shellcheck: &Path) -> Result<()> {
 
 fn check_rendering(helm: &HelmCli) -> Result<()> {
     let [minimal, full] = VALUES_FILES;
-    // Argo CD renders the chart at every sync, and without access to the cluster.
+    // Rendering must be deterministic: Argo CD renders the chart at every sync, and without access to the cluster.
     let rendered = helm.render(full, &[])?;
     ensure!(
         rendered == helm.render(full, &[])?,
@@ -198,7 +198,7 @@ fn check_rendering(helm: &HelmCli) -> Result<()> {
         let Err(error) = helm.render(minimal, &["--set", assignment]) else {
             bail!("the chart accepts {assignment}");
         };
-        // The first line repeats the command.
+        // Skip the first line of the error, which repeats the command.
         let message = error.to_string();
         let mut reason = message.lines().skip(1);
         ensure!(
@@ -209,7 +209,8 @@ fn check_rendering(helm: &HelmCli) -> Result<()> {
     Ok(())
 }
 
-/// ServiceMonitors are custom resources, for which the validator has no schema.
+/// Validates the rendered chart against the Kubernetes schemas. ServiceMonitors are exempt, because the validator has no schema
+/// for custom resources.
 fn check_schemas(helm: &HelmCli, validator: &Path) -> Result<()> {
     let dir = TempDir::new(&std::env::temp_dir(), "xtask-chart")?;
     let file = dir.path().join("rendered.yaml");
@@ -221,7 +222,7 @@ fn check_schemas(helm: &HelmCli, validator: &Path) -> Result<()> {
     for version in KUBERNETES_VERSIONS {
         let mut validate = Command::new(validator);
         let report = run::capture(validate.args(["--strict", "-k", version]).arg(&file))?;
-        // An unknown kind or apiVersion is only a warning to it.
+        // The validator only warns about an unknown kind or apiVersion, so treat warnings as errors.
         let mut warnings = report.lines().filter(|line| line.contains("WARN"));
         if let Some(warning) = warnings.find(|line| !line.contains("kind ServiceMonitor ")) {
             bail!("{warning}");
@@ -230,7 +231,7 @@ fn check_schemas(helm: &HelmCli, validator: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Installs the validator on first use; nothing where there is no Python.
+/// Returns the validator's path, installing it on first use. Returns `None` if Python is missing.
 fn ensure_validator() -> Result<Option<PathBuf>> {
     let dir = run::cache_dir()?.join(VALIDATOR.replace("==", "-"));
     let program = dir.join("bin/kubernetes-validate");

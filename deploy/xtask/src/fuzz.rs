@@ -34,10 +34,10 @@ pub struct FuzzArgs {
     jobs: Option<NonZeroUsize>,
 }
 
-/// The corpus of each target stays in `target/fuzz` for the next run, beside its log and the inputs that failed.
+/// Runs the fuzz targets. Each corpus stays in `target/fuzz` for the next run, next to the target's log and failing inputs.
 ///
 /// # Errors
-/// The build fails, or a target finds a fault.
+/// The build fails, or a target finds a bug.
 pub fn run(args: &FuzzArgs) -> Result<()> {
     let mut cargo = run::cargo_command();
     cargo.args([

@@ -1,4 +1,4 @@
-//! Programs in Go, built once into the user's cache.
+//! Builds Go programs once and stores them in the user's cache.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,19 +8,20 @@ use sha2::{Digest, Sha256};
 
 use crate::run;
 
-/// One program.
+/// A Go program whose sources are in this repository.
 #[derive(Debug)]
 pub struct GoProgram {
     pub name: &'static str,
-    /// For people.
+    /// Describes the program in progress messages.
     pub description: &'static str,
-    /// Folder in the repository.
+    /// The source directory, relative to the repository root.
     pub sources: &'static str,
-    /// For `go build`, beside the usual ones.
+    /// Additional flags for `go build`.
     pub flags: &'static [&'static str],
 }
 
-/// Where it is, building it when its sources are new; nothing when there is no Go.
+/// Returns the path of the binary, building it if its sources have changed. Returns `None` if a build is needed and Go is
+/// missing.
 ///
 /// # Errors
 /// The build fails.
@@ -35,7 +36,7 @@ pub fn ensure(program: &GoProgram) -> Result<Option<PathBuf>> {
     let Some(go) = find_go() else { return Ok(None) };
     eprintln!("building {}, once; about a minute", program.description);
     std::fs::create_dir_all(&dir).with_context(|| format!("make {}", dir.display()))?;
-    // Renamed when it is whole: a build that was interrupted must not look like one that is done.
+    // Build under a temporary name and rename at the end, so that an interrupted build does not look complete.
     let temp_path = dir.join(format!("{name}-{}", std::process::id()));
     let mut build = Command::new(go);
     build
@@ -56,7 +57,7 @@ fn find_go() -> Option<PathBuf> {
         .or_else(|| Some(PathBuf::from("/usr/local/go/bin/go")).filter(|path| path.is_file()))
 }
 
-/// Over names and contents of all that goes into the program.
+/// Hashes the names and contents of all Go source and module files, for use as the cache key.
 fn hash_sources(sources: &Path) -> Result<String> {
     let (mut files, mut folders) = (Vec::new(), vec![sources.to_owned()]);
     while let Some(folder) = folders.pop() {

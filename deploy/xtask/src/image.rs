@@ -114,7 +114,7 @@ pub fn write(program: &str, programs: &Path, tag: &str, output: &Path) -> Result
     Ok(archive)
 }
 
-/// Writes the files of `program`'s image, all but the program, into `root`.
+/// Writes all files of `program`'s image, except the binary itself, into `root`.
 fn assemble_base(program: &str, root: &Path) -> Result<()> {
     let mut script = Command::new(run::repo_root().join("deploy/image/rootfs.sh"));
     run::run(script.arg(program).arg(BASE_PACKAGES.require()?).arg(root))
@@ -137,7 +137,7 @@ fn install_program(built: &Path, installed: &Path) -> Result<()> {
     )?)
 }
 
-/// The grammar of the OCI distribution specification.
+/// Checks `tag` against the grammar of the OCI distribution specification.
 fn is_valid_tag(tag: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
     (1..=128).contains(&tag.len()) && tag.chars().all(is_allowed) && !tag.starts_with(['.', '-'])

@@ -1,4 +1,4 @@
-//! `cargo xtask jepsen`: builds, then becomes the fault tester.
+//! `cargo xtask jepsen`: builds, then replaces this process with the fault tester.
 
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -17,10 +17,10 @@ pub struct JepsenArgs {
     arguments: Vec<String>,
 }
 
-/// Builds, then hands over; returns on failure only.
+/// Builds the fault tester and `exec`s it, so this returns only on failure.
 ///
 /// # Errors
-/// Something does not build.
+/// The build fails.
 pub fn run(args: &JepsenArgs) -> Result<()> {
     let bin_dir = build::bin_dir()?;
     let mut tester = Command::new(bin_dir.join("jepsen"));
@@ -33,12 +33,13 @@ pub fn run(args: &JepsenArgs) -> Result<()> {
         tester.arg("--program").arg(build_with_planted_bugs()?);
     }
     build::debug_binaries()?;
-    // In this process's place: Ctrl-C then reaches the one that has something to end.
+    // Replace this process, so that Ctrl-C goes directly to the fault tester, which has to clean up.
     let error = tester.exec();
     bail!("start {}: {error}", bin_dir.join("jepsen").display())
 }
 
-/// Builds the programs with the bugs in them, and puts them where no other build writes over them. The manager's path.
+/// Builds the binaries with the `planted-bugs` feature and copies them to a directory that no other build overwrites. Returns the
+/// manager's path.
 fn build_with_planted_bugs() -> Result<PathBuf> {
     const NAMES: [&str; 2] = ["krakend-cluster-manager", "krakend-node"];
     let mut cargo = run::cargo_command();
@@ -46,7 +47,7 @@ fn build_with_planted_bugs() -> Result<PathBuf> {
     for package in build::PACKAGES {
         cargo.args(["--package", package]);
     }
-    // The same packages as ever, so that nothing but our own crates is built again.
+    // The package selection is the same as in other builds, so only our own crates are rebuilt.
     let features = NAMES.map(|name| format!("{name}/planted-bugs")).join(",");
     cargo.args(["--features", &features]);
     run::run(&mut cargo)?;

@@ -1,4 +1,4 @@
-//! A real KrakenD: one on the `PATH`, or the reference KrakenD, built once into the user's cache.
+//! Provides a real KrakenD binary: one from the `PATH`, or the reference KrakenD, built once into the user's cache.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,7 @@ use crate::{golang, run};
 
 const VERSION_FLAG: &str = "-X github.com/luraproject/lura/v2/core.KrakendVersion=2.13.8";
 
-/// The one that `KRAKEND_BIN` names, or one on the `PATH`.
+/// Returns the KrakenD binary named by `KRAKEND_BIN`, or else the one on the `PATH`.
 pub fn find_installed() -> Option<PathBuf> {
     let from_env = std::env::var_os("KRAKEND_BIN")
         .map(PathBuf::from)
@@ -16,7 +16,7 @@ pub fn find_installed() -> Option<PathBuf> {
     from_env.or_else(|| run::find_on_path("krakend"))
 }
 
-/// Where it is, building it when that can be done; nothing when there is neither KrakenD nor Go.
+/// Returns the path of a KrakenD binary, building it if necessary. Returns `None` if neither KrakenD nor Go is installed.
 ///
 /// # Errors
 /// The build fails.

@@ -1,4 +1,5 @@
-//! cargo-nextest, which runs the tests of all crates side by side: one on the `PATH`, or built once into the user's cache.
+//! Provides cargo-nextest, which runs the tests of all crates in parallel. It is taken from the `PATH`, or built once into the
+//! user's cache.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -9,10 +10,10 @@ use crate::run;
 
 const VERSION: &str = "0.9.132";
 
-/// Where it is.
+/// Returns the path of cargo-nextest, building it if necessary.
 ///
 /// # Errors
-/// It cannot be built.
+/// The build fails.
 pub fn ensure() -> Result<PathBuf> {
     if let Some(found) = run::find_on_path("cargo-nextest") {
         return Ok(found);
@@ -24,13 +25,13 @@ pub fn ensure() -> Result<PathBuf> {
     }
     eprintln!("building cargo-nextest, once; some minutes");
     let mut install = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // Its own speed does not matter: an optimised build takes three times as long.
+    // Use a debug build: nextest's own speed does not matter, and an optimised build takes three times as long.
     install
         .args(["install", "cargo-nextest", "--locked", "--debug"])
         .args(["--no-default-features", "--features", "default-no-update"])
         .args(["--version", VERSION, "--root"])
         .arg(&dir)
-        // A repository's settings are not meant for it.
+        // Build outside the repository, so that its Cargo settings do not apply to nextest.
         .current_dir(std::env::temp_dir());
     run::run(&mut install).context("cargo-nextest runs the tests")?;
     Ok(program)

@@ -1,4 +1,4 @@
-//! `cargo xtask openapi`: writes the API's description anew, from the types and the handlers.
+//! `cargo xtask openapi`: regenerates the OpenAPI document from the types and the handlers.
 
 use anyhow::Result;
 
@@ -6,10 +6,11 @@ use crate::run;
 
 const OPENAPI_PATH: &str = "server/manager/src/http/openapi.json";
 
-/// The managers' tests make it, which have what it is made of; without `OPENAPI_FILE` they compare.
+/// Generates the document by running a manager test, which has access to the types and handlers. Without `OPENAPI_FILE`, that
+/// test only compares against the existing file.
 ///
 /// # Errors
-/// Something does not compile, or has no description.
+/// The code does not compile, or an API item has no description.
 pub fn run() -> Result<()> {
     let mut cargo = run::cargo_command();
     cargo.env("OPENAPI_FILE", run::repo_root().join(OPENAPI_PATH));

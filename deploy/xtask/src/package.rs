@@ -17,7 +17,7 @@ use crate::{build, run};
 use files::PackageTree;
 pub use release::ReleaseMetadata;
 
-/// What is packaged, and its settings file in `/etc/krakend`.
+/// The packaged binaries, each with the name of its settings file in `/etc/krakend`.
 const PROGRAMS: [(&str, &str); 2] = [
     ("krakend-cluster-manager", "cluster-manager.yml"),
     ("krakend-node", "service.yml"),
@@ -37,10 +37,10 @@ pub struct PackageArgs {
     version: String,
 }
 
-/// Builds for release, tries what was built, and packages it.
+/// Builds for release, smoke-tests the binaries, and packages them.
 ///
 /// # Errors
-/// The build fails, the programs fail the scenario, or a tool is missing.
+/// The build fails, the binaries fail the demo scenario, or a tool is missing.
 pub fn run(args: &PackageArgs) -> Result<()> {
     let release = ReleaseMetadata::read(&args.version)?;
     let programs = match &args.programs {
@@ -65,7 +65,7 @@ pub fn run(args: &PackageArgs) -> Result<()> {
         }
         Ok(names)
     });
-    // The first error counts.
+    // Ignore a cleanup failure, so that it does not mask an earlier error.
     let _ = std::fs::remove_dir_all(&work);
     for name in moved? {
         println!("{}", output.join(name).display());
@@ -73,7 +73,7 @@ pub fn run(args: &PackageArgs) -> Result<()> {
     Ok(())
 }
 
-/// Writes everything into `work` and returns the names of what is to stay.
+/// Builds the packages, the archive and the checksums in `work`, and returns their file names.
 fn build_artifacts(release: &ReleaseMetadata, programs: &Path, work: &Path) -> Result<Vec<String>> {
     let archive = format!(
         "krakend-cluster-manager-{}-{}",
@@ -85,11 +85,11 @@ fn build_artifacts(release: &ReleaseMetadata, programs: &Path, work: &Path) -> R
         let tree = PackageTree::new(work.join(program))?;
         files::populate(&tree, release, &programs.join(program), settings)?;
         names.push(debian::build(&tree, release, program, settings, work)?);
-        // Settings are left out: unpacking the archive a second time must not replace them. They are among the examples.
+        // The archive omits `/etc`, so that unpacking it again does not overwrite the settings. They are included as examples.
         let mut copy = Command::new("cp");
         run::run(copy.arg("-a").arg(tree.path("usr")).arg(combined.path("")))?;
     }
-    // Debian's packages refer to the text that every Debian has.
+    // Only the archive needs the licence text: the packages refer to the copy that every Debian system has.
     let license = format!("usr/share/doc/{}/LICENSE", PROGRAMS[0].0);
     combined.write(&license, files::read_repo_file("LICENSE")?)?;
     let tarball = format!("{archive}.tar.xz");
@@ -106,7 +106,7 @@ fn build_artifacts(release: &ReleaseMetadata, programs: &Path, work: &Path) -> R
     Ok(names)
 }
 
-/// As `sha256sum --check` reads them.
+/// Returns the checksums of the files, in the format that `sha256sum --check` reads.
 fn format_checksums(dir: &Path, names: &[String]) -> Result<String> {
     let mut lines = String::new();
     for name in names {

@@ -1,4 +1,4 @@
-//! Running other programs with their output passed on.
+//! Helpers for running child processes and passing on or capturing their output.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 pub use krakend_web_build::cache_dir;
 
-/// The repository.
+/// Returns the root directory of the repository.
 pub fn repo_root() -> PathBuf {
     let manifest_dir = std::env::var_os("CARGO_MANIFEST_DIR")
         .map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);
@@ -17,20 +17,20 @@ pub fn repo_root() -> PathBuf {
         .map_or(manifest_dir.clone(), Path::to_path_buf)
 }
 
-/// Cargo in the repository.
+/// Runs cargo in the repository root.
 ///
 /// # Errors
-/// It ends with another status than 0.
+/// Cargo exits with a non-zero status.
 pub fn cargo(arguments: &[&str]) -> Result<()> {
     run(cargo_command().args(arguments))
 }
 
-/// The cargo that runs this tool, in the repository.
+/// Returns a command that runs, in the repository root, the same cargo that started xtask.
 pub fn cargo_command() -> Command {
     in_repository(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
 }
 
-/// A program in the repository, without what cargo has set for this tool alone.
+/// Returns a command that runs in the repository root, without the environment variables that cargo set for xtask itself.
 pub fn in_repository(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.current_dir(repo_root());
@@ -46,10 +46,10 @@ pub fn in_repository(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// Runs to its end.
+/// Runs a command to completion.
 ///
 /// # Errors
-/// It cannot be started or ends with another status than 0; says which command.
+/// The command cannot be started or exits with a non-zero status. The error names the command.
 pub fn run(command: &mut Command) -> Result<()> {
     let command_line = format_command(command);
     let status = command
@@ -61,7 +61,7 @@ pub fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// Standard output of a command that ends well; nothing otherwise.
+/// Runs a command and returns its standard output, or `None` if it fails.
 pub fn try_capture(program: &str, arguments: &[&str]) -> Option<String> {
     let output = Command::new(program).args(arguments).output().ok()?;
     output
@@ -70,10 +70,10 @@ pub fn try_capture(program: &str, arguments: &[&str]) -> Option<String> {
         .then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
-/// Runs to its end and returns its standard output, trimmed.
+/// Runs a command to completion and returns its standard output, trimmed.
 ///
 /// # Errors
-/// It cannot be started or ends with another status than 0; includes the command and its output.
+/// The command cannot be started or exits with a non-zero status. The error includes the command and its output.
 pub fn capture(command: &mut Command) -> Result<String> {
     let command_line = format_command(command);
     let output = command
@@ -120,14 +120,14 @@ impl Drop for TempDir {
     }
 }
 
-/// A program on the `PATH`.
+/// Searches the `PATH` for a binary.
 pub fn find_on_path(name: &str) -> Option<PathBuf> {
     std::env::split_paths(&std::env::var_os("PATH")?)
         .map(|dir| dir.join(name))
         .find(|path| path.is_file())
 }
 
-/// Whether this is a CI machine, where what cannot be tested is a failure.
+/// Whether this is a CI machine, where a test that cannot run counts as a failure.
 pub fn is_ci() -> bool {
     std::env::var("CI").is_ok_and(|ci| ci == "true")
 }

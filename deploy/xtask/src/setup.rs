@@ -1,4 +1,4 @@
-//! `cargo xtask setup`: what the build and the tests need beside Rust.
+//! `cargo xtask setup`: installs the tools that the build and the tests need besides Rust.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,12 +12,12 @@ use crate::{
     krakend, nextest, run,
 };
 
-/// A thing that may be missing, and the Debian packages that bring it.
+/// A tool or library that may be missing, and the Debian packages that provide it.
 struct SystemDependency {
     description: &'static str,
     packages: &'static [&'static str],
     is_installed: fn() -> bool,
-    /// Without it nothing can be built; without the others something is skipped or larger.
+    /// Whether the build fails without this dependency. Without an optional one, tests are skipped or the output is larger.
     required: bool,
 }
 
@@ -78,15 +78,15 @@ const DEPENDENCIES: [SystemDependency; 9] = [
     },
 ];
 
-/// Installs all that is missing.
+/// Installs all missing dependencies.
 ///
 /// # Errors
-/// Not root, or an installation fails; the message is the command to run.
+/// An installation fails, or needs root. In that case the message gives the command to run.
 pub fn run() -> Result<()> {
     ensure(true)
 }
 
-/// Installs only what a build needs, and a browser if that is asked for.
+/// Installs only the build's dependencies, and a browser if `with_browser` is set.
 ///
 /// # Errors
 /// See [`run`].
@@ -104,7 +104,7 @@ pub fn for_demo(with_browser: bool) -> Result<()> {
     }
 }
 
-/// Like [`run`]; unless `all`, what is missing and not required is said and left out.
+/// Like [`run`], but unless `require_all` is set, optional dependencies that cannot be installed are reported and skipped.
 ///
 /// # Errors
 /// See [`run`].
@@ -190,7 +190,7 @@ fn install(missing: &[&SystemDependency], require_all: bool) -> Result<()> {
     Ok(())
 }
 
-/// The plain way, where rustup reaches its server.
+/// Tries to install the WebAssembly target with rustup, the simplest way if rustup can reach its server.
 fn add_rustup_target() -> bool {
     if has_wasm() || run::find_on_path("rustup").is_none() {
         return false;
@@ -209,7 +209,7 @@ fn has_chromium() -> bool {
         .any(|name| run::find_on_path(name).is_some())
 }
 
-/// Where the tests look for it.
+/// Checks for libfaketime at the same paths that the tests search.
 fn has_faketime() -> bool {
     [
         "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1",
@@ -220,7 +220,7 @@ fn has_faketime() -> bool {
     .any(|path| Path::new(path).exists())
 }
 
-/// A user's `PATH` often lacks the directory that it is in.
+/// Also checks for iptables in `/usr/sbin`, which is often not on a user's `PATH`.
 fn has_iptables() -> bool {
     run::find_on_path("iptables").is_some() || Path::new("/usr/sbin/iptables").exists()
 }

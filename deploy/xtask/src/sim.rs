@@ -1,4 +1,4 @@
-//! `cargo xtask sim`: a group of managers in a simulated world, one life for each seed.
+//! `cargo xtask sim`: simulates a group of managers, with one run for each seed.
 
 use anyhow::Result;
 
@@ -18,17 +18,17 @@ pub struct SimArgs {
     planted: bool,
 }
 
-/// Builds the tests and lives through the seeds.
+/// Builds the simulation tests and runs them for each seed.
 ///
 /// # Errors
-/// Something does not build, or a seed fails.
+/// The build fails, or a seed fails.
 pub fn run(args: &SimArgs) -> Result<()> {
     let mut cargo = run::cargo_command();
     let test_filter = match args.planted {
         true => "simulation::tests::planted",
         false => "simulation::tests::no_seed",
     };
-    // The whole workspace, as every other test run has it, so that nothing is built twice.
+    // Select the whole workspace, as every other test run does, so that nothing is built twice.
     cargo.args([
         "test",
         "--locked",

@@ -1,4 +1,4 @@
-//! `cargo xtask test`: one gate that only reads, from the format to the scenario.
+//! `cargo xtask test`: runs every check, from formatting to the scenario tests, without modifying the sources.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,21 +8,21 @@ use anyhow::{Context, Result};
 
 use crate::{debian::PROMETHEUS, deploy_lint, krakend, nextest, run, setup, web};
 
-/// Runs everything; stops at the first stage that fails.
+/// Runs all stages, and stops at the first that fails.
 ///
 /// # Errors
-/// The stage that failed.
+/// A stage fails. The error names it.
 pub fn run() -> Result<()> {
     let skips_file = std::env::temp_dir().join(format!("xtask-skips-{}", std::process::id()));
     let result = run_stages(&skips_file);
     let skipped = std::fs::read_to_string(&skips_file).unwrap_or_default();
-    // It is not there when nothing was skipped.
+    // The file does not exist if no test was skipped.
     let _ = std::fs::remove_file(&skips_file);
     print_skipped(&skipped);
     result
 }
 
-/// The linter over everything; a warning is an error.
+/// Runs Clippy on the whole workspace, treating warnings as errors.
 ///
 /// # Errors
 /// There are warnings.
@@ -65,19 +65,20 @@ fn run_stages(skips_file: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Always of the whole workspace: another choice of packages would build dependencies again with other features.
+/// Builds `targets`, always for the whole workspace. A different package selection would rebuild dependencies with different
+/// features.
 fn build(targets: &str) -> Result<()> {
     let mut cargo = run::cargo_command();
     cargo.args(["build", "--locked", "--workspace", targets]);
     run::run(with_clippy(&mut cargo))
 }
 
-/// Has our crates compiled by the linter's own compiler, and warnings end the build. `cargo clippy` before it would look at all
-/// dependencies once more, for minutes. Its programs are less optimised than rustc's, so nobody is given them.
+/// Compiles our crates with `clippy-driver` and fails the build on warnings. A separate `cargo clippy` run would check all
+/// dependencies again, which takes minutes. The resulting binaries are less optimised than rustc's, so they are never shipped.
 fn with_clippy(cargo: &mut Command) -> &mut Command {
     cargo
         .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
-        // As `cargo clippy -- -D warnings` hands it over.
+        // This is how `cargo clippy -- -D warnings` passes its arguments to the driver.
         .env("CLIPPY_ARGS", "-Dwarnings__CLIPPY_HACKERY__")
 }
 
@@ -88,7 +89,8 @@ fn run_tests(skips_file: &Path) -> Result<()> {
         .args(["nextest", "run", "--locked", "--workspace"])
         .args(["--test-threads", &threads.to_string()])
         .env("XTASK_SKIPS", skips_file)
-        // `cargo test` of one crate is to be over within a minute; this is the whole run.
+        // The full test run simulates five times as many seeds as the default, which is sized so that `cargo test` of one crate
+        // ends within a minute.
         .env("KRAKEND_SIM_TIMES", "5");
     if let Some(krakend) = krakend::ensure()? {
         command.env("KRAKEND_BIN", krakend);

@@ -6,12 +6,12 @@ use anyhow::{Result, bail};
 
 use crate::run;
 
-/// The most that a browser may have to load, in bytes after compression.
+/// The maximum download size of the dashboard, in bytes after compression.
 ///
-/// All pages together take 973,000: the module 922,000, fonts 26,000, style 14,000, JavaScript 9,000.
+/// All pages together take 973,000: the WebAssembly module 922,000, fonts 26,000, CSS 14,000, JavaScript 9,000.
 ///
-/// leptos' `--cfg erase_components` is not set: erased elements lose all attributes and get them anew whenever they are drawn again, which
-/// here is every second.
+/// leptos' `--cfg erase_components` is not set: type-erased elements have all their attributes removed and set again on every
+/// render, which here is every second.
 const LIMIT_GZIP_BYTES: u64 = 1_000_000;
 
 /// What `cargo xtask web` was asked for.
@@ -36,10 +36,10 @@ pub fn run(args: &WebArgs) -> Result<()> {
     report_sizes(&dist, args.json)
 }
 
-/// Builds the dashboard and something else at once, because the dashboard keeps only one core busy for minutes.
+/// Builds the dashboard in parallel with `other`, because the dashboard's build uses only one core for minutes.
 ///
 /// # Errors
-/// Either fails.
+/// Either of the two fails.
 pub fn build_alongside(other: impl FnOnce() -> Result<()>) -> Result<()> {
     let dashboard = std::thread::spawn(|| run(&WebArgs::default()));
     let other = other();
@@ -49,7 +49,7 @@ pub fn build_alongside(other: impl FnOnce() -> Result<()>) -> Result<()> {
         .and(other)
 }
 
-/// Prints sizes, and fails above the limit.
+/// Prints the dashboard's file sizes, and fails if their total exceeds the limit.
 fn report_sizes(dist: &Path, json: bool) -> Result<()> {
     let manifest = krakend_web_build::read_manifest(dist)?;
     if json {

@@ -1,4 +1,4 @@
-//! `jepsen`: what `cargo xtask jepsen` runs.
+//! The `jepsen` binary, which `cargo xtask jepsen` runs.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -16,7 +16,7 @@ use jepsen_like_tests::robustness::{
 };
 use tokio::signal::unix::{SignalKind, signal};
 
-/// As automake has it: not a failure, and not a pass.
+/// Automake's exit code for a skipped test, which is neither a failure nor a pass.
 const SKIPPED_EXIT_CODE: u8 = 77;
 
 /// Treats a group of real managers badly and checks what its clients saw.
@@ -71,7 +71,7 @@ struct JepsenArguments {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    // With its causes and without a backtrace: most that goes wrong here is the machine's, not ours.
+    // Print the cause chain without a backtrace, because most errors here come from the environment, not from bugs.
     try_main().await.unwrap_or_else(|error| {
         eprintln!("jepsen: {error:#}");
         ExitCode::FAILURE
@@ -109,7 +109,7 @@ async fn try_main() -> Result<ExitCode> {
     }
     let result = tokio::select! {
         result = run(&options) => result?,
-        // Dropping the run ends everything that it started and removes its hosts.
+        // Dropping the run's future kills its processes and removes its hosts.
         () = shutdown_signal() => bail!("ended by a signal"),
     };
     let outcome = match result {
@@ -267,7 +267,7 @@ fn duration(text: &str) -> Result<Duration> {
     Ok(Duration::from_secs(seconds))
 }
 
-/// Ready at Ctrl-C or SIGTERM.
+/// Completes on Ctrl-C or SIGTERM.
 async fn shutdown_signal() {
     let mut terminate = signal(SignalKind::terminate()).ok();
     let terminated = async {

@@ -1,4 +1,4 @@
-//! `scenario`: what `cargo xtask demo` runs.
+//! The `scenario` binary, which `cargo xtask demo` runs.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -85,7 +85,7 @@ async fn main() -> Result<ExitCode> {
     })
 }
 
-/// Ready at Ctrl-C or SIGTERM.
+/// Completes on Ctrl-C or SIGTERM.
 async fn shutdown_signal() {
     let mut terminate = signal(SignalKind::terminate()).ok();
     let terminated = async {

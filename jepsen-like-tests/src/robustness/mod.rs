@@ -1,15 +1,15 @@
-//! A fault tester: real managers on hosts of their own, clients that note everything, faults from a seed, and checkers
-//! that know nothing but the notes.
+//! A fault tester. Real managers run on separate hosts under seeded faults, clients record every operation, and checkers examine
+//! only the recorded history.
 //!
-//! - [`host`]: network namespaces on a bridge, and the programs in them
-//! - [`workload`]: what clients do
-//! - [`history`]: what came of it, and when
-//! - `fleet`: nodes beside the managers, and what is done to them
-//! - `crowd`: many nodes at once
-//! - [`nemesis`]: what is done to the managers
-//! - `packets`: what an attacker sends into gossip
-//! - [`checker`]: what must hold
-//! - [`report`]: a line of JSON, and a page with a timeline
+//! - [`host`]: network namespaces on a bridge, and the processes in them
+//! - [`workload`]: the operations that clients perform
+//! - [`history`]: the outcome and timing of each operation
+//! - `fleet`: the nodes, and the faults injected into them
+//! - `large_fleet`: a test with many nodes at once
+//! - [`nemesis`]: the faults injected into the managers
+//! - `packets`: forged and replayed gossip packets
+//! - [`checker`]: the invariants that must hold
+//! - [`report`]: a line of JSON, and an HTML page with a timeline
 
 pub mod checker;
 mod disk;

@@ -1,38 +1,40 @@
+//! The options of a fault test run.
+
 use std::path::PathBuf;
 use std::time::Duration;
 
 use super::nemesis::FaultKind;
 use super::workload::WorkloadKind;
 
-/// A run.
+/// The options of one fault test run.
 #[derive(Clone, Debug)]
 pub struct FaultRunOptions {
-    /// How long faults go on. Forming, healing and checking come on top.
+    /// How long faults are injected. Forming the group, healing and checking take additional time.
     pub time: Duration,
     pub seed: u64,
     pub workloads: Vec<WorkloadKind>,
     pub nemeses: Vec<FaultKind>,
     pub managers: usize,
-    /// Registers: a fleet is one.
+    /// The number of registers. Each register is a fleet.
     pub keys: usize,
-    /// Everything that the run writes; made when missing, must be empty.
+    /// The directory for all files of the run. It is created if missing, and must be empty.
     pub dir: PathBuf,
-    /// The manager's program.
+    /// The path of the manager binary.
     pub program: PathBuf,
-    /// The bug to switch on in a program that was built with `planted-bugs`.
+    /// The bug to enable in a binary built with `planted-bugs`.
     pub planted_bug: Option<String>,
-    /// Whether to show how far it is.
+    /// Whether to print progress.
     pub progress: bool,
 }
 
 impl FaultRunOptions {
-    /// Whether managers write snapshots all the time and keep hardly any log behind them, so that whoever was away gets one: in
-    /// runs with an even seed.
+    /// Whether managers snapshot frequently and retain almost no log, so that a manager needs a snapshot after any outage. True
+    /// for even seeds.
     pub fn frequent_snapshots(&self) -> bool {
         self.seed.is_multiple_of(2)
     }
 
-    /// The command that does the same again.
+    /// Returns the command that repeats this run.
     pub fn reproduce_command(&self) -> String {
         let nemesis = if self.nemeses.is_empty() {
             "none".into()
@@ -50,7 +52,7 @@ impl FaultRunOptions {
     }
 }
 
-/// The names by which the command line knows values.
+/// Returns the values' command-line names, separated by commas.
 pub(super) fn cli_names<T: clap::ValueEnum>(values: &[T]) -> String {
     let cli_names: Vec<_> = values
         .iter()

@@ -1,4 +1,4 @@
-//! Whether the tester finds bugs that are known to be there.
+//! Verifies that the fault tester detects deliberately planted bugs.
 
 use std::time::{Duration, Instant};
 
@@ -9,8 +9,8 @@ use super::nemesis::FaultKind;
 use super::workload::WorkloadKind;
 use super::{FaultRunOptions, FaultRunOutcome, run};
 
-/// The bugs that programs built with `planted-bugs` can be told to have. The first is none: the same program without a bug
-/// must pass, or what is found means nothing.
+/// The bugs that can be enabled in binaries built with `planted-bugs`. `none` is the control: the same binary must pass without a
+/// bug, or a detection would mean nothing.
 pub const BUGS: [&str; 12] = [
     "none",
     "read-without-read-index",
@@ -26,14 +26,15 @@ pub const BUGS: [&str; 12] = [
     "heartbeats-believed",
 ];
 
-/// Hunted only by name: real connections seldom leave the moment in which they show. The simulator finds them by a seed.
+/// These bugs are tested only when named, because real connections rarely produce the timing that triggers them. The simulator
+/// finds them from a seed.
 const RARELY_TRIGGERED_BUGS: [&str; 2] = ["votes-not-asked", "heartbeats-believed"];
 
-/// A bug must be found within this time of faults.
+/// Each bug must be detected within this much time under faults.
 pub const DETECTION_TIMEOUT: Duration = Duration::from_secs(300);
 const RUN_DURATION: Duration = Duration::from_secs(50);
 
-/// What came of one bug.
+/// The result of trying to detect one planted bug.
 #[derive(Clone, Debug)]
 pub struct BugDetection {
     pub bug: &'static str,
@@ -41,17 +42,17 @@ pub struct BugDetection {
     pub elapsed: Duration,
     /// The checks that failed; empty when nothing was found.
     pub failed_checks: Vec<&'static str>,
-    /// The command of the run that found it.
+    /// The seed of the last run, which is the run that detected the bug, if any did.
     pub seed: u64,
 }
 
 impl BugDetection {
-    /// Found where there is a bug, and nothing found where there is none.
+    /// Whether the planted bug was detected or, for `none`, no check failed.
     pub fn ok(&self) -> bool {
         self.failed_checks.is_empty() == (self.bug == "none")
     }
 
-    /// One row of the table.
+    /// Formats the result as a table row.
     pub fn format_row(&self) -> String {
         let failed_checks = if self.failed_checks.is_empty() {
             "nothing".into()
@@ -66,22 +67,23 @@ impl BugDetection {
         )
     }
 
-    /// For programs.
+    /// Returns the result as JSON.
     pub fn json(&self) -> Value {
         json!({"bug": self.bug, "ok": self.ok(), "after_s": self.elapsed.as_secs(), "checks": self.failed_checks, "seed": self.seed})
     }
 }
 
-/// How the hunt ended.
+/// The outcome of searching for the planted bugs.
 #[derive(Debug)]
 pub enum BugHuntOutcome {
     Skipped(String),
     Done(Vec<BugDetection>),
 }
 
-/// Hunts every bug in runs of less than a minute, seed after seed, until it is found or the time is over.
+/// Searches for each bug in runs of under a minute, with successive seeds, until it is detected or the time is up.
 ///
-/// `only` of them where any are named, else those that are found in time; the program without a bug is run first in any case.
+/// Tests the bugs named in `only` or, if that is empty, all but the rarely triggered ones. A baseline run without a bug always
+/// comes first.
 ///
 /// # Errors
 /// A run could not be carried out.
@@ -94,7 +96,7 @@ pub async fn hunt(
         true => !RARELY_TRIGGERED_BUGS.contains(bug),
         false => *bug == "none" || only.iter().any(|it| it == bug),
     };
-    // What finds them must find nothing without them.
+    // The faults and workloads that detect the bugs must find nothing when no bug is enabled.
     let mut baseline = options.clone();
     baseline.nemeses = nemeses_for("none");
     if !only.is_empty() {
@@ -113,7 +115,7 @@ pub async fn hunt(
     }
     let mut table: Vec<BugDetection> = Vec::new();
     for bug in BUGS.into_iter().filter(is_selected) {
-        // A check that fails without any bug says nothing about one.
+        // A check that also fails in the baseline run is no evidence of the bug.
         let baseline_failures = table.first().map(|none| none.failed_checks.clone());
         let baseline_failures = baseline_failures.unwrap_or_default();
         let options = match bug {
@@ -135,7 +137,7 @@ pub async fn hunt(
     Ok(BugHuntOutcome::Done(table))
 }
 
-/// What shows a bug, and nothing that only takes time.
+/// Returns the fault kinds that trigger a bug, omitting those that would only cost time.
 fn nemeses_for(bug: &str) -> Vec<FaultKind> {
     match bug {
         "vote-not-persisted" => vec![
@@ -157,7 +159,7 @@ fn nemeses_for(bug: &str) -> Vec<FaultKind> {
     }
 }
 
-/// Workloads that show a bug, where those that were asked for do not.
+/// Returns the workloads needed to trigger a bug, or `None` if the requested ones suffice.
 fn workloads_for(bug: &str) -> Option<Vec<WorkloadKind>> {
     match bug {
         "seats-miscounted" => Some(vec![WorkloadKind::Seats]),

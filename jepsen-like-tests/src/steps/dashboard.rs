@@ -1,4 +1,4 @@
-//! 9. A browser opens the dashboard with the token and watches it move.
+//! Step 9: a browser logs in to the dashboard with the admin token and checks that it updates live.
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,30 +12,30 @@ use crate::browser::{Browser, BrowserBinaries};
 use crate::scenario_cluster::{MANAGER_COUNT, ScenarioCluster};
 use crate::wait::{PollResult, until};
 
-/// What was seen.
+/// The values that the dashboard displayed.
 #[derive(Debug, Serialize)]
 pub struct DashboardObservations {
     pub managers: usize,
     pub leader: String,
     pub nodes: usize,
     pub verdict: String,
-    /// The figure of requests per second, each time it was another, without a reload.
+    /// The successive request rates that the page displayed without a reload.
     pub requests_per_s: Vec<String>,
     pub screenshots: Vec<String>,
 }
 
-/// How the step ended when nothing was wrong.
+/// The outcome of the step if it did not fail.
 #[derive(Debug)]
 pub enum DashboardStepOutcome {
     Observed(DashboardObservations),
-    /// There is no browser here, and this is no CI.
+    /// No browser is installed, which is allowed outside CI.
     Skipped(String),
 }
 
 /// Runs the step while traffic flows.
 ///
 /// # Errors
-/// The page shows something else, does not move, or with `CI=true` there is no browser.
+/// The page shows unexpected content or does not update, or `CI=true` is set and there is no browser.
 pub async fn run(cluster: &ScenarioCluster) -> Result<DashboardStepOutcome> {
     let Some(binaries) = BrowserBinaries::find() else {
         let missing = "chromium or chromedriver is not on the PATH (Debian: apt-get install chromium chromium-driver)";
@@ -47,7 +47,7 @@ pub async fn run(cluster: &ScenarioCluster) -> Result<DashboardStepOutcome> {
     let browser = Browser::start(&binaries, &cluster.options.dir).await?;
     let result = inspect_dashboard(cluster, &browser).await;
     if result.is_err() {
-        // Whatever the page shows now tells more than the error.
+        // A screenshot explains the failure better than the error does.
         let _ = browser
             .screenshot(&cluster.options.dir.join("browser-failure.png"))
             .await;
@@ -158,7 +158,7 @@ async fn wait_for_nodes(cluster: &ScenarioCluster, browser: &Browser) -> Result<
     .await
 }
 
-/// The `data-*` attributes of everything with this `data-testid`.
+/// Returns the `data-*` attributes of all elements with this `data-testid`.
 async fn attributes(browser: &Browser, test_id: &str) -> Result<Vec<Value>> {
     let script = format!(
         "return [...document.querySelectorAll('[data-testid=\"{test_id}\"]')].map(e => ({{...e.dataset}}))"
@@ -171,7 +171,7 @@ async fn attributes(browser: &Browser, test_id: &str) -> Result<Vec<Value>> {
         .unwrap_or_default())
 }
 
-/// Three different figures, one after the other, in one and the same page.
+/// Waits for the page to display three successive request rates without reloading.
 async fn observe_live_updates(browser: &Browser) -> Result<Vec<String>> {
     browser.run_script("window.sameDocument = true").await?;
     let mut values: Vec<String> = Vec::new();
@@ -214,7 +214,7 @@ async fn save_screenshots(browser: &Browser, dir: &Path) -> Result<Vec<String>> 
         ("phone", 390, 844, "light"),
     ] {
         browser.emulate_screen(width, height, scheme).await?;
-        // Two frames: the first may still be of the old size.
+        // Wait for two frames, because the first may still have the old size.
         browser.run_script("return new Promise(done => requestAnimationFrame(() => requestAnimationFrame(() => done(true))))").await?;
         let overflow = browser.run_script("return document.documentElement.scrollWidth - document.documentElement.clientWidth").await?;
         ensure!(

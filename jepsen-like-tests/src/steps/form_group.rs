@@ -1,4 +1,4 @@
-//! 1. Three managers form one group.
+//! Step 1: three managers form one group.
 
 use std::time::Instant;
 
@@ -9,20 +9,20 @@ use super::STEP_TIMEOUT;
 use crate::scenario_cluster::{MANAGER_COUNT, ScenarioCluster};
 use crate::wait::{PollResult, ms_since, until};
 
-/// What was measured.
+/// The measurements of forming the group.
 #[derive(Debug, Serialize)]
 pub struct GroupFormationReport {
     pub managers: usize,
-    /// From the start of the first process until all three say the same leader.
+    /// The time from starting the first process until all three managers report the same leader.
     pub formed_ms: u64,
     pub group_id: String,
     pub leader: String,
 }
 
-/// Starts the managers and waits until all say the same group and leader.
+/// Starts the managers and waits until all report the same group and leader.
 ///
 /// # Errors
-/// They do not within the time, or show other than three voters.
+/// The managers do not agree in time, or there are not exactly three voters.
 pub async fn run(cluster: &mut ScenarioCluster) -> Result<GroupFormationReport> {
     let start = Instant::now();
     for manager in &mut cluster.managers {

@@ -1,4 +1,4 @@
-//! 2. Nodes join with a seed each; one more than the licence allows is refused and keeps trying.
+//! Step 2: nodes join through one seed each. A node beyond the licence's limit is rejected and keeps retrying.
 
 use std::time::{Duration, Instant};
 
@@ -12,23 +12,23 @@ use crate::nodes::NodeProcess;
 use crate::scenario_cluster::ScenarioCluster;
 use crate::wait::{PollResult, ms_since, until};
 
-/// What was measured.
+/// The measurements of the nodes' joins.
 #[derive(Debug, Serialize)]
 pub struct NodeJoinReport {
     pub nodes: usize,
     pub licensed: usize,
-    /// From the start of the first node until all are active.
+    /// The time from starting the first node until all are active.
     pub joined_ms: u64,
-    /// How often the node without a seat was refused, as it said itself.
+    /// How many rejections the node without a seat logged.
     pub refusals: usize,
-    /// Its exit code after SIGTERM.
+    /// The rejected node's exit code after SIGTERM.
     pub refused_node_exit: i32,
 }
 
-/// Installs a licence for exactly the nodes, starts them, and one more.
+/// Installs a licence for exactly the configured nodes, starts them, and then starts one more.
 ///
 /// # Errors
-/// Not all get in, the log lines are other than the documents', or the one too many behaves otherwise.
+/// A licensed node fails to join, the log lines differ from the documented ones, or the extra node misbehaves.
 pub async fn run(cluster: &mut ScenarioCluster) -> Result<NodeJoinReport> {
     let licensed = cluster.options.nodes;
     cluster.install_license(licensed).await?;
@@ -53,10 +53,10 @@ pub async fn run(cluster: &mut ScenarioCluster) -> Result<NodeJoinReport> {
     })
 }
 
-/// Starts all licensed nodes and learns their ids.
+/// Starts all licensed nodes and records their ids.
 ///
 /// # Errors
-/// One does not become active.
+/// A node does not become active.
 pub async fn start_nodes(cluster: &mut ScenarioCluster) -> Result<()> {
     for index in 0..cluster.options.nodes {
         let mut node = cluster.prepare_node(index)?;
@@ -118,7 +118,7 @@ async fn expect_limits_logged_once(cluster: &ScenarioCluster) -> Result<()> {
     Ok(())
 }
 
-/// Starts a node for which there is no seat, waits until it was refused twice, and stops it.
+/// Starts a node for which there is no seat, waits until it has been rejected twice, and stops it.
 async fn expect_extra_node_rejected(cluster: &mut ScenarioCluster) -> Result<(usize, i32)> {
     let index = cluster.nodes.len();
     let mut node = cluster.prepare_node(index)?;
@@ -129,7 +129,7 @@ async fn expect_extra_node_rejected(cluster: &mut ScenarioCluster) -> Result<(us
         let at_managers = count_logged_rejections(cluster)?;
         let at_node = log_lines::read(&node.log_path())?.iter().filter(|line| line.contains(log_lines::NO_SEAT_MESSAGE)).count();
         let progress = format!("{at_managers} refusals in the managers' logs, {at_node} on the node's standard error");
-        // A manager does not say the same again within a minute.
+        // A manager logs the same rejection at most once a minute.
         Ok(if at_managers >= 1 && at_node >= 2 { PollResult::Ready(at_node) } else { PollResult::Pending(progress) })
     })
     .await?;

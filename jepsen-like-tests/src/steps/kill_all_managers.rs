@@ -1,4 +1,5 @@
-//! 7. `kill -9` of all managers: the nodes serve on, one starts without them, and the managers come back with everything.
+//! Step 7: all managers are killed. The nodes keep serving, one restarts without any manager, and the managers recover their full
+//! state.
 
 use std::time::{Duration, Instant};
 
@@ -10,25 +11,25 @@ use super::publish_under_traffic::run_traffic_for;
 use crate::scenario_cluster::ScenarioCluster;
 use crate::wait::{PollResult, ms_since, until};
 
-/// What was measured.
+/// The measurements of the outage of all managers.
 #[derive(Debug, Serialize)]
 pub struct ManagerOutageReport {
-    /// Answered while no manager lived.
+    /// The number of requests served while no manager was running.
     pub requests_without_managers: u64,
-    /// From the start of a node without any manager until it served.
+    /// The time from starting a node without any manager until it served requests.
     pub node_served_ms: u64,
-    /// From the restart of the managers until one led.
+    /// The time from restarting the managers until a leader was elected.
     pub leader_ms: u64,
-    /// From the restart of the managers until every node was active again.
+    /// The time from restarting the managers until every node was active again.
     pub nodes_active_ms: u64,
     pub versions: usize,
     pub failed: u64,
 }
 
-/// Kills all managers, restarts a node meanwhile, then the managers.
+/// Kills all managers, restarts a node during the outage, and then restarts the managers.
 ///
 /// # Errors
-/// A failed request, a node that does not serve, something that is lost.
+/// A request fails, a node does not serve, or state is lost.
 pub async fn run(cluster: &mut ScenarioCluster) -> Result<ManagerOutageReport> {
     let failed_before = cluster.ledger.failed_requests();
     let completed_before = cluster.ledger.completed_requests();
@@ -65,7 +66,7 @@ pub async fn run(cluster: &mut ScenarioCluster) -> Result<ManagerOutageReport> {
     })
 }
 
-/// Stops and starts a node that finds no manager.
+/// Restarts a node while no manager is running. Returns the milliseconds until it serves again.
 async fn restart_node(cluster: &mut ScenarioCluster, index: usize) -> Result<u64> {
     let target = cluster.nodes[index].target.clone();
     cluster.traffic.mark_stopping(index);

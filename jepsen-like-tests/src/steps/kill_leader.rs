@@ -1,4 +1,4 @@
-//! 5. `kill -9` of the leader: another leads, traffic does not notice, a third version is published.
+//! Step 5: the leader is killed. Another manager takes over, traffic is unaffected, and a third version is published.
 
 use std::time::Instant;
 
@@ -10,25 +10,25 @@ use super::publish_first::publish_next;
 use crate::scenario_cluster::ScenarioCluster;
 use crate::wait::{PollResult, ms_since, until};
 
-/// What was measured.
+/// The measurements of the leader failover.
 #[derive(Debug, Serialize)]
 pub struct LeaderFailoverReport {
     pub killed: String,
     pub new_leader: String,
-    /// From the kill until a living manager names another leader.
+    /// The time from the kill until a surviving manager reported a new leader.
     pub election_ms: u64,
     pub version: u64,
-    /// From the kill until the new version was committed.
+    /// The time from the kill until the new version was committed.
     pub published_ms: u64,
-    /// From publication until every node has acknowledged and serves.
+    /// The time from publication until every node acknowledged and served the version.
     pub served_ms: u64,
     pub failed: u64,
 }
 
-/// Kills the leader, publishes version 3, starts the killed one again.
+/// Kills the leader, publishes version 3, and restarts the killed manager.
 ///
 /// # Errors
-/// No new leader, a failed request, a version that is not taken, a manager that does not catch up.
+/// No new leader is elected, a request fails, the version is not accepted, or the manager does not catch up.
 pub async fn run(cluster: &mut ScenarioCluster) -> Result<LeaderFailoverReport> {
     let failed_before = cluster.ledger.failed_requests();
     let leader = cluster.wait_for_leader(None, STEP_TIMEOUT).await?;

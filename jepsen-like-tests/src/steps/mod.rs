@@ -1,4 +1,4 @@
-//! The scenario's steps. Each gives what it measured, or says what it saw instead.
+//! The scenario's steps. Each returns its measurements, or an error that describes the unexpected behaviour.
 
 pub mod dashboard;
 pub mod form_group;
@@ -12,5 +12,5 @@ pub mod stop_and_kill_nodes;
 
 use std::time::Duration;
 
-/// For what takes a second or two on an idle machine: two busy cores in a test run must not fail it.
+/// The timeout for conditions that take a second or two on an idle machine. It is generous, so that tests pass on two busy cores.
 pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(40);

@@ -1,4 +1,4 @@
-//! 3. Without a configuration 503; then the first version is published and served.
+//! Step 3: nodes respond with 503 while they have no configuration. Then the first version is published and served.
 
 use std::time::{Duration, Instant};
 
@@ -12,24 +12,24 @@ use crate::http::HttpRequest;
 use crate::scenario_cluster::ScenarioCluster;
 use crate::wait::ms_since;
 
-/// What was measured.
+/// The measurements of publishing the first version.
 #[derive(Debug, Serialize)]
 pub struct FirstPublicationReport {
     pub version: u64,
     pub endpoints: usize,
-    /// From publication until every node has acknowledged and serves.
+    /// The time from publication until every node acknowledged and served the version.
     pub served_ms: u64,
-    /// Status before the first version, on every node.
+    /// The HTTP status that every node returned before the first version.
     pub before: u16,
 }
 
-/// Checks the state before, publishes version 1, and asks each endpoint of each node.
+/// Checks the unconfigured nodes, publishes version 1, and requests each endpoint of each node.
 ///
 /// # Errors
-/// Another status before, a refused publication, or a node that does not serve.
+/// An unconfigured node does not return 503, the publication is rejected, or a node does not serve the version.
 pub async fn run(cluster: &mut ScenarioCluster) -> Result<FirstPublicationReport> {
     for node in &cluster.nodes {
-        // No endpoint of the configuration to come: the node must not count it as one.
+        // Use a path that is not in the upcoming configuration, so that the request does not count towards an endpoint.
         let response = HttpRequest::get("/before-any-version")
             .send(node.target.address, Duration::from_secs(5))
             .await?;
@@ -82,10 +82,10 @@ pub async fn run(cluster: &mut ScenarioCluster) -> Result<FirstPublicationReport
     })
 }
 
-/// Publishes the next version after those that the stage remembers.
+/// Publishes the version that follows those in `cluster.digests`.
 ///
 /// # Errors
-/// Not taken within the time, or under another number.
+/// The version is not accepted in time, or gets an unexpected number.
 pub async fn publish_next(cluster: &mut ScenarioCluster) -> Result<u64> {
     let number = cluster.digests.len() as u64 + 1;
     let document = documents::version(number, &cluster.backend.url());

@@ -1,4 +1,4 @@
-//! 4. A second version under steady traffic; not one request fails.
+//! Step 4: a second version is published under steady traffic, and no request fails.
 
 use std::time::{Duration, Instant};
 
@@ -13,22 +13,22 @@ use crate::wait::ms_since;
 /// The requests, over all nodes, that are served before the publication and again after the switch.
 const REQUESTS_AROUND_SWITCH: u64 = 600;
 
-/// What was measured.
+/// The measurements of publishing under traffic.
 #[derive(Debug, Serialize)]
 pub struct PublicationUnderTrafficReport {
     pub version: u64,
-    /// From publication until every node has acknowledged and serves.
+    /// The time from publication until every node acknowledged and served the version.
     pub served_ms: u64,
-    /// Answered during the step.
+    /// The number of requests completed during the step.
     pub requests: u64,
     pub requests_per_s: f64,
     pub failed: u64,
 }
 
-/// Starts the traffic, publishes version 2 in its middle.
+/// Starts the traffic, and publishes version 2 while it flows.
 ///
 /// # Errors
-/// A failed request, too little traffic, a node that does not take the version.
+/// A request fails, too few requests are served, or a node does not apply the version.
 pub async fn run(cluster: &mut ScenarioCluster) -> Result<PublicationUnderTrafficReport> {
     let targets: Vec<_> = cluster
         .nodes
@@ -73,7 +73,7 @@ async fn serve_requests(cluster: &ScenarioCluster) -> Result<()> {
     Ok(())
 }
 
-/// Lets the traffic flow for a while: the length of the observation, not a wait for something to happen.
+/// Lets the traffic run for `time`. This sleep is an observation period, not a wait for a condition.
 pub(crate) async fn run_traffic_for(time: Duration) {
     tokio::time::sleep(time).await;
 }

@@ -1,4 +1,4 @@
-//! 8. After the windows have closed, the statistics equal what was sent.
+//! Step 8: once the statistics windows have closed, their counts equal the requests that were sent.
 
 use std::time::{Duration, Instant};
 
@@ -14,26 +14,26 @@ use crate::wait::{PollResult, ms_since, until};
 /// A window is a minute; it closes when every node has reported past its end.
 const WINDOW_CLOSE_TIMEOUT: Duration = Duration::from_secs(100);
 
-/// What was measured.
+/// The result of comparing the statistics with the sent requests.
 #[derive(Debug, Serialize)]
 pub struct ReconciliationReport {
-    /// Sent to endpoints, over all nodes.
+    /// The number of requests sent to endpoints, over all nodes.
     pub sent: u64,
     pub reported: u64,
     /// Calls that the sample backend counted itself.
     pub backend_calls: u64,
     pub backend_calls_reported: u64,
-    /// What the killed nodes lack; at most their last samples.
+    /// The number of requests missing from the killed nodes' statistics, which is at most their last samples.
     pub lost_with_kill: u64,
-    /// From the last request until the last window had closed.
+    /// The time from the last request until the last window closed.
     pub closed_ms: u64,
     pub nodes: Vec<NodeReconciliation>,
 }
 
-/// Stops the traffic, waits for the windows, compares.
+/// Stops the traffic, waits for the windows to close, and compares the statistics with the ledger.
 ///
 /// # Errors
-/// Anything that was counted twice or, beyond a killed node's last sample, not at all.
+/// A request was counted twice, or is missing although it was not in a killed node's last sample.
 pub async fn run(cluster: &mut ScenarioCluster, from: &str) -> Result<ReconciliationReport> {
     cluster.traffic.stop().await;
     let stopped = Instant::now();
@@ -66,7 +66,7 @@ pub async fn run(cluster: &mut ScenarioCluster, from: &str) -> Result<Reconcilia
         closed_ms,
         nodes,
     };
-    // The backend's own count agrees with the account of what was sent; otherwise the account is no measure for anything.
+    // Validate the ledger against the backend's own count. If they differ, the ledger is not a reliable reference.
     let expected = sent_requests.backend_calls();
     ensure!(
         report.backend_calls == expected,
@@ -90,7 +90,7 @@ async fn poll_windows_closed(
         .as_array()
         .map(Vec::as_slice)
         .unwrap_or_default();
-    // Later windows hold nothing that was sent.
+    // Windows that start after the traffic stopped contain no requests, so they may stay open.
     let open = points
         .iter()
         .filter(|point| point["closed"] != true && start_ms(point) <= stopped_ms)

@@ -1,4 +1,4 @@
-//! 6. SIGTERM to a node under traffic, `kill -9` to another; both come back with their ids.
+//! Step 6: one node gets SIGTERM under traffic, and another gets SIGKILL. Both rejoin with their previous ids.
 
 use std::time::{Duration, Instant};
 
@@ -10,33 +10,33 @@ use crate::ledger::now_ms;
 use crate::scenario_cluster::ScenarioCluster;
 use crate::wait::{PollResult, ms_since, until};
 
-/// Slow requests that are under way when the node is told to stop.
+/// The number of slow requests in flight when the node gets SIGTERM.
 const IN_FLIGHT_REQUESTS: usize = 8;
 
-/// What was measured.
+/// The measurements of stopping one node and killing another.
 #[derive(Debug, Serialize)]
 pub struct NodeOutageReport {
-    /// Slow requests under way at SIGTERM, all of which were answered with 200.
+    /// The number of slow requests in flight at SIGTERM, all of which completed with 200.
     pub in_flight_answered: usize,
-    /// From SIGTERM until the group says `removed`.
+    /// The time from SIGTERM until the group reported `removed`.
     pub removed_ms: u64,
-    /// From SIGTERM until the process had ended.
+    /// The time from SIGTERM until the process exited.
     pub stopped_ms: u64,
-    /// From `kill -9` until the group says `unreachable`.
+    /// The time from SIGKILL until the group reported `unreachable`.
     pub unreachable_ms: u64,
-    /// From `kill -9` until the group says `down`.
+    /// The time from SIGKILL until the group reported `down`.
     pub down_ms: u64,
-    /// From its restart until the killed node was active under its old id and served.
+    /// The time from restarting the killed node until it was active under its old id and served requests.
     pub back_ms: u64,
-    /// Connections that the stopping node no longer accepted; no request was on them.
+    /// The number of connections that the stopping node refused. No request was sent on them.
     pub refused_connects: u64,
     pub failed: u64,
 }
 
-/// Stops the last node but one, kills the last, brings both back.
+/// Stops the second to last node, kills the last, and restarts both.
 ///
 /// # Errors
-/// A failed request, another state than the life cycle has, another id.
+/// A request fails, a node does not go through the expected states, or its id changes.
 pub async fn run(cluster: &mut ScenarioCluster) -> Result<NodeOutageReport> {
     let failed_before = cluster.ledger.failed_requests();
     let (stopped, killed) = (cluster.nodes.len() - 2, cluster.nodes.len() - 1);
@@ -75,7 +75,7 @@ pub async fn run(cluster: &mut ScenarioCluster) -> Result<NodeOutageReport> {
     })
 }
 
-/// SIGTERM with slow requests under way.
+/// Sends SIGTERM to a node while slow requests are in flight.
 async fn stop_gracefully(cluster: &mut ScenarioCluster, index: usize) -> Result<(usize, u64, u64)> {
     let target = cluster.nodes[index].target.clone();
     let burst = cluster.traffic.slow_burst(&target, IN_FLIGHT_REQUESTS);
@@ -118,7 +118,7 @@ async fn stop_gracefully(cluster: &mut ScenarioCluster, index: usize) -> Result<
     Ok((succeeded, removed_ms, stopped_ms))
 }
 
-/// Starts a node again; it must be active under its old id, serve the newest version, and then gets traffic.
+/// Restarts a node, waits until it is active under its old id and serves the newest version, and resumes its traffic.
 async fn restart_node(cluster: &mut ScenarioCluster, index: usize) -> Result<()> {
     cluster.nodes[index].start()?;
     cluster

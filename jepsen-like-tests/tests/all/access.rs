@@ -1,4 +1,4 @@
-//! Who may do what, by the role of a token; what viewers see of a configuration; and from where a request comes.
+//! Tests authorisation by token role, the redaction of configurations for viewers, and client addresses behind a trusted proxy.
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -33,7 +33,7 @@ async fn get(group: &ManagerGroup, path: &str) -> Result<Value> {
     group.request(0, HttpRequest::get(path)).await?.ok()?.json()
 }
 
-/// A request that is refused for something else once it is known who asks: nothing comes of it.
+/// Builds a request that is rejected as invalid once it has passed authorisation, so that it changes nothing.
 fn harmless_request(method: &str, path: &str) -> Result<HttpRequest> {
     let path = path
         .replace("{fleet}", "default")
@@ -106,7 +106,7 @@ async fn every_operation_lets_in_the_role_that_it_names_and_none_below() -> Resu
     Ok(())
 }
 
-/// With a secret in each kind of place: an address, a query, a list.
+/// A document with a secret in a host URL, a query string and an array.
 fn document_with_secrets() -> Value {
     json!({"version": 3, "@passwd": ["s3cret"], "endpoints": [{"endpoint": "/a", "backend": [{
         "url_pattern": "/b?api_key=s3cret",
@@ -170,7 +170,7 @@ async fn a_viewer_s_copy_has_no_secret_and_is_refused_as_a_publication() -> Resu
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn behind_a_trusted_proxy_the_client_s_address_counts() -> Result<()> {
     let group = ManagerGroup::start_with_settings(1, "trusted_proxies: [127.0.0.0/8]\n").await?;
-    // The admin's token may be there a moment before the level at which there is a trail.
+    // The admin token may exist shortly before the group reaches the feature level that enables the audit trail.
     until("the newest level", TIMEOUT, || async {
         let level = get(&group, "/v1/feature-level").await?;
         Ok(match level["level"] == level["supported"] {
@@ -179,7 +179,7 @@ async fn behind_a_trusted_proxy_the_client_s_address_counts() -> Result<()> {
         })
     })
     .await?;
-    // The first address is what a client may have sent by itself.
+    // The first address stands for a value that the client itself put into `X-Forwarded-For`.
     let from = |client: u8| format!("203.0.113.1, 198.51.100.{client}");
     let fleet = HttpRequest::get("/v1/fleets/shop").with_body("PUT", Bytes::new());
     let fleet = fleet.header("x-forwarded-for", from(7));

@@ -1,5 +1,5 @@
-//! Under which address programs are known in gossip: on hosts whose names lead to loopback, whose addresses change, that have
-//! IPv6 alone, and where the port is taken at first.
+//! Tests the addresses that managers and nodes advertise in gossip when the host name resolves to loopback, the address changes,
+//! the host has only IPv6, or the gossip port is initially in use.
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::http::HttpRequest;
@@ -20,20 +20,20 @@ use crate::group::{ManagerGroup, TIMEOUT};
 use crate::pool::NodePool;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Gives a program a hosts file of its own. The process id stays that of the program.
+/// Shell script that runs a binary with its own `/etc/hosts`. It uses `exec`, so the spawned process id is the binary's.
 const HOSTS_FILE_WRAPPER: &str =
     "mount --bind \"$1\" /etc/hosts && exec \"$2\" netns exec \"$3\" \"$4\" --settings \"$5\"";
 
-/// Hosts with one manager, on the first, and nodes on the others.
+/// Hosts in network namespaces, with a manager on the first and nodes on the others.
 struct NamespaceCluster {
-    /// Before the hosts: it must not outlive them.
+    /// Declared before `lab`, so that the processes are dropped before their hosts.
     running: Vec<ChildProcess>,
     lab: NetworkLab,
     dir: tempfile::TempDir,
 }
 
 impl NamespaceCluster {
-    /// Nothing where this machine does not allow it, which is said.
+    /// Returns `None`, and reports the test as skipped, if this machine does not permit network namespaces.
     fn new(count: usize) -> Result<Option<Self>> {
         let lab = match NetworkLab::new(count) {
             Ok(lab) => lab,
@@ -92,7 +92,7 @@ impl NamespaceCluster {
         self.dir.path().join(format!("host-{host}"))
     }
 
-    /// Starts the manager, and gives what nodes join with.
+    /// Starts the manager and returns the path of a join token file for nodes.
     async fn start_manager(&mut self, hosts_file: &str, settings: &str) -> Result<PathBuf> {
         self.start(0, "krakend-cluster-manager", hosts_file, settings)?;
         let body = json!({ "fleet": "default", "ttl_s": 3_600, "max_uses": 10 });
@@ -109,7 +109,7 @@ impl NamespaceCluster {
         Ok(file)
     }
 
-    /// Asks the manager as its administrator.
+    /// Sends a request to the manager with the admin token.
     async fn request(&self, request: HttpRequest) -> Result<Value> {
         let admin = std::fs::read_to_string(self.host_dir(0).join("data/admin-token"))?;
         let request = request.header("authorization", format!("Bearer {}", admin.trim()));
@@ -131,7 +131,7 @@ impl NamespaceCluster {
         self.start(host, "krakend-node", hosts_file, &settings)
     }
 
-    /// Waits until the node at `api` knows exactly these as alive.
+    /// Waits until the node at `api` lists exactly the `expected` roles and addresses as alive.
     async fn wait_for_alive_members(
         &self,
         api: Ipv4Addr,
@@ -166,8 +166,8 @@ impl NamespaceCluster {
     }
 }
 
-/// As Debian's installer writes the hosts file, with and without a way beyond the network when the manager starts. Then a
-/// node gets another address.
+/// The manager's name resolves to 127.0.1.1, as in the hosts file that Debian's installer writes. The manager starts once with
+/// and once without a default route. Then a node's address changes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn gossip_has_the_real_address_of_a_manager_named_on_loopback_and_of_a_moved_node()
 -> Result<()> {
@@ -203,7 +203,7 @@ async fn gossip_has_the_real_address_of_a_manager_named_on_loopback_and_of_a_mov
         let moved = Ipv4Addr::new(a, b, c, 77);
         hosts.ip(1, &format!("addr add {moved}/24 dev eth0"))?;
         hosts.ip(1, &format!("addr del {first}/24 dev eth0"))?;
-        // The other one goes with the first of a network.
+        // Deleting a subnet's primary address may also delete the secondary one, so add it again.
         let _ = hosts.ip(1, &format!("addr add {moved}/24 dev eth0"));
         hosts.wait_for_alive_members(second, &all(moved)).await?;
         hosts.wait_for_alive_members(moved, &all(moved)).await?;
@@ -211,7 +211,7 @@ async fn gossip_has_the_real_address_of_a_manager_named_on_loopback_and_of_a_mov
     Ok(())
 }
 
-/// A host that was renamed, or whose DNS is down while it boots.
+/// This happens on a host that was renamed, or whose DNS is down while it boots.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_manager_whose_host_name_nobody_resolves_is_known_at_its_address() -> Result<()> {
     let Some(mut hosts) = NamespaceCluster::new(2)? else {
@@ -269,7 +269,7 @@ async fn a_node_that_has_ipv6_alone_gossips_and_serves_by_its_default_settings()
     Ok(())
 }
 
-/// Neither has an IPv4 address, nor is told where to listen. From one of them the other is asked.
+/// Neither manager has an IPv4 address or a `listen` setting. The CLI runs on one host and queries the manager on the other.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn managers_that_have_ipv6_alone_form_a_group_by_their_default_settings() -> Result<()> {
     let Some(mut hosts) = NamespaceCluster::new(2)? else {

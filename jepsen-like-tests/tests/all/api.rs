@@ -1,4 +1,4 @@
-//! What the API promises about configurations, the audit trail and tokens, against the real program.
+//! Tests the API's guarantees about configurations, the audit trail and tokens against a real manager.
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -134,7 +134,7 @@ async fn a_long_response_is_compressed_if_the_client_accepts_gzip() -> Result<()
     Ok(())
 }
 
-/// Fields as the API's description says: netstrings, `-` for what is absent.
+/// Computes an audit record's hash as the API documents it: SHA-256 over the fields as netstrings, with `-` for an absent field.
 fn audit_record_hash(record: &Value) -> Result<String> {
     let mut text = String::new();
     let mut put = |value: Option<String>| match value {
@@ -207,7 +207,7 @@ async fn every_write_is_in_the_audit_trail_once_and_an_outsider_can_verify_the_c
         assert_eq!(newest["actor"]["address"], "127.0.0.1");
         assert_eq!(newest["actor"]["via"], "api");
     }
-    // Refused: nothing was changed, so nothing is told.
+    // A rejected write changes nothing, so it adds no audit record.
     let before = get(&group, "/v1/audit").await?["total"].clone();
     assert_problem(
         &publish(&group, &document("3s"), None).await?,
@@ -353,7 +353,7 @@ async fn a_token_is_held_to_its_fleets_and_its_rate() -> Result<()> {
             rejected += 1;
         }
     }
-    // Two at once, and two for each second that the twelve took.
+    // The rate limit allows a burst of two, plus two for each second that the twelve requests took.
     ensure!(rejected > 0, "no request was too many");
     group
         .request(0, HttpRequest::get("/v1/session"))
@@ -420,7 +420,7 @@ async fn token_guessing_is_throttled_and_the_browser_session_is_protected() -> R
     let last = responses.last().context("the last")?;
     assert_problem(last, 429, "too-many-guesses")?;
     header(last, "retry-after")?;
-    // Who has shown a right token from there before goes on.
+    // A token that has already authenticated from this address is not throttled.
     group
         .request(0, HttpRequest::get("/v1/session"))
         .await?

@@ -1,4 +1,4 @@
-//! The drills that an operator should have done once: restore a backup, recover a lost quorum.
+//! Tests the disaster recovery drills that operators should practise: restoring a backup and recovering from a lost quorum.
 
 use std::{
     path::{Path, PathBuf},
@@ -21,7 +21,7 @@ use tokio::process::Command;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Three managers, a licence, one node, and two versions that it serves.
+/// Starts three managers with a licence and one node, and publishes two versions to the node.
 async fn start_cluster(dir: &Path) -> Result<ScenarioCluster> {
     let options = ScenarioOptions {
         gateway: GatewayKind::Embedded,
@@ -54,7 +54,7 @@ async fn publish(cluster: &mut ScenarioCluster, number: u64) -> Result<()> {
     cluster.wait_until_all_serve(number, TIMEOUT).await
 }
 
-/// Runs the manager's command line to its end: whether it ended well, standard output, standard error.
+/// Runs the manager's CLI to completion. Returns whether it succeeded, its standard output and its standard error.
 async fn run(cluster: &ScenarioCluster, arguments: &[&str]) -> Result<(bool, String, String)> {
     let mut command = Command::new(cluster.options.binary_path("krakend-cluster-manager")?);
     command
@@ -79,7 +79,7 @@ async fn run_ok(cluster: &ScenarioCluster, arguments: &[&str]) -> Result<String>
     }
 }
 
-/// What was not done, in its own words.
+/// Checks that the command fails and that its standard error contains `expected`.
 async fn assert_fails_with(
     cluster: &ScenarioCluster,
     arguments: &[&str],
@@ -98,7 +98,7 @@ fn path_str(path: &Path) -> Result<&str> {
     path.to_str().context("a path")
 }
 
-/// What must be the same before and after: versions with digest and author, tokens, licence.
+/// Returns the state that must survive a restore or recovery: the versions with digest and author, the tokens and the licence.
 async fn durable_state(cluster: &ScenarioCluster) -> Result<Value> {
     let versions = cluster.api.get("/v1/fleets/default/versions").await?;
     let tokens = cluster.api.get("/v1/tokens").await?;
@@ -117,13 +117,13 @@ async fn group_id(cluster: &ScenarioCluster) -> Result<String> {
     Ok(status["group_id"].as_str().context("a group")?.to_owned())
 }
 
-/// Starts a manager and waits until the group that it is in takes writes.
+/// Starts a manager and waits until its group has a leader to accept writes.
 async fn start(cluster: &mut ScenarioCluster, index: usize) -> Result<()> {
     cluster.managers[index].start()?;
     cluster.wait_for_leader(None, TIMEOUT).await.map(drop)
 }
 
-/// A manager with the addresses of `like` and a directory of its own.
+/// Creates a manager with the addresses of `original` and a new directory.
 fn replacement_manager(
     original: &ManagerProcess,
     number: usize,
@@ -135,7 +135,7 @@ fn replacement_manager(
     ManagerProcess::new(number, dir, binary, ports)
 }
 
-/// Waits until one manager has these versions itself: the only one left must not be a follower that is behind.
+/// Waits until one manager has `expected` versions in its local state, so that the only survivor is not a lagging follower.
 async fn wait_for_versions(cluster: &ScenarioCluster, index: usize, expected: usize) -> Result<()> {
     let (api, server) = (&cluster.api, cluster.managers[index].http);
     until("the manager has every version", TIMEOUT, || async {
@@ -192,7 +192,7 @@ async fn a_restored_backup_is_the_cluster_again_and_nodes_obey_it() -> Result<()
     let file = save(&cluster, dir.path(), &old_group).await?;
     only_the_admin_saves(&cluster, &viewer).await?;
 
-    // The node goes on to a version that the backup does not have.
+    // Move the node to a version that the backup does not contain.
     publish(&mut cluster, 3).await?;
     for manager in &mut cluster.managers {
         manager.kill().await?;
@@ -212,7 +212,7 @@ async fn a_restored_backup_is_the_cluster_again_and_nodes_obey_it() -> Result<()
     an_old_member_joins_empty(&mut cluster, 1, &old_group).await
 }
 
-/// Saves a backup, verifies it, and sees that it is not replaced unasked.
+/// Saves a backup, verifies it, and checks that it is not overwritten without `--force`.
 async fn save(cluster: &ScenarioCluster, dir: &Path, group: &str) -> Result<PathBuf> {
     let file = dir.join("cluster.backup");
     let server = format!("http://{}", cluster.managers[1].http);
@@ -258,8 +258,8 @@ async fn inspect(cluster: &ScenarioCluster, file: &Path) -> Result<Value> {
     Ok(serde_json::from_str(&run_ok(cluster, &arguments).await?)?)
 }
 
-/// A backup of the restored group has no record less than the one that it comes from, and what people alone write is as long.
-/// `server/raft/tests/all/offline.rs` compares every byte.
+/// Checks that a backup of the restored group has at least as many records of each kind as the original backup. Kinds that only
+/// users write must have the same count and size. `server/raft/tests/all/offline.rs` compares every byte.
 async fn assert_no_records_lost(cluster: &ScenarioCluster, dir: &Path, file: &Path) -> Result<()> {
     let second_backup = dir.join("again.backup");
     let server = format!("http://{}", cluster.managers[0].http);
@@ -280,7 +280,7 @@ async fn assert_no_records_lost(cluster: &ScenarioCluster, dir: &Path, file: &Pa
     for (kind, original) in original["kinds"].as_object().context("kinds")? {
         let restored = &restored["kinds"][kind];
         let is_complete = match kind.as_str() {
-            // Of a group of one, which has yet to say which secret it uses.
+            // These records differ: the restored group has a single manager and has not yet recorded which secret it uses.
             "managers" | "group" => true,
             "fleets" | "versions" | "tokens" | "join tokens" | "licences" => restored == original,
             _ => restored["count"].as_u64() >= original["count"].as_u64(),
@@ -328,7 +328,7 @@ async fn only_the_admin_saves(cluster: &ScenarioCluster, viewer: &Value) -> Resu
     Ok(())
 }
 
-/// The same backup once more gives an epoch that the node has obeyed already.
+/// Restoring the same backup a second time yields an epoch that the node has already followed.
 async fn a_reused_epoch_raises_an_alarm(
     cluster: &mut ScenarioCluster,
     dir: &Path,
@@ -362,7 +362,7 @@ async fn a_reused_epoch_raises_an_alarm(
     cluster.wait_until_all_serve(2, TIMEOUT).await
 }
 
-/// Another manager, in a fresh directory, takes over the first one's addresses.
+/// Restores the backup into a new manager, which has a fresh directory and the first manager's addresses.
 async fn restore(
     cluster: &mut ScenarioCluster,
     dir: &Path,
@@ -390,7 +390,7 @@ async fn restore(
     start(cluster, 0).await
 }
 
-/// Refused by name with its old directory, taken in with an empty one.
+/// A former member exits with an error naming the old group while it has its old data directory, and joins with an empty one.
 async fn an_old_member_joins_empty(
     cluster: &mut ScenarioCluster,
     index: usize,
@@ -474,7 +474,7 @@ async fn a_lost_quorum_is_recovered_from_one_manager_and_nodes_obey_it() -> Resu
     a_member_makes_no_new_secret(&mut cluster).await
 }
 
-/// Another secret would be another certificate authority, which no node trusts.
+/// A member must not regenerate a missing group secret, because a new secret means a new CA, which no node trusts.
 async fn a_member_makes_no_new_secret(cluster: &mut ScenarioCluster) -> Result<()> {
     let secret = cluster.options.dir.join("group-secret");
     std::fs::rename(&secret, secret.with_extension("away"))?;

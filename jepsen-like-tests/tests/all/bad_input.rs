@@ -1,4 +1,5 @@
-//! Bad input to the real programs: each case gets a message that says what, where and what to do, and changes nothing.
+//! Feeds bad input to the real binaries. Each case must change nothing and produce a message that says what is wrong, where, and
+//! how to fix it.
 
 use std::{net::SocketAddr, path::Path, process::Stdio, time::Duration};
 
@@ -16,7 +17,7 @@ use tokio::process::Command;
 const TIMEOUT: Duration = Duration::from_secs(30);
 const EXIT_SETTINGS: i32 = 78;
 
-/// A group of one in a directory of its own.
+/// A group with a single manager, in its own temporary directory.
 struct SingleManagerGroup {
     dir: tempfile::TempDir,
     manager: ManagerProcess,
@@ -85,7 +86,7 @@ fn new_manager(dir: &Path, number: usize) -> Result<ManagerProcess> {
     ManagerProcess::new(number, dir, &binary, [ports[0], ports[1], ports[2]])
 }
 
-/// Runs a program to its end: exit code and everything it printed.
+/// Runs a binary to completion and returns its exit code and combined output.
 async fn run(binary: &str, arguments: &[&str]) -> Result<(i32, String)> {
     let binary = sibling_bin_dir()?.join(binary);
     let mut command = Command::new(&binary);
@@ -177,8 +178,8 @@ async fn a_port_in_use_a_missing_and_an_open_secret_say_what_to_do() -> Result<(
     std::fs::set_permissions(&secret, std::fs::Permissions::from_mode(0o600))?;
     let _taken = std::net::TcpListener::bind(manager.http)?;
     let address = manager.http.to_string();
-    // What passes is worth another start, so it is no wrong setting: a port that is taken, and an address that is missing while
-    // the machine boots.
+    // A transient failure is worth a restart, so it exits with 1 rather than `EXIT_SETTINGS`. Examples are a port in use and an
+    // address that is missing while the machine boots.
     let settings = manager.settings_path();
     let settings = settings.to_str().context("a path")?;
     let (code, text) = run("krakend-cluster-manager", &["--settings", settings]).await?;
@@ -331,7 +332,7 @@ async fn a_second_manager_cannot_open_the_same_data_directory() -> Result<()> {
     Ok(())
 }
 
-/// Waits until a manager's log says all of `words`.
+/// Waits until a manager's log contains all of `fragments`.
 async fn wait_for_log(manager: &ManagerProcess, fragments: &[&str]) -> Result<()> {
     until("a line in the log", TIMEOUT, || async {
         let log = std::fs::read_to_string(manager.log_path())?;

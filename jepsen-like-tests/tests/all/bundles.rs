@@ -1,4 +1,4 @@
-//! Configurations that are more than one file, as people keep them in Git.
+//! Tests configuration bundles: configurations made of several files, as users keep them in Git.
 
 use std::path::{Path, PathBuf};
 
@@ -22,7 +22,8 @@ fn write(dir: &Path, name: &str, text: &str) -> Result<()> {
     Ok(std::fs::write(path, text)?)
 }
 
-/// The first node runs KrakenD, the others the embedded gateway. Each has a region and a directory for secrets.
+/// Starts a fleet whose first node runs KrakenD and whose other nodes run the embedded gateway. Each has its own `REGION`
+/// variable and secrets directory.
 async fn start_mixed_fleet(home: &Path) -> Result<Option<(TestFleet, PathBuf)>> {
     let Some(krakend) = find_krakend() else {
         common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
@@ -62,7 +63,8 @@ fn spec(status: u16) -> String {
     json!({"in": {"url": "http://localhost:8080/echo"}, "out": out}).to_string()
 }
 
-/// Fails where any file below the directory has the secret. Those of Raft's log are not compressed.
+/// Fails if any file under `dir`, outside the `gateway` directories, contains the secret. Raft's log files are uncompressed, so
+/// the search covers them too.
 fn assert_secret_absent(dir: &Path) -> Result<()> {
     for entry in std::fs::read_dir(dir)?.flatten().map(|it| it.path()) {
         if entry.is_dir() && !entry.ends_with("gateway") {
@@ -158,7 +160,7 @@ async fn files_variables_secrets_and_specs_reach_both_gateways_and_no_secret_rea
     )
     .await?;
 
-    // A file that was edited on the machine is adopted with its references.
+    // Adopting a file that was edited on the node keeps its variable, secret and file references.
     let rendered = std::fs::read_dir(fleet.pool.data_dir(0).join("gateway"))?.flatten();
     for file in rendered
         .map(|it| it.path())
@@ -208,7 +210,7 @@ async fn files_variables_secrets_and_specs_reach_both_gateways_and_no_secret_rea
     .await
 }
 
-/// Runs the example pipeline as it is written, with these directories on its `PATH`.
+/// Runs the unmodified example pipeline with the `path` directories on its `PATH`.
 async fn run_pipeline(
     fleet: &TestFleet,
     (command_line, dir): (&str, &Path),
@@ -282,7 +284,7 @@ async fn the_example_pipeline_checks_and_publishes_a_template_and_takes_a_bad_on
         )],
     );
 
-    // For a function that only KrakenD has, a pipeline without one has a node render the template.
+    // The template uses a function that only KrakenD has, so a pipeline without KrakenD has a node render it.
     let output = run_pipeline(&fleet, ("check", &dir), &[], 0).await?;
     ensure!(
         output.contains("~ endpoint GET /users/{id}") && output.contains("+ source krakend.tmpl"),
@@ -319,7 +321,7 @@ async fn the_example_pipeline_checks_and_publishes_a_template_and_takes_a_bad_on
     ensure!(fleet.serving_versions().await? == [2; NODES]);
     run_pipeline(&fleet, ("publish", &dir), &[&tools], 1).await?;
 
-    // The job runs again while a colleague's version is on its way.
+    // The job runs again while a colleague's version is being rolled out.
     let token = fleet.run("token create jonas --role operator -o json", 0);
     let token: Value = serde_json::from_str(&token.await?)?;
     let token_file = home.path().join("token");

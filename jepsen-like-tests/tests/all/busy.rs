@@ -1,4 +1,4 @@
-//! A machine that has no processor to spare is no reason for an election.
+//! Tests that CPU saturation does not trigger a leader election.
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::http::{HttpRequest, HttpResponse};
@@ -14,7 +14,7 @@ use std::{
 
 use crate::group::{ManagerGroup, TIMEOUT};
 
-/// In every test run. `KRAKEND_BUSY_S` says for how many seconds else.
+/// How long the CPUs stay saturated, unless `KRAKEND_BUSY_S` gives another number of seconds.
 const DEFAULT_DURATION_S: u64 = 40;
 
 fn test_duration() -> Result<Duration> {
@@ -23,7 +23,7 @@ fn test_duration() -> Result<Duration> {
     Ok(Duration::from_secs(seconds.context("KRAKEND_BUSY_S")?))
 }
 
-/// Keeps every processor at work until it is dropped.
+/// Threads that saturate every CPU until this value is dropped.
 struct CpuBurners(Arc<AtomicBool>);
 
 impl CpuBurners {
@@ -55,7 +55,7 @@ struct TokenWriter {
 }
 
 impl TokenWriter {
-    /// Makes tokens and revokes them: writes that leave nothing behind.
+    /// Creates and revokes tokens until `deadline`, so that the writes leave no tokens behind.
     async fn write(mut self, deadline: Instant) -> Result<Self> {
         while Instant::now() < deadline {
             let name = format!("{}-{}", self.manager, self.count);

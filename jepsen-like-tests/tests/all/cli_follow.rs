@@ -1,4 +1,4 @@
-//! What `--follow` prints while managers die, and what the command line says to programs.
+//! Tests the output of `--follow` while managers die, and the CLI's machine-readable output.
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::http::HttpRequest;
@@ -15,7 +15,7 @@ use crate::group::{ManagerGroup, TIMEOUT};
 use crate::operator::{cli, cli_stdout, command};
 use crate::pool::NodePool;
 
-/// A command that goes on until it is dropped.
+/// A CLI command with `--follow`, which runs until this value is dropped.
 struct FollowProcess {
     child: Child,
     file: PathBuf,
@@ -38,7 +38,7 @@ impl FollowProcess {
         Ok(Self { child, file })
     }
 
-    /// What it has printed so far, an object a line.
+    /// Parses the output so far, which has one JSON object per line.
     fn records(&self) -> Result<Vec<Value>> {
         let text = std::fs::read_to_string(&self.file)?;
         let complete_lines = text.rfind('\n').map_or("", |end| &text[..end]);
@@ -47,7 +47,7 @@ impl FollowProcess {
     }
 }
 
-/// The list of an answer that gives the newest first, oldest first.
+/// Fetches a list that the API returns newest first, and reverses it.
 async fn list(group: &ManagerGroup, path: &str, key: &str) -> Result<Vec<Value>> {
     let response = group
         .request(1, HttpRequest::get(path))
@@ -59,7 +59,7 @@ async fn list(group: &ManagerGroup, path: &str, key: &str) -> Result<Vec<Value>>
     Ok(list)
 }
 
-/// Waits until the follower has told exactly the list, in its order, and that is more than `least`.
+/// Waits until the command has printed exactly the API's list, in order, and that list is longer than `more_than`.
 async fn wait_for_same_list(
     group: &ManagerGroup,
     follower: &FollowProcess,
@@ -83,7 +83,7 @@ async fn create_tokens(group: &ManagerGroup, first: usize) -> Result<()> {
         let body = json!({ "name": format!("t{number}"), "role": "viewer" });
         let request = HttpRequest::json("POST", "/v1/tokens", &body);
         let request = request.header("idempotency-key", number.to_string());
-        // The leader may have been the one that was killed.
+        // Retry, because the killed manager may have been the leader.
         until("a token", TIMEOUT, || async {
             let created = group.request(1, request.clone()).await?.ok()?;
             Ok(PollResult::Ready(created))
@@ -118,7 +118,7 @@ async fn followed_events_and_audit_records_come_once_and_in_order_across_a_failo
     wait_for_same_list(&group, &events, EVENTS, 15).await?;
     wait_for_same_list(&group, &token_events, TOKEN_EVENTS, 14).await?;
     wait_for_same_list(&group, &audit, AUDIT, 14).await?;
-    // The first that the command line asks.
+    // Kill the manager that the CLI connects to first.
     group.kill(0).await?;
     create_tokens(&group, 15).await?;
     wait_for_same_list(&group, &events, EVENTS, 30).await?;
@@ -137,7 +137,7 @@ async fn a_stream_without_live_statistics_begins_with_its_resume_id() -> Result<
     stream.write_all(request.as_bytes()).await?;
     let mut text = String::new();
     let reading = async {
-        // With live figures these come at once.
+        // With live statistics enabled, named events would arrive immediately.
         while !text.contains("\nid: ") && !text.contains("\nevent: ") {
             let mut buffer = [0; 4096];
             let length = stream.read(&mut buffer).await?;
@@ -158,8 +158,8 @@ async fn log(group: &ManagerGroup, path: &str) -> Result<Vec<Value>> {
     Ok(log["lines"].as_array().context("lines")?.clone())
 }
 
-/// Waits until the newest lines that it printed are the whole log, which has `wanted`. How many it printed in all, and how many the
-/// log has.
+/// Waits until the log contains `expected` and the command's output ends with the whole log. Returns the number of printed lines
+/// and of log lines.
 async fn wait_for_log_tail(
     group: &ManagerGroup,
     (path, expected): (&str, &str),
@@ -179,7 +179,7 @@ async fn wait_for_log_tail(
     .await
 }
 
-/// A node that has just joined begins its session anew once it is in gossip; what it is asked in between may be lost.
+/// A node that has just joined restarts its session once it is in gossip. Requests sent to it in between may be lost.
 async fn wait_until_node_responds(group: &ManagerGroup) -> Result<()> {
     until("the node answers", TIMEOUT, || async {
         let output = cli(group, &["log-level", "--node", "node-1"])?;
@@ -205,7 +205,7 @@ async fn logs_are_followed_line_by_line_and_on_after_a_restart() -> Result<()> {
         &["nodes", "log", "node-1", "-n", "2000"],
     )?;
 
-    // A look changes nothing; the settings' level comes back when it is asked for.
+    // Reading the log level does not change it, and `--reset` restores the level from the settings.
     let settings = cli_stdout(&group, &["log-level", "--node", "node-1"])?;
     cli_stdout(&group, &["log-level", "debug", "--node", "node-1"])?;
     ensure!(cli_stdout(&group, &["log-level", "--node", "node-1"])?.trim() == "debug");
@@ -222,14 +222,14 @@ async fn logs_are_followed_line_by_line_and_on_after_a_restart() -> Result<()> {
         printed >= before + after,
         "{printed} lines, {before} and {after}"
     );
-    // The node's session has ended and begun again meanwhile.
+    // The node's session was re-established during the manager's restart.
     let expected = "an operator set the log level to debug";
     let (printed, lines) = wait_for_log_tail(&group, (&node_log, expected), &node).await?;
     ensure!(printed == lines, "{printed} lines instead of {lines}");
     Ok(())
 }
 
-/// What a program reads of a command that ends with 1.
+/// Runs a command that must exit with 1, and returns the JSON problem details from its standard error.
 fn cli_problem(group: &ManagerGroup, arguments: &[&str]) -> Result<Value> {
     let output = cli(group, arguments)?;
     ensure!(output.status.code() == Some(1), "{}", output.status);

@@ -1,4 +1,4 @@
-//! What the command line says where its output ends in a log, and where a name is wrong.
+//! Tests that the CLI redacts secrets, since its output may end up in a log, and that it reports unknown names.
 
 use anyhow::{Result, ensure};
 use jepsen_like_tests::managers::write_private;
@@ -39,7 +39,8 @@ async fn changed_secrets_are_shown_only_on_request() -> Result<()> {
         "{diff}"
     );
 
-    // Refused, because there is a newer one: what that changed is told.
+    // The publication is rejected because a newer version exists. The error shows that version's diff, which must be redacted
+    // too.
     let rejected = publish("hunter-three", &["--parent", "1"])?;
     let text = String::from_utf8_lossy(&rejected.stderr).into_owned();
     ensure!(
@@ -68,10 +69,10 @@ async fn a_filter_that_names_what_does_not_exist_is_an_error() -> Result<()> {
         let is_error = output.status.code() == Some(1);
         ensure!(is_error && text.contains(expected), "{line}: {text}");
     }
-    // Quiet, but right.
+    // Valid filters succeed even if they match nothing.
     cli_stdout(&group, &["events", "--fleet", "default"])?;
     cli_stdout(&group, &["audit", "list", "--action", "remove-node"])?;
-    // Lists are taken as they are meant, but an empty one does not mean all fleets.
+    // Lists may contain spaces and a trailing comma, but an empty list does not mean all fleets.
     cli_stdout(&group, &["events", "--kind", "node_down, node_active,"])?;
     cli_stdout(&group, &["token", "create", "a", "--fleets", " default,"])?;
     let unbound = cli(&group, &["token", "create", "b", "--fleets", ""])?;

@@ -1,4 +1,4 @@
-//! Two processes with one identity, and one that only moved.
+//! Tests that two processes with the same node identity are distinguished from a node that has only moved.
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::http::HttpRequest;
@@ -9,7 +9,7 @@ use crate::group::{ManagerGroup, TIMEOUT};
 use crate::operator::cli_stdout;
 use crate::pool::NodePool;
 
-/// Its data directory goes to another one while it runs: both have the same id, store, keys and machine.
+/// A running node's data directory is copied to a second node, so both have the same id, store, keys and machine.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cloned_node_is_named_with_both_addresses_by_alarm_api_and_command_line() -> Result<()> {
     let group = ManagerGroup::start(1).await?;
@@ -33,7 +33,8 @@ async fn a_cloned_node_is_named_with_both_addresses_by_alarm_api_and_command_lin
             .await?
             .ok()?
             .json()?;
-        // Gossip may be the first to notice; it knows where they gossip, sessions know where they serve.
+        // Wait for the gateway addresses, which come from the sessions. Gossip may detect the duplicate first, but knows only the
+        // gossip addresses.
         let output = node["duplicate_addresses"].to_string();
         let both = (0..2).all(|index| output.contains(&pool.public(index).to_string()));
         Ok(match node["duplicate_since"].is_string() && both {
@@ -58,7 +59,7 @@ async fn a_cloned_node_is_named_with_both_addresses_by_alarm_api_and_command_lin
     Ok(())
 }
 
-/// The same machine at another address: an event with both addresses, and no alarm.
+/// The same machine at a new address causes an event with both addresses, and no alarm.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_moved_node_is_reported_with_both_addresses_and_is_no_duplicate() -> Result<()> {
     let group = ManagerGroup::start(1).await?;
@@ -117,7 +118,8 @@ async fn a_moved_node_is_reported_with_both_addresses_and_is_no_duplicate() -> R
     Ok(())
 }
 
-/// A machine made from another one's image, as long as that runs: the copy becomes a node of its own, and nobody is disturbed.
+/// Simulates a machine created from the image of a machine that is still running. The copy gets its own node id, and the original
+/// is unaffected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_directory_copied_to_another_machine_becomes_a_node_of_its_own() -> Result<()> {
     let group = ManagerGroup::start(1).await?;

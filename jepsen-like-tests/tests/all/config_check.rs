@@ -1,4 +1,4 @@
-//! What is said of a document before it is published, by the KrakenD that would serve it.
+//! Tests that a document is checked before publication by the KrakenD that would serve it.
 
 use std::path::Path;
 use std::process::Command;
@@ -58,7 +58,7 @@ async fn a_nodes_krakend_checks_the_document_through_any_manager() -> Result<()>
     }
     assert_agrees_with_krakend_check(&group, &krakend).await?;
 
-    // Nobody is left to ask: what is known here judges, and says so.
+    // With no node left to run the check, the manager uses only its own validation and reports that in a finding.
     for index in 0..2 {
         pool.kill(index).await?;
     }
@@ -71,7 +71,7 @@ async fn a_nodes_krakend_checks_the_document_through_any_manager() -> Result<()>
     Ok(())
 }
 
-/// Takes out what needs files of its author's machine: plugins and certificates.
+/// Removes plugins and certificates, which need files from the author's machine.
 fn make_portable(document: &mut Value) {
     match document {
         Value::Object(map) => {
@@ -85,7 +85,7 @@ fn make_portable(document: &mut Value) {
     }
 }
 
-/// The configurations of real projects, as skeletons.
+/// Checks that the fleet and `krakend check` accept the same skeletons of real projects' configurations.
 async fn assert_agrees_with_krakend_check(group: &ManagerGroup, krakend: &Path) -> Result<()> {
     let folder =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../server/gateway/tests/documents/skeletons");

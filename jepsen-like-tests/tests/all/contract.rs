@@ -1,4 +1,4 @@
-//! The API keeps to its own description, as tools see it that know nothing else of it.
+//! Tests that the API conforms to its OpenAPI document, using tools that know only that document.
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::http::HttpRequest;
@@ -13,7 +13,7 @@ use tokio::process::Command;
 use crate::common;
 use crate::group::{ManagerGroup, TIMEOUT, header};
 
-/// Tools in Python that `cargo xtask setup` puts into a virtual environment in the user's cache.
+/// Finds one of the Python tools that `cargo xtask setup` installs into a virtual environment in the user's cache.
 fn find_tool(name: &str) -> Option<PathBuf> {
     let configured = std::env::var_os("KRAKEND_CM_CONTRACT_TOOLS").map(PathBuf::from);
     let cache = std::env::var_os("XDG_CACHE_HOME")
@@ -99,10 +99,10 @@ with AuthenticatedClient(base_url=sys.argv[1], token=sys.argv[2]) as client:
     Ok(())
 }
 
-/// Waits for minutes, as it should.
+/// The parameter that makes a read block. It is left out of fuzzing, because such a read waits for minutes by design.
 const BLOCKING_READ_PARAMETER: &str = "#/components/parameters/Index";
 
-/// Leaves parameters out, wherever they are referred to.
+/// Removes every `$ref` to one of `references` from the OpenAPI document.
 fn remove_parameters(value: &mut Value, references: &[String]) {
     match value {
         Value::Object(map) => map
@@ -121,9 +121,10 @@ fn remove_parameters(value: &mut Value, references: &[String]) {
     }
 }
 
-/// What may be right by the description and refused all the same: by the content of a configuration or a licence (422), by what is
-/// gone (410), or for want of the headers that are left out (428). A list of log levels, a range of time and an index that the group
-/// has not reached are too much for a schema. Of the event stream, which has no end, the first messages are read.
+/// Allows the statuses with which a schema-valid request may still be rejected: 422 for the content of a configuration or
+/// licence, 410 for a resource that is gone, and 428 for the headers that the test leaves out. Some operations are exempt from
+/// this check, because a schema cannot express a list of log levels, a time range, or an index that the group has not reached.
+/// Only the first messages of the endless event stream are read.
 const SCHEMATHESIS_CONFIG: &str = r#"
 max-stream-events = 2
 
@@ -135,8 +136,8 @@ include-path = ["/v1/events", "/v1/log-level", "/v1/nodes/{id}/log-level", "/v1/
 checks.positive_data_acceptance.enabled = false
 "#;
 
-/// Describes the event stream as the tool reads it: what is the schema of the whole text to others is that of each message. `live`
-/// is left out, because without live figures it waits in vain for the next message.
+/// Rewrites the event stream's schema for Schemathesis, which applies it to each message where other tools apply it to the whole
+/// body. Removes the `live` parameter, because without live statistics the tool would wait indefinitely for the next message.
 fn describe_messages(document: &mut Value) -> Result<()> {
     let stream = &mut document["paths"]["/v1/events"]["get"];
     let parameters = stream["parameters"].as_array_mut();
@@ -157,10 +158,10 @@ fn describe_messages(document: &mut Value) -> Result<()> {
     Ok(())
 }
 
-/// Operations that are tried in vain from one address: after twenty wrong tokens it is slowed.
+/// How many operations are tried with a bad token from one address. The manager throttles an address after twenty bad tokens.
 const MAX_OPERATIONS_PER_ADDRESS: usize = 15;
 
-/// Asks the group as the description says, with a fixed seed.
+/// Runs Schemathesis against the group with the OpenAPI document in `file` and a fixed seed.
 async fn run_schemathesis(
     group: &ManagerGroup,
     binary: &Path,
@@ -184,8 +185,8 @@ async fn run_schemathesis(
     Ok(())
 }
 
-/// What a client that reads the description sends, right and wrong. Left out are blocking reads, and headers: it takes a header that
-/// nobody knows for a wrong one.
+/// Sends valid and invalid requests generated from the OpenAPI document. Blocking reads are left out, and so are headers, because
+/// Schemathesis treats an unknown header as invalid input.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn schemathesis_finds_nothing() -> Result<()> {
     let Some(binary) = find_tool("schemathesis") else {
@@ -245,7 +246,7 @@ async fn every_protected_route_rejects_a_request_without_a_token() -> Result<()>
         "/livez",
         "/readyz",
         "/v1/openapi.json",
-        // Begins and ends a browser's session.
+        // These routes sign a browser in and out.
         "POST /v1/session",
         "DELETE /v1/session",
     ];
@@ -318,7 +319,7 @@ async fn a_conditional_get_returns_304_until_the_resource_changes() -> Result<()
     ensure!(is_not_modified(LIST, &list).await? && is_not_modified(FIRST, &first).await?);
     ensure!(!is_not_modified(LIST, &first).await?);
 
-    // Nor is it at the end of a wait in which nothing happened.
+    // A blocking read that times out without a change also returns 304.
     let fleets = group
         .request(0, HttpRequest::get("/v1/fleets"))
         .await?
@@ -331,7 +332,7 @@ async fn a_conditional_get_returns_304_until_the_resource_changes() -> Result<()
     group.request(0, edge).await?.ok()?;
     ensure!(!is_not_modified(&next, &known).await?);
 
-    // A list's tag names the version that a publication starts from.
+    // The version list's ETag can be used in `If-Match` to name a publication's parent.
     let empty = br#"{"version": 3, "endpoints": []}"#;
     let next = HttpRequest::get(LIST).with_body("POST", empty.to_vec().into());
     let next = next.header("if-match", list.clone());
@@ -340,7 +341,7 @@ async fn a_conditional_get_returns_304_until_the_resource_changes() -> Result<()
     let rollback = serde_json::json!({"to": 1});
     let rollback = HttpRequest::json("POST", "/v1/fleets/default/rollback", &rollback);
     group.request(0, rollback).await?.ok()?;
-    // The newest has the digest of the first again, and the list is another one.
+    // The newest version has the first one's digest again, but the list has changed and so must its ETag.
     ensure!(!is_not_modified(LIST, &list).await?);
     ensure!(tag(LIST).await?[..60] == list[..60]);
     Ok(())
@@ -364,14 +365,14 @@ async fn responses_have_an_etag_exactly_where_openapi_documents_one() -> Result<
         }
         let path = match path.as_str() {
             "/v1/events" => "/v1/events?history=true",
-            // There are no nodes.
+            // The remaining path parameters need a node, and this group has none.
             path if path.contains('{') => continue,
             path => path,
         };
         let response = group.request(0, HttpRequest::get(path)).await?.ok()?;
         let has_tag = documented["headers"]["ETag"].is_object();
         ensure!(response.headers.contains_key("etag") == has_tag, "{path}");
-        // Whatever is there now.
+        // `*` matches any current representation.
         let any = HttpRequest::get(path).header("if-none-match", "*");
         let any = group.request(0, any).await?;
         ensure!((any.status == 304) == has_tag, "{path}: {}", any.status);

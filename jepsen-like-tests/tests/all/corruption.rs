@@ -1,4 +1,4 @@
-//! Damaged files under real managers: what they say, how they end, and how they come back.
+//! Tests real managers with corrupt files: their error messages, exit codes and recovery.
 
 use std::{
     path::{Path, PathBuf},
@@ -15,7 +15,7 @@ use jepsen_like_tests::{
 };
 use serde_json::Value;
 
-/// Three managers share two cores with whatever else is tested.
+/// Generous, because three managers may share two cores with other tests.
 const TIMEOUT: Duration = Duration::from_secs(90);
 const EXIT_DAMAGED: i32 = 74;
 

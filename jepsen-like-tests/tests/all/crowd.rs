@@ -1,5 +1,5 @@
-//! Many nodes at once: all restarted, half of them cut off and healed, a link that flaps, the leader cut off from everybody. A hundred
-//! of them are `cargo xtask jepsen --crowd`.
+//! Tests faults that hit many nodes at once: all nodes restart, half are partitioned and reconnected, a link flaps, and the
+//! leader is isolated. `cargo xtask jepsen --crowd` runs this with a hundred nodes.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! Every page of the dashboard in a real browser, against three managers and two nodes: each is opened by its address, and versions
-//! are published, adopted and rolled back. Pictures of all pages in both themes stay in `target/tmp/dashboard`. What else can be done
-//! is in `dashboard_actions.rs`.
+//! Tests every dashboard page in a real browser, against three managers and two nodes. Each page is opened by URL, and versions
+//! are published, adopted and rolled back. Screenshots of all pages in both themes are saved in `target/tmp/dashboard`. The other
+//! actions are tested in `dashboard_actions.rs`.
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::backend::SampleBackend;
@@ -17,7 +17,7 @@ use crate::pool::NodePool;
 use crate::{load, page, traffic_checks};
 
 const NODES: usize = 2;
-/// Address, and the title that the page must show.
+/// The screenshot name, URL path and expected title of each page.
 const PAGES: [(&str, &str, &str); 10] = [
     ("overview", "/", "Overview"),
     ("nodes", "/nodes", "Nodes"),
@@ -38,7 +38,7 @@ async fn newest_version(page: &DashboardPage<'_>) -> Result<Value> {
 
 async fn publish(page: &DashboardPage<'_>, text: &str, number: u64) -> Result<()> {
     page.open("/configuration/editor", "Configuration").await?;
-    // The draft has been read once it knows its parent.
+    // The editor has text only once the draft's parent version has loaded.
     page.wait_until(
         "the editor has a text",
         "return (document.querySelector('[data-testid=\"editor\"]')?.value ?? '').length > 2",
@@ -93,7 +93,7 @@ async fn roll_back(page: &DashboardPage<'_>) -> Result<()> {
     Ok(())
 }
 
-/// The figures of the managers, which take some seconds to be told by all.
+/// Checks the managers' metrics, which all managers have reported only after a few seconds.
 async fn manager_metrics_are_displayed(page: &DashboardPage<'_>) -> Result<()> {
     page.open("/managers", "Managers").await?;
     page.wait_for_text("commit-p99", " ms, p99").await?;
@@ -135,7 +135,7 @@ async fn keyboard_shortcuts_work(page: &DashboardPage<'_>) -> Result<()> {
     .await
 }
 
-/// A node's page has the steps of its version and what it sends; the licence's page has the seats of the past.
+/// The node page shows the steps of applying its version and its send rate. The licence page shows the seat history.
 async fn apply_steps_and_seat_history_are_displayed(
     page: &DashboardPage<'_>,
     id: &str,
@@ -157,7 +157,7 @@ async fn apply_steps_and_seat_history_are_displayed(
     .await
 }
 
-/// Whoever may only look is told so before the node is asked for its file, also where a link leads past the button.
+/// A viewer sees the required role before the node's file is requested, even when a link bypasses the disabled button.
 async fn viewers_cannot_adopt(page: &DashboardPage<'_>) -> Result<()> {
     let body = json!({"name": "looks", "role": "viewer"});
     let created = page
@@ -186,7 +186,7 @@ async fn viewers_cannot_adopt(page: &DashboardPage<'_>) -> Result<()> {
     page.sign_in().await
 }
 
-/// The version stands in the side also while it cannot be read itself.
+/// The sidebar shows the version number even while requests for the version fail.
 async fn the_version_badge_needs_no_version_request(page: &DashboardPage<'_>) -> Result<()> {
     let fail_version_requests = "const real = window.fetch; window.fetch = (...a) => /versions/.test(a[0].url ?? a[0]) ? Promise.reject(new TypeError('lost')) : real(...a)";
     let key = page.browser.add_init_script(fail_version_requests).await?;
@@ -197,7 +197,7 @@ async fn the_version_badge_needs_no_version_request(page: &DashboardPage<'_>) ->
     page.browser.remove_init_script(key).await
 }
 
-/// What the reader chose stays when the page is loaded anew.
+/// The user's choice of columns survives a page reload.
 async fn columns_survive_a_reload(page: &DashboardPage<'_>) -> Result<()> {
     let has_chosen_columns = "return !!document.querySelector('[data-testid=\"sort-address\"]') && !document.querySelector('[data-testid=\"sort-cpu\"]')";
     page.open("/nodes", "Nodes").await?;
@@ -212,7 +212,7 @@ async fn columns_survive_a_reload(page: &DashboardPage<'_>) -> Result<()> {
         .await
 }
 
-/// New figures are written over the old ones: a row keeps its place and its focus.
+/// Live statistics update the table in place, so a row keeps its position and focus.
 async fn live_updates_preserve_focus(page: &DashboardPage<'_>) -> Result<()> {
     page.open("/nodes", "Nodes").await?;
     page.wait_until(
@@ -228,7 +228,7 @@ async fn live_updates_preserve_focus(page: &DashboardPage<'_>) -> Result<()> {
     .await
 }
 
-/// A word that names no node leads to the endpoint that has it.
+/// A search term that matches no node opens the traffic of the matching endpoint.
 async fn search_finds_endpoints(page: &DashboardPage<'_>) -> Result<()> {
     page.open("/", "Overview").await?;
     page.wait_until_loaded().await?;
@@ -245,7 +245,7 @@ async fn search_finds_endpoints(page: &DashboardPage<'_>) -> Result<()> {
     .await
 }
 
-/// What each number of the overview opens, reached by the keyboard as well.
+/// Each number on the overview links to its detail page and can take keyboard focus.
 async fn overview_numbers_link_to_their_pages(page: &DashboardPage<'_>) -> Result<()> {
     const NUMBERS: [(&str, &str); 8] = [
         ("[data-testid=requests-per-s] a", "/traffic"),
@@ -284,7 +284,7 @@ async fn overview_numbers_link_to_their_pages(page: &DashboardPage<'_>) -> Resul
     .await
 }
 
-/// A file that somebody edited becomes the draft of the next version.
+/// A file that was edited on a node becomes the draft of the next version.
 async fn adopt(page: &DashboardPage<'_>, dir: &Path, pool: &NodePool) -> Result<()> {
     let file = pool.stored_version(0)?;
     let mut edited: Value = serde_json::from_slice(&std::fs::read(&file)?)?;
@@ -378,7 +378,7 @@ async fn every_page_opens_and_configurations_are_published_in_a_browser() -> Res
     page.axe = axe;
     let result = run_all_checks(&page, &dir, &pool, [&orders.url(), &users.url()]).await;
     if result.is_err() {
-        // Whatever the page shows now tells more than the error.
+        // A screenshot of the page explains a failure better than the error alone.
         let _ = browser.screenshot(&dir.join("failure.png")).await;
     }
     browser.quit().await;

@@ -1,5 +1,5 @@
-//! What the dashboard changes, carried out in a real browser against three managers and two nodes. What came of it is asked of the API
-//! or seen from outside: never the page's own word. Configurations are in `dashboard.rs`.
+//! Tests the dashboard's actions in a real browser, against three managers and two nodes. Each effect is verified through the API
+//! or from outside, never by the page alone. Configuration changes are tested in `dashboard.rs`.
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::browser::Browser;
@@ -18,10 +18,10 @@ use crate::page;
 use crate::page::{DashboardPage, screenshot_dir};
 use crate::pool::NodePool;
 
-/// Two run from the start, one joins by the page's token.
+/// Two nodes run from the start. The third joins with a token created in the dashboard.
 const NODES: usize = 3;
 
-/// What the API says of `path`, once that is `good`.
+/// Polls `path` until the response body satisfies `predicate`, and returns that body.
 async fn wait_for_api(
     page: &DashboardPage<'_>,
     path: &str,
@@ -37,12 +37,12 @@ async fn wait_for_api(
     .await
 }
 
-/// The one in a list of the API that has this value.
+/// Finds the item of the array `body[list]` whose `key` equals `value`.
 fn find_item<'a>(body: &'a Value, list: &str, key: &str, value: &str) -> Option<&'a Value> {
     body[list].as_array()?.iter().find(|it| it[key] == value)
 }
 
-/// Agrees to the question that is open, which may want a name to be typed, and waits for the page's answer.
+/// Confirms the open dialog, after typing a name if it requires one, and waits for `toast`.
 async fn confirm_dialog(page: &DashboardPage<'_>, typed: Option<&str>, toast: &str) -> Result<()> {
     if let Some(name) = typed {
         page.wait_for_element("confirm-name").await?;
@@ -93,7 +93,7 @@ async fn drain_and_restart(page: &DashboardPage<'_>, pool: &NodePool) -> Result<
     wait_for_health(pool, 0, 200).await
 }
 
-/// A node joins by the token that the page makes, which is then shown as used up, and revoked.
+/// A node joins with a token created in the dashboard. The token is then listed as used up, and revoked.
 async fn add_a_node(page: &DashboardPage<'_>, dir: &Path, pool: &mut NodePool) -> Result<()> {
     page.open("/nodes", "Nodes").await?;
     page.click("add-node").await?;
@@ -125,7 +125,7 @@ async fn add_a_node(page: &DashboardPage<'_>, dir: &Path, pool: &mut NodePool) -
     Ok(())
 }
 
-/// Presses a button of one row.
+/// Clicks a button in a table row, once the button is enabled.
 async fn click_in_row(page: &DashboardPage<'_>, row: &str, button: &str) -> Result<()> {
     let find =
         format!("document.querySelector('[data-testid=\"{row}\"] [data-testid=\"{button}\"]')");
@@ -149,7 +149,7 @@ async fn remove_a_node(page: &DashboardPage<'_>, pool: &NodePool) -> Result<()> 
     .map(drop)
 }
 
-/// With all that a token can be bound to.
+/// Creates a token with every available restriction (fleet, rate and concurrency), then revokes it.
 async fn create_and_revoke_a_token(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
     const NAME: &str = "from-the-page";
     page.open("/tokens", "Tokens").await?;
@@ -197,7 +197,7 @@ async fn create_and_revoke_a_token(page: &DashboardPage<'_>, dir: &Path) -> Resu
     Ok(())
 }
 
-/// Starts a fourth manager with what the page gives for it.
+/// Starts a fourth manager with the token and settings that the dashboard provides.
 async fn add_a_manager(page: &DashboardPage<'_>) -> Result<ManagerProcess> {
     page.open("/managers", "Managers").await?;
     page.click("add-manager").await?;
@@ -224,7 +224,7 @@ async fn add_a_manager(page: &DashboardPage<'_>) -> Result<ManagerProcess> {
     Ok(fourth)
 }
 
-/// Joins as a learner, gets a vote, leads, and is taken out while it does.
+/// A new manager joins as a learner, is promoted to voter, becomes the leader, and is removed while leading.
 async fn manager_lifecycle(page: &DashboardPage<'_>) -> Result<()> {
     let _fourth = add_a_manager(page).await?;
     let list = "/v1/managers";
@@ -241,7 +241,7 @@ async fn manager_lifecycle(page: &DashboardPage<'_>) -> Result<()> {
     page.click("menu-lead").await?;
     confirm_dialog(page, None, "manager-4 is the leader").await?;
     wait_for_api(page, "/v1/status", |it| it["leader_name"] == "manager-4").await?;
-    // The leader's row goes to the top: not while it is clicked.
+    // The new leader's row moves to the top. Reload first, so that it does not move during the click.
     page.open("/managers", "Managers").await?;
     page.click("menu-manager-4").await?;
     page.click("menu-remove").await?;
@@ -284,7 +284,7 @@ async fn install_and_remove_a_license(page: &DashboardPage<'_>) -> Result<()> {
     Ok(())
 }
 
-/// The trail is verified and saved whole, and the backup is one that the command line takes.
+/// Verifies the audit trail and exports it completely, then downloads a backup and checks that the CLI can read it.
 async fn export_audit_trail_and_backup(page: &DashboardPage<'_>) -> Result<()> {
     let trail = page.api("/v1/audit/verify").await?;
     page.open("/events?tab=audit", "Events and audit").await?;
@@ -337,7 +337,7 @@ async fn every_dashboard_action_takes_effect() -> Result<()> {
     };
     let axe = page::load_axe()?;
     let dir = screenshot_dir()?;
-    // A learner stays one until the page gives it a vote.
+    // Delay automatic promotion, so that a learner stays a learner until the dashboard promotes it.
     let group = ManagerGroup::start_with_settings(3, "promote_after_s: 3600\n").await?;
     let localhost = |_| Ipv4Addr::LOCALHOST;
     let mut pool =
@@ -348,7 +348,7 @@ async fn every_dashboard_action_takes_effect() -> Result<()> {
     page.axe = axe;
     let result = run_all_checks(&page, &dir, &mut pool).await;
     if result.is_err() {
-        // Whatever the page shows now tells more than the error.
+        // A screenshot of the page explains a failure better than the error alone.
         let _ = browser.screenshot(&dir.join("failure-actions.png")).await;
     }
     browser.quit().await;

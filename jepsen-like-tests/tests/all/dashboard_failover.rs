@@ -1,4 +1,4 @@
-//! What the open dashboard does when the manager that served it dies, and while nobody leads.
+//! Tests an open dashboard when the manager that served it dies, and while the group has no leader.
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::browser::{Browser, has_certutil};
@@ -33,7 +33,7 @@ async fn host(browser: &Browser) -> Result<String> {
     Ok(host.as_str().context("a host")?.to_owned())
 }
 
-/// Where the page is once it has left `first` by itself.
+/// Waits until the page has navigated away from the host `first` by itself, and returns the new host.
 async fn wait_for_failover(browser: &Browser, first: &str) -> Result<String> {
     until("the page is at another manager", TIMEOUT, || async {
         let current = host(browser).await.unwrap_or_default();
@@ -45,7 +45,7 @@ async fn wait_for_failover(browser: &Browser, first: &str) -> Result<String> {
     .await
 }
 
-/// The page that is open publishes, and the group that is left has it.
+/// Publishes a version through the dashboard, and checks that the group has stored it.
 async fn publish(browser: &Browser, group: &ManagerGroup, index: usize, number: u64) -> Result<()> {
     let page = DashboardPage::new(browser, group, index);
     page.open("/configuration/editor", "Configuration").await?;
@@ -86,7 +86,7 @@ async fn the_open_page_follows_to_another_manager_when_its_own_is_killed() -> Re
         browser
             .run_script("localStorage.setItem('theme', 'dark')")
             .await?;
-        // Whatever stays of this page stays in this window.
+        // Mark the window. Its name is the page state that survives navigation.
         browser
             .run_script("window.name = 'the same window'")
             .await?;
@@ -99,7 +99,7 @@ async fn the_open_page_follows_to_another_manager_when_its_own_is_killed() -> Re
     browser
         .screenshot(&dir.join("failover-reconnecting.png"))
         .await?;
-    // Nobody reloads anything.
+    // The page must fail over without a manual reload.
     let second = wait_for_failover(&browser, &first).await?;
     wait_for_connection_state(&browser, "live").await?;
     let location = browser
@@ -126,7 +126,7 @@ async fn the_open_page_follows_to_another_manager_when_its_own_is_killed() -> Re
     Ok(())
 }
 
-/// Browsers keep cookies by host name: `127.0.0.1` gets none of `localhost`.
+/// Browsers scope cookies by host name, so `127.0.0.1` does not receive the session cookie of `localhost`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_stays_signed_in_at_a_manager_with_another_host_name() -> Result<()> {
     let Some(binaries) = page::find_browser() else {
@@ -165,7 +165,7 @@ async fn one_stays_signed_in_at_a_manager_with_another_host_name() -> Result<()>
     Ok(())
 }
 
-/// With the group's own certificates and nothing but its authority trusted.
+/// The managers use their generated certificates, and the browser trusts only the group's CA.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sign_in_live_updates_and_failover_work_over_https() -> Result<()> {
     let Some(binaries) = page::find_browser() else {
@@ -182,7 +182,7 @@ async fn sign_in_live_updates_and_failover_work_over_https() -> Result<()> {
     wait_for_connection_state(&browser, "live").await?;
     group.kill(0).await?;
     let second = wait_for_failover(&browser, &first).await?;
-    // Still signed in, and its event stream is open.
+    // The user is still signed in, and the event stream is open.
     wait_for_connection_state(&browser, "live").await?;
     let page = DashboardPage::new(&browser, &group, 0);
     page.wait_for_text("page-title", "Nodes").await?;
@@ -211,7 +211,7 @@ async fn a_draft_prevents_automatic_failover_and_a_switch_is_offered() -> Result
         )
         .await?;
         page.paste("editor", DOCUMENT).await?;
-        // On every page: another address has a storage of its own.
+        // A draft blocks failover on every page, not only in the editor, because another origin has its own local storage.
         page.open("/nodes", "Nodes").await?;
         wait_for_connection_state(&browser, "live").await?;
         host(&browser).await?
@@ -253,7 +253,7 @@ async fn without_a_leader_the_page_says_so_and_recovers_by_itself() -> Result<()
     let dir = screenshot_dir()?;
     let mut group = ManagerGroup::start(3).await?;
     let browser = Browser::start(&binaries, group.dir.path()).await?;
-    // A former leader knows more of the others than one that never led, and must say the same.
+    // Let the leader survive. It knows more about the other managers than a follower does, but must show the same status.
     let survivor = group.leader().await?;
     let others = [(survivor + 1) % 3, (survivor + 2) % 3];
     DashboardPage::new(&browser, &group, survivor)

@@ -1,4 +1,4 @@
-//! A fleet of more than a thousand nodes in the browser: registered for real, silent ever after.
+//! Tests the dashboard with more than a thousand nodes, which really register and then stay silent.
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::browser::Browser;
@@ -12,11 +12,12 @@ use crate::group::{ManagerGroup, TIMEOUT};
 use crate::page;
 use crate::page::{DashboardPage, screenshot_dir};
 
-/// More than one page of the API.
+/// Enough nodes to need more than one page of the API's node list.
 const NODES: usize = 1_100;
-/// With forty rows and their cells a page has some thousand elements; with all rows it would have sixty thousand.
+/// The table must be virtualised: forty rows make a few thousand DOM elements, while all rows would make sixty thousand.
 const MAX_RENDERED_ROWS: i64 = 120;
-/// What the first view may ask for, and load with an empty cache: the dashboard (1,000,000 bytes at most) and a kilobyte for each node.
+/// Budgets for the initial page load with an empty cache. The byte budget allows 1,000,000 bytes for the dashboard and about a
+/// kilobyte per node.
 const MAX_REQUESTS: u64 = 30;
 const MAX_BYTES: u64 = 1_000_000 + 1_100 * NODES as u64;
 
@@ -33,7 +34,8 @@ async fn run(command: &mut Command, timeout: Duration) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
-/// How many there are then: a registration that was not answered in time is repeated, so some may be there twice.
+/// Registers the simulated nodes and returns their number. It may exceed `NODES`, because a registration that timed out is
+/// retried and can create a duplicate.
 async fn register_nodes(group: &ManagerGroup) -> Result<usize> {
     let bin_dir = sibling_bin_dir()?;
     let mut issue = Command::new(bin_dir.join("krakend-cluster-manager"));
@@ -82,9 +84,10 @@ async fn register_nodes(group: &ManagerGroup) -> Result<usize> {
     Ok(count)
 }
 
-/// Names of the rows that are in the page now, and how many rows the table says it has.
+/// Returns the number of rows in the DOM and the table's total `aria-rowcount`.
 const ROW_COUNTS_SCRIPT: &str = "return [document.querySelectorAll('[data-testid=\"node-row\"]').length, Number(document.querySelector('[data-testid=\"nodes-table\"]').getAttribute('aria-rowcount'))]";
-/// Scrolls from top to bottom in steps of a screen, a frame each; milliseconds of the slowest frames, and of all.
+/// Scrolls the table from top to bottom, one screen at a time. Returns the number of steps and the slowest, median and total time
+/// in milliseconds.
 const SCROLL_SCRIPT: &str = "const box = document.querySelector('.table-scroll'); const times = []; box.scrollTop = 0;
     const frame = () => new Promise(done => requestAnimationFrame(done));
     await frame(); let last = performance.now(); const began = last;
@@ -120,7 +123,7 @@ async fn check_node_table(page: &DashboardPage<'_>, count: usize) -> Result<()> 
         .run_script("const all = [...document.querySelectorAll('[data-testid=\"node-row\"]')]; return all.length && all.every(r => r.getBoundingClientRect().height > 0)")
         .await?;
     ensure!(last == true, "there are no rows at the end");
-    // A node of the second page of the API is found, sorted and opened like every other.
+    // A node from the API's second page can be searched, sorted and opened like any other.
     let first_page = page.api("/v1/nodes?limit=1000").await?;
     let cursor = first_page["next_cursor"].as_str().context("a cursor")?;
     let second_page = page.api(&format!("/v1/nodes?cursor={cursor}")).await?;
@@ -144,7 +147,7 @@ async fn check_node_table(page: &DashboardPage<'_>, count: usize) -> Result<()> 
         "const all = [...document.querySelectorAll('[data-testid=\"node-row\"]')].map(r => r.dataset.name); return all.length > 5 && all[0] === 'sim-0000' && all.includes('sim-0005') && all.every((n, at) => at === 0 || all[at - 1] <= n)",
     )
     .await?;
-    // The stream tells of the first thousand only: the rest must stay.
+    // The event stream carries only the first thousand nodes. Its updates must not remove the others.
     page.wait_until(
         "the count is still whole after the next figures",
         &format!(
@@ -155,7 +158,8 @@ async fn check_node_table(page: &DashboardPage<'_>, count: usize) -> Result<()> 
     page.open(&format!("/nodes/{id}"), name).await
 }
 
-/// From the click on a link, so to say, to the first figures, with a warm and with an empty cache. Times are told, not held.
+/// Measures a page load from navigation to the first data, with a warm and an empty cache. Requests and bytes are asserted;
+/// timings are only printed.
 async fn check_initial_load(page: &DashboardPage<'_>) -> Result<()> {
     const LOAD_METRICS_SCRIPT: &str = "const n = performance.getEntriesByType('navigation')[0]; const p = performance.getEntriesByName('first-contentful-paint')[0];
         // A slow machine polls more often before the view is whole, so each address counts once.

@@ -1,5 +1,5 @@
-//! What the dashboard shows seldom: the sign-in and its refusal, the questions before an action, an id that two machines use, and a
-//! node that moved. Pictures stay in `target/tmp/dashboard`.
+//! Tests rarely seen dashboard states: sign-in and its failure, confirmation dialogs, a duplicate node id, and a moved node.
+//! Screenshots are saved in `target/tmp/dashboard`.
 
 use anyhow::Result;
 use jepsen_like_tests::browser::Browser;
@@ -11,7 +11,7 @@ use crate::page;
 use crate::page::{DashboardPage, screenshot_dir};
 use crate::pool::NodePool;
 
-/// Test id of a button that asks, and what the question must say.
+/// The test id of each button that opens a confirmation dialog, and the text that the dialog must contain.
 const CONFIRMATIONS: [(&str, &str); 3] = [
     ("node-drain", "No new traffic"),
     ("node-restart", "No requests are lost"),
@@ -38,7 +38,7 @@ async fn sign_in(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
     page.sign_in().await
 }
 
-/// Each asks before it does something, and Esc does nothing.
+/// Each action opens a confirmation dialog first, and the dialog can be cancelled.
 async fn check_confirmations(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
     for (button, expected) in CONFIRMATIONS {
         page.click(button).await?;
@@ -127,7 +127,7 @@ async fn rare_states_are_displayed_in_a_browser() -> Result<()> {
     page.axe = axe;
     let result = run_all_checks(&page, &dir, &mut pool).await;
     if result.is_err() {
-        // Whatever the page shows now tells more than the error.
+        // A screenshot of the page explains a failure better than the error alone.
         let _ = browser.screenshot(&dir.join("failure-rare.png")).await;
     }
     browser.quit().await;

@@ -1,4 +1,5 @@
-//! A staged rollout in a real browser: labels are seen, a policy is set, and a version is published, paused, approved and taken back.
+//! Tests a staged rollout in a real browser: viewing labels, setting a policy, and publishing, pausing, approving and aborting a
+//! version.
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::backend::SampleBackend;
@@ -18,7 +19,7 @@ use crate::pool::NodePool;
 const ZONES: [&str; 3] = ["fra", "ams", "fra"];
 const DESKTOP_SIZE: (u32, u32) = (1440, 900);
 
-/// Of what the clients ask nothing fails: a rollout would blame the backend, and pause.
+/// A document whose endpoints all succeed. Otherwise the rollout would blame the backend and pause.
 fn document(host: &str, timeout: &str) -> String {
     let backend = json!([{"url_pattern": "/users/7", "host": [host]}]);
     let paths = [
@@ -35,7 +36,7 @@ fn document(host: &str, timeout: &str) -> String {
     )
 }
 
-/// Waits until what `selector` finds, joined by `|`, matches a regular expression.
+/// Waits until the texts of the elements matching `selector`, joined by `|`, match the regular expression `pattern`.
 async fn wait_for_match(page: &DashboardPage<'_>, selector: &str, pattern: &str) -> Result<()> {
     let (find, expected) = (Value::from(selector), Value::from(pattern));
     let script = format!(
@@ -87,7 +88,7 @@ async fn a_policy_is_set_and_the_fleet_frozen(page: &DashboardPage<'_>, dir: &Pa
     page.wait_for_text("policy", "frozen").await
 }
 
-/// Up to the question before a draft is published.
+/// Enters `text` as a draft and opens the dialog that confirms its publication.
 async fn open_publish_dialog(page: &DashboardPage<'_>, text: &str) -> Result<()> {
     page.open("/configuration/editor", "Configuration").await?;
     let has_text = "return document.querySelector('[data-testid=\"editor\"]')?.value.length > 2";
@@ -189,7 +190,7 @@ async fn failed_content_is_refused(page: &DashboardPage<'_>, dir: &Path, text: &
         .await
 }
 
-/// Makes a hundred batches of ten nodes out of the answer about a rollout; one node of the batch at work is in trouble.
+/// Rewrites the API's rollout response to have a hundred batches of ten nodes, with one unreachable node in the current batch.
 const LARGE_ROLLOUT_SCRIPT: &str = "const real = window.fetch; window.fetch = async (...a) => {
     const answer = await real(...a);
     if (!/rollouts\\/\\d+\\?/.test(a[0].url ?? a[0])) return answer;
@@ -200,7 +201,7 @@ const LARGE_ROLLOUT_SCRIPT: &str = "const real = window.fetch; window.fetch = as
     return new Response(JSON.stringify({...it, batch: 40}));
 }";
 
-/// The rollout of an older version is kept, and a thousand nodes make the page no longer.
+/// An older version's rollout can still be viewed, and its batches collapse so that a thousand nodes do not lengthen the page.
 async fn a_large_rollout_is_collapsed(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
     let key = page.browser.add_init_script(LARGE_ROLLOUT_SCRIPT).await?;
     page.open("/configuration/2", "Configuration").await?;
@@ -229,7 +230,7 @@ async fn a_restart_appears_as_a_rollout(page: &DashboardPage<'_>) -> Result<()> 
     .await
 }
 
-/// Two endpoints go, and only the ticked one is excused.
+/// The version removes two endpoints, and only the ticked removal is declared as intended.
 async fn only_ticked_changes_are_declared(
     page: &DashboardPage<'_>,
     dir: &Path,
@@ -300,7 +301,7 @@ async fn a_rollout_is_followed_and_steered_in_a_browser() -> Result<()> {
     page.axe = axe;
     let result = run_all_checks(&page, &dir, &pool, &backend.url()).await;
     if result.is_err() {
-        // Whatever the page shows now tells more than the error.
+        // A screenshot of the page explains a failure better than the error alone.
         let _ = browser.screenshot(&dir.join("failure-rollouts.png")).await;
     }
     browser.quit().await;

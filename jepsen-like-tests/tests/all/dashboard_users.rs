@@ -1,5 +1,5 @@
-//! Who looks at the dashboard in a real browser, and what it says when something cannot be read: roles, fleets, themes, zones, the end of
-//! a session.
+//! Tests load errors and the per-user behaviour of the dashboard in a real browser: roles, fleets, themes, time zones and
+//! sign-out.
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::browser::Browser;
@@ -11,11 +11,11 @@ use crate::group::ManagerGroup;
 use crate::page;
 use crate::page::{DashboardPage, screenshot_dir};
 
-/// Nodes, versions and statistics cannot be read, by requests or from the stream, until the page is told otherwise.
+/// Makes requests for nodes, versions and statistics fail until `window.healed` is set, and drops the stream's live updates.
 const FAIL_READS_SCRIPT: &str = "const real = window.fetch; window.fetch = (...a) => !window.healed && /\\/v1\\/(nodes|statistics|fleets\\/default\\/versions)/.test(a[0].url ?? a[0]) ? Promise.reject(new TypeError('lost')) : real(...a);
     const listen = EventSource.prototype.addEventListener; EventSource.prototype.addEventListener = function (kind, ...rest) { if (kind !== 'live') listen.call(this, kind, ...rest) }";
 
-/// The stream tells of seven alarms, more than the overview lists at first.
+/// Injects seven alarms into the event stream, which is more than the overview initially lists.
 const INJECT_ALARMS_SCRIPT: &str = "const listen = EventSource.prototype.addEventListener; EventSource.prototype.addEventListener = function (kind, hear) { listen.call(this, kind, e => {
         if (kind !== 'heartbeat') return hear(e);
         const told = JSON.parse(e.data); told.alarms = [1, 2, 3, 4, 5, 6, 7].map(n => ({kind: 'trouble', message: `number ${n}`, since: told.now}));
@@ -28,7 +28,7 @@ async fn create_token(page: &DashboardPage<'_>, role: &str) -> Result<String> {
     Ok(created["token"].as_str().context("a token")?.to_owned())
 }
 
-/// Nothing is said to be well, and the cell says when it tries again.
+/// When data cannot be loaded, no page claims that all is well, and each failed panel shows its next retry time.
 async fn load_errors_are_displayed(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
     let key = page.browser.add_init_script(FAIL_READS_SCRIPT).await?;
     for (path, title) in [
@@ -58,7 +58,7 @@ async fn load_errors_are_displayed(page: &DashboardPage<'_>, dir: &Path) -> Resu
         "all is well"
     );
     page.screenshot_and_audit(dir, "failed").await?;
-    // In one script, because the page's own retry would otherwise remove the button first.
+    // Heal and click in one script, because the page's own retry could otherwise remove the button first.
     page.wait_until(
         "the retry button is clicked",
         "const button = document.querySelector('[data-testid=\"again\"]');
@@ -74,7 +74,7 @@ async fn load_errors_are_displayed(page: &DashboardPage<'_>, dir: &Path) -> Resu
     page.browser.remove_init_script(key).await
 }
 
-/// The last of many alarms can be seen, too.
+/// The alarm list can be expanded to show the last of many alarms.
 async fn every_alarm_can_be_seen(page: &DashboardPage<'_>) -> Result<()> {
     let key = page.browser.add_init_script(INJECT_ALARMS_SCRIPT).await?;
     page.open("/", "Overview").await?;
@@ -86,7 +86,7 @@ async fn every_alarm_can_be_seen(page: &DashboardPage<'_>) -> Result<()> {
     page.browser.remove_init_script(key).await
 }
 
-/// Of three fields the wrong one has the mark, and readers hear of the group what they see.
+/// Only the invalid one of three fields is marked, and the group's status is announced to screen readers.
 async fn wrong_fields_are_marked_and_the_group_is_announced(
     page: &DashboardPage<'_>,
 ) -> Result<()> {
@@ -103,11 +103,12 @@ async fn wrong_fields_are_marked_and_the_group_is_announced(
          return [marked('token-name'), marked('token-rate'), marked('token-concurrent')].join() === 'false,true,false'",
     )
     .await?;
-    // Away from the dialog.
+    // Navigate away to close the dialog.
     page.open("/nodes", "Nodes").await
 }
 
-/// An operator publishes, and is told which role the tokens need; a viewer is told the same of the trail.
+/// The tokens page shows an operator which role it requires, and the audit trail does the same for a viewer. Only the operator
+/// can check a draft for publication.
 async fn pages_name_the_required_role(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
     for (role, path, title, required_role) in [
         ("operator", "/tokens", "Tokens", "the role admin"),
@@ -157,7 +158,7 @@ async fn another_fleet_can_be_selected(page: &DashboardPage<'_>) -> Result<()> {
             &format!("return document.querySelector('[aria-label=Fleet]')?.value === '{fleet}' && document.querySelector('[data-testid=\"nav-c\"] .badge')?.innerText.trim() === '{version}'"),
         )
         .await?;
-        // It is still the chosen one when the page is loaded anew.
+        // The fleet stays selected after a page reload.
         page.open("/configuration", "Configuration").await?;
         page.wait_until(
             &format!("{fleet} is still shown"),
@@ -173,7 +174,8 @@ async fn another_fleet_can_be_selected(page: &DashboardPage<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Events are of all fleets, and both have a v1. What opens is of the event's fleet, and its address says so to whoever gets it.
+/// The event list covers all fleets, and both fleets have a v1. An event must open its own fleet's version, under a URL that
+/// names the fleet so that it can be shared.
 async fn an_event_opens_the_version_of_its_fleet(page: &DashboardPage<'_>) -> Result<()> {
     let backend = json!([{"url_pattern": "/b", "host": ["http://127.0.0.1:8000"]}]);
     let endpoints = json!([{"endpoint": "/edge", "backend": backend}]);
@@ -225,7 +227,7 @@ async fn the_theme_survives_a_reload(page: &DashboardPage<'_>) -> Result<()> {
     page.wait_until("the page is light again", &light).await
 }
 
-/// Summer's times are summer's, also when the page is opened in winter.
+/// A time is displayed with the daylight saving offset of its own date, not of today.
 async fn times_have_the_offset_of_their_day(page: &DashboardPage<'_>) -> Result<()> {
     page.browser.set_time_zone("Europe/Berlin").await?;
     for (from, to, expected) in [
@@ -259,7 +261,7 @@ async fn times_have_the_offset_of_their_day(page: &DashboardPage<'_>) -> Result<
     page.browser.set_time_zone("").await
 }
 
-/// A draft may hold secrets: it goes with the session, after a question.
+/// A draft may contain secrets, so signing out deletes it after a confirmation.
 async fn drafts_end_with_the_session(page: &DashboardPage<'_>) -> Result<()> {
     page.open("/configuration/editor", "Configuration").await?;
     page.wait_for_element("editor").await?;
@@ -312,7 +314,7 @@ async fn the_dashboard_follows_each_users_role_and_preferences() -> Result<()> {
     page.axe = axe;
     let result = run_all_checks(&page, &dir).await;
     if result.is_err() {
-        // Whatever the page shows now tells more than the error.
+        // A screenshot of the page explains a failure better than the error alone.
         let _ = browser.screenshot(&dir.join("failure-readers.png")).await;
     }
     browser.quit().await;

@@ -1,5 +1,5 @@
-//! Versions in a real browser: somebody else publishes first, drafts are discarded, a file that was changed on its node becomes a version,
-//! versions are compared and saved, and what is older than the newest pages of the API is found.
+//! Tests versions in a real browser: publication conflicts, discarding drafts, adopting a file edited on a node, comparing and
+//! exporting versions, and finding entries beyond the API's first page.
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::browser::Browser;
@@ -14,9 +14,9 @@ use crate::page::{DashboardPage, screenshot_dir};
 use crate::pool::NodePool;
 
 const VERSIONS: &str = "/v1/fleets/default/versions";
-/// The page lists the newest 200 versions and reads 500 records of the trail at first.
+/// More than the dashboard initially loads, which is the newest 200 versions and 500 audit records.
 const EXTRA_VERSIONS: u64 = 520;
-/// What a key may change in the page of a document of 5,000 lines: drawn anew, it would be thousands of things.
+/// The most DOM mutations that a keystroke may cause in a document of 5,000 lines. A full re-render would cause thousands.
 const MAX_MUTATIONS_PER_KEYSTROKE: u64 = 40;
 
 fn document(timeout: &str) -> String {
@@ -25,7 +25,7 @@ fn document(timeout: &str) -> String {
     json!({"version": 3, "endpoints": endpoints}).to_string()
 }
 
-/// Publishes on top of the newest version, as whoever has the token, who asks the API.
+/// Publishes on top of the newest version through the API, authenticated with `token`.
 async fn publish_as(page: &DashboardPage<'_>, token: &str, text: String) -> Result<u64> {
     let newest = page.api(&format!("{VERSIONS}?limit=1")).await?;
     let request = HttpRequest::get(VERSIONS).with_body("POST", text.into());
@@ -47,7 +47,7 @@ async fn newest_version(page: &DashboardPage<'_>) -> Result<u64> {
     list["versions"][0]["number"].as_u64().context("a version")
 }
 
-/// A draft whose timeout is this one; the check has passed it.
+/// Enters a draft with this timeout and waits until it passes the check.
 async fn enter_draft(page: &DashboardPage<'_>, timeout: &str) -> Result<()> {
     page.open("/configuration/editor", "Configuration").await?;
     wait_for_editor_text(page, "version").await?;
@@ -57,11 +57,12 @@ async fn enter_draft(page: &DashboardPage<'_>, timeout: &str) -> Result<()> {
         .await
 }
 
-/// Endpoints of twelve lines each when they are indented; the `wrong` ones have a timeout that is none.
+/// A document whose endpoints take twelve lines each when pretty-printed. The endpoints at the `invalid` indices have an invalid
+/// duration.
 fn long_document(endpoints: usize, invalid: [usize; 2]) -> Result<String> {
     let backend = json!([{"url_pattern": "/b", "host": ["http://127.0.0.1:8000"]}]);
     let endpoint = |index: usize| {
-        // Two kinds of faults: one in several places is one finding.
+        // Use two different fields, because the same error in several places is merged into one finding.
         let [timeout, cache_ttl] =
             invalid.map(|invalid| if index == invalid { "3x" } else { "3s" });
         json!({"endpoint": format!("/a{index}"), "timeout": timeout, "cache_ttl": cache_ttl, "backend": backend})
@@ -71,13 +72,13 @@ fn long_document(endpoints: usize, invalid: [usize; 2]) -> Result<String> {
     Ok(serde_json::to_string_pretty(&document)?)
 }
 
-/// Beside each wrong line, and at its number, there is its mark and no other.
+/// Checks that exactly the invalid lines are marked, both in the text and in the line number gutter.
 const CHECK_MARKERS_SCRIPT: &str = "const field = document.querySelector('[data-testid=\"editor\"]'), from = field.getBoundingClientRect().top;
     const wrong = field.value.split('\\n').flatMap((line, at) => line.includes('\"3x\"') ? [at] : []).join();
     const marks = part => [...document.querySelectorAll(part + ' .error')].map(mark => Math.round((mark.getBoundingClientRect().top - from) / 20)).join();
     if (marks('.editor-text') !== wrong || marks('.editor-gutter') !== wrong) return wrong + ' is marked at ' + marks('.editor-text');";
 
-/// What the check found stands at its lines, for eyes and readers, and goes with them while somebody types.
+/// Findings are shown at their lines, also for screen readers, and move with the lines while the user types.
 async fn findings_are_at_their_lines(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
     page.open("/configuration/editor", "Configuration").await?;
     wait_for_editor_text(page, "version").await?;
@@ -134,7 +135,7 @@ async fn wait_for_editor_text(page: &DashboardPage<'_>, part: &str) -> Result<()
         .await
 }
 
-/// Presses the safe answer of the question that is open.
+/// Clicks the cancel button of the open dialog.
 async fn cancel_dialog(page: &DashboardPage<'_>) -> Result<()> {
     let press = "const b = document.querySelector('dialog[open] .dialog-foot .button'); b?.click(); return !!b";
     page.wait_until("there is a question", press).await?;
@@ -142,7 +143,7 @@ async fn cancel_dialog(page: &DashboardPage<'_>) -> Result<()> {
     page.wait_until("the question is gone", gone).await
 }
 
-/// The page says who was first and what it was, and publishes on top of that only when it is told to.
+/// After a concurrent publication, the page shows its author and changes, and publishes on top of it only after confirmation.
 async fn a_publication_conflict_is_reported(
     page: &DashboardPage<'_>,
     dir: &Path,
@@ -180,7 +181,7 @@ async fn a_publication_conflict_is_reported(
     Ok(())
 }
 
-/// Neither "Discard" nor "Start over from it" takes what was written without a question.
+/// Neither "Discard" nor "Start over from it" deletes a draft without confirmation.
 async fn drafts_are_not_lost_by_a_click(page: &DashboardPage<'_>, maria: &str) -> Result<()> {
     enter_draft(page, "11s").await?;
     page.click("discard").await?;
@@ -209,7 +210,7 @@ async fn drafts_are_not_lost_by_a_click(page: &DashboardPage<'_>, maria: &str) -
     Ok(())
 }
 
-/// Before a version is published, the page names the endpoints that go with it.
+/// Before a version is published, the page lists the endpoints that it removes.
 async fn removed_endpoints_are_listed_first(page: &DashboardPage<'_>) -> Result<()> {
     page.open("/configuration/editor", "Configuration").await?;
     wait_for_editor_text(page, "version").await?;
@@ -229,7 +230,7 @@ async fn removed_endpoints_are_listed_first(page: &DashboardPage<'_>) -> Result<
     page.click("confirm").await
 }
 
-/// What somebody wrote into the file of a gateway becomes the next version, by the page alone.
+/// A manual edit of a gateway's file becomes the next version, using only the dashboard.
 async fn a_changed_file_is_published(page: &DashboardPage<'_>, pool: &NodePool) -> Result<()> {
     let before = newest_version(page).await?;
     let file = until("the node has the newest version", TIMEOUT, || async {
@@ -286,7 +287,7 @@ async fn versions_are_compared_and_exported(page: &DashboardPage<'_>) -> Result<
     Ok(())
 }
 
-/// Versions and records far behind what the pages read at first.
+/// Versions and audit records far older than the initially loaded ones can be reached.
 async fn old_versions_and_records_are_found(page: &DashboardPage<'_>) -> Result<()> {
     let first = newest_version(page).await?;
     for number in first..first + EXTRA_VERSIONS {
@@ -353,7 +354,7 @@ async fn versions_of_several_authors_are_kept_apart_in_a_browser() -> Result<()>
     page.axe = axe;
     let result = run_all_checks(&page, &dir, &pool).await;
     if result.is_err() {
-        // Whatever the page shows now tells more than the error.
+        // A screenshot of the page explains a failure better than the error alone.
         let _ = browser.screenshot(&dir.join("failure-versions.png")).await;
     }
     browser.quit().await;

@@ -1,4 +1,5 @@
-//! The node program in the place of `krakend`: its command line, variables, file formats and templates.
+//! Tests `krakend-node` as a drop-in replacement for `krakend`: its command line, environment variables, file formats and
+//! templates.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -55,7 +56,7 @@ impl ProjectDir {
             "endpoints": [{"endpoint": "/a", "extra_config": extra, "backend": [backend]}]})
     }
 
-    /// Runs `krakend` to its end, expects this exit code, and returns its standard error.
+    /// Runs `krakend` to completion, expects this exit code, and returns its standard error.
     fn krakend(&self, line: &str, environment: EnvVars<'_>, code: i32) -> Result<String> {
         let mut command = Command::new(self.path("krakend"));
         command
@@ -219,7 +220,7 @@ fn check_uses_the_gateway_that_will_serve_the_file() -> Result<()> {
     };
     std::fs::create_dir(project.path("real"))?;
     std::os::unix::fs::symlink(real, project.path("real/krakend"))?;
-    // The link comes first.
+    // The `krakend` link to the node binary precedes the real KrakenD on the `PATH`.
     let path = format!("{0}:{0}/real", project.dir.path().display());
     for gateway in ["krakend", "auto"] {
         let environment = [("PATH", path.as_str()), ("KRAKEND_NODE_GATEWAY", gateway)];

@@ -1,4 +1,5 @@
-//! The scenario with the embedded gateway. A file of its own: cargo runs files one after the other, and two runs at once starve two cores.
+//! Runs the end-to-end scenario with the embedded gateway. It is separate from the KrakenD run, because two concurrent runs
+//! starve two cores.
 
 use jepsen_like_tests::GatewayKind;
 

@@ -1,4 +1,5 @@
-//! Statistics are counted once, whoever dies: totals are compared with what the load program was answered.
+//! Tests that statistics count each request exactly once when leaders and nodes are killed, by comparing the totals with the
+//! responses that the load generator received.
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::backend::SampleBackend;
@@ -23,26 +24,27 @@ use crate::group::{ManagerGroup, TIMEOUT};
 use crate::pool::NodePool;
 
 const NODES: usize = 3;
-/// In each a leader is killed, in every second one a node, too.
+/// Every round kills the leader, and every odd round also kills a node.
 const ROUNDS: Range<usize> = 0..4;
 const LEADER_AND_NODE_ROUND: Range<usize> = 1..2;
-/// Two groups under load would make each other late.
+/// Serialises the tests, because two groups under load would delay each other.
 static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-/// A killed node lacks what came after its last sample was on disk: a period of one second, and the time to write it.
+/// A killed node loses the requests since its last persisted sample: the sample period of one second, plus the time to write the
+/// sample.
 const LOSS_WINDOW_MS: u64 = 1_000 + 1_500;
 const FEATURE_DISCOVERY_MS: u64 = 3_000;
 const NODE_DOWNTIME: Duration = Duration::from_secs(6);
 const REQUEST_INTERVAL: Duration = Duration::from_millis(5);
 
-/// When requests to a node were answered, and how many got no answer.
+/// The client's record for one node: when responses arrived, and how many requests got none.
 #[derive(Default)]
 struct NodeRequestLog {
     response_times_ms: Vec<u64>,
     failed: u64,
     bytes: u64,
-    /// Of those the ones that came before the node can have heard whether managers take bytes.
+    /// The part of `bytes` that was received before the node could have learned whether the managers accept byte counts.
     early_bytes: u64,
-    /// From just before the kill until the process was gone, which takes a while on a busy machine.
+    /// For each kill, the time from just before the signal until the process exited, which can be long on a busy machine.
     killed_ms: Vec<RangeInclusive<u64>>,
 }
 
@@ -57,7 +59,7 @@ async fn load(node: usize, address: SocketAddr, logs: SharedRequestLogs, stop: A
         let response = HttpRequest::get("/users/7").send(address, TIMEOUT).await;
         let at_ms = now_ms();
         match response {
-            // A node that is still starting its gateway says so itself, and counts that under no endpoint.
+            // A node whose gateway is still starting responds with 503 itself, and counts that under no endpoint.
             Ok(response) if response.status.as_u16() == 503 => lock_log(&logs, node).failed += 1,
             Ok(response) => {
                 let log = &mut *lock_log(&logs, node);
@@ -69,7 +71,7 @@ async fn load(node: usize, address: SocketAddr, logs: SharedRequestLogs, stop: A
                 }
                 log.response_times_ms.push(at_ms);
             }
-            // It may have been counted before the node died.
+            // The request may have been counted before the node died.
             Err(_) => lock_log(&logs, node).failed += 1,
         }
         tokio::time::sleep(REQUEST_INTERVAL).await;
@@ -90,7 +92,7 @@ async fn no_request_is_lost_or_doubled_where_a_real_krakend_serves() -> Result<(
     assert_counted_once(LEADER_AND_NODE_ROUND, Some(&krakend)).await
 }
 
-/// With the embedded gateway, or with this `krakend` behind the front door.
+/// Runs the test with the embedded gateway or, if given, with the `krakend` binary behind the front proxy.
 async fn assert_counted_once(rounds: Range<usize>, krakend: Option<&Path>) -> Result<()> {
     let _guard = ONE_AT_A_TIME.lock().await;
     let seed = match std::env::var("EXACTLY_ONCE_SEED") {
@@ -122,14 +124,15 @@ async fn assert_counted_once(rounds: Range<usize>, krakend: Option<&Path>) -> Re
         tokio::time::sleep(pause).await;
         let leader = group.leader().await?;
         group.kill(leader).await?;
-        // The first node lives through all of it.
+        // The first node is never killed.
         if round % 2 == 1 {
             let node = random.random_range(1..NODES);
             let killed = now_ms();
             pool.kill(node).await?;
             lock_log(&logs, node).killed_ms.push(killed..=now_ms());
             println!("round {round}: manager {leader} and node {node} are killed");
-            // A gap shorter than what it sampled before it first joined would not show.
+            // Keep the node down for a while: a gap shorter than the time that it sampled before first joining would not show in
+            // the statistics.
             tokio::time::sleep(NODE_DOWNTIME).await;
             pool.restart(node).await?;
         }
@@ -164,7 +167,7 @@ async fn assert_counted_once(rounds: Range<usize>, krakend: Option<&Path>) -> Re
     for index in 0..NODES {
         assert_totals_match(pool.id(index), &lock_log(&logs, index), &statistics)?;
     }
-    // The fleet's windows and the nodes' tell the same.
+    // The fleet's totals equal the sum of the nodes' totals.
     let endpoints = statistics["endpoints"].as_array().context("endpoints")?;
     let endpoint_total: u64 = endpoints
         .iter()
@@ -179,7 +182,7 @@ async fn assert_counted_once(rounds: Range<usize>, krakend: Option<&Path>) -> Re
     Ok(())
 }
 
-/// Requests of the last minutes by step of ten seconds, and from when on they are complete.
+/// Returns the time from which the data is complete, and the request counts of the last ten minutes in ten-second buckets.
 async fn ten_second_buckets(
     group: &ManagerGroup,
     manager: usize,
@@ -198,7 +201,8 @@ async fn ten_second_buckets(
     Ok((from.to_owned(), points.iter().filter_map(step).collect()))
 }
 
-/// Whole fleets are in every manager's state, nodes and endpoints in the leader's memory: whoever is asked, both tell the same.
+/// Fleet totals are in every manager's state, while node and endpoint counts are only in the leader's memory. Both must agree,
+/// whichever manager is queried.
 async fn assert_buckets_add_up(
     group: &ManagerGroup,
     manager: usize,
@@ -230,7 +234,7 @@ async fn assert_buckets_add_up(
     Ok(())
 }
 
-/// The node's own figures have KrakenD's memory and processor time, and how long its answers took.
+/// Checks that the node's metrics include KrakenD's memory, CPU time and response latencies.
 fn assert_krakend_metrics(metrics: &str, responses: f64) -> Result<()> {
     let value = |name: &str| {
         let line = metrics.lines().find_map(|line| line.strip_prefix(name));
@@ -250,7 +254,7 @@ fn assert_krakend_metrics(metrics: &str, responses: f64) -> Result<()> {
     Ok(())
 }
 
-/// Every node has a session, has sampled after the traffic's end, and nothing waits in its spool.
+/// Waits until every node has a session, has reported a sample taken after the traffic ended, and has an empty spool.
 async fn wait_until_reported(group: &ManagerGroup, pool: &NodePool) -> Result<()> {
     let end = now_ms();
     pool.wait_until_joined(Duration::from_secs(120)).await?;

@@ -1,4 +1,4 @@
-//! Three minutes of clients that read, write and watch under every usual fault.
+//! Runs clients that read, write and watch for three minutes under all default faults.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A manager whose disk others have filled, and its node.
+//! Tests a manager whose disk has been filled by other processes, and the effect on its node.
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::{
@@ -13,11 +13,11 @@ use crate::group::{ManagerGroup, TIMEOUT, assert_problem};
 use crate::pool::NodePool;
 
 const MIB: u64 = 1024 * 1024;
-/// Of a file system of 256 MiB a manager keeps 13 as its reserve.
+/// On a file system of 256 MiB, a manager reserves 13 MiB.
 const MOUNT_OPTIONS: &str = "size=256m";
 const FREE_BYTES_WHEN_FULL: u64 = 8 * MIB;
 
-/// A small file system in the place of a manager's data directory.
+/// A small tmpfs mounted on a manager's data directory.
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
@@ -58,7 +58,7 @@ impl Drop for SmallDisk {
     }
 }
 
-/// Waits until as many samples wait on the node as `good` wants.
+/// Waits until the number of unsent samples on the node satisfies `predicate`.
 async fn wait_for_spooled_samples(pool: &NodePool, predicate: impl Fn(u64) -> bool) -> Result<()> {
     until("the samples that wait", TIMEOUT, || async {
         let status = pool.status(0).await?;
@@ -85,7 +85,7 @@ async fn wait_for_disk_alarm(group: &ManagerGroup, low: bool) -> Result<()> {
     .await
 }
 
-/// How often the node has begun a session.
+/// Counts the sessions that the node has opened, according to its log.
 fn session_count(pool: &NodePool) -> Result<usize> {
     let log = pool.data_dir(0).with_file_name("log");
     let text = std::fs::read_to_string(log)?;
@@ -118,7 +118,7 @@ async fn on_a_nearly_full_disk_a_node_registers_keeps_its_session_and_loses_no_s
     let token = json!({ "name": "one", "role": "viewer" });
     let write = || HttpRequest::json("POST", "/v1/tokens", &token);
     assert_problem(&group.request(0, write()).await?, 503, "read-only")?;
-    // A session that begins now, and lasts.
+    // A session opened while the disk is full must stay open.
     pool.restart(0).await?;
     pool.wait_until_joined(TIMEOUT).await?;
     let before = session_count(&pool)?;
@@ -139,7 +139,7 @@ async fn on_a_nearly_full_disk_a_node_registers_keeps_its_session_and_loses_no_s
     Ok(())
 }
 
-/// Whose disk is nearly full, as a manager tells it, and whether too many are.
+/// Returns the managers that the manager at `index` reports as low on disk space, and whether it reports them as a majority.
 async fn disk_alarms(group: &ManagerGroup, index: usize) -> Result<(Vec<String>, bool)> {
     let status = group.status(index).await?;
     let alarms = status["alarms"].as_array().context("alarms")?;
@@ -157,7 +157,7 @@ async fn every_manager_tells_whose_disks_are_nearly_full() -> Result<()> {
         group.kill(index).await?;
         let settings = group.managers[index].settings_path();
         let mut settings = std::fs::OpenOptions::new().append(true).open(settings)?;
-        // More than any disk has.
+        // This reserve is larger than any disk, so the disk counts as nearly full.
         writeln!(settings, "disk_reserve_bytes: 1000000000000000")?;
         group.restart(index)?;
         low.push(group.managers[index].name.clone());

@@ -1,4 +1,4 @@
-//! `krakend-node compare`: a real KrakenD serves, and the embedded gateway is asked the same.
+//! Tests `krakend-node compare`, which replays the requests that a real KrakenD serves against the embedded gateway.
 
 use anyhow::{Result, ensure};
 use jepsen_like_tests::backend::SampleBackend;
@@ -69,7 +69,8 @@ async fn answers_of_both_gateways_are_compared_by_endpoint_while_krakend_serves(
     let comparing = tokio::spawn(async move { compare.output().await });
     while !comparing.is_finished() {
         get("/users/7").await?;
-        // KrakenD hands it to the backend, the embedded gateway lets nothing out of its place.
+        // The gateways differ here: KrakenD forwards this path to the backend, while the embedded gateway rejects the path
+        // traversal.
         get("/people/%2E%2E").await?;
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }

@@ -1,5 +1,5 @@
-//! Real nodes behind a real HAProxy with the configuration that is shipped: no request fails when a node is drained or
-//! killed, every node gets its share, and one that joins gets traffic without an edit.
+//! Tests real nodes behind a real HAProxy with the shipped configuration. No request fails when a node is drained or killed,
+//! every node gets its share, and a new node gets traffic without a configuration change.
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::backend::SampleBackend;
@@ -23,7 +23,7 @@ use crate::pool::NodePool;
 const CONFIGURATION: &str = include_str!("../../../deploy/haproxy/haproxy.cfg");
 const WORKERS: usize = 4;
 
-/// One on the PATH, or Debian's package as `cargo xtask setup` unpacks it.
+/// Finds HAProxy on the `PATH`, or where `cargo xtask setup` unpacks Debian's package.
 fn find_haproxy() -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let on_path = std::env::split_paths(&path).map(|dir| dir.join("haproxy"));
@@ -35,7 +35,7 @@ fn find_haproxy() -> Option<PathBuf> {
     on_path.chain([unpacked]).find(|path| path.is_file())
 }
 
-/// Says what was not tried, also to the file that `cargo xtask test` sums up from. With `CI=true` it is a failure.
+/// Reports a skipped test on standard error and in the file that `cargo xtask test` summarises. Fails the test if `CI=true`.
 fn skip(reason: &str) {
     use std::io::Write;
     assert!(
@@ -62,7 +62,7 @@ struct HaproxyProcess {
 }
 
 impl HaproxyProcess {
-    /// The shipped configuration with this test's addresses.
+    /// Starts HAProxy with the shipped configuration, adapted to this test's addresses.
     async fn start(binary: &Path, dir: &Path, dns: &[SocketAddr], agent_port: u16) -> Result<Self> {
         let address = loopback(ports::reserve_many(1)?[0]);
         let socket = dir.join("haproxy.sock");
@@ -81,7 +81,7 @@ impl HaproxyProcess {
         }
         replace("bind :80", &format!("bind {address}"))?;
         replace("agent-port 8090", &format!("agent-port {agent_port}"))?;
-        // Debian's unit raises the limit of open files; a test may not.
+        // Debian's unit raises the open file limit, which a test may not be allowed to do.
         replace("maxconn 20000", "maxconn 2000")?;
         let stats = format!(
             "global\n    stats socket {} mode 600 level admin\n",
@@ -90,7 +90,7 @@ impl HaproxyProcess {
         replace("global\n", &stats)?;
         let file = dir.join("haproxy.cfg");
         std::fs::write(&file, text)?;
-        // Libraries that were unpacked with it.
+        // Use the shared libraries that were unpacked together with HAProxy.
         let root = binary.ancestors().nth(3).unwrap_or(Path::new("/"));
         let libraries = ["x86_64-linux-gnu", "aarch64-linux-gnu"]
             .map(|it| root.join("usr/lib").join(it).display().to_string())
@@ -108,7 +108,7 @@ impl HaproxyProcess {
         })
     }
 
-    /// By address of the node: what HAProxy calls its state, and how many requests it got.
+    /// Maps each node's address to its HAProxy status and its request count.
     async fn nodes(&self) -> Result<BTreeMap<String, (String, u64)>> {
         let mut socket = UnixStream::connect(&self.socket).await?;
         socket.write_all(b"show stat -1 4 -1\n").await?;
@@ -125,7 +125,7 @@ impl HaproxyProcess {
         for line in lines {
             let cells: Vec<_> = line.split(',').collect();
             let cell = |index: usize| cells.get(index).copied().unwrap_or_default();
-            // Free places of the template have no address.
+            // Unused slots of the server template have no address.
             if !cell(address).is_empty() && !cell(status).starts_with("MAINT") {
                 let requests = cell(requests).parse().unwrap_or(0);
                 nodes.insert(
@@ -149,7 +149,7 @@ impl HaproxyProcess {
         .await
     }
 
-    /// So many requests by each worker, and how many each node got of them.
+    /// Sends `per_worker` requests from each worker, and returns how many of them each node received.
     async fn measure_shares(&self, per_worker: usize) -> Result<BTreeMap<String, u64>> {
         let before = self.nodes().await?;
         let mut workers = tokio::task::JoinSet::new();
@@ -173,7 +173,8 @@ impl HaproxyProcess {
         Ok(shares.filter(|(_, share)| *share > 0).collect())
     }
 
-    /// Every node gets its share, at the latest some seconds after it came back: its first checks may still be under way.
+    /// Waits until the traffic is evenly spread over `count` nodes. This can take a few seconds, because a returning node's first
+    /// health checks may still be running.
     async fn wait_for_even_shares(&self, per_worker: usize, count: usize) -> Result<()> {
         until("every node gets its share", TIMEOUT, || async {
             let shares = self.measure_shares(per_worker).await?;
@@ -185,7 +186,7 @@ impl HaproxyProcess {
         .await
     }
 
-    /// Requests all the time until told to end; how many there were. The first failure ends it.
+    /// Starts workers that send requests until `stop` is set. Each returns its request count or its first failure.
     fn start_traffic(&self, stop: &Arc<AtomicBool>) -> tokio::task::JoinSet<Result<u64>> {
         let mut workers = tokio::task::JoinSet::new();
         for _ in 0..WORKERS {
@@ -195,7 +196,7 @@ impl HaproxyProcess {
                 while !stop.load(Ordering::SeqCst) {
                     send_request(address).await?;
                     count += 1;
-                    // Bounded: what is tested is who answers, not how fast.
+                    // Limit the rate, because this tests routing and not throughput.
                     tokio::time::sleep(Duration::from_millis(5)).await;
                 }
                 Ok(count)
@@ -257,7 +258,7 @@ async fn behind_haproxy_no_request_fails_and_every_node_gets_its_share() -> Resu
         ManagerGroup::start_with_each_settings(3, |index| format!("listen_dns: {}\n", dns[index]))
             .await?;
     let backend = SampleBackend::start(ports::reserve_many(1)?[0]).await?;
-    // Agents have one port on all nodes, as on machines of their own: each node has a loopback address of its own.
+    // The agent check uses the same port on all nodes, as on separate machines, so each node needs its own loopback address.
     let agent_port = ports::reserve_many(1)?[0];
     let host = |index: usize| Ipv4Addr::new(127, 0, 7, 1 + index as u8);
     let settings = |index: usize| {
@@ -276,7 +277,7 @@ async fn behind_haproxy_no_request_fails_and_every_node_gets_its_share() -> Resu
     balancer.wait_for_nodes_up(3).await?;
     balancer.wait_for_even_shares(150, 3).await?;
 
-    // Drained: nothing new goes there, and nothing fails.
+    // A drained node gets no new requests, and no request fails.
     let stop = Arc::new(AtomicBool::new(false));
     let traffic = balancer.start_traffic(&stop);
     let drain = |action: &str| {
@@ -296,7 +297,7 @@ async fn behind_haproxy_no_request_fails_and_every_node_gets_its_share() -> Resu
     balancer.wait_for_nodes_up(3).await?;
     balancer.wait_for_even_shares(150, 3).await?;
 
-    // Killed: the requests that it had are sent to others.
+    // When a node is killed, its requests are retried on the other nodes.
     let stop = Arc::new(AtomicBool::new(false));
     let traffic = balancer.start_traffic(&stop);
     pool.kill(1).await?;
@@ -307,14 +308,15 @@ async fn behind_haproxy_no_request_fails_and_every_node_gets_its_share() -> Resu
     );
     balancer.wait_for_even_shares(100, 2).await?;
 
-    // Joined: nobody edits anything. The free licence has three seats, so the dead one's must be given back first.
+    // A new node gets traffic without a configuration change. The free licence has three seats, so the dead node's seat must be
+    // released first.
     let request = HttpRequest::json("DELETE", format!("/v1/nodes/{}", pool.id(1)), &json!({}));
     group.request(0, request).await?.ok()?;
     pool.join(3).await?;
     balancer.wait_for_nodes_up(3).await?;
     balancer.wait_for_even_shares(150, 3).await?;
 
-    // Without any manager the balancer goes on with what it knows.
+    // With all managers down, HAProxy keeps using the last known nodes.
     let mut group = group;
     for index in 0..3 {
         group.kill(index).await?;

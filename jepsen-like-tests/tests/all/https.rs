@@ -1,4 +1,4 @@
-//! HTTPS on the port of web interface and API, asked by the real command line.
+//! Tests HTTPS on the port of the dashboard and API, using the real CLI as the client.
 
 use std::{io::Write, process::Stdio, time::Duration};
 
@@ -27,7 +27,7 @@ async fn cli_status(server: &str, ca: &std::path::Path, token: &std::path::Path)
     Ok(text)
 }
 
-/// Starts one manager by itself: the group's helper speaks plain HTTP.
+/// Starts a single manager directly, because `ManagerGroup` sends its requests over plain HTTP.
 async fn start_https_manager(settings: &str) -> Result<(tempfile::TempDir, ManagerProcess)> {
     let dir = tempfile::tempdir()?;
     let secret = dir.path().join("group-secret");
@@ -80,7 +80,7 @@ async fn https_works_with_a_generated_certificate_and_with_a_replaceable_custom_
     assert_eq!(plain.status.as_u16(), 400);
     ensure!(plain.excerpt().contains("https://"), "{}", plain.excerpt());
 
-    // Another group's authority is not believed.
+    // The certificate does not verify against another group's CA.
     let (other, second) = start_https_manager("https: auto\n").await?;
     let other_ca = second.data_dir().join("https-ca.pem");
     let server = format!("https://127.0.0.1:{}", manager.http.port());
@@ -89,7 +89,7 @@ async fn https_works_with_a_generated_certificate_and_with_a_replaceable_custom_
         .expect_err("refused");
     ensure!(format!("{rejected:#}").contains("TLS"), "{rejected:#}");
 
-    // Certificates that the programs made serve as the operator's own, and are exchanged while it runs.
+    // Certificates from `openssl` stand in for the operator's own, and are replaced while the manager runs.
     let pair = tls_files(dir.path(), "one").await?;
     let next = tls_files(dir.path(), "two").await?;
     let Some(((cert, key, first_ca), (next_cert, next_key, next_ca))) = pair.zip(next) else {
@@ -130,7 +130,7 @@ async fn https_works_with_a_generated_certificate_and_with_a_replaceable_custom_
     Ok(())
 }
 
-/// Connects as Python 3.13 does by itself, and says who signed.
+/// Connects with strict X.509 verification, the default of Python 3.13, and prints the issuer's name.
 const STRICT_CLIENT_SCRIPT: &str = r#"
 import socket, ssl, sys
 context = ssl.create_default_context(cafile=sys.argv[1])
@@ -140,7 +140,7 @@ with socket.create_connection(("127.0.0.1", int(sys.argv[2])), timeout=20) as pl
         print(dict(part[0] for part in secure.getpeercert()["issuer"])["commonName"])
 "#;
 
-/// `None` where there is no Python.
+/// Connects with the strict Python client and returns the certificate's issuer, or `None` if Python is not installed.
 async fn verify_strictly(ca: &std::path::Path, manager: &ManagerProcess) -> Result<Option<String>> {
     let port = manager.http.port().to_string();
     let mut command = Command::new("python3");
@@ -179,7 +179,8 @@ async fn strict_clients_trust_a_generated_certificate_also_with_two_cas_in_one_f
     Ok(())
 }
 
-/// A self-signed certificate for 127.0.0.1: certificate, key, and what to trust.
+/// Generates a self-signed certificate for 127.0.0.1. Returns the paths of the certificate, key and CA file, or `None` without
+/// `openssl`.
 async fn tls_files(
     dir: &std::path::Path,
     name: &str,

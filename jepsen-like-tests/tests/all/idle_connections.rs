@@ -1,4 +1,4 @@
-//! Connections that say nothing keep nobody out, however many there are.
+//! Tests that connections that send nothing cannot lock out other clients, however many there are.
 
 use std::{
     net::{SocketAddr, TcpStream},
@@ -12,11 +12,11 @@ use crate::pool::NodePool;
 use anyhow::{Result, ensure};
 use jepsen_like_tests::http::HttpRequest;
 
-/// Files that a manager may open.
+/// The manager's hard limit on open file descriptors.
 const MAX_OPEN_FILES: usize = 400;
-/// On each port; all of them together are more than the files that the test may open by half.
+/// Across the three ports, this adds up to more than twice `MAX_OPEN_FILES`.
 const IDLE_CONNECTIONS_PER_PORT: usize = 300;
-/// An answer that waits for silent ones to end takes longer.
+/// A response that had to wait for idle connections to time out would take longer than this.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn with_low_file_limit(home: &Path, binary: &Path) -> Result<PathBuf> {

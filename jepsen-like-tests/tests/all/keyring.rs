@@ -1,4 +1,4 @@
-//! The gossip key is exchanged under traffic, with the operator's command line; a node that was away comes back.
+//! Rotates the gossip key under traffic with the CLI, and tests that a node that missed the rotation can rejoin.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use tokio::process::Command;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// What `keyring ARGUMENTS` printed; its error text where it was refused.
+/// Runs `keyring ARGUMENTS`. Returns its standard output on success and its standard error on failure.
 async fn keyring(cluster: &ScenarioCluster, arguments: &[&str]) -> Result<Result<String, String>> {
     let leader = cluster.wait_for_leader(None, TIMEOUT).await?;
     let server = format!("http://{}", cluster.managers[leader].http);
@@ -40,8 +40,8 @@ async fn keyring_ok(cluster: &ScenarioCluster, arguments: &[&str]) -> Result<Str
     result.map_err(|error| anyhow::anyhow!("keyring {arguments:?}: {error}"))
 }
 
-/// Waits until the leader's own gossip says that so many nodes and the other two managers are alive. Whoever has
-/// another key is not.
+/// Waits until the leader's gossip lists `nodes` nodes and the other two managers as alive. A member with a different key does
+/// not count as alive.
 async fn wait_for_gossip_nodes(cluster: &ScenarioCluster, nodes: usize) -> Result<()> {
     let expected = format!("gossip_members_alive {}", nodes + 2);
     until(&expected, TIMEOUT, || async {
@@ -86,7 +86,7 @@ async fn keys_are_exchanged_under_traffic_and_a_node_that_was_away_comes_back() 
     let failed = cluster.ledger.failed_requests();
     ensure!(status(&cluster).await?["in_use"] == "initial");
 
-    // One node is away for the whole exchange; the keys before and after have none in common.
+    // One node is down for the whole rotation, so its keyring shares no key with the final one.
     cluster.nodes[2].process()?.kill().await?;
     cluster
         .wait_for_node_state(2, "unreachable", TIMEOUT)
@@ -99,7 +99,7 @@ async fn keys_are_exchanged_under_traffic_and_a_node_that_was_away_comes_back() 
     ensure!(early.is_err_and(|text| text.contains("in use")));
     keyring_ok(&cluster, &["use", &key]).await?;
 
-    // The leader ends in the middle.
+    // Kill the leader in the middle of the rotation.
     let leader = cluster.wait_for_leader(None, TIMEOUT).await?;
     let killed = cluster.managers[leader].name.clone();
     cluster.managers[leader].kill().await?;

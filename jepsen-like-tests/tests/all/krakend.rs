@@ -1,4 +1,4 @@
-//! The scenario with a real KrakenD behind the nodes' front door.
+//! Runs the end-to-end scenario with a real KrakenD behind each node's front proxy.
 
 use jepsen_like_tests::GatewayKind;
 use jepsen_like_tests::options::find_krakend;

@@ -1,4 +1,4 @@
-//! What operators do with single nodes, where a real KrakenD serves behind the node's front door.
+//! Tests operator actions on a single node that runs a real KrakenD behind its front proxy.
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::backend::SampleBackend;
@@ -16,7 +16,7 @@ use crate::operator::{cli, cli_stdout};
 use crate::pool::NodePool;
 use crate::{common, group};
 
-/// The file from which the newest KrakenD of a node was started.
+/// Returns the configuration file of the KrakenD process that the first node started last.
 fn gateway_file(pool: &NodePool) -> Result<PathBuf> {
     let mut dirs = vec![pool.data_dir(0)];
     let mut found = Vec::new();
@@ -85,7 +85,7 @@ async fn version(group: &ManagerGroup, number: u64) -> Result<Value> {
     group.request(0, HttpRequest::get(path)).await?.ok()?.json()
 }
 
-/// Requests without a pause, none of which may fail; how many there were.
+/// Sends requests back to back until `stop` is set, and returns their number. Any failed request is an error.
 fn start_traffic(pool: &NodePool, stop: Arc<AtomicBool>) -> tokio::task::JoinHandle<Result<u64>> {
     let public = pool.public(0);
     tokio::spawn(async move {
@@ -126,7 +126,7 @@ async fn a_real_krakend_is_drained_restarted_read_and_its_edited_file_adopted() 
         .json()?;
     ensure!(node["nodes"][0]["gateway"] == "krakend", "{node}");
 
-    // Drained: balancers are told, requests that come are served.
+    // A drained node fails the load balancers' health check, but still serves requests.
     cli_stdout(&group, &["nodes", "drain", "node-1"])?;
     wait_for_health(&pool, 503).await?;
     wait_until_serving(&pool).await?;
@@ -134,7 +134,7 @@ async fn a_real_krakend_is_drained_restarted_read_and_its_edited_file_adopted() 
     cli_stdout(&group, &["nodes", "undrain", "node-1"])?;
     wait_for_health(&pool, 200).await?;
 
-    // Restarted under traffic: another process from another file, and no request is lost.
+    // A restart under traffic starts a new process from a new file and loses no request.
     let before = gateway_file(&pool)?;
     let stop = Arc::new(AtomicBool::new(false));
     let running = start_traffic(&pool, stop.clone());
@@ -146,7 +146,7 @@ async fn a_real_krakend_is_drained_restarted_read_and_its_edited_file_adopted() 
     ensure!(gateway_file(&pool)? != before, "the same process runs on");
     wait_for_event(&group, "gateway_restarted").await?;
 
-    // The newest lines of the node and of KrakenD itself.
+    // The log has the newest lines of both the node and KrakenD.
     let path = format!("/v1/nodes/{}/log?lines=200", pool.id(0));
     let log = group
         .request(0, HttpRequest::get(path))
@@ -164,7 +164,7 @@ async fn a_real_krakend_is_drained_restarted_read_and_its_edited_file_adopted() 
         "not a line of each of the three processes in\n{output}"
     );
 
-    // What it served is counted, bytes as well, and calls to its backend over time.
+    // The statistics count the node's requests and bytes, and its backend calls over time.
     until("the statistics have its endpoint", TIMEOUT, || async {
         let output = cli_stdout(&group, &["stats", "--node", "node-1", "--order", "bytes"])?;
         let row = output.lines().find(|line| line.contains("/users/{id}"));
@@ -183,7 +183,7 @@ async fn a_real_krakend_is_drained_restarted_read_and_its_edited_file_adopted() 
         "no minute with calls, and time-outs that KrakenD does not tell:\n{output}"
     );
 
-    // The stream tells the figures of the fleet that is asked for.
+    // The event stream carries the statistics of the requested fleet only.
     cli_stdout(&group, &["fleets", "create", "other"])?;
     let default_fleet = group::live_statistics(&group, 0, "default").await?;
     let rate = &default_fleet["statistics"]["now_requests_per_s"];
@@ -194,7 +194,7 @@ async fn a_real_krakend_is_drained_restarted_read_and_its_edited_file_adopted() 
         "{other}"
     );
 
-    // A file that was edited by hand becomes the next version, without what the node writes into it.
+    // A file that was edited by hand becomes the next version, without the settings that the node injected.
     let unchanged = cli(&group, &["config", "adopt", "node-1"])?;
     let stderr = String::from_utf8_lossy(&unchanged.stderr).into_owned();
     ensure!(stderr.contains("nothing differs"), "{stderr}");

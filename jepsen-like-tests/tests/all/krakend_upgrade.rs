@@ -90,7 +90,7 @@ fn document(fleet: &TestFleet, version: u8, proxy: &Value) -> Value {
     document
 }
 
-/// The node serves with this release, says so, and calls its backends in sequence.
+/// Checks that the node reports this release, serves with it, and calls its backends in sequence.
 async fn assert_runs_release(fleet: &TestFleet, node: usize, release: &str) -> Result<()> {
     until("`nodes` shows the release", TIMEOUT, || async {
         let table = fleet.run(&format!("nodes -q node-{}", node + 1), 0).await?;
@@ -173,7 +173,7 @@ async fn a_fleet_moves_to_krakend_3_and_back_without_a_failed_request_or_an_open
             assert_runs_release(&fleet, node, release).await?;
             clients.wait_for_responses(100).await?;
             if (release, node) == (NEW_RELEASE, 0) {
-                // One version of syntax 4 serves the mixed fleet, and later the old release again.
+                // A single version in syntax 4 must work on the mixed fleet, and later on the old release again.
                 let document = document(&fleet, 4, &json!({"strategy": "sequential"}));
                 fleet.publish(&document, "--wait", 0).await?;
                 assert_runs_release(&fleet, 0, NEW_RELEASE).await?;
@@ -235,7 +235,7 @@ async fn a_crash_onto_a_replaced_binary_recovers_and_checks_ask_both_releases() 
     indexed["endpoints"][1]["extra_config"]["auth/validator"]["scopes_key"] = "grants.0".into();
     let mut plugin = fleet.document("only for KrakenD 2");
     plugin["endpoints"][0]["extra_config"] = json!({"plugin/req-resp-modifier": {}});
-    // Asking one node by chance would pass these several times.
+    // Repeat, because a check on one randomly chosen node would sometimes accept these documents.
     for _ in 0..5 {
         let output = fleet.publish(&indexed, "", 1).await?;
         ensure!(output.contains("KrakenD 2 cannot follow"), "{output}");

@@ -1,4 +1,4 @@
-//! What was made a moment ago is known to every manager that is asked, however far behind it is.
+//! Tests that every manager accepts a newly created token, however far its replication lags.
 
 use crate::group::{ManagerGroup, TIMEOUT, assert_problem};
 use anyhow::{Context, Result, ensure};
@@ -13,7 +13,7 @@ use tokio::{
     net::TcpStream,
 };
 
-/// Stands still until it is dropped.
+/// A manager process that is stopped with SIGSTOP until this value is dropped.
 struct PausedProcess(Pid);
 
 impl PausedProcess {
@@ -31,7 +31,7 @@ impl Drop for PausedProcess {
     }
 }
 
-/// One that stood still meanwhile has the request before it has the token.
+/// A manager that was paused during the write receives the request before it has replicated the token.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_that_was_just_made_is_good_at_a_manager_that_is_behind() -> Result<()> {
     let group = ManagerGroup::start(3).await?;
@@ -43,7 +43,7 @@ async fn a_token_that_was_just_made_is_good_at_a_manager_that_is_behind() -> Res
         let created = group.request(leader, HttpRequest::json("POST", "/v1/tokens", &body));
         let created = created.await?.ok()?.json()?;
         let token = created["token"].as_str().context("a token")?;
-        // The kernel takes connection and request while nobody is there.
+        // The kernel accepts the connection and buffers the request while the process is paused.
         let mut stream = TcpStream::connect(group.http(behind)).await?;
         let request = format!(
             "GET /v1/session HTTP/1.1\r\nhost: h\r\nconnection: close\r\nauthorization: Bearer {token}\r\n\r\n"

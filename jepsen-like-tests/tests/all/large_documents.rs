@@ -81,7 +81,7 @@ async fn a_document_of_several_mebibytes_reaches_every_manager_and_the_node() ->
     assert_eq!(stale.status.as_u16(), 409, "{}", stale.excerpt());
     cluster.wait_until_all_serve(1, TIMEOUT).await?;
 
-    // It is on the disks of the others, too.
+    // The document survives the leader, because the other managers have stored it too.
     cluster.managers[leader].kill().await?;
     let killed = cluster.managers[leader].name.clone();
     cluster.wait_for_leader(Some(&killed), TIMEOUT).await?;
@@ -95,7 +95,7 @@ async fn a_document_of_several_mebibytes_reaches_every_manager_and_the_node() ->
     assert_no_upload_remains(&cluster, follower).await
 }
 
-/// A backup has versions and no pieces of them.
+/// Checks that a backup contains the versions and no leftover upload chunks.
 async fn assert_no_upload_remains(cluster: &ScenarioCluster, index: usize) -> Result<()> {
     let request = HttpRequest::get("/v1/snapshot")
         .header("authorization", format!("Bearer {}", cluster.api.token()));

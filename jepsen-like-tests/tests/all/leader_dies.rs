@@ -1,5 +1,5 @@
-//! A leader whose process is killed is succeeded at once, every time. The managers wait as long as several sites need
-//! (`timers: wan`), so an election by timeout could not be mistaken for it.
+//! Tests that a killed leader is replaced immediately, every time. The managers use the long multi-site timeouts (`timers: wan`),
+//! so that an election after a timeout cannot be mistaken for a fast takeover.
 
 use anyhow::{Result, ensure};
 use jepsen_like_tests::http::HttpRequest;

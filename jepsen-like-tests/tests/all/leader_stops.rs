@@ -1,4 +1,4 @@
-//! A leader that is told to stop hands over first, so that who writes meanwhile hardly notices.
+//! Tests that a leader transfers leadership before a graceful shutdown, so that concurrent writers are barely affected.
 
 use anyhow::{Context, Result, bail, ensure};
 use jepsen_like_tests::{
@@ -13,17 +13,17 @@ use std::time::{Duration, Instant};
 
 use crate::group::{ManagerGroup, TIMEOUT};
 
-/// A write that fails is mended by trying again for so long.
+/// A failed write must succeed within this time when it is retried.
 const MAX_WRITE_OUTAGE: Duration = Duration::from_secs(1);
-/// Virtual machines stand still for as long now and then. They do not do so most times that a leader stops.
+/// Virtual machines occasionally stall for longer than `MAX_WRITE_OUTAGE`, so only most attempts have to pass.
 const ATTEMPTS: usize = 3;
 const REQUIRED_PASSES: usize = 2;
 const WRITERS: usize = 4;
-/// Writes before the signal, and after the end of who led.
+/// The number of writes to wait for before the signal, and again after the leader has exited.
 const WRITES: usize = 40;
 const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Clients that write, each through another manager than the one before.
+/// Clients that send their writes to the managers in round-robin order.
 #[derive(Clone)]
 struct RetryingWriters {
     managers: Vec<SocketAddr>,
@@ -42,7 +42,7 @@ impl RetryingWriters {
         }
     }
 
-    /// Writes until it is told to stop; for how long a write was in vain at most.
+    /// Writes until `stop` is set. Returns the longest time for which a write kept failing.
     async fn write(self, name: String) -> Result<Duration> {
         let mut longest = Duration::ZERO;
         for number in 0.. {
@@ -59,7 +59,7 @@ impl RetryingWriters {
         Ok(longest)
     }
 
-    /// From its first failure until it is taken; nothing when the first try is.
+    /// Retries a write until it succeeds. Returns the time since its first failure, or zero if the first attempt succeeded.
     async fn write_with_retries(&self, first: usize, name: String) -> Result<Duration> {
         let body = json!({ "name": name, "role": "viewer" });
         let request = HttpRequest::json("POST", "/v1/tokens", &body)
@@ -92,7 +92,7 @@ impl RetryingWriters {
     }
 }
 
-/// Stops the leader under writes; for how long one of them was in vain at most.
+/// Stops the leader under write load. Returns the longest time for which a write kept failing.
 async fn stop_leader(group: &mut ManagerGroup, leader: usize, attempt: usize) -> Result<Duration> {
     let writers = RetryingWriters::new(group);
     let writing: Vec<_> = (0..WRITERS)
@@ -137,7 +137,7 @@ async fn a_write_that_fails_while_the_leader_stops_is_taken_within_a_second() ->
 async fn the_death_and_the_return_of_a_leader_are_one_event_each() -> Result<()> {
     let mut group = ManagerGroup::start(3).await?;
     let dead = group.wait_until_converged().await?;
-    // Until a new group has raised its level, it has no such events.
+    // A new group records these events only once it has raised its feature level.
     until("the newest level", TIMEOUT, || async {
         let level = group
             .request(dead, HttpRequest::get("/v1/feature-level"))

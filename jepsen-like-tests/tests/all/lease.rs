@@ -1,4 +1,4 @@
-//! Real nodes and managers: what a lease and its end mean for them. The only thing scaled is the duration.
+//! Tests leases and their expiry with real nodes and managers. Only the lease duration is scaled down.
 
 use std::time::{Duration, Instant};
 
@@ -11,11 +11,11 @@ use crate::group::{ManagerGroup, TIMEOUT};
 use crate::pool::NodePool;
 use crate::{common, pool};
 
-/// Long enough that a busy machine renews it in time, short enough to wait for its end.
+/// Long enough for a busy machine to renew the lease in time, and short enough to wait for its expiry.
 const LEASE_S: u64 = 15;
 
-/// The group has lost every manager; the nodes go on as a cluster, then each degrades and leaves, and when managers are
-/// back all join by themselves. Requests are served throughout.
+/// When all managers are down, the nodes first remain a cluster. Then each degrades to the free version and leaves. When the
+/// managers return, all nodes rejoin by themselves. Requests are served throughout.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_without_managers_stay_a_cluster_then_degrade_and_come_back_by_themselves()
 -> Result<()> {
@@ -27,7 +27,7 @@ async fn nodes_without_managers_stay_a_cluster_then_degrade_and_come_back_by_the
     for index in 0..3 {
         group.kill(index).await?;
     }
-    // They recognise each other without any manager.
+    // The nodes still see each other in gossip without any manager.
     let table = pool.members_table(0).await?;
     ensure!(table.matches(" node ").count() == 3, "{table}");
     ensure!(table.matches("(this node)").count() == 1, "{table}");
@@ -65,7 +65,7 @@ async fn nodes_without_managers_stay_a_cluster_then_degrade_and_come_back_by_the
     let output = pool.status_table(1).await?;
     ensure!(output.contains("free: the lease has ended"), "{output}");
     ensure!(output.contains("Serves      v1"), "{output}");
-    // A restart of the node does not change that.
+    // A restarted node stays in the free version and keeps serving.
     pool.restart(2).await?;
     pool.wait_for_mode("free", TIMEOUT).await?;
     pool.assert_serving(2).await?;
@@ -102,7 +102,8 @@ async fn nodes_without_managers_stay_a_cluster_then_degrade_and_come_back_by_the
     .await
 }
 
-/// Two leases long all are members. Where this whole machine stood still for half a lease, nobody could renew: it begins anew.
+/// Checks that all nodes stay in the cluster for two lease durations. Starts over if the whole machine stalled for half a lease,
+/// because no node could renew then.
 async fn assert_leases_are_renewed(pool: &NodePool) -> Result<()> {
     let mut start = Instant::now();
     let mut last = start;
@@ -125,7 +126,7 @@ async fn assert_leases_are_renewed(pool: &NodePool) -> Result<()> {
     Ok(())
 }
 
-/// A node that is killed, and whose machine's clock is set, charges what has passed and not less.
+/// A node counts at least the real elapsed time against its lease, even if it is killed and its clock is set back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crash_and_a_clock_set_back_do_not_extend_a_lease() -> Result<()> {
     let Some(library) = pool::faketime_library() else {
@@ -143,7 +144,7 @@ async fn a_crash_and_a_clock_set_back_do_not_extend_a_lease() -> Result<()> {
     pool.wait_for_mode("free", Duration::from_secs(LEASE_S) + TIMEOUT)
         .await?;
     pool.wait_for_log(0, "clock was set back by").await?;
-    // Ahead by a year while it runs: told, and nothing else.
+    // A running node reports a clock jump of a year forward, but keeps its lease.
     group.restart(0)?;
     pool.wait_for_mode("cluster", TIMEOUT).await?;
     pool.set_clock(0, "+365d")?;
@@ -157,8 +158,8 @@ async fn a_crash_and_a_clock_set_back_do_not_extend_a_lease() -> Result<()> {
     Ok(())
 }
 
-/// `krakend-node leave` frees the seat at once; a clean stop without a manager ends in time, is told in gossip, and written by
-/// the next leader.
+/// `krakend-node leave` frees the seat immediately. A graceful shutdown without a manager finishes in bounded time, is announced
+/// in gossip, and is committed by the next leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leaving_frees_the_seat_and_a_stop_without_managers_is_bounded() -> Result<()> {
     let mut group = ManagerGroup::start(1).await?;
@@ -201,7 +202,7 @@ async fn leaving_frees_the_seat_and_a_stop_without_managers_is_bounded() -> Resu
         })
     })
     .await?;
-    // A manager that did not run then hears of it from the node that did.
+    // The manager, which was down at the time, learns of the departure from the remaining node.
     group.restart(0)?;
     until("the next leader writes it", TIMEOUT, || async {
         let request = HttpRequest::get("/v1/nodes?consistency=stale");
@@ -216,7 +217,7 @@ async fn leaving_frees_the_seat_and_a_stop_without_managers_is_bounded() -> Resu
     .await
 }
 
-/// `krakend-node leave` while no manager runs.
+/// Runs `krakend-node leave` while all managers are down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leave_without_a_leader_frees_the_seat_once_a_leader_is_elected() -> Result<()> {
     let mut group = ManagerGroup::start(1).await?;
@@ -227,7 +228,7 @@ async fn a_leave_without_a_leader_frees_the_seat_once_a_leader_is_elected() -> R
     let output = pool.leave(0).await?;
     ensure!(output.contains("the next leader writes it"), "{output}");
     group.restart(0)?;
-    // A seat that is held for a node that stopped would be taken for five minutes.
+    // If the leave were treated as a plain stop, the seat would stay reserved for five minutes.
     until("its seat is free", TIMEOUT, || async {
         let license = group
             .request(0, HttpRequest::get("/v1/license"))
@@ -242,8 +243,8 @@ async fn a_leave_without_a_leader_frees_the_seat_once_a_leader_is_elected() -> R
     .await
 }
 
-/// Every manager moves while a node is away, and its lease ends. The addresses that it knows lead nowhere then; the other node
-/// has followed them.
+/// Every manager changes its address while a node is down, and that node's lease expires. All manager addresses that it knows are
+/// then stale, but the other node has the new ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_without_a_lease_finds_managers_that_moved_through_a_node_that_it_remembers()
 -> Result<()> {
@@ -283,7 +284,7 @@ async fn a_node_without_a_lease_finds_managers_that_moved_through_a_node_that_it
     pool.wait_until_joined(TIMEOUT).await
 }
 
-/// What is damaged is told, and the gateway serves whatever it is.
+/// The node logs each corrupt file, and its gateway serves whichever file is affected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_with_corrupt_files_serves_and_rejoins() -> Result<()> {
     let group = ManagerGroup::start(1).await?;
@@ -291,7 +292,7 @@ async fn a_node_with_corrupt_files_serves_and_rejoins() -> Result<()> {
     pool.publish(&group).await?;
     pool.wait_for_mode("cluster", TIMEOUT).await?;
     let id = pool.id(0).to_owned();
-    // One file, which comes back from its copy; the lease, which a manager gives anew.
+    // A corrupt `node.json` is restored from its copy, and a manager reissues the corrupt lease.
     pool.kill(0).await?;
     pool.corrupt_file(0, "node.json")?;
     pool.corrupt_file(0, "lease.json")?;
@@ -303,7 +304,7 @@ async fn a_node_with_corrupt_files_serves_and_rejoins() -> Result<()> {
     pool.wait_for_mode("cluster", TIMEOUT).await?;
     pool.wait_until_joined(TIMEOUT).await?;
     ensure!(pool.status(0).await?["node_id"] == id.as_str());
-    // Both: it enrols again, and is who it was once the other one counts as down.
+    // With both copies corrupt, the node enrols again, and regains its identity once its old registration counts as down.
     pool.kill(0).await?;
     pool.corrupt_file(0, "node.json")?;
     pool.corrupt_file(0, "node.copy.json")?;

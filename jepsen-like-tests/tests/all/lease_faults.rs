@@ -1,6 +1,6 @@
-//! Leases under faults: three managers and ten nodes on hosts of their own, nodes cut off from managers, paused and killed
-//! processes, lost packets, clocks that jump, all managers dead for a while. What nodes say of themselves is held against what
-//! managers had committed.
+//! Tests leases under faults, with three managers and ten nodes on separate hosts: partitions between nodes and managers, paused
+//! and killed processes, packet loss, clock jumps, and an outage of all managers. The status that nodes report is checked against
+//! what the managers had committed.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::common;
 
 const RUN_DURATION: Duration = Duration::from_secs(90);
-/// Nothing but a jump moves a clock so far.
+/// A clock offset above this can only come from an injected jump.
 const MIN_CLOCK_JUMP_MS: u64 = 3_600_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,4 +1,4 @@
-//! The licence from the issuer's key to a manager that cannot verify it, with the real programs.
+//! Tests licences with the real binaries, from creating the issuer's key to a manager that cannot verify the licence.
 
 use anyhow::{Context, Result, ensure};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
@@ -28,7 +28,7 @@ fn in_seconds(seconds: i64) -> String {
     format!("{time:.0}")
 }
 
-/// An issuer with its own key file, on no manager.
+/// A licence issuer whose private key is on no manager.
 struct LicenseIssuer {
     dir: tempfile::TempDir,
     public_key_file: String,
@@ -72,7 +72,7 @@ impl LicenseIssuer {
         Ok(stdout_text(&issued))
     }
 
-    /// Verifies without any manager; the standard error of a refusal.
+    /// Verifies a licence offline. Returns the standard output on success and the standard error on rejection.
     fn verify(&self, token: &str) -> Result<Result<String, String>> {
         let file = self.dir.path().join("licence");
         std::fs::write(&file, token)?;
@@ -168,7 +168,7 @@ async fn an_invalid_licence_is_rejected_with_its_reason_and_changes_nothing() ->
             issuer.issue(&["--group", "7d444840-9dc0-11d1-b245-5ffdce74fad2"])?,
         ),
         ("license-malformed", valid[..valid.len() / 3].to_owned()),
-        // 63 bytes of 64.
+        // The signature is truncated to 63 of its 64 bytes.
         ("license-signature", valid[..valid.len() - 2].to_owned()),
     ];
     for (kind, token) in &table {
@@ -205,7 +205,7 @@ async fn an_invalid_licence_is_rejected_with_its_reason_and_changes_nothing() ->
     ] {
         ensure!(metrics.contains(line), "{line}");
     }
-    // Another key in the file is noticed without a restart, and so is the right one again.
+    // The manager notices a wrong key in the key file without a restart, and also the return of the right key.
     let right = std::fs::read(&issuer.public_key_file)?;
     for (key, expected) in [
         (std::fs::read(&other_issuer.public_key_file)?, 1),
@@ -239,7 +239,7 @@ async fn an_invalid_licence_is_rejected_with_its_reason_and_changes_nothing() ->
     Ok(())
 }
 
-/// Nothing is installed, so that only the others' keys tell whose is the odd one.
+/// No licence is installed, so only a comparison with the other managers' keys shows which manager has the wrong one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_manager_with_another_key_than_the_others_decides_about_no_licence() -> Result<()> {
     let (issuer, other_issuer) = (LicenseIssuer::new()?, LicenseIssuer::new()?);
@@ -273,7 +273,7 @@ async fn a_manager_with_another_key_than_the_others_decides_about_no_licence() -
         group.leader().await? != mismatched,
         "it cannot verify what it is to propose"
     );
-    // As a follower, too, and also what installing would say.
+    // The outcome is the same when that manager is a follower, also for a verification without installing.
     let next = issuer.issue(&["--days", "400"])?;
     let request = HttpRequest::json("POST", "/v1/license/verify", &json!({ "token": next }));
     group.request(mismatched, request).await?.ok()?;
@@ -287,7 +287,7 @@ async fn a_manager_with_another_key_than_the_others_decides_about_no_licence() -
         422,
         "license-signature",
     )?;
-    // Alone it says nothing of the licence.
+    // Without a quorum, that manager gives no verdict on the licence.
     for index in (0..3).filter(|index| *index != mismatched) {
         group.kill(index).await?;
     }
@@ -311,7 +311,7 @@ async fn expiry_notices_come_once_and_a_manager_that_cannot_verify_alarms_and_st
         installed["state"] == "expiring" && installed["notice_days"] == 15,
         "{installed}"
     );
-    // The seventh day before the end begins in a few seconds, and the leader is killed around then.
+    // The seven-day expiry notice is due in a few seconds. Kill the leader at about that time.
     let leader = group.leader().await?;
     group.kill(leader).await?;
     until("the notice of the last seven days", TIMEOUT, || async {
@@ -322,7 +322,7 @@ async fn expiry_notices_come_once_and_a_manager_that_cannot_verify_alarms_and_st
         })
     })
     .await?;
-    // It comes back with a key that is not the issuer's.
+    // Restart the killed manager with a key that is not the issuer's.
     let file = group.managers[leader].settings_path();
     let text = std::fs::read_to_string(&file)?;
     std::fs::write(
@@ -349,7 +349,7 @@ async fn expiry_notices_come_once_and_a_manager_that_cannot_verify_alarms_and_st
         },
     )
     .await?;
-    // Made the leader by force, it hands on.
+    // When that manager is made the leader, it transfers leadership away again.
     transfer_leadership(&group, leader).await?;
     let transferred = until("it has handed the leadership on", TIMEOUT, || async {
         let log = std::fs::read_to_string(group.managers[leader].log_path())?;
@@ -379,7 +379,7 @@ async fn expiry_notices_come_once_and_a_manager_that_cannot_verify_alarms_and_st
         failed.len() == 1 && failed[0]["manager"] == name.as_str(),
         "{license}"
     );
-    // The file is put right, and the alarm goes without a restart.
+    // Correcting the key file clears the alarm without a restart.
     std::fs::copy(&issuer.public_key_file, &other_issuer.public_key_file)?;
     until("the alarm is gone everywhere", TIMEOUT, || async {
         for index in 0..3 {

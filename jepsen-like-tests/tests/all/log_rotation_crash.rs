@@ -1,4 +1,4 @@
-//! `kill -9` from outside while a manager's log begins a new file: the next start goes on with everything that was acknowledged.
+//! Kills a manager with SIGKILL while its Raft log starts a new file. Every acknowledged write must survive the restart.
 
 use std::{
     collections::BTreeSet,
@@ -18,12 +18,12 @@ use nix::{
 use serde_json::json;
 use tokio::task::JoinSet;
 
-/// Kills in one run, unless this variable says how many.
+/// The number of kills per test, unless the `DEFAULT_KILLS` environment variable overrides it.
 const DEFAULT_KILLS: usize = 12;
 const KILLS_VARIABLE: &str = "KILLS";
-/// A new file after a few dozen writes.
+/// Small enough that the log starts a new file after a few dozen writes.
 const LOG_FILE_BYTES: usize = 12_000;
-/// Who writes at the same time.
+/// The number of concurrent writers.
 const WRITERS: usize = 8;
 
 fn kill_count() -> Result<usize> {
@@ -49,7 +49,7 @@ fn log_files(dir: &Path) -> BTreeSet<PathBuf> {
     files.map(|file| file.path()).collect()
 }
 
-/// Kills the process in the moment in which a log file appears that was not there. Says what that left: whether the file is empty.
+/// Kills the process as soon as a new log file appears. Returns whether that file was left empty.
 fn kill_on_new_log_file(dir: &Path, pid: Pid) -> Result<bool> {
     let before = log_files(dir);
     let started = Instant::now();
@@ -62,7 +62,7 @@ fn kill_on_new_log_file(dir: &Path, pid: Pid) -> Result<bool> {
     }
 }
 
-/// Makes tokens until the manager is gone. The ids of those that were acknowledged.
+/// Creates tokens until the manager dies, and returns the ids of the acknowledged ones.
 async fn write(server: SocketAddr, admin: String) -> Vec<String> {
     let mut acknowledged = Vec::new();
     loop {
@@ -78,7 +78,7 @@ async fn write(server: SocketAddr, admin: String) -> Vec<String> {
     }
 }
 
-/// The ids of all tokens, once the manager answers again.
+/// Waits until the manager responds again, and returns the ids of all tokens.
 async fn token_ids(group: &mut ManagerGroup, index: usize) -> Result<BTreeSet<String>> {
     let started = Instant::now();
     let mut ids = BTreeSet::new();
@@ -105,7 +105,7 @@ async fn token_ids(group: &mut ManagerGroup, index: usize) -> Result<BTreeSet<St
     }
 }
 
-/// Who is in the group: a manager that finds its log damaged comes back under another id.
+/// Returns the managers' ids. They reveal corruption, because a manager with a corrupt log rejoins under a new id.
 async fn member_ids(group: &ManagerGroup) -> Result<BTreeSet<String>> {
     let list = group
         .request(0, HttpRequest::get("/v1/managers"))
@@ -116,7 +116,7 @@ async fn member_ids(group: &ManagerGroup) -> Result<BTreeSet<String>> {
     Ok(managers.iter().map(|it| it["id"].to_string()).collect())
 }
 
-/// One manager after the other is killed while a file of its log is begun.
+/// Kills each manager in turn while it starts a new log file.
 async fn every_kill_is_survived(managers: usize) -> Result<()> {
     let mut group = ManagerGroup::start_wrapped(managers, with_small_files).await?;
     let before = member_ids(&group).await?;

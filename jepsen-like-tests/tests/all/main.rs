@@ -1,9 +1,9 @@
-//! Black-box tests: they start the real programs and see them from outside. One program for all of them, because each would link for
-//! as long as the programs do.
+//! Black-box tests, which start the real binaries and observe them from outside. They share one test binary, because each
+//! separate one would take as long to link as the product does.
 //!
-//! `cargo test -p jepsen-like-tests --test all NAME::` runs those of one file.
+//! `cargo test -p jepsen-like-tests --test all NAME::` runs the tests of one file.
 
-// What they share.
+// Shared test helpers.
 mod bundles;
 mod common;
 mod group;

@@ -1,4 +1,4 @@
-//! What managers measure of themselves and of each other, as any of them tells it.
+//! Tests that any manager reports the metrics that the managers collect about themselves and each other.
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::{
@@ -14,7 +14,7 @@ async fn get(group: &ManagerGroup, index: usize, path: &str) -> Result<Value> {
     group.request(index, request).await?.ok()?.json()
 }
 
-/// The managers as the one at `at` tells them, once `seen` holds for all.
+/// Polls the manager list at the manager `index` until every entry satisfies `predicate`, and returns the list.
 async fn wait_for_managers(
     group: &ManagerGroup,
     index: usize,

@@ -1,4 +1,4 @@
-//! Managers that join, leave, move and are wiped: real programs, changed by an operator's commands or by themselves.
+//! Tests membership changes with real managers that join, leave, move and are wiped, either automatically or by CLI commands.
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -22,7 +22,7 @@ use tokio::process::Command;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A manager at an address of its own on the loopback network.
+/// A manager process with its own IP address on the loopback network.
 struct LoopbackManager {
     name: String,
     dir: PathBuf,
@@ -49,7 +49,7 @@ impl LoopbackManager {
         SocketAddr::new(IpAddr::V4(self.ip), self.ports[port])
     }
 
-    /// `more`: what forms or joins the group.
+    /// Writes the settings file. `group_settings` are the lines that bootstrap or join the group.
     fn configure(&self, group_settings: &str) -> Result<()> {
         let text = format!(
             "name: {}\ndata_dir: {}\nlisten_http: {}\nlisten_nodes: {}\nlisten_managers: {}\nadvertise: {}\ngrace_s: 5\npromote_after_s: 1\n{group_settings}",
@@ -126,7 +126,7 @@ impl LoopbackManagerGroup {
         })
     }
 
-    /// Asks the managers that run.
+    /// Returns an API client for the managers that have been started.
     fn api(&self) -> ApiClient {
         let running = self.managers.iter().filter(|it| it.process.is_some());
         ApiClient::new(
@@ -135,7 +135,7 @@ impl LoopbackManagerGroup {
         )
     }
 
-    /// The operator's command line.
+    /// Runs a CLI command that must succeed, and returns its output.
     async fn command(&self, arguments: &[&str]) -> Result<String> {
         let servers: Vec<_> = self
             .managers
@@ -156,7 +156,7 @@ impl LoopbackManagerGroup {
         Ok(text)
     }
 
-    /// Waits until the list of managers is as `good` wants it.
+    /// Waits until the list of managers satisfies `predicate`.
     async fn wait_for_managers(
         &self,
         description: &str,
@@ -226,7 +226,7 @@ async fn a_fourth_manager_joins_by_token_leads_and_is_removed() -> Result<()> {
         leader(list).is_ok_and(|it| it == "manager-4")
     });
     list.await?;
-    // It is removed while it leads: it hands over first.
+    // A leader that is being removed transfers leadership first.
     group.command(&["managers", "remove", "manager-4"]).await?;
     let list = group
         .wait_for_managers("three again", |list| list.len() == 3)
@@ -240,7 +240,7 @@ async fn a_fourth_manager_joins_by_token_leads_and_is_removed() -> Result<()> {
     ] {
         ensure!(events.contains(expected), "{expected} is not in {events}");
     }
-    // It runs on, hears no leader, and does not take the group for dead.
+    // The removed manager keeps running without contact to a leader, but must not report the group as down.
     let removed = group.managers[3].address(0);
     until("it says who leads without it", TIMEOUT, || async {
         let ready = HttpRequest::get("/readyz").send(removed, TIMEOUT).await?;
@@ -253,7 +253,7 @@ async fn a_fourth_manager_joins_by_token_leads_and_is_removed() -> Result<()> {
         )
     })
     .await?;
-    // The token was good once.
+    // The join token was valid for a single use.
     let mut fifth = LoopbackManager::new(group.dir.path(), 5, group.managers[0].ports)?;
     fifth.configure(&join)?;
     fifth.start()?;
@@ -278,7 +278,7 @@ async fn a_retry_of_a_change_gets_the_first_answer_and_changes_nothing() -> Resu
     let list = group
         .wait_for_managers("three voters", |list| voter_count(list) == 3)
         .await?;
-    // The one that is asked is neither the leader nor the one that is changed.
+    // Send the requests to the manager that is neither the leader nor the target of the change.
     let leader_index = position(&group, &leader(&list)?)?;
     let server = group.managers[(leader_index + 1) % 3].address(0);
     let api = ApiClient::new(vec![server], group.token.clone());
@@ -331,7 +331,7 @@ async fn all_managers_move_to_other_addresses_and_heal_through_a_node() -> Resul
         .wait_for_managers("three voters", |list| voter_count(list) == 3)
         .await?;
     let node = start_node(&group, "default").await?;
-    // Each remembers whom gossip knows, the node among them.
+    // Wait until each manager has persisted its gossip members, including the node.
     for manager in &group.managers {
         let file = manager.dir.join("data/gossip-members");
         until("the gossip members are remembered", TIMEOUT, || async {
@@ -350,7 +350,7 @@ async fn all_managers_move_to_other_addresses_and_heal_through_a_node() -> Resul
         let settings = std::fs::read_to_string(manager.dir.join("cluster-manager.yml"))?;
         let lines: Vec<&str> = settings.lines().collect();
         let index = lines.iter().position(|line| line.starts_with("peers"));
-        // What forms the group stays as it was written on the first day.
+        // Keep the original bootstrap settings, which list the old addresses.
         let group_settings = lines[index.context("peers")?..].join("\n");
         let octets = manager.ip.octets();
         manager.ip = Ipv4Addr::new(127, 0, 1, octets[3]);
@@ -390,7 +390,7 @@ async fn a_node_lands_in_the_fleet_of_its_join_token() -> Result<()> {
     ensure!(nodes[0]["fleet"] == "edge", "{nodes:?}");
     let list = group.command(&["fleets"]).await?;
     ensure!(list.contains("edge") && list.contains("default"), "{list}");
-    // A fleet with nodes stays, and the answer names them.
+    // A fleet with nodes cannot be removed, and the error names the nodes.
     let remove = HttpRequest {
         method: "DELETE",
         path: "/v1/fleets/edge".into(),

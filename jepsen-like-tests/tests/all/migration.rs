@@ -1,4 +1,4 @@
-//! One live machine, from `krakend.service` to `krakend-node` and back, as the handbook has it.
+//! Migrates a live machine from `krakend.service` to `krakend-node` and back, following the handbook.
 
 use std::path::Path;
 use std::process::Command;
@@ -17,7 +17,7 @@ use crate::common;
 use crate::group::{ManagerGroup, TIMEOUT};
 use crate::operator::cli_stdout;
 
-/// Asks the machine's port until it answers.
+/// Polls `path` on this port until it responds with 200.
 async fn wait_until_serving(port: u16, path: &str) -> Result<()> {
     until(&format!("port {port} serves {path}"), TIMEOUT, || async {
         Ok(

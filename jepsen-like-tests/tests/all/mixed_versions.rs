@@ -1,5 +1,6 @@
-//! Managers of this version beside those of earlier ones: programs from `KRAKEND_PREVIOUS_BIN`, else the same program, told not
-//! to know its newest feature level. `server/raft/tests/all/formats.rs` holds what a group that is held at a level may write.
+//! Tests groups that mix current and earlier managers. The earlier binaries come from `KRAKEND_PREVIOUS_BIN`; without it, the
+//! current binary runs with its newest feature level disabled. `server/raft/tests/all/formats.rs` checks what a group may write
+//! at each level.
 
 mod nodes;
 mod stored;
@@ -16,7 +17,7 @@ use crate::common;
 use crate::group::{ManagerGroup, TIMEOUT, assert_problem};
 use crate::operator::cli_stdout_via;
 
-/// What a manager runs is a link, so that it can be exchanged.
+/// The name of the symlink that each manager runs, so that a test can swap the binary.
 const BINARY_LINK: &str = "program";
 
 fn link_binary(home: &Path, binary: &Path) -> Result<PathBuf> {
@@ -26,19 +27,19 @@ fn link_binary(home: &Path, binary: &Path) -> Result<PathBuf> {
     Ok(link)
 }
 
-/// The directories with the programs of earlier releases, oldest first.
+/// Returns the directories with the binaries of earlier releases, oldest first.
 fn releases() -> Vec<PathBuf> {
     let dirs = std::env::var_os("KRAKEND_PREVIOUS_BIN");
     dirs.iter().flat_map(std::env::split_paths).collect()
 }
 
-/// The managers of earlier versions; none where there are none to be had.
+/// Returns the manager binaries of earlier versions, or an empty list if none is available.
 fn earlier_managers(dir: &Path, current: &Path) -> Result<Vec<PathBuf>> {
     let released = releases()
         .into_iter()
         .map(|it| it.join("krakend-cluster-manager"));
     let released: Vec<_> = released.collect();
-    // Programs that are built for use cannot be told to forget a level.
+    // Release builds do not support `KRAKEND_FORGOTTEN_LEVELS`.
     if !released.is_empty() || !cfg!(debug_assertions) {
         return Ok(released);
     }
@@ -58,7 +59,7 @@ async fn restart_with_binary(group: &mut ManagerGroup, index: usize, binary: &Pa
     group.restart(index)
 }
 
-/// A write and a linearizable read through every manager.
+/// Checks that a write and a linearizable read succeed through every manager.
 async fn assert_reads_and_writes(group: &ManagerGroup, description: &str) -> Result<()> {
     for index in 0..group.managers.len() {
         let name = format!("{description} {index}");
@@ -97,7 +98,7 @@ async fn level(group: &ManagerGroup) -> Result<Value> {
     group.request(0, request).await?.ok()?.json()
 }
 
-/// With the command line. Only the leader hears what each manager supports.
+/// Raises the feature level with the CLI through a follower, although only the leader receives each manager's supported level.
 async fn raise_level_through_follower(group: &ManagerGroup, newest: &Value) -> Result<()> {
     let follower = group.follower().await?;
     let supports = format!("supports {newest}");
@@ -188,7 +189,8 @@ async fn upgrade_and_downgrade(earlier: PathBuf, current: PathBuf) -> Result<()>
     let newest = level(&group).await?["supported"].clone();
     raise_level_through_follower(&group, &newest).await?;
     restart_with_binary(&mut group, 2, &earlier).await?;
-    // It ends at once where its state knows of the level already, else the others refuse it by name.
+    // The old binary exits immediately if its state already has the new level. Otherwise the other managers reject it. Either
+    // error names the level.
     let log = group.managers[2].log_path();
     let refusal = format!("feature level {newest}");
     until(

@@ -1,4 +1,4 @@
-//! Hosts that a dead owner left are gone after the next start.
+//! Tests that the network namespaces of a killed test run are removed when the next run starts.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -9,7 +9,7 @@ use jepsen_like_tests::wait;
 
 use crate::common;
 
-/// The slot whose bridge says that this process owns it.
+/// Finds the lab slot whose bridge alias names `pid` as its owner.
 fn slot_of(pid: u32) -> Option<u8> {
     (0..=u8::MAX).find(|slot| {
         let alias = std::fs::read_to_string(format!("/sys/class/net/kj{slot}b/ifalias"));
@@ -28,7 +28,7 @@ async fn hosts_of_an_owner_that_was_killed_are_removed_at_the_next_start() {
         Err(LabSetupError::Failed(error)) => panic!("{error:#}"),
     }
     let dir = tempfile::tempdir().expect("a directory");
-    // Its managers never become ready, so it waits for them until it is killed.
+    // With `/bin/sleep` as the binary the managers never become ready, so the run waits until it is killed.
     let mut owner = Command::new(env!("CARGO_BIN_EXE_jepsen"))
         .args(["--program", "/bin/sleep", "--dir"])
         .arg(dir.path().join("run"))

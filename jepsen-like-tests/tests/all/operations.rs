@@ -1,4 +1,4 @@
-//! What operators do with single nodes, through any manager and through the command line, with real programs.
+//! Tests operator actions on single nodes with real processes, through any manager's API and through the CLI.
 
 use anyhow::{Context, Result, bail, ensure};
 use jepsen_like_tests::http::HttpRequest;
@@ -61,7 +61,7 @@ async fn wait_for_event(group: &ManagerGroup, index: usize, kind: &str) -> Resul
     .await
 }
 
-/// Requests one after the other until told to end; how many there were, and what went wrong.
+/// Sends requests back to back until `stop` is set. Returns their number or the first failure.
 fn start_traffic(
     address: std::net::SocketAddr,
     stop: Arc<AtomicBool>,
@@ -70,7 +70,7 @@ fn start_traffic(
         let count = AtomicU64::new(0);
         while !stop.load(Ordering::SeqCst) {
             let response = HttpRequest::get("/a").send(address, TIMEOUT).await?;
-            // The backend is not there, and the gateway says so by itself.
+            // No backend runs, so a gateway error is expected. Only 404 and 503 mean that the route was not served.
             if matches!(response.status.as_u16(), 404 | 503) {
                 bail!("{}: {}", response.status, response.excerpt());
             }
@@ -108,7 +108,7 @@ async fn a_node_is_drained_and_restarted_through_any_manager_and_stays_drained_o
     wait_for_event(&group, follower, "node_drained").await?;
     ensure!(cli_stdout(&group, &["nodes"])?.contains("active, draining"));
 
-    // The node's own disk remembers it, and so does the next leader.
+    // The drained state survives both on the node's disk and at the next leader.
     group.kill(leader).await?;
     pool.kill(0).await?;
     pool.restart(0).await?;
@@ -126,7 +126,7 @@ async fn a_node_is_drained_and_restarted_through_any_manager_and_stays_drained_o
     let node = get_node(&group, leader, &id).await?;
     ensure!(node["draining_since"].is_null(), "{node}");
 
-    // A restart under traffic, asked of a manager that does not lead.
+    // Restart the gateway under traffic, through a follower.
     let follower = group.follower().await?;
     let stop = Arc::new(AtomicBool::new(false));
     let traffic = start_traffic(public, stop.clone());
@@ -138,7 +138,7 @@ async fn a_node_is_drained_and_restarted_through_any_manager_and_stays_drained_o
     stop.store(true, Ordering::SeqCst);
     let requests = traffic.await??;
     ensure!(requests > 0, "no request met a restart");
-    // What could not be written down afterwards is not done: neither to a gateway nor to the group.
+    // An action that could not be recorded afterwards is rejected up front, whether it targets a gateway or the group.
     let name = &group.managers[follower].name;
     for (method, path) in [
         ("POST", format!("/v1/nodes/{id}/restart")),
@@ -151,7 +151,7 @@ async fn a_node_is_drained_and_restarted_through_any_manager_and_stays_drained_o
     }
     let status = group.status(leader).await?;
     ensure!(status["voters"] == 3, "{status}");
-    // A retry gets the first answer again, without the time that a restart takes, whichever manager it asks.
+    // A retry at any manager replays the first response, without `took_ms`.
     let request = || {
         HttpRequest::json("POST", format!("/v1/nodes/{id}/restart"), &json!({}))
             .header("idempotency-key", "restart-once")
@@ -166,7 +166,7 @@ async fn a_node_is_drained_and_restarted_through_any_manager_and_stays_drained_o
     let event = wait_for_event(&group, follower, "gateway_restarted").await?;
     ensure!(event["subject_name"] == "node-1", "{event}");
 
-    // Its log, through a manager that does not lead.
+    // Read the node's log through a follower.
     let request = HttpRequest::get(format!("/v1/nodes/{id}/log?lines=50"));
     let log = group.request(follower, request).await?.ok()?.json()?;
     let lines = log["lines"].as_array().context("lines")?;
@@ -176,7 +176,7 @@ async fn a_node_is_drained_and_restarted_through_any_manager_and_stays_drained_o
     });
     ensure!(restarted && lines.len() <= 50, "{log}");
 
-    // A node that is not there says so, and the event as well.
+    // Restarting an unreachable node returns an error and records an event.
     pool.kill(1).await?;
     let silent = pool.id(1).to_owned();
     until("the leader misses it", TIMEOUT, || async {
@@ -251,7 +251,7 @@ async fn a_file_that_was_edited_by_hand_is_adopted_as_the_next_version() -> Resu
     edited["timeout"] = json!("7s");
     std::fs::write(&file, serde_json::to_vec(&edited)?)?;
     wait_for_event(&group, 0, "drift_found").await?;
-    // It may hold secrets.
+    // A viewer cannot read the node's file, because it may contain secrets.
     let viewer = json!({"name": "watcher", "role": "viewer"});
     let viewer = group
         .request(0, HttpRequest::json("POST", "/v1/tokens", &viewer))
@@ -262,7 +262,7 @@ async fn a_file_that_was_edited_by_hand_is_adopted_as_the_next_version() -> Resu
     let request = HttpRequest::get(&path).header("authorization", bearer);
     let response = request.send(group.http(0), TIMEOUT).await?;
     ensure!(response.status == 403, "{}", response.excerpt());
-    // Any manager gets it, whoever leads.
+    // A follower can fetch the file too.
     let follower = group.follower().await?;
     let document = group
         .request(follower, HttpRequest::get(&path))
@@ -329,15 +329,15 @@ async fn the_cli_finds_a_manager_suggests_names_and_uses_its_documented_exit_cod
     let error = cli_error(&group, &["log-level", "debgu"], 1)?;
     ensure!(error.contains("error, warn, info, debug"), "{error}");
 
-    // Of a manager and of a node, while they run.
+    // Change the log level of a running manager and of a running node.
     cli_stdout(&group, &["log-level", "debug"])?;
     ensure!(cli_stdout(&group, &["log-level"])?.trim() == "debug");
     ensure!(cli_stdout(&group, &["log-level", "debug", "--node", "node-1"])?.contains("debug"));
     ensure!(cli_stdout(&group, &["log", "-n", "20"])?.contains("set the log level to debug"));
 
-    // One manager is down: the others are tried, and the status says so.
+    // With one manager down, the CLI tries the others, and the status reports the outage.
     group.kill(0).await?;
-    // The killed one may have led: for a moment there is nobody else.
+    // Retry, because the killed manager may have been the leader, which leaves the group briefly without one.
     until("degraded by one manager", TIMEOUT, || async {
         let output = cli(&group, &["status"])?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -368,7 +368,7 @@ async fn a_debug_archive_has_everything_but_secrets() -> Result<()> {
     );
     let request =
         HttpRequest::get("/v1/fleets/default/versions").with_body("POST", document.into());
-    // Taken or refused: either way it went through the managers.
+    // Whether the document is accepted or rejected, its password has passed through the managers.
     let _ = group
         .request(0, request.header("if-none-match", "*"))
         .await?;
@@ -475,7 +475,7 @@ async fn documents_of_old_versions_are_dropped_and_that_is_said() -> Result<()> 
     Ok(())
 }
 
-/// Issued and installed, as an operator does it.
+/// Issues and installs a licence with the CLI, and returns its text.
 fn install_license(group: &ManagerGroup) -> Result<String> {
     let secret = group.dir.path().join("group-secret").display().to_string();
     let arguments = [

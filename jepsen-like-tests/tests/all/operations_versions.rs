@@ -1,4 +1,4 @@
-//! What the command line says of versions and tokens, with real programs.
+//! Tests the CLI's output about versions and tokens, with real processes.
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::{
@@ -13,8 +13,8 @@ use crate::group::{ManagerGroup, TIMEOUT};
 use crate::operator::{cli, cli_stdout};
 use crate::pool::NodePool;
 
-/// A program that the node takes for KrakenD. Its check refuses every file by the file's own name, and takes longer than a
-/// publication waits for it: the version is there when its refusal comes.
+/// A fake KrakenD whose `check` rejects every document with a message containing the document's name. The check takes longer than
+/// a publication waits for it, so the version already exists when the refusal arrives.
 const REFUSING_KRAKEND_SCRIPT: &str = r#"#!/bin/sh
 case "$1" in
 version) echo "KrakenD Version: 2.13.8" ;;
@@ -81,7 +81,7 @@ async fn a_refusal_is_not_attributed_to_the_next_version() -> Result<()> {
     ensure!(node["refusal"] == "called-first is refused", "{node}");
     ensure!(cli_stdout(&group, &["rollout"])?.contains("called-first"));
 
-    // The first look comes while the gateway still checks the second version.
+    // The CLI's first poll happens while the gateway is still checking the second version.
     let output = cli_error(&group, &["config", "publish", &second, "--wait"], 3)?;
     ensure!(
         output.contains("called-second is refused") && !output.contains("called-first is"),
@@ -242,13 +242,13 @@ async fn a_token_is_narrowed_by_the_command_line_and_a_flag_wins_over_the_enviro
         "{created}"
     );
 
-    // The environment has the admin's token; the file has one that may not list tokens.
+    // The environment has the admin token, while the file has a token that may not list tokens.
     let file = group.dir.path().join("ci-token");
     write_private(&file, &token)?;
     let file = file.display().to_string();
     let output = cli_error(&group, &["token", "list", "--token-file", &file], 1)?;
     ensure!(output.contains("the token ci has the role"), "{output}");
-    // And a profile that is named goes before the managers of the environment.
+    // An explicit `--profile` also takes precedence over the servers in the environment.
     let profiles = group.dir.path().join("profiles.yml");
     std::fs::write(
         &profiles,

@@ -1,4 +1,4 @@
-//! The Debian packages on a fresh Debian, beside KrakenD's: installed, served with, upgraded, removed, purged.
+//! Tests the Debian packages on a fresh Debian, next to KrakenD's package: installation, serving, upgrade, removal and purge.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -24,7 +24,7 @@ const NODE: &str = "krakend-node";
 const SETTINGS: &str = "etc/krakend/service.yml";
 const JOIN_TOKEN: &str = "etc/krakend/join-token";
 
-/// Stands where systemd's is: enables units, and writes down which ones it is asked to start and stop.
+/// A fake `systemctl` that enables units and records the calls that start or stop them.
 const FAKE_SYSTEMCTL: &str = r#"#!/bin/sh
 for unit; do :; done
 link=/etc/systemd/system/multi-user.target.wants/$unit
@@ -36,7 +36,7 @@ case "$*" in
 esac
 "#;
 
-/// Output of a command that ends well.
+/// Runs a command that must succeed, and returns its standard output.
 fn run_ok(command: &mut Command) -> Result<String> {
     let output = command.stdin(Stdio::null()).output();
     let output = output.with_context(|| format!("start {command:?}"))?;
@@ -50,7 +50,8 @@ fn run_ok(command: &mut Command) -> Result<String> {
     Ok(stdout)
 }
 
-/// A Debian as it is after its installation, packed: made once by debootstrap from the mirror that apt uses here.
+/// Returns the path of a cached tarball of a fresh Debian. debootstrap builds it once, from the mirror that apt uses on this
+/// machine.
 fn fresh_debian() -> Result<PathBuf> {
     let cache = match std::env::var_os("XDG_CACHE_HOME").filter(|it| !it.is_empty()) {
         Some(dir) => PathBuf::from(dir),
@@ -87,7 +88,7 @@ fn fresh_debian() -> Result<PathBuf> {
             .args([root.as_os_str(), OsStr::new(mirror)])
             .env("PATH", PATH),
     )?;
-    // What apt has fetched is half of it.
+    // Remove apt's downloads, which make up half of the tree.
     for path in ["var/cache/apt", "var/lib/apt/lists", "usr/share/locale"] {
         std::fs::remove_dir_all(root.join(path))?;
     }
@@ -101,7 +102,7 @@ fn fresh_debian() -> Result<PathBuf> {
 
 const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// A machine: a root of its own in a network of its own.
+/// A simulated machine: a chroot in its own network namespace.
 struct ChrootMachine {
     root: PathBuf,
     namespace: String,
@@ -109,7 +110,7 @@ struct ChrootMachine {
 }
 
 impl ChrootMachine {
-    /// Runs a command on it, as root.
+    /// Runs a command on the machine as root.
     fn run(&self, arguments: &[&str]) -> Result<String> {
         let mut command = Command::new(ip_program().context("there is no `ip`")?);
         command.args(["netns", "exec", &self.namespace, "chroot"]);
@@ -150,7 +151,7 @@ impl ChrootMachine {
         self.run(&["sh", "-ec", "id -u krakend; getent group krakend"])
     }
 
-    /// What systemd was asked to start and stop since the last call.
+    /// Returns the `systemctl` start and stop calls recorded since this was last called.
     fn take_systemctl_calls(&self) -> Result<BTreeSet<String>> {
         let file = self.root.join("run/systemd/asked");
         let text = std::fs::read_to_string(&file).unwrap_or_default();
@@ -166,7 +167,7 @@ impl ChrootMachine {
         Ok(calls.collect())
     }
 
-    /// Starts a program with the user and the command line of its unit.
+    /// Starts a binary with the user and command line from its systemd unit.
     fn start(&self, name: &str) -> Result<ChildProcess> {
         let unit = self
             .root
@@ -179,7 +180,7 @@ impl ChrootMachine {
         };
         let user = format!("--userspec={}:{}", line("User")?, line("Group")?);
         let root = self.root.display().to_string();
-        // `ip netns exec` gives it mounts of its own, which go with it.
+        // `ip netns exec` creates a mount namespace, so this mount disappears with the process.
         let script = "mount -t proc proc \"$0/proc\" && exec chroot \"$@\"";
         let mut arguments = vec!["netns", "exec", &self.namespace, "sh", "-c", script, &root];
         arguments.extend([user.as_str(), &root]);
@@ -208,7 +209,7 @@ impl ChrootMachine {
         found.await.with_context(|| log().unwrap_or_default())
     }
 
-    /// Everything that is there, but for what dpkg and the user database keep for themselves.
+    /// Lists all files, except for dpkg's database, logs, runtime files and backups of the user database.
     fn files(&self) -> Result<BTreeSet<String>> {
         let paths = run_ok(
             Command::new("find")
@@ -228,7 +229,7 @@ impl ChrootMachine {
     }
 }
 
-/// Both packages with this version, of the programs under test.
+/// Builds both packages with this version number from the binaries under test.
 fn build_packages(dir: &Path, version: &str) -> Result<PathBuf> {
     let output = dir.join(version);
     let bin_dir = sibling_bin_dir()?;
@@ -237,7 +238,7 @@ fn build_packages(dir: &Path, version: &str) -> Result<PathBuf> {
     make.arg(&bin_dir).arg("--output").arg(&output);
     let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     make.env("CARGO_MANIFEST_DIR", repository.join("deploy/xtask"));
-    // Packing tightly would take longer than all the rest.
+    // Strong compression would take longer than the rest of the test.
     make.env("DPKG_DEB_COMPRESSOR_TYPE", "none")
         .env("XZ_OPT", "-0");
     run_ok(&mut make).context("`cargo xtask package`")?;
@@ -249,7 +250,7 @@ fn build_packages(dir: &Path, version: &str) -> Result<PathBuf> {
     Ok(output)
 }
 
-/// A machine with nothing but Debian; or why there is none.
+/// Creates a machine with a fresh Debian and the fake `systemctl`.
 fn create_machine(dir: &Path, lab: &NetworkLab) -> Result<ChrootMachine> {
     let root = dir.join("root");
     std::fs::create_dir(&root)?;
@@ -294,7 +295,7 @@ async fn installed_packages_serve_keep_everything_in_an_upgrade_and_leave_nothin
 
     machine.install_krakend()?;
     machine.install(&build_packages(dir.path(), "0.0.1-1")?)?;
-    // A manager runs without settings. A node does not.
+    // Installation starts only the manager, because a node cannot run without settings.
     ensure!(machine.take_systemctl_calls()? == systemctl_calls(&["start krakend-cluster-manager"]));
     let mut manager = machine.start(MANAGER)?;
     machine.wait_for_success(9897, "/readyz").await?;
@@ -325,7 +326,7 @@ async fn installed_packages_serve_keep_everything_in_an_upgrade_and_leave_nothin
         Ok(nodes[0]["id"].to_string())
     };
 
-    // No process may run as the user, or `deluser` leaves it alone.
+    // Stop both processes, because `deluser` does not remove a user that has running processes.
     for process in [&mut node, &mut manager] {
         process.terminate()?;
         process.wait(TIMEOUT).await?;
@@ -363,7 +364,7 @@ async fn installed_packages_serve_keep_everything_in_an_upgrade_and_leave_nothin
         ensure!(machine.has_file(path) == stays, "{path} after the removal");
     }
 
-    // Whoever put it there takes it away.
+    // The test created the join token file, so the purge is not expected to remove it.
     std::fs::remove_file(machine.root.join(JOIN_TOKEN))?;
     machine.run(&["dpkg", "--purge", MANAGER, NODE])?;
     let after = machine.files()?;

@@ -1,5 +1,5 @@
-//! A real Prometheus finds managers and nodes by the service discovery; the rules load, and every query of the Grafana
-//! board has data.
+//! Tests that a real Prometheus finds managers and nodes through service discovery, loads the rules, and has data for every query
+//! of the Grafana dashboard.
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::backend::SampleBackend;
@@ -22,10 +22,11 @@ use crate::{common, group, operator};
 
 const NODES: usize = 2;
 const REQUEST_INTERVAL: Duration = Duration::from_millis(20);
-/// Two cores, and everything in debug builds.
+/// Generous, because the tests may run debug builds on two cores.
 const SCRAPE_WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Where `prometheus` and `promtool` are: named, on the `PATH`, or where `cargo xtask setup` puts them.
+/// Finds the directory with `prometheus` and `promtool`: in `PROMETHEUS_DIR`, on the `PATH`, or where `cargo xtask setup`
+/// installs them.
 pub fn find_prometheus_dir() -> Option<PathBuf> {
     let configured = std::env::var_os("PROMETHEUS_DIR").map(PathBuf::from);
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -58,7 +59,7 @@ struct PrometheusServer {
 }
 
 impl PrometheusServer {
-    /// With the example's configuration, on a faster clock.
+    /// Starts Prometheus with the example configuration and shorter intervals.
     fn start(bin_dir: &Path, group: &ManagerGroup, token: &str) -> Result<Self> {
         let dir = group.dir.path().join("prometheus");
         std::fs::create_dir_all(&dir)?;
@@ -126,7 +127,7 @@ impl PrometheusServer {
     }
 }
 
-/// What the example's head says to change, and nothing else.
+/// Applies exactly the changes for HTTPS that the example's header comment describes.
 fn enable_https(example: &str, ca_file: &Path) -> Result<String> {
     let lines = example.matches("#tls_config:").count();
     ensure!(lines == 3, "{lines} lines of tls_config in the example");
@@ -159,7 +160,7 @@ fn alerts_fire_when_they_should_and_only_then() -> Result<()> {
     run_promtool(&bin_dir, &["test", "rules"], &file)
 }
 
-/// Requests to all nodes until it is told to stop; how many were answered by `/users/{id}`.
+/// Sends requests to all nodes until `stop` is set, and counts the responses from `/users/{id}` in `sent`.
 async fn send_traffic(
     nodes: Vec<SocketAddr>,
     stop: Arc<AtomicBool>,
@@ -179,7 +180,7 @@ async fn send_traffic(
     Ok(())
 }
 
-/// Every query of the board, with what Grafana would put in for its variables.
+/// Returns the panel title and text of every query in the Grafana dashboard, with its variables substituted as Grafana would.
 fn grafana_queries() -> Result<Vec<(String, String)>> {
     let text = std::fs::read_to_string(monitoring_dir().join("grafana.json"))?;
     let dashboard: Value = serde_json::from_str(&text)?;
@@ -263,7 +264,7 @@ async fn prometheus_finds_everything_counts_what_was_sent_and_fills_the_board() 
     load.await??;
     let sent = sent.load(Ordering::Relaxed).to_string();
     ensure!(sent != "0", "nothing was sent");
-    // Each manager has every request once: the counters are the group's, not the leader's.
+    // Each manager counts every request once, because the counters belong to the group and not to the leader.
     let query = r#"sum by (instance) (krakend_cluster_endpoint_requests_total{endpoint="/users/{id}",code="2xx"})"#;
     until(
         &format!("three managers count {sent}"),
@@ -278,7 +279,7 @@ async fn prometheus_finds_everything_counts_what_was_sent_and_fills_the_board() 
         },
     )
     .await?;
-    // What the histogram and the nodes themselves say fits to it.
+    // The histogram and the nodes' own metrics must be consistent too.
     let inf = r#"max(krakend_cluster_fleet_request_duration_seconds_bucket{le="+Inf"}) == max(krakend_cluster_fleet_request_duration_seconds_count)"#;
     ensure!(
         !prometheus.query(inf).await?.is_empty(),
@@ -315,7 +316,7 @@ async fn managers_are_found_and_scraped_over_https_as_the_example_says() -> Resu
     let targets = data["activeTargets"].as_array().context("targets")?;
     let mut urls = targets.iter().filter_map(|it| it["scrapeUrl"].as_str());
     ensure!(urls.all(|url| url.starts_with("https://")), "{data}");
-    // The nodes' job asks over HTTPS as well, and finds that there are none.
+    // The job for nodes also runs its discovery over HTTPS. It finds no nodes, but must not fail.
     let metrics = HttpRequest::get("/metrics")
         .send(prometheus.address, TIMEOUT)
         .await?;

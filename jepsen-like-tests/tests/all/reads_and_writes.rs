@@ -1,4 +1,4 @@
-//! Reads, writes and streams through real managers, as programs use them.
+//! Tests reads, writes and event streams through real managers, as API clients use them.
 
 use std::{
     collections::BTreeSet,
@@ -27,7 +27,7 @@ fn create_token_request(name: &str) -> HttpRequest {
     )
 }
 
-/// A publication that does not fit into one entry, because it hardly compresses.
+/// Builds a publication that does not fit into one log entry, because its document hardly compresses.
 fn large_publication_request() -> HttpRequest {
     let mut bytes = vec![0; 1 << 20];
     StdRng::seed_from_u64(1).fill_bytes(&mut bytes);
@@ -107,7 +107,7 @@ async fn a_manager_that_was_away_does_not_refuse_what_it_has_missed() -> Result<
     for other in others {
         group.kill(other).await?;
     }
-    // It knows nothing of the fleet, and nobody can tell it.
+    // The restarted manager has not replicated the fleet, and no other manager is running to send it.
     group.restart(lagging)?;
     let document = br#"{"version": 3, "endpoints": []}"#.as_slice();
     let publish = HttpRequest::get("/v1/fleets/edge/versions")
@@ -153,7 +153,7 @@ async fn a_retry_gets_the_first_answer_on_any_manager_also_after_a_failover() ->
         .request(others[0], keyed(create_token_request("another")))
         .await?;
     assert_problem(&other, 422, "idempotency-key-reused")?;
-    // The token that was given twice is one, and it works.
+    // The retry did not create a second token, and the token works.
     let robot = first.json()?["token"]
         .as_str()
         .context("a token")?
@@ -163,7 +163,7 @@ async fn a_retry_gets_the_first_answer_on_any_manager_also_after_a_failover() ->
     let list = as_robot(HttpRequest::get("/v1/tokens"));
     let list = list.send(group.http(others[1]), TIMEOUT).await?.ok()?;
     ensure!(list.json()?["tokens"].as_array().map(Vec::len) == Some(2));
-    // Another caller with the same key is another request.
+    // Idempotency keys are scoped to the caller, so another caller's request is not a retry.
     let other_caller = as_robot(keyed(create_token_request("robot")));
     let other_caller = other_caller
         .send(group.http(others[0]), TIMEOUT)
@@ -175,7 +175,7 @@ async fn a_retry_gets_the_first_answer_on_any_manager_also_after_a_failover() ->
         .request(others[1], keyed(create_token_request("robot")))
         .await?;
     assert_replayed(&first, &retry)?;
-    // A rejection is remembered as well.
+    // A rejection is replayed as well.
     let gone = format!("/v1/nodes/{}", uuid::Uuid::new_v4());
     let remove = HttpRequest {
         method: "DELETE",
@@ -212,7 +212,7 @@ async fn writes_wait_for_a_leader_and_report_indeterminate_outcomes() -> Result<
     let leader = group.leader().await?;
     let others = [(leader + 1) % 3, (leader + 2) % 3];
     group.kill(leader).await?;
-    // Nobody leads at this moment.
+    // The group has no leader now, so the write has to wait for the election.
     let held = group
         .request(
             others[0],
@@ -229,7 +229,7 @@ async fn writes_wait_for_a_leader_and_report_indeterminate_outcomes() -> Result<
         504 => ensure!(body["indeterminate"] == true, "{body}"),
         other => bail!("{other}: {body}"),
     }
-    // In pieces, of which each would wait as long.
+    // A large document is uploaded in chunks. The timeout must bound the whole upload, not each chunk.
     let started = Instant::now();
     let large = large_publication_request().header("x-request-timeout-ms", "1000");
     let large = group.request(others[0], large).await?;
@@ -271,7 +271,7 @@ async fn a_blocking_read_wakes_for_what_it_reads_on_any_manager() -> Result<()> 
     let path = format!("/v1/tokens?index={baseline}&wait=2m");
     let waiting =
         [0, 1, 2].map(|manager| group.spawn_request(manager, HttpRequest::get(path.clone())));
-    // Something else changes first: who woke for it would not see the token.
+    // Make an unrelated change first. A read that woke up for it would miss the token.
     group.publish(0).await?;
     group
         .request(1, create_token_request("awaited"))
@@ -282,7 +282,7 @@ async fn a_blocking_read_wakes_for_what_it_reads_on_any_manager() -> Result<()> 
         ensure!(token_names(&woken.json()?).contains("awaited"));
         ensure!(cluster_index(&woken)? > baseline);
     }
-    // What changed already answers at once, whatever the wait; what does not change answers after it.
+    // A blocking read returns immediately if the data has already changed, and otherwise when its wait expires.
     let retry = group.request(2, HttpRequest::get(path)).await?.ok()?;
     let now = cluster_index(&retry)?;
     let quiet = HttpRequest::get(format!("/v1/tokens?index={now}&wait=200ms"));
@@ -292,7 +292,7 @@ async fn a_blocking_read_wakes_for_what_it_reads_on_any_manager() -> Result<()> 
     assert_problem(&group.request(1, future).await?, 400, "index-ahead")
 }
 
-/// Ids and data of the messages of an event stream that carry an id.
+/// Returns the id and data of each event stream message that has an id.
 fn parse_event_stream(text: &str) -> Vec<((u64, u32), Value)> {
     let messages = text.split("\n\n");
     let parsed = messages.filter_map(|message| {
@@ -333,7 +333,7 @@ async fn a_stream_goes_on_at_another_manager_without_gap_or_repetition() -> Resu
     let newest = *expected.last().context("an event")?;
     let mut read: Vec<(u64, u64)> = Vec::new();
     let mut last = None;
-    // A new connection to another manager after every few events.
+    // Reconnect to another manager after every few events.
     for step in 0.. {
         let ids = group.stream_event_ids(step % 3, last, 5).await?;
         read.extend(
@@ -348,7 +348,7 @@ async fn a_stream_goes_on_at_another_manager_without_gap_or_repetition() -> Resu
     }
     read.truncate(expected.len());
     ensure!(read == expected, "{read:?} is not {expected:?}");
-    // A manager that was away lags; the stream waits there for what comes next.
+    // A restarted manager lags behind the resume id. Its stream must wait for newer events instead of repeating older ones.
     let lagging = group.follower().await?;
     group.kill(lagging).await?;
     let other = (lagging + 1) % 3;
@@ -430,7 +430,7 @@ async fn a_reader_that_never_reads_is_dropped_and_events_that_are_gone_are_named
         },
     )
     .await?;
-    // What it finds in its buffers is in order and without holes, as far as it goes.
+    // The events that the dropped client finds in its socket buffer must be in order.
     let mut bytes = Vec::new();
     let _ = tokio::time::timeout(TIMEOUT, silent.read_to_end(&mut bytes)).await;
     let text = String::from_utf8_lossy(&bytes).replace("\r\n", "\n");

@@ -1,4 +1,4 @@
-//! A recovery that is killed: the data directory is the old group's or the new one's, never a mix.
+//! Kills `recover` at random points. The data directory must then belong to either the old group or the new one, never a mix.
 
 use std::{path::Path, process::Stdio, time::Duration};
 
@@ -30,7 +30,7 @@ fn copy_dir(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The data directory of a group of one that has written something and was killed.
+/// Starts a single manager, lets it write to its data directory, and kills it.
 async fn killed_manager(dir: &Path) -> Result<ManagerProcess> {
     let binary = sibling_bin_dir()?.join("krakend-cluster-manager");
     let ports = ports::reserve_many(PORTS_PER_MANAGER)?;
@@ -91,7 +91,7 @@ async fn a_recovery_killed_at_any_moment_leaves_the_old_group_or_the_new() -> Re
         copy_dir(&manager.data_dir(), &copied)?;
         let started = std::time::Instant::now();
         let mut recover = recover_command(&copied, &["--group-id", group])?.spawn()?;
-        // The first round shows how long it takes; the others are killed somewhere on the way.
+        // The first round measures how long a recovery takes. Later rounds kill it at a random point.
         if round == 0 {
             ensure!(recover.wait().await?.success());
             duration = started.elapsed();
@@ -110,7 +110,8 @@ async fn a_recovery_killed_at_any_moment_leaves_the_old_group_or_the_new() -> Re
             1 + u64::from(is_recovered),
             "round {round}: {found}"
         );
-        // Whoever has read the old group must not take what comes next for known.
+        // The new group's index must exceed the old one's, so that clients of the old group do not mistake new entries for known
+        // ones.
         let is_index_valid = if is_recovered {
             current > last
         } else {

@@ -1,4 +1,4 @@
-//! SIGHUP: `krakend-node` takes its changed file without losing a request, which KrakenD alone cannot.
+//! Tests that `krakend-node` reloads its configuration file on SIGHUP without losing a request, which KrakenD alone cannot do.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::common;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Endpoints by these names, which all ask for one user.
+/// A document with these endpoints, which all fetch the same user from the backend.
 fn document(port: u16, backend: u16, endpoints: &[&str]) -> String {
     let endpoint = |path: &&str| {
         let host = format!("http://127.0.0.1:{backend}");
@@ -46,7 +46,7 @@ async fn wait_until_serving(port: u16, path: &str) -> Result<()> {
     .await
 }
 
-/// Asks one after the other until it is told to stop; how often it was answered.
+/// Sends requests back to back until `stop` is set, and returns the number of responses.
 async fn send_until_stopped(port: u16, stop: Arc<AtomicBool>) -> Result<u64> {
     let mut responses = 0;
     while !stop.load(Ordering::Relaxed) {
@@ -64,7 +64,7 @@ async fn send_until_stopped(port: u16, stop: Arc<AtomicBool>) -> Result<u64> {
     Ok(responses)
 }
 
-/// The programs that read a file: `krakend-node run`, and a node without a cluster.
+/// The two ways to serve a local file: `krakend-node run`, and a node without a cluster.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum LaunchMode {
     Run,
@@ -130,7 +130,7 @@ async fn reload(mode: LaunchMode, gateway: &str, krakend: Option<&Path>) -> Resu
         ensure!(client.await?? > 0, "a client was never answered");
     }
 
-    // Another port is served before the old one closes.
+    // When the port changes, the new port is served before the old one closes.
     std::fs::write(&file, document(ports[1], ports[2], &["/old"]))?;
     send_sighup(&node)?;
     wait_until_serving(ports[1], "/old").await?;

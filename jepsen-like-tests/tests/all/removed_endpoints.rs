@@ -1,4 +1,4 @@
-//! A version without the endpoints that clients use: said before, noticed after, and taken back.
+//! Tests a version that removes endpoints in use: the warning before publication, the alarm afterwards, and the rollback.
 
 use std::{
     io::Write,
@@ -45,7 +45,7 @@ async fn send_requests(pool: &NodePool, path: &str, times: usize, status: u16) -
     Ok(())
 }
 
-/// The alarm of this kind, once there is one, or once there is none.
+/// Waits until an alarm of this kind is present or absent, according to `expected`. Returns the alarm, or null.
 async fn wait_for_alarm(group: &ManagerGroup, kind: &str, expected: bool) -> Result<Value> {
     until(&format!("{kind}: {expected}"), TIMEOUT, || async {
         let status = group.status(0).await?;
@@ -83,7 +83,7 @@ async fn requests_for_removed_endpoints_raise_an_alarm_that_names_the_rollback()
     })
     .await?;
 
-    // Nobody is asked where there is no terminal, and it is said all the same.
+    // Without a terminal there is no prompt, but the warning is still printed.
     let published = cli(&group, &["config", "publish", &bad, "--wait"])?;
     ensure!(published.status.success(), "{}", published.status);
     let output = String::from_utf8_lossy(&published.stderr);
@@ -120,7 +120,7 @@ async fn requests_for_removed_endpoints_raise_an_alarm_that_names_the_rollback()
     Ok(())
 }
 
-/// What a person at a terminal reads, who types this.
+/// Runs the CLI in a pseudo-terminal with `typed` as its input. Returns the exit code and the terminal output.
 fn run_in_terminal(
     group: &ManagerGroup,
     arguments: &[&str],
@@ -141,7 +141,7 @@ fn run_in_terminal(
     let mut process = terminal.spawn().context("script, of bsdutils")?;
     let mut input = process.stdin.take().context("its input")?;
     input.write_all(typed.as_bytes())?;
-    // Its end would end the program before it has read.
+    // Keep the input open, because EOF would end the command before it has read the input.
     let output = process.wait_with_output()?;
     drop(input);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -174,10 +174,10 @@ async fn removing_endpoints_needs_confirmation_in_a_terminal() -> Result<()> {
     let (code, output) = run_in_terminal(&group, &[&publish[..], &["--yes"]].concat(), "")?;
     ensure!(code == Some(0) && !output.contains("[y/N]"), "{output}");
 
-    // Nobody has seen the newest serve well, so there is nothing to ask.
+    // The newest version has not been seen to serve well, so the rollback needs no confirmation.
     until("it goes back", TIMEOUT, || async {
         let (code, output) = run_in_terminal(&group, &["config", "rollback"], "")?;
-        // The manager looks at its versions once in a second.
+        // Retry, because the manager refreshes its view of the versions only once per second.
         Ok(match code == Some(0) && output.contains(" again") {
             true => PollResult::Ready(()),
             false => PollResult::Pending(output),
@@ -192,7 +192,7 @@ async fn the_same_content_again_makes_no_version_and_is_a_success() -> Result<()
     let backend = "http://127.0.0.1:8000";
     let file = write_document(&group, "one.json", &["/a"], backend)?;
     cli_stdout(&group, &["config", "publish", &file])?;
-    // Other blanks are no other content.
+    // Different whitespace does not count as different content.
     let document: Value = serde_json::from_slice(&std::fs::read(&file)?)?;
     std::fs::write(&file, serde_json::to_string_pretty(&document)?)?;
     let output = cli_stdout(&group, &["config", "publish", &file])?;

@@ -27,7 +27,7 @@ async fn a_rollout_goes_by_the_policy_waits_for_people_and_outlives_its_leaders(
     );
 
     fleet.publish(&fleet.document("second"), "", 0).await?;
-    // The first leader dies as the rollout begins, the others in the phases that last.
+    // Kill the first leader as the rollout begins, and the next leaders during the long-running phases.
     for phase in ["", "awaiting_approval", "verifying"] {
         if !phase.is_empty() {
             fleet.wait_for_phase(phase).await?;
@@ -117,7 +117,7 @@ async fn a_freeze_stops_a_pipeline_and_an_emergency_skips_all_but_the_preparatio
     Ok(())
 }
 
-/// `ROLLOUT_REQUESTS` sets their number.
+/// The `ROLLOUT_REQUESTS` environment variable sets the number of requests.
 #[tokio::test(flavor = "multi_thread")]
 async fn ten_rollouts_a_restart_and_changes_of_the_gateway_lose_no_request() -> Result<()> {
     let Some(krakend) = find_krakend() else {
@@ -183,7 +183,7 @@ async fn ten_rollouts_a_restart_and_changes_of_the_gateway_lose_no_request() -> 
     Ok(())
 }
 
-/// Each KrakenD that a node starts gets a file with the next number.
+/// Returns the number of the node's newest `gateway-N.json`, which grows with each KrakenD that the node starts.
 fn newest_gateway_file_number(fleet: &TestFleet, index: usize) -> Result<u64> {
     let files = std::fs::read_dir(fleet.pool.data_dir(index).join("gateway"))?.flatten();
     let numbers = files.filter_map(|file| {

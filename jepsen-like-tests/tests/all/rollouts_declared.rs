@@ -78,7 +78,7 @@ async fn an_intended_change_is_shown_and_goes_through_once_it_is_declared_or_acc
     }
     ensure!(fleet.serving_versions().await? == [4; NODES]);
 
-    // Content that is being verified is published again only for a declaration that its rollout lacks.
+    // Content that is still being verified gets a new version only if `--expect` declares a change that its rollout lacks.
     closed["name"] = json!("again");
     for (flags, expected) in [
         ("--verify 1h", "published v5"),

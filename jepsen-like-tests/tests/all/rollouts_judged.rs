@@ -1,4 +1,4 @@
-//! Faults that are planted in a version, and one that is not the version's.
+//! Tests the rollout judge with faults planted in a version, and with a backend fault that the version did not cause.
 
 use anyhow::{Result, ensure};
 use jepsen_like_tests::ports;
@@ -9,7 +9,8 @@ use crate::test_fleet::{NODES, TestFleet};
 
 const USERS: ClientBehaviour = ClientBehaviour::KeepAlive("/users/{id}", 20);
 
-/// The canary's window is far longer than it takes to find the fault.
+/// Publishes `document` and checks that it is rolled back from the canary. The verification window is far longer than the judge
+/// needs to find the fault.
 async fn assert_rolls_back(
     fleet: &TestFleet,
     document: &Value,
@@ -65,7 +66,7 @@ async fn a_wrong_host_a_lost_endpoint_a_lost_validator_and_a_leak_go_back_from_t
     let check = format!("config check {}", file.display());
     let warned = fleet.run(&check, 0).await?;
     ensure!(warned.contains("failed as v2"), "{warned}");
-    // What programs see that know nothing of stages.
+    // Clients that do not know about staged rollouts see the version as refused.
     let progress = fleet.get("/v1/fleets/default/rollout?version=2").await?;
     ensure!(
         progress["state"] == "refused" && progress["progress"]["applied"] == 0,

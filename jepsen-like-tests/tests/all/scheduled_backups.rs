@@ -1,4 +1,4 @@
-//! Backups that the managers write by themselves.
+//! Tests the backups that managers write on a schedule.
 
 use std::{
     path::{Path, PathBuf},
@@ -19,7 +19,7 @@ use serde_json::Value;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const RETAINED_BACKUPS: usize = 3;
 
-/// Three managers, each with a directory for backups of its own.
+/// Starts three managers, each with its own backup directory.
 async fn start_cluster(dir: &Path) -> Result<ScenarioCluster> {
     let options = ScenarioOptions {
         gateway: GatewayKind::Embedded,
@@ -53,7 +53,7 @@ fn file_names(dir: &Path) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// Waits until a directory holds exactly what is to be kept, and not the same as in `before`.
+/// Waits until `dir` holds exactly `RETAINED_BACKUPS` finished backups and their names differ from `before`.
 async fn wait_for_new_backups(dir: &Path, before: &[String]) -> Result<Vec<String>> {
     until("the newest backups are there", TIMEOUT, || async {
         let names = file_names(dir)?;
@@ -68,7 +68,7 @@ async fn wait_for_new_backups(dir: &Path, before: &[String]) -> Result<Vec<Strin
     .await
 }
 
-/// Waits until the status shows an alarm of this kind, or none.
+/// Waits until the status shows the `expected` kind of backup alarm, or no backup alarm for `None`.
 async fn wait_for_backup_alarm(cluster: &ScenarioCluster, expected: Option<&str>) -> Result<Value> {
     until(&format!("the alarm {expected:?}"), TIMEOUT, || async {
         let status = cluster.api.get("/v1/status").await?;
@@ -132,7 +132,7 @@ async fn the_leader_writes_backups_keeps_the_newest_and_says_when_it_cannot() ->
 
 async fn assert_newest_is_readable(cluster: &ScenarioCluster, dir: &Path) -> Result<()> {
     let binary = cluster.options.binary_path("krakend-cluster-manager")?;
-    // A busy machine may take longer to read one than the managers take to replace it.
+    // Retry, because on a busy machine the managers may delete a backup before it has been read.
     until("the newest backup is read", TIMEOUT, || async {
         let newest = file_names(dir)?.pop().context("a backup")?;
         let mut command = tokio::process::Command::new(&binary);

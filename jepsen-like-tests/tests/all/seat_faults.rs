@@ -1,5 +1,5 @@
-//! Ten nodes under faults, once fighting over five seats and once with a seat for each and staged rollouts: managers and nodes are killed, paused and cut
-//! off, clocks jump, packets get lost, and false ones come.
+//! Runs ten nodes under faults, once competing for five seats and once with enough seats and staged rollouts. Managers and nodes
+//! are killed, paused and partitioned, clocks jump, and packets are dropped and forged.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ async fn run_under_faults(workloads: &[WorkloadKind], duration_s: u64) {
     common::assert_survives_faults(run, workloads.to_vec(), NEMESES.to_vec()).await;
 }
 
-/// One after the other: both need the whole machine.
+/// The two runs are sequential, because each needs the whole machine.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_seat_is_duplicated_or_lost_and_node_states_converge() {
     run_under_faults(&[WorkloadKind::Seats], 35).await;

@@ -1,4 +1,4 @@
-//! Seats and life cycle with real managers and real nodes: fifty join at once for ten seats while the leader is killed.
+//! Tests seats and the node life cycle with real processes: fifty nodes compete for ten seats while the leader is killed.
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::http::HttpRequest;
@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 use crate::group;
 use crate::group::ManagerGroup;
 
-/// Fifty debug builds on two busy processors take their time.
+/// Generous, because fifty debug builds may share two busy CPUs.
 const TIMEOUT: Duration = Duration::from_secs(240);
 const NO_SEAT_MESSAGE: &str = "Your current subscription does not allow more nodes running. Please upgrade to add more nodes.";
 
@@ -65,7 +65,7 @@ fn run(binary: &Path, name: &str, home: &Path) -> Result<ChildProcess> {
     ChildProcess::start(name, binary, &["--settings", settings], &home.join("log"))
 }
 
-/// With the command line, as an operator does it.
+/// Issues a licence with the CLI, as an operator does.
 fn issue_license(group: &ManagerGroup, flags: &[&str]) -> Result<String> {
     let output = Command::new(sibling_bin_dir()?.join("krakend-cluster-manager"))
         .args(["license", "issue", "--subscriber", "Acme", "--secret-file"])
@@ -98,7 +98,7 @@ fn seat_holders(nodes: &[Value]) -> BTreeSet<String> {
         .collect()
 }
 
-/// All events of nodes, oldest first.
+/// Returns all node events, oldest first.
 async fn node_events(group: &ManagerGroup) -> Result<Vec<NodeEvent>> {
     let request = HttpRequest::get("/v1/events?history=true&limit=1000");
     let list = group
@@ -112,7 +112,7 @@ async fn node_events(group: &ManagerGroup) -> Result<Vec<NodeEvent>> {
     Ok(parsed)
 }
 
-/// Looks at every manager all the time, until told to end.
+/// Records every manager's seat count continuously until `stop` is set.
 fn watch_seat_counts(
     group: Arc<ManagerGroup>,
     stop: Arc<AtomicBool>,
@@ -121,7 +121,7 @@ fn watch_seat_counts(
         let mut observations = Vec::new();
         while !stop.load(Ordering::SeqCst) {
             for manager in 0..group.managers.len() {
-                // One of them is killed for a while.
+                // Ignore errors, because the test kills one of the managers.
                 if let Ok((index, nodes)) = nodes(&group, manager).await {
                     let seats = seat_holders(&nodes).len() as u64;
                     observations.push(SeatCountSample {
@@ -175,7 +175,7 @@ async fn fifty_nodes_at_once_never_take_an_eleventh_seat_and_come_in_when_the_li
     let watching = watch_seat_counts(group.clone(), stop.clone());
     let free = ports::reserve_many(3 * NODES)?;
     let leader = group.leader().await?;
-    // In the middle of it the leader dies.
+    // Kill the leader while the nodes are joining.
     let killed = kill_leader_at_seat_count(group.clone(), leader, 3);
     let mut members = Vec::new();
     for (number, ports) in free.chunks_exact(3).enumerate() {
@@ -191,7 +191,7 @@ async fn fifty_nodes_at_once_never_take_an_eleventh_seat_and_come_in_when_the_li
         started.elapsed().as_millis()
     );
     ensure!(early.is_subset(&ten), "a seat was lost: {early:?} {ten:?}");
-    // Everybody has asked, and forty were told in the documents' words.
+    // All nodes have tried to join, and forty have logged the documented rejection message.
     until("forty nodes were refused", TIMEOUT, || async {
         let reported = members
             .iter()
@@ -237,7 +237,7 @@ async fn fifty_nodes_at_once_never_take_an_eleventh_seat_and_come_in_when_the_li
         ensure!(finding.ok, "{}: {}", finding.check, finding.detail);
         println!("{}: {}", finding.check, finding.detail);
     }
-    // Leases go on while the session does.
+    // A lease is renewed as long as the node's session lasts.
     let lease = |nodes: &[Value]| {
         let node = nodes.iter().find(|node| {
             Some(node["id"].as_str().unwrap_or_default()) == ten.first().map(String::as_str)
@@ -254,7 +254,7 @@ async fn fifty_nodes_at_once_never_take_an_eleventh_seat_and_come_in_when_the_li
         })
     })
     .await?;
-    // An upgrade lets all in, without a restart.
+    // A licence upgrade admits all nodes without a restart.
     let started = Instant::now();
     let put = HttpRequest::json(
         "PUT",
@@ -271,7 +271,7 @@ async fn fifty_nodes_at_once_never_take_an_eleventh_seat_and_come_in_when_the_li
         fifty.len() == NODES && ten.is_subset(&fifty),
         "nobody is lost"
     );
-    // A lowered limit unseats nobody.
+    // Lowering the limit takes no seat away from a node.
     let put = HttpRequest::json(
         "PUT",
         "/v1/license",
@@ -281,7 +281,7 @@ async fn fifty_nodes_at_once_never_take_an_eleventh_seat_and_come_in_when_the_li
     ensure!(lowered["over_by"] == 5, "{lowered}");
     let (_, after) = nodes(&group, other).await?;
     ensure!(seat_holders(&after).len() == NODES, "unseats nobody");
-    // Who stops cleanly is removed at once, and while the group is over by more nobody comes in its place.
+    // A node that stops gracefully is removed immediately. No other node gets its seat while the group is still over the limit.
     members[0].process.terminate()?;
     members[0].process.wait(TIMEOUT).await?;
     let name = "node-00";
@@ -304,7 +304,7 @@ async fn fifty_nodes_at_once_never_take_an_eleventh_seat_and_come_in_when_the_li
     Ok(())
 }
 
-/// Kills the leader as soon as it shows so many seats; those that it showed.
+/// Kills the leader as soon as it reports at least `seats` taken seats. Returns the ids of their holders.
 fn kill_leader_at_seat_count(
     group: Arc<ManagerGroup>,
     leader: usize,

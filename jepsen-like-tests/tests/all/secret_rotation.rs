@@ -1,4 +1,4 @@
-//! The group secret is rotated under traffic, with the leader killed in the middle; certificates renew themselves.
+//! Tests rotating the group secret under traffic, with the leader killed midway, and the automatic renewal of certificates.
 
 use std::{
     path::{Path, PathBuf},
@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Three managers, each with a secret file of its own as on machines of their own, and one node that serves.
+/// Starts one serving node and three managers, each with its own secret file as on separate machines.
 async fn start_cluster(dir: &Path, extra_settings: &str) -> Result<ScenarioCluster> {
     let options = ScenarioOptions {
         gateway: GatewayKind::Embedded,
@@ -39,7 +39,7 @@ async fn start_cluster(dir: &Path, extra_settings: &str) -> Result<ScenarioClust
         std::fs::write(manager.settings_path(), text + extra_settings)?;
     }
     form_group::run(&mut cluster).await?;
-    // Good for one node, so that nothing pins the old authority afterwards.
+    // The join token is single-use, so that it does not pin the old CA afterwards.
     let token = join_token(&cluster).await?;
     write_private(&cluster.join_token_file(), &token)?;
     start_nodes(&mut cluster).await?;
@@ -61,7 +61,7 @@ fn secret_file(manager: &ManagerProcess) -> PathBuf {
     manager.dir.join("own-secret")
 }
 
-/// Replaces a file as operators' tools do: a new one takes its place.
+/// Replaces a file atomically by a rename, as configuration management tools do.
 fn replace(file: &Path, text: &str) -> Result<()> {
     let temporary = file.with_extension("part");
     let _ = std::fs::remove_file(&temporary);
@@ -69,7 +69,7 @@ fn replace(file: &Path, text: &str) -> Result<()> {
     Ok(std::fs::rename(temporary, file)?)
 }
 
-/// What the leader says of the secrets, through another manager.
+/// Fetches the leader's status of the group secrets through a follower.
 async fn secret_status(cluster: &ScenarioCluster) -> Result<Value> {
     let leader = cluster.wait_for_leader(None, TIMEOUT).await?;
     let other = (leader + 1) % cluster.managers.len();
@@ -79,7 +79,7 @@ async fn secret_status(cluster: &ScenarioCluster) -> Result<Value> {
         .await
 }
 
-/// Waits until the leader's advice holds these words.
+/// Waits until the next step that the leader recommends contains `expected`.
 async fn wait_for_next_step(cluster: &ScenarioCluster, expected: &str) -> Result<Value> {
     until(&format!("the next step: {expected}"), TIMEOUT, || async {
         let Ok(status) = secret_status(cluster).await else {
@@ -113,7 +113,7 @@ async fn rotate(cluster: &ScenarioCluster) -> Result<HttpResponse> {
     .await
 }
 
-/// Makes a token, or asks for the same again.
+/// Creates a token with a fixed idempotency key, so that later calls replay the request.
 async fn create_token_idempotently(cluster: &ScenarioCluster) -> Result<HttpResponse> {
     let body = json!({ "name": "once", "role": "viewer" });
     let create = HttpRequest::json("POST", "/v1/tokens", &body).header("idempotency-key", "once");
@@ -125,7 +125,7 @@ fn read_log(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
-/// Waits until a log holds these words so many times.
+/// Waits until a log contains `expected` at least `times` times.
 async fn wait_for_log(log: &Path, expected: &str, times: usize) -> Result<()> {
     until(
         &format!("{expected:?} in {}", log.display()),
@@ -172,7 +172,7 @@ async fn the_secret_is_rotated_under_traffic_and_the_removed_one_opens_nothing()
     let message = rejected.excerpt();
     ensure!(message.contains(&cluster.managers[last].name), "{message}");
 
-    // And the third. Then the group uses it, and its leader dies.
+    // The third machine gets the new secret. Then the group switches to it, and the leader is killed.
     replace(&secret_file(&cluster.managers[last]), &both)?;
     let before = wait_for_next_step(&cluster, "secret rotate").await?["in_use"].clone();
     let leader = cluster.wait_for_leader(None, TIMEOUT).await?;
@@ -191,7 +191,7 @@ async fn the_secret_is_rotated_under_traffic_and_the_removed_one_opens_nothing()
     );
     ensure!(!status.to_string().contains(old.trim()) && !status.to_string().contains(new.trim()));
 
-    // The old one goes.
+    // Remove the old secret from all machines.
     for manager in &cluster.managers {
         replace(&secret_file(manager), &new)?;
     }
@@ -205,7 +205,7 @@ async fn the_secret_is_rotated_under_traffic_and_the_removed_one_opens_nothing()
     );
     an_outsider_is_refused(&cluster, dir.path(), &old).await?;
 
-    // The node's certificate, its lease and everything else go on, also over restarts of both sides.
+    // The node's certificate, lease and session keep working, also across restarts of the leader and the node.
     let leader = cluster.wait_for_leader(None, TIMEOUT).await?;
     let killed = cluster.managers[leader].name.clone();
     cluster.managers[leader].kill().await?;
@@ -234,7 +234,7 @@ async fn the_secret_is_rotated_under_traffic_and_the_removed_one_opens_nothing()
     Ok(())
 }
 
-/// A manager that has nothing but the removed secret is not let in, and says what to do.
+/// A manager that has only the removed secret cannot join, and logs how to fix that.
 async fn an_outsider_is_refused(cluster: &ScenarioCluster, dir: &Path, old: &str) -> Result<()> {
     let ports = ports::reserve_many(PORTS_PER_MANAGER)?;
     let binary = sibling_bin_dir()?.join("krakend-cluster-manager");
@@ -272,7 +272,7 @@ async fn certificates_renew_themselves_and_a_node_that_was_off_for_longer_comes_
         !node.contains("no session"),
         "a renewal ended a session: {node}"
     );
-    // Whatever connects now does so with certificates that were not there at the start.
+    // Force new connections, which have to use the renewed certificates.
     let leader = cluster.wait_for_leader(None, TIMEOUT).await?;
     let killed = cluster.managers[leader].name.clone();
     cluster.managers[leader].kill().await?;
@@ -284,7 +284,8 @@ async fn certificates_renew_themselves_and_a_node_that_was_off_for_longer_comes_
     cluster.traffic.stop().await;
     cluster.nodes[0].process()?.kill().await?;
     let killed_at = Instant::now();
-    // It may have been renewed at the last moment, and the group's time may be a little behind.
+    // Wait longer than the lifetime: the certificate may have been renewed just before the kill, and the group's time may lag
+    // slightly.
     until("the node's certificate has run out", TIMEOUT, || async {
         Ok(match killed_at.elapsed() > CERTIFICATE_LIFETIME * 3 / 2 {
             true => PollResult::Ready(()),

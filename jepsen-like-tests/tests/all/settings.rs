@@ -1,4 +1,4 @@
-//! Settings as people and platforms hand them over, tried with `--check-settings` of both programs.
+//! Tests settings as users and platforms supply them, using `--check-settings` of both binaries.
 
 use std::{os::unix::fs::PermissionsExt, path::Path, process::Command};
 
@@ -8,7 +8,7 @@ use jepsen_like_tests::{managers::write_secret, options::sibling_bin_dir};
 const MANAGER: &str = "krakend-cluster-manager";
 const NODE: &str = "krakend-node";
 
-/// Exit code, and what it printed.
+/// Runs `--check-settings` and returns the exit code and the combined output.
 fn check(binary: &str, settings: &str, variables: &[(&str, &str)]) -> Result<(i32, String)> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("settings.yml");
@@ -26,7 +26,8 @@ fn check(binary: &str, settings: &str, variables: &[(&str, &str)]) -> Result<(i3
     Ok((code, String::from_utf8_lossy(&printed).into_owned()))
 }
 
-/// A service of Kubernetes gives these to every container beside it, and a template with nothing to fill in empty ones.
+/// Kubernetes injects such variables for a Service into every container of its namespace, and a template without values produces
+/// empty ones.
 #[test]
 fn stray_environment_variables_do_not_prevent_a_start() -> Result<()> {
     for (binary, prefix, settings) in [

@@ -1,4 +1,4 @@
-//! `krakend-node run --gateway krakend`: one KrakenD from a file, without cluster, and nothing of it left at the end.
+//! Tests `krakend-node run --gateway krakend`, which runs one KrakenD from a file without a cluster and must clean up on exit.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,10 +18,10 @@ use crate::common;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The processes that `pid` has started.
+/// Returns the child processes of `pid`.
 fn children(pid: i32) -> Result<Vec<i32>> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"));
-    // Any thread of it may have started them.
+    // `/proc` lists children per thread, and any thread may have spawned them.
     let mut found: Vec<i32> = text
         .iter()
         .flat_map(|it| it.split_whitespace())
@@ -41,7 +41,7 @@ fn command_line(pid: i32) -> String {
     String::from_utf8_lossy(&text).replace('\0', " ")
 }
 
-/// The KrakenD that serves: not the one that checks a file.
+/// Waits for the node's `krakend run` child, as opposed to a `krakend check`, and returns its process id.
 async fn wait_for_gateway_pid(node: i32) -> Result<i32> {
     until("KrakenD runs", TIMEOUT, || async {
         let running = children(node)?
@@ -99,7 +99,7 @@ fn start(fixture: &StandaloneFixture, krakend: &Path) -> Result<ChildProcess> {
         "-c",
         &config,
     ];
-    // What it makes for itself must be gone at the end.
+    // Give the node its own `TMPDIR`, to check that it removes its temporary files on exit.
     let temporary = fixture.dir.path().join("tmp");
     std::fs::create_dir_all(&temporary)?;
     let temporary = temporary.display().to_string();
@@ -165,7 +165,7 @@ async fn a_krakend_alone_serves_comes_back_after_a_crash_and_is_gone_after_sigte
     .await?;
     wait_until_serving(&fixture).await?;
     let child = wait_for_gateway_pid(node.pid()).await?;
-    // A request that is open when the signal comes is answered.
+    // A request that is in flight when SIGTERM arrives still gets its response.
     let port = fixture.port;
     let open = tokio::spawn(async move {
         HttpRequest::get("/slow")

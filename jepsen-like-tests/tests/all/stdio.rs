@@ -1,4 +1,4 @@
-//! Standard input and output in pipes and scripts: `-` in the place of a file, readers that go early, disks that are full.
+//! Tests standard input and output in pipes and scripts: `-` as a file name, pipes that close early, and full disks.
 
 use std::io::Write;
 use std::path::Path;
@@ -16,21 +16,21 @@ use crate::pool::NodePool;
 const DOCUMENT: &str = r#"{"version": 3, "endpoints": [{"endpoint": "/a", "backend": [
     {"url_pattern": "/b", "host": ["http://127.0.0.1:8000"]}]}]}"#;
 
-/// A command in a directory, with this on its standard input.
+/// Runs a command in `dir` with `input` on its standard input.
 fn run_with_stdin(mut command: Command, dir: &Path, input: &[u8]) -> Result<Output> {
     command.current_dir(dir).stdin(Stdio::piped());
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn()?;
     let mut pipe = child.stdin.take().context("standard input")?;
     let input = input.to_owned();
-    // What it does not read is no fault of its.
+    // Write errors are ignored, because the command need not read all of its input.
     let writing = std::thread::spawn(move || pipe.write_all(&input));
     let output = child.wait_with_output()?;
     let _ = writing.join();
     Ok(output)
 }
 
-/// What it writes to standard output when it ends well.
+/// Runs a CLI command that must succeed with this input, and returns its standard output.
 fn cli_stdout_with_stdin(
     group: &ManagerGroup,
     dir: &Path,
@@ -103,7 +103,7 @@ async fn a_dash_is_standard_input_or_output_wherever_a_file_is_named() -> Result
     Ok(())
 }
 
-/// Commands of both programs that print something, each as it is run.
+/// Returns the commands of both binaries that print output, each with a label.
 fn commands(group: &ManagerGroup, pool: &NodePool, dir: &Path) -> Result<Vec<(String, Command)>> {
     let document = dir.join("krakend.json");
     std::fs::write(&document, DOCUMENT)?;
@@ -164,7 +164,7 @@ async fn a_closed_pipe_ends_a_command_quietly_and_a_full_disk_is_an_error() -> R
         drop(reader);
         let output = command.stdout(writer).stderr(Stdio::piped()).output()?;
         let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-        // `status` says how the group is.
+        // `status` exits with 2 if the group is degraded.
         let is_ok = matches!(output.status.code(), Some(0 | 2));
         ensure!(is_ok && !stderr.contains("panicked"), "{name}: {stderr}");
         ensure!(!stderr.contains("Broken pipe"), "{name}: {stderr}");
@@ -174,7 +174,7 @@ async fn a_closed_pipe_ends_a_command_quietly_and_a_full_disk_is_an_error() -> R
         let output = command.stdout(full).stderr(Stdio::piped()).output()?;
         let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
         ensure!(!stderr.contains("panicked"), "{name}: {stderr}");
-        // It writes to standard error alone, as KrakenD's does.
+        // `check` is exempt, because it writes only to standard error, like `krakend check`.
         let is_reported = stderr.contains("No space left") && output.status.code() == Some(1);
         ensure!(
             is_reported || name.contains("check"),
@@ -209,7 +209,7 @@ async fn a_manager_keeps_running_when_its_log_cannot_be_written() -> Result<()> 
         Ok(script)
     });
     let group = group.await?;
-    // Each of these is written to the log.
+    // Each of these writes produces a log line.
     for _ in 0..3 {
         group.spawn_writes(0, 1).await??;
     }

@@ -1,4 +1,4 @@
-//! What systemd says to the units, and what it hears from a real node (`sd_notify(3)`).
+//! Verifies the unit files with systemd, and tests a real node's notifications (`sd_notify(3)`).
 
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
@@ -11,10 +11,10 @@ use jepsen_like_tests::ports::{loopback, reserve_many};
 use jepsen_like_tests::process::ChildProcess;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// A sign of life is due twice in this time.
+/// The node must send two watchdog notifications within this time.
 const WATCHDOG_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Reads on until this is said.
+/// Reads notifications until `expected` arrives.
 fn wait_for_notification(socket: &UnixDatagram, expected: &str) -> Result<()> {
     let (started, mut buffer) = (Instant::now(), [0; 1_024]);
     while started.elapsed() < TIMEOUT {
@@ -67,7 +67,7 @@ async fn a_node_sends_ready_watchdog_and_stopping_notifications() -> Result<()> 
     Ok(())
 }
 
-/// Skipped where there is no systemd to ask.
+/// Skipped if `systemd-analyze` is not installed.
 #[test]
 fn systemd_knows_every_line_of_the_units() -> Result<()> {
     let dir = tempfile::tempdir()?;
@@ -77,7 +77,7 @@ fn systemd_knows_every_line_of_the_units() -> Result<()> {
     for name in ["krakend-cluster-manager", "krakend-node"] {
         let file = format!("{name}.service");
         let text = std::fs::read_to_string(units.join(&file))?;
-        // It looks for the program, too.
+        // `systemd-analyze` also checks that the unit's binary exists.
         let installed = format!("/usr/bin/{name}");
         ensure!(text.contains(&installed), "{text}");
         let binary = sibling_bin_dir()?.join(name).display().to_string();
@@ -89,7 +89,7 @@ fn systemd_knows_every_line_of_the_units() -> Result<()> {
         eprintln!("skipped: there is no systemd-analyze");
         return Ok(());
     };
-    // A line that it does not know is ignored, and told with the file's name.
+    // systemd does not fail on an unknown line, but prints a warning with the file's name.
     let stderr = String::from_utf8_lossy(&verified.stderr);
     let mentions_our_units = stderr.contains(&dir.path().display().to_string());
     ensure!(verified.status.success() && !mentions_our_units, "{stderr}");

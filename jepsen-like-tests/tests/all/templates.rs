@@ -1,4 +1,4 @@
-//! Templates, other file formats and doubtful documents, published to a fleet.
+//! Tests publishing templates, other file formats and documents with warnings to a fleet.
 
 use std::path::{Path, PathBuf};
 
@@ -65,7 +65,7 @@ impl<'r> ConfigRepository<'r> {
     }
 }
 
-/// The name that each node's `/a` asks the backend for, or the status if that is not 200.
+/// Returns the name that each node's `/a` requests from the backend, or the status if that is not 200.
 async fn served_names(fleet: &TestFleet) -> Result<Vec<String>> {
     let mut all = Vec::new();
     for node in 0..NODES {
@@ -95,7 +95,7 @@ async fn wait_until_serving(fleet: &TestFleet, expected: [&str; NODES]) -> Resul
     .await
 }
 
-/// The first node runs KrakenD, the others the embedded gateway.
+/// Starts a fleet whose first node runs KrakenD and whose other nodes run the embedded gateway.
 async fn start_mixed_fleet() -> Result<Option<TestFleet>> {
     let Some(krakend) = find_krakend() else {
         common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
@@ -165,7 +165,7 @@ async fn each_node_renders_with_its_own_environment_and_keeps_the_previews_prote
         .await?;
     ensure!(served_names(&fleet).await? == ["401", "401", "open"]);
 
-    // An edited preview would change nothing on the nodes.
+    // An edited preview is rejected, because it would change nothing on the nodes.
     let preview = fleet.get("/v1/fleets/default/versions/2").await?["document"].take();
     let edited = serde_json::from_str(&preview.to_string().replace("20s", "9s"))?;
     let output = fleet.publish(&edited, "", 1).await?;
@@ -343,7 +343,7 @@ async fn a_nodes_own_variables_fill_and_override_plain_versions_with_both_gatewa
         "{output}"
     );
 
-    // The digests of a filled-in file are not the SHA-256 that a guess could be compared with.
+    // A drift report must not contain the plain SHA-256 of a rendered file, which would allow checking guesses of its secrets.
     let files = std::fs::read_dir(fleet.pool.data_dir(0).join("gateway"))?.flatten();
     let files = files
         .map(|it| it.path())

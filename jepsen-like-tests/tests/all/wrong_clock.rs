@@ -1,4 +1,4 @@
-//! A real manager whose clock goes wrong while it leads.
+//! Tests a real manager whose wall clock jumps while it is the leader.
 
 use std::{
     os::unix::fs::PermissionsExt,
@@ -17,7 +17,7 @@ use crate::operator::{cli_stdout, cli_stdout_via};
 use crate::pool::{NodePool, faketime_library};
 use crate::{common, group};
 
-/// Runs the program under a wall clock that a file moves; the monotonic one stays.
+/// Wraps a binary so that an offset file shifts its wall clock. The monotonic clock is unaffected.
 fn with_fake_clock(library: &str, home: &Path, binary: &Path) -> Result<PathBuf> {
     let script = home.join("run");
     std::fs::write(offset_file(home), "+0\n")?;
@@ -35,7 +35,7 @@ fn offset_file(home: &Path) -> PathBuf {
     home.join("clock")
 }
 
-/// A rename, so that the program never reads half of it.
+/// Shifts a manager's wall clock. The offset file is replaced by a rename, so that the manager never reads a partial write.
 fn set_clock(group: &ManagerGroup, index: usize, offset: &str) -> Result<()> {
     let file = offset_file(&group.managers[index].dir);
     let temporary = file.with_extension("new");
@@ -61,7 +61,8 @@ async fn wait_for_alarm(group: &ManagerGroup, index: usize, kind: &str, name: &s
     .await
 }
 
-/// The leader's clock goes wrong by so much: another one leads, and every manager says why. Who it was.
+/// Shifts the leader's clock by `offset`, and checks that another manager takes over and that every manager reports the cause.
+/// Returns the former leader's index.
 async fn skew_leader_clock(group: &ManagerGroup, offset: &str) -> Result<usize> {
     let skewed = group.leader().await?;
     let name = group.managers[skewed].name.clone();
@@ -85,7 +86,7 @@ async fn skew_leader_clock(group: &ManagerGroup, offset: &str) -> Result<usize> 
         let managers = clock["managers"].as_array().context("managers")?;
         let off: Vec<_> = managers.iter().filter(|it| it["off"] == true).collect();
         ensure!(off.len() == 1 && off[0]["name"] == name.as_str(), "{clock}");
-        // Only the leader hears every clock, and any manager may be asked.
+        // Only the leader receives every manager's clock, but the command must work through any manager.
         let table = cli_stdout_via(group, index, &["clock", "status"])?;
         let mut off = table.lines().filter(|line| line.ends_with("OFF"));
         let named = off.next().is_some_and(|line| line.starts_with(&name));
@@ -111,7 +112,7 @@ async fn restore_clock(group: &ManagerGroup, skewed: usize) -> Result<()> {
     .await
 }
 
-/// A viewer's token for ten minutes.
+/// Creates a viewer token that expires after ten minutes.
 async fn create_short_lived_token(group: &ManagerGroup, index: usize) -> Result<String> {
     let body = json!({ "name": "robot", "role": "viewer", "ttl_s": 600 });
     let request = HttpRequest::json("POST", "/v1/tokens", &body);
@@ -144,7 +145,7 @@ async fn a_leader_a_year_ahead_writes_nothing_steps_down_and_raises_an_alarm() -
     clock_commands_work_through_a_follower(&group).await
 }
 
-/// There is no jump to confirm; the time may be set all the same.
+/// `clock confirm` fails because no jump is pending, but `clock reset` still sets the group's time.
 async fn clock_commands_work_through_a_follower(group: &ManagerGroup) -> Result<()> {
     let follower = group.follower().await?;
     let rejected = cli_stdout_via(group, follower, &["clock", "confirm"]);
@@ -160,7 +161,7 @@ async fn get_node(group: &ManagerGroup, index: usize, id: &str) -> Result<Value>
     group.request(index, request).await?.ok()?.json()
 }
 
-/// Nor does anything end when its clock is right again, which is a year ahead of what it said before.
+/// Nothing may expire when the clock is corrected either, although that is a jump of a year forward.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_a_year_behind_expires_nothing_steps_down_and_raises_an_alarm() -> Result<()> {
     let Some(library) = faketime_library() else {
@@ -194,7 +195,7 @@ async fn a_leader_a_year_behind_expires_nothing_steps_down_and_raises_an_alarm()
     let skewed = skew_leader_clock(&group, "-365d").await?;
     assert_token_valid_everywhere(&group, &token).await?;
     restore_clock(&group, skewed).await?;
-    // With a write the group's time goes on, and what has run out by it ends.
+    // A write advances the group's time, which expires everything that is due by then.
     create_short_lived_token(&group, skewed).await?;
     assert_token_valid_everywhere(&group, &token).await?;
     for index in 0..3 {

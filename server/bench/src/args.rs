@@ -1,4 +1,4 @@
-//! The command line, and what it means.
+//! The command-line arguments, and the measurement plan derived from them.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,9 +8,9 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use crate::gateway::{BareProxyArguments, GatewayArguments};
 use crate::gossip::GossipArguments;
 
-/// Clients at a time that write.
+/// The default numbers of concurrent writers to measure.
 pub const DEFAULT_WRITERS: [usize; 4] = [1, 64, 256, 1_000];
-/// Clients at a time that read.
+/// The default numbers of concurrent readers to measure.
 pub const DEFAULT_READERS: [usize; 3] = [1, 64, 256];
 
 /// The command line.
@@ -182,13 +182,13 @@ pub enum TargetMember {
     Each,
 }
 
-/// How much is measured.
+/// The client counts, durations and number of leader kills of the `group` benchmark.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MeasurementPlan {
-    /// Clients at a time.
+    /// The numbers of concurrent writers, one per measurement.
     pub writers: Vec<usize>,
     pub readers: Vec<usize>,
-    /// Load that is not counted, before each measurement.
+    /// The duration of unmeasured load before each measurement.
     pub warm_up: Duration,
     pub window: Duration,
     pub kills: u32,
@@ -196,7 +196,7 @@ pub struct MeasurementPlan {
 }
 
 impl GroupArguments {
-    /// What the flags add up to.
+    /// Derives the measurement plan from the flags.
     pub fn plan(&self) -> MeasurementPlan {
         let (warm_up_s, window_s, kills) = if self.quick { (1, 3, 5) } else { (2, 10, 30) };
         let clients = |requested: &Option<Vec<usize>>, defaults: &[usize]| {

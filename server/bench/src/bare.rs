@@ -1,5 +1,6 @@
-//! What HTTP alone costs on this machine: one axum server that keeps the last body of each fleet in memory and looks at nothing,
-//! asked by the same clients with the same requests. No group behind the same API can answer more.
+//! A baseline for the cost of HTTP alone on this machine. One axum server stores each fleet's last body in memory without
+//! inspecting it, and gets the same requests from the same clients. Its throughput is an upper bound for any group behind the
+//! same API.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -20,10 +21,10 @@ use crate::managers::{MAX_CLIENTS, PublishingClient};
 use crate::process::{MemberProcesses, ProcessSpec, free_ports, loopback};
 use crate::system_under_test::{BenchClient, REQUEST_TIMEOUT, SystemUnderTest};
 
-/// By fleet: how many bodies there were, and the last of them.
+/// The number of bodies received and the last body, by fleet.
 type BodiesByFleet = Arc<Mutex<HashMap<String, (u64, Bytes)>>>;
 
-/// One server, in a process of its own as the others are.
+/// The baseline server. Like the other systems, it runs in a separate process.
 #[derive(Debug)]
 pub struct BareHttpServer {
     members: MemberProcesses,
@@ -31,10 +32,10 @@ pub struct BareHttpServer {
 }
 
 impl BareHttpServer {
-    /// Prepares the server; it does not run yet.
+    /// Prepares the server without starting it.
     ///
     /// # Errors
-    /// No port is free, or this program does not know where it is.
+    /// No port is free, or the path of this binary is unavailable.
     pub fn new(dir: &FilePath) -> Result<Self> {
         std::fs::create_dir_all(dir).with_context(|| format!("make {}", dir.display()))?;
         let ports = free_ports(1)?;
@@ -65,7 +66,7 @@ impl SystemUnderTest for BareHttpServer {
         &mut self.members
     }
 
-    /// The only one, once it answers.
+    /// The single server counts as the leader once it responds.
     async fn leader(&self) -> Result<usize> {
         let mut publisher = PublishingClient::bare(self.address, 0)?;
         publisher.write(REQUEST_TIMEOUT).await.map(|()| 0)
@@ -76,10 +77,10 @@ impl SystemUnderTest for BareHttpServer {
     }
 }
 
-/// Serves until the process is ended.
+/// Serves until the process is killed.
 ///
 /// # Errors
-/// The port is taken.
+/// The port is in use.
 pub async fn serve(arguments: &BareServerArguments) -> Result<()> {
     let routes = Router::new()
         .route(

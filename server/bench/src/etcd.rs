@@ -1,4 +1,4 @@
-//! The peer: three etcd members with their default settings, asked through their gRPC interface.
+//! The system to compare with: three etcd members with default settings, accessed over gRPC.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -23,7 +23,7 @@ use wire::kv_client::KvClient;
 use wire::maintenance_client::MaintenanceClient;
 use wire::{PutRequest, RangeRequest, StatusRequest};
 
-/// Connections to one member; more clients share them.
+/// The most connections to one member. Additional clients share them.
 const MAX_CONNECTIONS: usize = 100;
 
 /// Three etcd members on one machine.
@@ -31,11 +31,11 @@ const MAX_CONNECTIONS: usize = 100;
 pub struct EtcdCluster {
     members: MemberProcesses,
     endpoints: Vec<String>,
-    /// By member and place.
+    /// The gRPC channels, by member and connection slot.
     channels: Mutex<HashMap<(usize, usize), Channel>>,
 }
 
-/// A caller who writes a key of its own.
+/// A client that writes and reads its own key.
 #[derive(Debug)]
 pub struct EtcdClient {
     kv: KvClient<Channel>,
@@ -44,10 +44,10 @@ pub struct EtcdClient {
 }
 
 impl EtcdCluster {
-    /// Lays three members out below `dir`; none runs yet.
+    /// Prepares three members under `dir`, without starting them.
     ///
     /// # Errors
-    /// The directory cannot be made, or no ports are free.
+    /// The directory cannot be created, or no ports are free.
     pub fn new(dir: &Path, program: &Path) -> Result<Self> {
         std::fs::create_dir_all(dir).with_context(|| format!("make {}", dir.display()))?;
         let ports = free_ports(2 * GROUP_SIZE)?;
@@ -86,7 +86,7 @@ impl EtcdCluster {
         })
     }
 
-    /// Connected at the first request, and again by itself.
+    /// Returns the channel for a client. It connects on the first request, and reconnects automatically.
     fn channel(&self, member: usize, number: usize) -> Result<Channel> {
         let key = (member, number % MAX_CONNECTIONS);
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
@@ -117,7 +117,7 @@ impl SystemUnderTest for EtcdCluster {
         for member in 0..GROUP_SIZE {
             let mut client = MaintenanceClient::new(self.channel(member, 0)?);
             let request = with_timeout(StatusRequest {}, Duration::from_secs(2));
-            // A member that does not answer does not lead.
+            // A member that does not respond is not considered the leader.
             let Ok(status) = client.status(request).await else {
                 continue;
             };
@@ -168,7 +168,7 @@ impl BenchClient for EtcdClient {
     }
 }
 
-/// A request that the server gives up at `limit` too.
+/// Builds a request with a gRPC deadline, so that the server also gives up after `timeout`.
 fn with_timeout<T>(message: T, timeout: Duration) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     request.set_timeout(timeout);

@@ -1,4 +1,4 @@
-//! How long nobody can write after the leader was killed.
+//! Measures how long writes are unavailable after the leader is killed.
 
 use std::time::{Duration, Instant};
 
@@ -8,22 +8,23 @@ use tokio::task::JoinSet;
 use crate::summary::FailoverSummary;
 use crate::system_under_test::{BenchClient, GROUP_SIZE, SystemUnderTest, ready};
 
-/// A caller who tries again at once when a request fails, and gives one up after this: a request that a dead leader has
-/// swallowed must not hide that the group is back.
+/// A client abandons a request after this time and retries immediately, so that a request stuck on the dead leader does not hide
+/// the group's recovery.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(300);
-/// Callers at each survivor. They begin one after the other, so that one of them always begins within `ATTEMPT / CALLERS`.
+/// The clients of each surviving member are staggered, so that an attempt starts at least every `ATTEMPT_TIMEOUT /
+/// CLIENTS_PER_SURVIVOR`.
 const CLIENTS_PER_SURVIVOR: u32 = 6;
-/// Clients that [`run`] needs, whatever else is measured.
+/// The number of clients that [`run`] needs, regardless of the other measurements.
 pub const CLIENTS: usize = CLIENTS_PER_SURVIVOR as usize * (GROUP_SIZE - 1);
-/// Between a refusal and the next attempt.
+/// The delay between a failed write and the next attempt.
 const RETRY_DELAY: Duration = Duration::from_millis(5);
-/// A group that is not back by then is broken.
+/// A group that has not recovered within this time is considered broken.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Kills the leader so many times; whoever was killed is back and has caught up before the next time.
+/// Kills the leader `kills` times. Each killed member is restarted and catches up before the next kill.
 ///
 /// # Errors
-/// The group does not come back.
+/// The group does not recover.
 pub async fn run<P: SystemUnderTest>(system: &mut P, kills: u32) -> Result<FailoverSummary> {
     let mut times = Vec::new();
     for kill in 1..=kills {

@@ -1,4 +1,4 @@
-//! Three managers, then three etcd members, through the same measurements.
+//! The `group` benchmark, which runs the same measurements on three managers and then on three etcd members.
 
 use std::path::{Path, PathBuf};
 
@@ -17,13 +17,13 @@ use crate::report::{ComparisonReport, GroupResults, MemoryUsage};
 use crate::summary::LoadSummary;
 use crate::system_under_test::{SystemUnderTest, ready};
 
-/// Measures both and prints what came of it on standard output; progress goes to standard error.
+/// Measures both groups and prints the results to standard output. Progress goes to standard error.
 ///
 /// # Errors
-/// A group does not start, serve or come back; data and logs stay then.
+/// A group fails to start, serve or recover. Its data and logs are then retained.
 pub async fn run(arguments: &GroupArguments) -> Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("wait for SIGTERM")?;
-    // Whichever way this ends, dropping the groups ends their processes.
+    // In every branch, dropping the groups kills their processes.
     let report = tokio::select! {
         measured = measure_in_run_dir(arguments) => measured?,
         _ = tokio::signal::ctrl_c() => bail!("interrupted; {}", retained_files_hint(&arguments.dir)),
@@ -68,7 +68,7 @@ async fn measure_groups(
     let mut managers = ManagerGroup::new(&dir.join("ours"), &arguments.manager)?;
     managers.members_mut().start_all()?;
     let clients = plan.writers.iter().chain(&plan.readers);
-    // The first fleet is there from the beginning; the others can be made only when there is a leader.
+    // The default fleet always exists, but creating the others needs a leader.
     await_leader(&mut managers).await?;
     managers
         .create_fleets(clients.copied().max().unwrap_or(1).max(failover::CLIENTS))
@@ -148,7 +148,7 @@ fn retained_files_hint(dir: &Path) -> String {
     format!("data and logs are kept in {}", dir.display())
 }
 
-/// A directory of this run below the one that was given, so that removing it removes nothing else.
+/// Creates a subdirectory of `base` for this run, so that cleaning up removes nothing else.
 fn create_run_dir(base: &Path) -> Result<PathBuf> {
     let dir = base.join(format!("group-{}", std::process::id()));
     let created = std::fs::create_dir_all(base).and_then(|()| std::fs::create_dir(&dir));

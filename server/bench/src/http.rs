@@ -13,10 +13,10 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
-/// What a manager takes as a caller's patience.
+/// The values that a manager accepts in `x-request-timeout-ms`.
 const TIMEOUT_RANGE_MS: std::ops::RangeInclusive<u128> = 100..=60_000;
 
-/// A connection that is made when it is needed, and again after a request that did not end well.
+/// A connection that is opened on first use, and reopened after a failed request.
 #[derive(Debug)]
 pub struct ApiConnection {
     address: SocketAddr,
@@ -25,7 +25,7 @@ pub struct ApiConnection {
     sender: Option<SendRequest<Full<Bytes>>>,
 }
 
-/// An answer, whatever its status.
+/// A buffered response with any status.
 #[derive(Debug)]
 pub struct ApiResponse {
     pub status: StatusCode,
@@ -33,10 +33,10 @@ pub struct ApiResponse {
 }
 
 impl ApiConnection {
-    /// To the manager at `address`, with an API token.
+    /// Prepares a connection to the manager at `address` that authenticates with an API token.
     ///
     /// # Errors
-    /// The token has characters that no header may have.
+    /// The token contains characters that are invalid in a header.
     pub fn new(address: SocketAddr, token: &str) -> Result<Self> {
         let mut token = HeaderValue::try_from(format!("Bearer {token}")).context("the token")?;
         token.set_sensitive(true);
@@ -48,10 +48,10 @@ impl ApiConnection {
         })
     }
 
-    /// Sends one request; the manager is told to give up at `limit` too.
+    /// Sends one request, and passes `timeout` on to the manager in a header.
     ///
     /// # Errors
-    /// No connection, no HTTP, or no answer within `limit`.
+    /// Connecting fails, the response is not valid HTTP, or it does not arrive within `timeout`.
     pub async fn send(
         &mut self,
         method: Method,
@@ -76,7 +76,7 @@ impl ApiConnection {
             request = request.header(name, value);
         }
         let request = request.body(Full::new(body)).context("make the request")?;
-        // Taken out: what is dropped in the middle of a request must not be used for the next one.
+        // Take the sender, so that a connection whose request is cancelled midway is not reused.
         let sender = self.sender.take();
         let exchange = exchange(self.address, sender, request);
         let (sender, response) = tokio::time::timeout(timeout, exchange)
@@ -99,7 +99,7 @@ async fn exchange(
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;
             let (sender, connection) = handshake(TokioIo::new(stream)).await?;
-            // It ends with its sender.
+            // The task ends when the sender is dropped.
             tokio::spawn(connection);
             sender
         }
@@ -116,10 +116,10 @@ async fn exchange(
 }
 
 impl ApiResponse {
-    /// Fails unless the status is 2xx.
+    /// Checks that the status is 2xx.
     ///
     /// # Errors
-    /// Shows status and the body's beginning.
+    /// The status is not 2xx. The error includes the status and the start of the body.
     pub fn ok(self) -> Result<Self> {
         if self.status.is_success() {
             return Ok(self);

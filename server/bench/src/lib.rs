@@ -1,23 +1,23 @@
-//! Benchmarks against peers, side by side in one run, each through its public interface.
+//! Benchmarks against comparable systems, side by side in one run, each through its public interface.
 //!
-//! `group`: three managers against three etcd members, one group after the other, both with their default settings, both on
-//! the same disk and both acknowledging a write only after a majority's fsync.
+//! `group` compares three managers with three etcd members, one group after the other. Both use their default settings and the
+//! same disk, and both acknowledge a write only after a majority has fsynced it.
 //!
-//! **What a write is.** Ours is the publication of a configuration version, because it is the product's own write that takes a
-//! value and has no bound on how often: a document of 256 bytes, one fleet a client, its parent the client's last version. It
-//! costs more than storing the bytes: the manager parses, lints and compresses the document, takes the digest of its canonical
-//! form, compares the parent and writes an event. Tokens take a value too but are bounded at 10,000; fleets take none. etcd's
-//! write is a `Put` of the same 256 bytes, one key a client.
+//! **Writes.** Our write publishes a configuration version, because that is the product's write that takes a value and can be
+//! repeated without limit. Tokens also take a value but are limited to 10,000, and fleets take none. Each client publishes
+//! 256-byte documents to its own fleet, with its previous version as the parent. This costs more than storing the bytes: the
+//! manager parses, lints and compresses the document, computes the digest of its canonical form, compares the parent and writes
+//! an event. etcd's write is a `Put` of the same 256 bytes, with one key per client.
 //!
-//! **What a read is.** Linearizable: ours is `GET /v1/fleets/{fleet}/versions/{number}`, whose answer holds the document and
-//! its summary; etcd's is `Range` of one key.
+//! **Reads.** Reads are linearizable. Ours is `GET /v1/fleets/{fleet}/versions/{number}`, which returns the document and its
+//! summary. etcd's is a `Range` of one key.
 //!
-//! **What bounds it.** With `--floor` the same clients first ask a server that only keeps the last body in memory (`bare`): what HTTP and
-//! the clients themselves cost on this machine.
+//! **Baseline.** With `--floor`, the same clients first run against a server that only stores the last body in memory (`bare`).
+//! This shows the cost of HTTP and of the clients themselves on this machine.
 //!
-//! **Who is asked.** The leader on both sides, or with `--to each` the three members in turn. Ours gets one keep-alive
-//! connection a client, because HTTP/1.1 has no more than one request at a time on each; etcd multiplexes, and gets one
-//! connection a client up to 100, as many as its own published measurements use.
+//! **Targets.** Clients connect to the leader in both groups, or to the three members in rotation with `--to each`. Our clients
+//! each have a keep-alive connection, because HTTP/1.1 carries one request at a time. etcd multiplexes requests, and gets one
+//! connection per client up to 100, the number that its own published measurements use.
 
 pub mod args;
 pub mod bare;

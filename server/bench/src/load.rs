@@ -1,4 +1,4 @@
-//! A closed loop: so many clients, each sending its next request when the last one is answered.
+//! Generates closed-loop load: each client sends its next request when the previous one completes.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -11,19 +11,19 @@ use crate::args::{MeasurementPlan, TargetMember};
 use crate::summary::{LatencyRecorder, LoadSummary};
 use crate::system_under_test::{BenchClient, GROUP_SIZE, REQUEST_TIMEOUT, SystemUnderTest};
 
-/// Connections that are made at a time.
+/// How many clients may be connecting at the same time.
 const MAX_CONCURRENT_CONNECTS: usize = 32;
-/// A client whose request failed does not hammer.
+/// The delay after a failed request, so that a client does not retry in a tight loop.
 const ERROR_BACKOFF: Duration = Duration::from_millis(10);
 
-/// What clients do.
+/// The operation that the clients perform.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoadKind {
     Write,
     Read,
 }
 
-/// What all clients of one measurement share.
+/// The state that all clients of one measurement share.
 #[derive(Debug)]
 struct LoadMeasurement {
     kind: LoadKind,
@@ -38,10 +38,10 @@ impl LoadMeasurement {
     }
 }
 
-/// Loads the group and says what it did between warm-up and end; answers that come after the end are not counted.
+/// Applies load and summarises the responses that arrive between the end of the warm-up and the end of the window.
 ///
 /// # Errors
-/// A client cannot connect, or nothing was answered at all.
+/// A client cannot connect, or its task panics.
 pub async fn run<P: SystemUnderTest>(
     system: &P,
     kind: LoadKind,
@@ -70,7 +70,7 @@ pub async fn run<P: SystemUnderTest>(
     Ok(recorder.summary(plan.window))
 }
 
-/// Everyone connected before anyone starts; a reader has written what it will read.
+/// Connects all clients before any of them starts. Each reader first writes the value that it will read.
 async fn connect<P: SystemUnderTest>(
     system: &P,
     kind: LoadKind,

@@ -1,4 +1,4 @@
-//! `krakend-bench`: started by `cargo xtask bench`.
+//! The `krakend-bench` binary, which `cargo xtask bench` runs.
 
 use std::process::ExitCode;
 

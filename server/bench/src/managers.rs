@@ -1,4 +1,4 @@
-//! Our side: three managers, started as a user starts them, asked through the HTTP API.
+//! Our side of the comparison: three managers, started as a user would start them, and accessed through the HTTP API.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ use crate::process::{MemberProcesses, ProcessSpec, free_ports, loopback};
 use crate::system_under_test::{BenchClient, GROUP_SIZE, REQUEST_TIMEOUT, SystemUnderTest};
 use crate::value::ValueGenerator;
 
-/// Clients that can be told apart: the fleets that a group may have, one of which is there from the beginning.
+/// Each client needs its own fleet, so this equals a group's fleet limit, including the default fleet.
 pub const MAX_CLIENTS: usize = 1_000;
 
 /// Three managers on one machine.
@@ -31,12 +31,12 @@ pub struct ManagerGroup {
     admin_token: PathBuf,
 }
 
-/// A caller who publishes to a fleet that is its own.
+/// A client that publishes to its own fleet.
 #[derive(Debug)]
 pub struct PublishingClient {
     connection: ApiConnection,
     fleet: String,
-    /// Number and digest of the fleet's newest version, as far as this caller knows.
+    /// The number and digest of the fleet's newest version, as far as this client knows.
     newest: Option<VersionSummary>,
     values: ValueGenerator,
 }
@@ -47,7 +47,7 @@ struct VersionSummary {
     digest: String,
 }
 
-/// The part of a 409 that matters here.
+/// The part of a 409 response that names the current version.
 #[derive(Debug, Deserialize)]
 struct ConflictResponse {
     current: Option<VersionSummary>,
@@ -60,7 +60,7 @@ struct ManagerStatus {
 }
 
 impl ManagerGroup {
-    /// Lays three managers out below `dir`; none runs yet.
+    /// Prepares three managers under `dir`, without starting them.
     ///
     /// # Errors
     /// A directory or file cannot be written, or no ports are free.
@@ -105,10 +105,10 @@ impl ManagerGroup {
         })
     }
 
-    /// Makes one fleet for each of `clients`.
+    /// Creates one fleet per client.
     ///
     /// # Errors
-    /// One is refused.
+    /// A request is rejected.
     pub async fn create_fleets(&self, clients: usize) -> Result<()> {
         let leader = self.leader().await?;
         futures::stream::iter(1..clients.min(MAX_CLIENTS))
@@ -125,7 +125,7 @@ impl ManagerGroup {
             .await
     }
 
-    /// Where nodes reach them.
+    /// The addresses at which nodes connect to the managers.
     pub fn node_addresses(&self) -> &[SocketAddr] {
         &self.node_addresses
     }
@@ -135,20 +135,20 @@ impl ManagerGroup {
         &self.secret
     }
 
-    /// One request to the leader; the body of a good answer.
+    /// Sends one request to the leader, and returns the response body.
     ///
     /// # Errors
-    /// It is refused, or nobody leads.
+    /// The request is rejected, or there is no leader.
     pub async fn send_to_leader(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes> {
         let mut connection = self.connection(self.leader().await?)?;
         let response = connection.send(method, path, None, body, REQUEST_TIMEOUT);
         Ok(response.await?.ok()?.body)
     }
 
-    /// Nodes that the leader shows as active.
+    /// Returns how many nodes the leader reports as active.
     ///
     /// # Errors
-    /// It does not answer.
+    /// The leader does not respond.
     pub async fn nodes_active(&self) -> Result<usize> {
         Ok(self.nodes_by_state().await?.nodes_active)
     }
@@ -156,7 +156,7 @@ impl ManagerGroup {
     /// Publishes the default fleet's next version.
     ///
     /// # Errors
-    /// It is refused.
+    /// The version is rejected.
     pub async fn publish(&self, parent: &str, document: Bytes) -> Result<()> {
         let mut connection = self.connection(self.leader().await?)?;
         let (path, etag) = ("/v1/fleets/default/versions", format!("\"{parent}\""));
@@ -170,10 +170,10 @@ impl ManagerGroup {
         sent.await?.ok().map(drop)
     }
 
-    /// Nodes that the leader shows as down.
+    /// Returns how many nodes the leader reports as down.
     ///
     /// # Errors
-    /// It does not answer.
+    /// The leader does not respond.
     pub async fn nodes_down(&self) -> Result<usize> {
         Ok(self.nodes_by_state().await?.nodes_down)
     }
@@ -184,7 +184,7 @@ impl ManagerGroup {
         serde_json::from_slice(&response).context("the status")
     }
 
-    /// Whether it is a member of the group that keeps up with the leader.
+    /// Whether this manager is a member of the group and has caught up with the leader.
     pub async fn is_ready(&self, member: usize) -> bool {
         let Ok(mut connection) = self.connection(member) else {
             return false;
@@ -231,7 +231,7 @@ impl SystemUnderTest for ManagerGroup {
 
     async fn leader(&self) -> Result<usize> {
         for member in 0..GROUP_SIZE {
-            // A member that does not answer does not lead.
+            // A member that does not respond is not considered the leader.
             let Ok(status) = self.status(member).await else {
                 continue;
             };
@@ -254,7 +254,7 @@ impl SystemUnderTest for ManagerGroup {
     }
 }
 
-/// Clients have fleets of their own, so that no two publish on one parent.
+/// Each client has its own fleet, so that publications never conflict.
 fn fleet_name(client: usize) -> String {
     match client {
         0 => "default".into(),
@@ -263,10 +263,10 @@ fn fleet_name(client: usize) -> String {
 }
 
 impl PublishingClient {
-    /// One who asks a server without a group behind it.
+    /// Creates a client for the bare HTTP baseline server.
     ///
     /// # Errors
-    /// None: the token is a constant.
+    /// Never fails, because the token is a valid constant.
     pub fn bare(address: SocketAddr, number: usize) -> Result<Self> {
         Ok(Self {
             connection: ApiConnection::new(address, "none")?,
@@ -276,7 +276,7 @@ impl PublishingClient {
         })
     }
 
-    /// Where the fleet stands, from earlier callers.
+    /// Fetches the fleet's newest version, which an earlier client may have published.
     async fn fetch_newest(&mut self) -> Result<()> {
         #[derive(Deserialize)]
         struct VersionList {
@@ -308,7 +308,7 @@ impl BenchClient for PublishingClient {
             .send(Method::POST, &path, Some(precondition), body, timeout)
             .await?;
         if response.status == StatusCode::CONFLICT {
-            // An earlier write had no answer and was done after all: the next one continues from it.
+            // An earlier write took effect although its response was lost. Use it as the next parent.
             let conflict: ConflictResponse =
                 serde_json::from_slice(&response.body).context("the conflict")?;
             self.newest = conflict.current.or(self.newest.take());

@@ -1,6 +1,5 @@
-//! `nodes`: simulated nodes against three real managers. Each has an identity of its own (join token, certificate) and a session
-//! over a TLS connection of its own, with heartbeats and statistics as `krakend-node` sends them, and is a member of the gossip pool
-//! with a socket of its own. There is no gateway.
+//! The `nodes` benchmark, which runs simulated nodes against three real managers. Each node has its own identity (join token,
+//! certificate), TLS session and gossip socket, and sends heartbeats and statistics as `krakend-node` does. There is no gateway.
 
 mod gossip_pool;
 mod publishing;
@@ -28,51 +27,51 @@ use crate::group::await_leader;
 use crate::managers::ManagerGroup;
 use crate::system_under_test::{GROUP_SIZE, SystemUnderTest, ready};
 
-/// Of `fill`, for each node.
+/// How many times `fill` tries to register each node.
 const MAX_REGISTER_ATTEMPTS: u32 = 20;
 const MAX_CONCURRENT_ENROLMENTS: usize = 16;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// For what may take less.
+/// The poll interval for timing events that may take less than `POLL_INTERVAL`.
 const FAST_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 use gossip_pool::{GossipMembership, GossipPoolReport, SharedGossipPool};
 use publishing::PublishingReport;
 use simulated_node::{SimulatedNode, enrol, hello};
 
-/// What was measured.
+/// The results of the `nodes` benchmark.
 #[derive(Debug, Serialize)]
 pub struct NodesReport {
     pub nodes: usize,
-    /// Whether the programs were built without optimisation.
+    /// Whether the binaries were built without optimisation.
     pub debug_build: bool,
-    /// Join tokens exchanged for certificates, a second.
+    /// Enrolments per second. Each exchanges the join token for a certificate.
     pub enrolled_per_s: f64,
-    /// From the moment at which all begin to join until the group shows all as active.
+    /// The time from when all nodes start joining until the group reports them all as active.
     pub all_active_s: f64,
     pub joins_per_s: f64,
-    /// None without gossip.
+    /// The gossip measurements, or `None` if gossip is disabled.
     pub gossip: Option<GossipPoolReport>,
-    /// Of each manager, in MiB: with all nodes at rest, after some have died and returned.
+    /// Each manager's memory in MiB, with all nodes idle, after some were killed and restarted.
     pub memory_mb: Vec<f64>,
-    /// Of each manager, with all nodes at rest, in percent of one processor.
+    /// Each manager's CPU usage with all nodes idle, in percent of one processor.
     pub cpu_percent: Vec<f64>,
     pub rest_s: f64,
     pub publishing: PublishingReport,
-    /// From the moment at which a tenth of the nodes dies, all at once, until the group shows these and no others as gone.
+    /// The time from killing a tenth of the nodes at once until the group counts only the survivors as active.
     pub gone_s: f64,
-    /// From their return until all are active.
+    /// The time from restarting the killed nodes until all nodes are active.
     pub back_s: f64,
-    /// A manager that does not lead was killed and started again: after that long it was ready.
+    /// The time that a killed follower took to become ready after its restart.
     pub restarted_s: f64,
-    /// What it occupied then, in MiB.
+    /// The restarted follower's memory when it became ready, in MiB.
     pub restarted_mb: f64,
 }
 
-/// Measures and prints what came of it.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
-/// The group does not start, or nodes do not come in; data and logs stay then.
+/// The group does not start, or nodes fail to join. Data and logs are then retained.
 pub async fn run(arguments: &NodesArguments) -> Result<()> {
     let _ = rustls::crypto::ring::default_provider().install_default();
     std::fs::create_dir_all(&arguments.dir)?;
@@ -94,7 +93,7 @@ pub async fn run(arguments: &NodesArguments) -> Result<()> {
 async fn measure(arguments: &NodesArguments, dir: &Path) -> Result<NodesReport> {
     let mut managers = ManagerGroup::new(dir, &arguments.manager)?;
     managers.members_mut().start_all()?;
-    // Whether they serve is found out by a write to each of them, and each of these has a fleet of its own.
+    // The readiness check writes through each manager, and each of those writes needs its own fleet.
     await_leader(&mut managers).await?;
     managers.create_fleets(GROUP_SIZE).await?;
     ready(&mut managers).await?;
@@ -139,7 +138,7 @@ async fn measure(arguments: &NodesArguments, dir: &Path) -> Result<NodesReport> 
     }
     wait_for_backlog(&mut managers, &total_backlog).await?;
     eprintln!("at rest for {} s", arguments.rest_s);
-    // The joins' own work is done.
+    // Let the work caused by the joins finish before measuring.
     tokio::time::sleep(Duration::from_secs(3)).await;
     let gossip = pool
         .as_ref()
@@ -182,11 +181,11 @@ async fn measure(arguments: &NodesArguments, dir: &Path) -> Result<NodesReport> 
     })
 }
 
-/// Registers nodes that then fall silent, and waits until the group holds all of them for down: what is measured next
-/// finds them in the state and nowhere else.
+/// Registers nodes that then disconnect, and waits until the group has marked them all down. In later measurements, they exist
+/// only in the replicated state.
 ///
 /// # Errors
-/// A node is not taken, or not all are down within ten minutes.
+/// A node is rejected, or not all nodes are down within ten minutes.
 pub async fn populate(managers: &mut ManagerGroup, program: &Path, nodes: usize) -> Result<()> {
     let _ = rustls::crypto::ring::default_provider().install_default();
     install_license(managers, program, nodes).await?;
@@ -211,10 +210,10 @@ pub async fn populate(managers: &mut ManagerGroup, program: &Path, nodes: usize)
     }
 }
 
-/// Registers nodes with a running group, for whoever wants to see what a large fleet looks like.
+/// Registers nodes with a running group, to show what a large fleet looks like.
 ///
 /// # Errors
-/// The token cannot be read, or a node is not taken.
+/// The token cannot be read, or a node is rejected.
 pub async fn fill(arguments: &FillFleetArguments) -> Result<()> {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let file = &arguments.join_token_file;
@@ -229,7 +228,7 @@ pub async fn fill(arguments: &FillFleetArguments) -> Result<()> {
         .map(drop)
 }
 
-/// On a busy machine an answer may not come in time; then the node may be there twice.
+/// Retries, because a response may time out on a busy machine. The node may then be registered twice.
 async fn register_with_retry(number: usize, token: &JoinToken, address: &str) -> Result<()> {
     let mut attempt = 0;
     loop {
@@ -307,7 +306,7 @@ async fn create_join_token(managers: &ManagerGroup, uses: usize) -> Result<Strin
     Ok(token.to_owned())
 }
 
-/// All nodes, and what ends them.
+/// All simulated nodes, with the handles that abort their tasks.
 struct SimulatedFleet {
     nodes: Vec<SimulatedNode>,
     pool: Option<SharedGossipPool>,
@@ -337,7 +336,8 @@ impl SimulatedFleet {
         self.tasks.spawn(node.run(membership))
     }
 
-    /// A tenth of them, all at once. How long it takes until the group shows these as gone, and then until it shows them as back.
+    /// Kills a tenth of the nodes at once, and then restarts them. Returns the seconds until the group reports them as gone, and
+    /// the seconds until it reports them as active again.
     async fn kill_and_restart_tenth(&mut self, managers: &mut ManagerGroup) -> Result<(f64, f64)> {
         let (all, dying) = (self.nodes.len(), self.nodes.len() / 10);
         eprintln!("{dying} nodes die");
@@ -361,7 +361,7 @@ impl SimulatedFleet {
     }
 }
 
-/// Kills a manager that does not lead and starts it again. Seconds until it was ready, and MiB that it occupied then.
+/// Kills and restarts a follower. Returns the seconds until it was ready, and its memory in MiB at that point.
 async fn restart_follower(managers: &mut ManagerGroup) -> Result<(f64, f64)> {
     let member = (managers.leader().await? + 1) % GROUP_SIZE;
     managers.members_mut().kill(member).await?;
@@ -378,7 +378,7 @@ async fn restart_follower(managers: &mut ManagerGroup) -> Result<(f64, f64)> {
     Ok((ready_s, managers.members().memory_mb()?[member]))
 }
 
-/// Waits until the nodes have told what they had kept.
+/// Waits until the nodes have uploaded their statistics backlog.
 async fn wait_for_backlog(managers: &mut ManagerGroup, total_backlog: &AtomicU64) -> Result<()> {
     let mut polls = 0;
     loop {
@@ -393,7 +393,7 @@ async fn wait_for_backlog(managers: &mut ManagerGroup, total_backlog: &AtomicU64
     }
 }
 
-/// Waits until the group shows so many nodes as active.
+/// Waits until the group reports exactly `nodes` nodes as active.
 async fn wait_for_active(
     managers: &mut ManagerGroup,
     nodes: usize,
@@ -413,7 +413,7 @@ async fn wait_for_active(
 }
 
 impl NodesReport {
-    /// For people.
+    /// Formats the report as human-readable text.
     pub fn text(&self) -> String {
         let list = |values: &[f64]| {
             let values: Vec<_> = values.iter().map(|value| format!("{value:.1}")).collect();

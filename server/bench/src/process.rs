@@ -1,4 +1,4 @@
-//! The members as processes: started in process groups of their own, output in files, never left behind.
+//! Runs each member in its own process group, logs its output to a file, and kills it on drop.
 
 use std::fs::OpenOptions;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
@@ -12,13 +12,13 @@ use nix::unistd::Pid;
 use rand::Rng;
 use tokio::process::{Child, Command};
 
-/// Below the range from which the kernel takes ports for outgoing connections: a killed member must find its port free.
+/// Below the kernel's ephemeral port range, so that a killed member's port is still free when it restarts.
 const PORTS: std::ops::Range<u16> = 15_000..32_000;
 
-/// Longer than a gateway gives its open requests.
+/// Longer than a gateway's grace period for in-flight requests.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// How one member is started.
+/// The command and log file for starting one member.
 #[derive(Clone, Debug)]
 pub struct ProcessSpec {
     pub name: String,
@@ -27,14 +27,14 @@ pub struct ProcessSpec {
     pub log: PathBuf,
 }
 
-/// All members of one group. Dropping it kills those that run.
+/// The processes of one group. They are killed on drop.
 #[derive(Debug)]
 pub struct MemberProcesses {
     list: Vec<(ProcessSpec, Option<Child>)>,
 }
 
 impl MemberProcesses {
-    /// None runs yet.
+    /// Creates the group without starting any process.
     pub fn new(specs: Vec<ProcessSpec>) -> Self {
         Self {
             list: specs.into_iter().map(|spec| (spec, None)).collect(),
@@ -44,25 +44,25 @@ impl MemberProcesses {
     /// Starts every member.
     ///
     /// # Errors
-    /// One cannot be started.
+    /// A member cannot be started.
     pub fn start_all(&mut self) -> Result<()> {
         (0..self.list.len()).try_for_each(|member| self.start(member))
     }
 
-    /// Starts one member, for the first time or again.
+    /// Starts or restarts one member.
     ///
     /// # Errors
-    /// Its log cannot be opened or its program not be started.
+    /// The log cannot be opened, or the process cannot be started.
     pub fn start(&mut self, member: usize) -> Result<()> {
         let (spec, child) = &mut self.list[member];
         *child = Some(spawn(spec)?);
         Ok(())
     }
 
-    /// `kill -9`, and waits until the process is gone.
+    /// Sends SIGKILL to a member, and waits for it to exit.
     ///
     /// # Errors
-    /// It was not running.
+    /// The member was not running.
     pub async fn kill(&mut self, member: usize) -> Result<()> {
         let (spec, child) = &mut self.list[member];
         let mut child = child
@@ -77,10 +77,10 @@ impl MemberProcesses {
         Ok(())
     }
 
-    /// SIGTERM, and waits until the process is gone, with whatever it started.
+    /// Sends SIGTERM to a member, and waits for it to stop its children and exit.
     ///
     /// # Errors
-    /// It was not running, or does not end.
+    /// The member was not running, or does not exit in time.
     pub async fn terminate(&mut self, member: usize) -> Result<()> {
         let (spec, child) = &mut self.list[member];
         let mut child = child
@@ -93,10 +93,10 @@ impl MemberProcesses {
         Ok(())
     }
 
-    /// Fails when a member that was started is no longer there.
+    /// Checks that every started member is still running.
     ///
     /// # Errors
-    /// Says which, how it ended, and where its log is.
+    /// A member has exited. The error includes its name, exit status and log path.
     pub fn expect_running(&mut self) -> Result<()> {
         for (spec, child) in &mut self.list {
             let Some(child) = child else { continue };
@@ -108,10 +108,10 @@ impl MemberProcesses {
         Ok(())
     }
 
-    /// Resident memory of each running member in MiB.
+    /// Returns the resident memory of each running member in MiB.
     ///
     /// # Errors
-    /// The kernel does not say.
+    /// The value cannot be read from `/proc`.
     pub fn memory_mb(&self) -> Result<Vec<f64>> {
         let running = self.list.iter().filter_map(|(_, child)| child.as_ref());
         running
@@ -127,10 +127,10 @@ impl MemberProcesses {
 }
 
 impl MemberProcesses {
-    /// Processor time of each running member so far, in seconds.
+    /// Returns the CPU time of each running member so far, in seconds.
     ///
     /// # Errors
-    /// The kernel does not say.
+    /// The value cannot be read from `/proc`.
     pub fn cpu_s(&self) -> Result<Vec<f64>> {
         let running = self.list.iter().filter_map(|(_, child)| child.as_ref());
         running
@@ -146,14 +146,15 @@ impl MemberProcesses {
 }
 
 impl MemberProcesses {
-    /// The directory in `/proc` of a member that runs.
+    /// Returns the `/proc` directory of a running member.
     pub fn proc_dir(&self, member: usize) -> Option<PathBuf> {
         let pid = pid(self.list.get(member)?.1.as_ref()?)?;
         Some(format!("/proc/{pid}").into())
     }
 }
 
-/// Fields 14 and 15 of `/proc/PID/stat`, in the hundredths of a second that Linux counts in.
+/// Returns user plus system time in seconds. Linux reports them in hundredths of a second, in fields 14 and 15 of
+/// `/proc/PID/stat`.
 fn parse_cpu_s(stat: &str) -> Option<f64> {
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
     let user: f64 = fields.next()?.parse().ok()?;
@@ -168,10 +169,10 @@ fn pid(child: &Child) -> Option<Pid> {
         .map(Pid::from_raw)
 }
 
-/// Resident memory of this process in MiB.
+/// Returns the resident memory of this process in MiB.
 ///
 /// # Errors
-/// The kernel does not say.
+/// The value cannot be read from `/proc`.
 pub fn own_memory_mb() -> Result<f64> {
     let text = std::fs::read_to_string("/proc/self/status")?;
     parse_resident_mb(&text).context("/proc/self/status has no VmRSS")
@@ -198,7 +199,7 @@ fn spawn(spec: &ProcessSpec) -> Result<Child> {
         .process_group(0)
         .kill_on_drop(true);
     for (key, _) in std::env::vars_os() {
-        // The caller's own settings must not move the programs under measurement.
+        // The caller's environment must not configure the processes under measurement.
         let text = key.to_string_lossy();
         if text.starts_with("KRAKEND_") || text.starts_with("ETCD_") {
             command.env_remove(&key);
@@ -213,10 +214,10 @@ fn spawn(spec: &ProcessSpec) -> Result<Child> {
     })
 }
 
-/// Finds ports that are free for TCP and UDP, all different, and gives them up only when all are found.
+/// Finds ports that are free for both TCP and UDP. They stay bound until all are found, so that they are distinct.
 ///
 /// # Errors
-/// Too few are free.
+/// Too few ports are free.
 pub fn free_ports(count: usize) -> Result<Vec<u16>> {
     let mut held: Vec<(u16, TcpListener, UdpSocket)> = Vec::with_capacity(count);
     for _ in 0..count * 200 {
@@ -236,12 +237,12 @@ pub fn free_ports(count: usize) -> Result<Vec<u16>> {
     Ok(held.iter().map(|(port, _, _)| *port).collect())
 }
 
-/// `127.0.0.1:port`.
+/// Returns the address `127.0.0.1:port`.
 pub fn loopback(port: u16) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, port))
 }
 
-/// The file system that `dir` is on, when it is one that keeps nothing on a disk.
+/// Returns the file system type if `dir` is on tmpfs or ramfs, which store nothing on disk.
 pub fn in_memory_file_system(dir: &Path) -> Option<String> {
     let dir = dir.canonicalize().ok()?;
     let mounts = std::fs::read_to_string("/proc/self/mounts").ok()?;

@@ -1,4 +1,4 @@
-//! Both groups' figures side by side, for people and for programs.
+//! Reports both groups' results side by side, as tables or JSON.
 
 use comfy_table::Table;
 use serde::Serialize;
@@ -6,10 +6,10 @@ use serde::Serialize;
 use crate::load::LoadKind;
 use crate::summary::{FailoverSummary, LoadSummary};
 
-/// Figures of one group.
+/// The results of one group.
 #[derive(Clone, Debug)]
 pub struct GroupResults {
-    /// With the number of clients.
+    /// The write measurements, each with its number of clients.
     pub writes: Vec<(usize, LoadSummary)>,
     pub reads: Vec<(usize, LoadSummary)>,
     pub memory: MemoryUsage,
@@ -20,18 +20,18 @@ pub struct GroupResults {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct MemoryUsage {
     pub at_start_mb: Vec<f64>,
-    /// After all writes and reads. Neither group forgets old versions in a run, so the faster one holds more.
+    /// The memory after all writes and reads. Neither group prunes old versions during a run, so the faster one holds more.
     pub after_load_mb: Vec<f64>,
 }
 
-/// One of each.
+/// The same measurement for our managers and for etcd.
 #[derive(Clone, Debug, Serialize)]
 pub struct OursAndEtcd<T> {
     pub ours: T,
     pub etcd: T,
 }
 
-/// One number of clients.
+/// Both groups' results for one number of clients.
 #[derive(Clone, Debug, Serialize)]
 pub struct ComparisonRow {
     pub clients: usize,
@@ -39,7 +39,7 @@ pub struct ComparisonRow {
     pub both: OursAndEtcd<LoadSummary>,
 }
 
-/// The whole run.
+/// The results of the whole `group` benchmark.
 #[derive(Clone, Debug, Serialize)]
 pub struct ComparisonReport {
     pub writes: Vec<ComparisonRow>,
@@ -49,7 +49,7 @@ pub struct ComparisonReport {
 }
 
 impl ComparisonReport {
-    /// Puts the two side by side; both must have been asked the same.
+    /// Pairs the two groups' results. Both must have been measured with the same plan.
     pub fn new(ours: GroupResults, etcd: GroupResults) -> Self {
         let rows = |ours: Vec<(usize, LoadSummary)>, etcd: Vec<(usize, LoadSummary)>| {
             let pairs = ours.into_iter().zip(etcd);
@@ -74,7 +74,7 @@ impl ComparisonReport {
         }
     }
 
-    /// Tables.
+    /// Formats the report as text tables.
     pub fn text(&self) -> String {
         let mut failover = Table::new();
         failover.set_header(["kill -9 of the leader", "ours", "etcd"]);

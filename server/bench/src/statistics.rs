@@ -1,6 +1,6 @@
-//! `statistics`: an hour of a large fleet applied to a state, as the log would, and its windows repeated for a month. What it
-//! takes, how long questions take, and what is left of it after some minutes in the default room.
-//! There is no network and no disk: this is the state machine alone.
+//! The `statistics` benchmark. It applies an hour of a large fleet's samples to the state, as the log would, and copies the
+//! resulting windows to fill a month. It measures the state's size, query latency, and how much remains after some minutes under
+//! the default size limit. Only the state machine runs, without network or disk.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -24,59 +24,59 @@ const HOUR_MS: u64 = 60 * MINUTE_MS;
 const DAY_MS: u64 = 24 * HOUR_MS;
 /// Requests to each endpoint of each node in a minute.
 const REQUESTS_PER_MINUTE: u64 = 20;
-/// Different samples that are made; nodes and minutes take turns.
+/// The number of distinct samples that are generated. Nodes and minutes cycle through them.
 const SAMPLE_VARIANTS: usize = 32;
 const QUERY_RUNS: usize = 15;
-/// A tick drops some thousand windows, so it takes a few until a month fits into the room.
+/// A tick evicts a few thousand windows, so a month of data needs several ticks to fit within the size limit.
 const SETTLE_MINUTES: usize = 20;
 
-/// What was measured.
+/// The results of the `statistics` benchmark.
 #[derive(Debug, Serialize)]
 pub struct StatisticsReport {
     pub nodes: u32,
     pub endpoints: u32,
     pub debug_build: bool,
-    /// What the state's windows count for after so many days.
+    /// The accounted size of the state's windows in bytes, by the number of days of data.
     pub bytes_by_day: BTreeMap<u32, u64>,
     /// Resident memory that the state takes after all days, in MiB.
     pub memory_mb: f64,
     pub bytes_by_tier: BTreeMap<String, (u64, u64)>,
     pub windows: u64,
-    /// Applying one sample of a node, in microseconds.
+    /// The time to apply one sample of a node, in microseconds.
     pub apply_us: TimingSummary,
-    /// Applying one tick, in milliseconds.
+    /// The time to apply one tick, in milliseconds.
     pub tick_ms: TimingSummary,
-    /// Answering, in milliseconds.
+    /// The latency of each query, in milliseconds.
     pub query_ms: BTreeMap<String, TimingSummary>,
     pub last_minutes: LiveSeriesReport,
     pub room: EvictionReport,
 }
 
-/// Ten minutes in steps of ten seconds, as a leader has them in its memory.
+/// Measurements of the live series that a leader holds in memory: ten minutes in steps of ten seconds.
 #[derive(Debug, Serialize)]
 pub struct LiveSeriesReport {
     pub bytes: u64,
-    /// Adding one sample of a node, in microseconds.
+    /// The time to add one sample of a node, in microseconds.
     pub add_us: TimingSummary,
-    /// Answering, in milliseconds.
+    /// The latency of each query, in milliseconds.
     pub query_ms: BTreeMap<String, TimingSummary>,
 }
 
-/// What is left when the oldest had to go.
+/// The statistics that remain after the oldest windows were evicted to meet the size limit.
 #[derive(Debug, Serialize)]
 pub struct EvictionReport {
     pub max_bytes: u64,
     pub bytes: u64,
     pub evicted: u64,
-    /// How far minutes reach back, in hours.
+    /// The age of the oldest minute window, in hours.
     pub minutes_reach_h: f64,
-    /// How far hours reach back, in days.
+    /// The age of the oldest hour window, in days.
     pub hours_reach_days: f64,
-    /// Applying a tick that drops windows, in milliseconds.
+    /// The time to apply a tick that evicts windows, in milliseconds.
     pub tick_ms: TimingSummary,
 }
 
-/// Of several runs.
+/// The median and maximum of several timings.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct TimingSummary {
     pub median: f64,
@@ -102,10 +102,10 @@ struct StateSimulation {
     tick_ms: Vec<f64>,
 }
 
-/// Measures and prints what came of it.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
-/// The state refuses what it must take.
+/// The state machine rejects a command that it should accept.
 pub fn run(arguments: &StatisticsArguments) -> Result<()> {
     let mut rng = StdRng::seed_from_u64(1);
     let mut simulation = StateSimulation::new(arguments.nodes)?;
@@ -121,7 +121,7 @@ pub fn run(arguments: &StatisticsArguments) -> Result<()> {
             );
         }
     }
-    // Into its hour, too, as the next minutes' ticks would.
+    // Tick for a few more minutes, so that the last minutes are rolled up into their hour window.
     simulation.advance(3 * MINUTE_MS)?;
     let days = arguments.days;
     let mut hour: Vec<StateRecord> = Vec::new();
@@ -160,7 +160,7 @@ pub fn run(arguments: &StatisticsArguments) -> Result<()> {
     Ok(())
 }
 
-/// Goes on as a group does, until what is kept fits.
+/// Sets the default size limit, and keeps applying samples and ticks until the stored statistics fit.
 fn measure_eviction(
     simulation: &mut StateSimulation,
     nodes: u32,
@@ -196,8 +196,8 @@ fn measure_eviction(
 
 type StateRecord = (RecordKey, Vec<u8>);
 
-/// The same hour again and again, ending with the one that was simulated: every window is one that the state made itself,
-/// at another time. Hour by hour, so that no more of it is in memory than the state keeps.
+/// Builds a state from `hours` copies of the simulated hour, ending with the original. Every window is thus one that the state
+/// machine produced, shifted in time. The copies are streamed hour by hour, so that no more is in memory than the state retains.
 fn repeat_hour(hour: &[StateRecord], first_ms: u64, hours: u64) -> Result<ClusterState> {
     let records = (0..hours).flat_map(|hours_back| {
         let records = hour.iter();
@@ -211,13 +211,13 @@ fn repeat_hour(hour: &[StateRecord], first_ms: u64, hours: u64) -> Result<Cluste
     Ok(ClusterState::from_records(records)?)
 }
 
-/// The record so many hours earlier; `None` where it would have run out, or is there once.
+/// Returns the key shifted `hours` hours into the past, or `None` if the record would have expired or must exist only once.
 fn shift_key(key: &RecordKey, first_ms: u64, hours: u64) -> Option<RecordKey> {
     let RecordKey::Series(series) = key else {
         return (hours == 0).then(|| key.clone());
     };
     let back_ms = hours * HOUR_MS;
-    // The hour that the ticks have begun is the same one again.
+    // The extra ticks opened windows in the next hour. Shifting those would duplicate the simulated hour's keys.
     let is_next_hour =
         series.tier != WindowTier::FleetTotal && series.start_ms >= first_ms + HOUR_MS;
     let is_expired = back_ms >= series.tier.retention_ms().unwrap_or(0);
@@ -367,11 +367,11 @@ fn endpoint_name(index: u32) -> String {
     format!("/v1/resource-{index:03}/{{id}}/items")
 }
 
-/// Log-normal latencies of other medians for each endpoint.
+/// Generates log-normal latencies around `median_ms`, which differs for each endpoint.
 fn latency(median_ms: f64, requests: u64, rng: &mut StdRng) -> LatencySketch {
     let mut sketch = LatencySketch::default();
     for _ in 0..requests {
-        // The sum of twelve uniform numbers is normal enough.
+        // The sum of twelve uniform numbers approximates a normal distribution well enough.
         let normal = (0..12).map(|_| rng.random::<f64>()).sum::<f64>() - 6.0;
         sketch.add(median_ms * (0.5 * normal).exp());
     }

@@ -1,4 +1,4 @@
-//! What many latencies, or many kills, come down to.
+//! Summarises request latencies and failover times.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use anyhow::{Context, Result};
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-/// Longest latency that is told apart, in microseconds; a request gives up long before.
+/// The histogram's upper bound in microseconds. Requests time out long before it.
 const MAX_LATENCY_US: u64 = 120_000_000;
 
-/// Latencies of one measurement.
+/// Records the latencies and errors of one measurement.
 #[derive(Debug)]
 pub struct LatencyRecorder {
     latencies_us: Histogram<u64>,
@@ -17,17 +17,17 @@ pub struct LatencyRecorder {
     first_error: Option<String>,
 }
 
-/// One measurement: rate in requests a second, latencies in milliseconds.
+/// The result of one measurement: the rate in requests per second, and latencies in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct LoadSummary {
     pub per_s: f64,
     pub p50_ms: f64,
     pub p99_ms: f64,
-    /// Requests that had no good answer; they are in none of the other figures.
+    /// The number of failed requests. They are excluded from the rate and the latencies.
     pub errors: u64,
 }
 
-/// From `kill -9` of the leader to the next acknowledged write, in seconds.
+/// The time from `kill -9` of the leader to the next acknowledged write, in seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct FailoverSummary {
     pub median_s: f64,
@@ -36,10 +36,10 @@ pub struct FailoverSummary {
 }
 
 impl LatencyRecorder {
-    /// Nothing recorded yet; latencies are kept to three digits.
+    /// Creates an empty recorder that stores latencies to three significant digits.
     ///
     /// # Errors
-    /// Never with these bounds.
+    /// Never fails, because the histogram's bounds are valid constants.
     pub fn new() -> Result<Self> {
         let histogram = Histogram::new_with_bounds(1, MAX_LATENCY_US, 3);
         Ok(Self {
@@ -49,7 +49,7 @@ impl LatencyRecorder {
         })
     }
 
-    /// One request and what came of it.
+    /// Records a request's latency, or its error.
     pub fn record(&mut self, latency: Duration, result: Result<()>) {
         match result {
             Ok(()) => {
@@ -63,12 +63,12 @@ impl LatencyRecorder {
         }
     }
 
-    /// For people.
+    /// Returns the message of the first error, for diagnostics.
     pub fn first_error(&self) -> Option<&str> {
         self.first_error.as_deref()
     }
 
-    /// What it comes down to when it was recorded in `window`.
+    /// Summarises the recorded requests. `window` is the duration of the measurement.
     pub fn summary(&self, window: Duration) -> LoadSummary {
         let ms = |quantile| self.latencies_us.value_at_quantile(quantile) as f64 / 1_000.0;
         LoadSummary {
@@ -81,7 +81,7 @@ impl LatencyRecorder {
 }
 
 impl FailoverSummary {
-    /// Of the times that single kills took; nothing when there were none.
+    /// Summarises the failover times of the individual kills. Returns `None` if there are none.
     pub fn from_times(mut times: Vec<Duration>) -> Option<Self> {
         times.sort_unstable();
         let middle = times.len() / 2;
@@ -97,7 +97,7 @@ impl FailoverSummary {
     }
 }
 
-/// To so many decimal places.
+/// Rounds to `decimals` decimal places.
 fn round(value: f64, decimals: i32) -> f64 {
     let scale = 10_f64.powi(decimals);
     (value * scale).round() / scale

@@ -1,4 +1,4 @@
-//! What the two groups have in common: three members that are started, asked and killed in the same way.
+//! The interface that our managers and etcd share, so that both groups are started, loaded and killed in the same way.
 
 use std::future::Future;
 use std::time::Duration;
@@ -7,10 +7,11 @@ use anyhow::{Context, Result};
 
 use crate::process::MemberProcesses;
 
-/// Members of a group.
+/// The number of members in a group.
 pub const GROUP_SIZE: usize = 3;
 
-/// How long one request under load may take before it counts as an error; what both servers' clients default to or less.
+/// How long a request under load may take before it counts as an error. This is no longer than the default of either system's
+/// clients.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a group may take until every member serves.
@@ -20,23 +21,23 @@ const READY_TIMEOUT: Duration = Duration::from_secs(90);
 pub trait SystemUnderTest: Sync {
     type Client: BenchClient;
 
-    /// For people and in messages.
+    /// The system's name in reports and messages.
     const NAME: &'static str;
 
     fn members(&self) -> &MemberProcesses;
 
     fn members_mut(&mut self) -> &mut MemberProcesses;
 
-    /// The member that leads now.
+    /// Returns the index of the current leader.
     ///
     /// # Errors
-    /// None says that it leads.
+    /// No member reports being the leader.
     fn leader(&self) -> impl Future<Output = Result<usize>> + Send;
 
-    /// Client `number`, which has a key or fleet of its own, connected to one member.
+    /// Connects client `number`, which has its own key or fleet, to one member.
     ///
     /// # Errors
-    /// The member does not answer.
+    /// The member does not respond.
     fn connect(
         &self,
         member: usize,
@@ -44,25 +45,25 @@ pub trait SystemUnderTest: Sync {
     ) -> impl Future<Output = Result<Self::Client>> + Send;
 }
 
-/// One caller; one request at a time.
+/// A client that sends one request at a time.
 pub trait BenchClient: Send + 'static {
-    /// Writes the next value of 256 bytes, durable on a majority when it returns.
+    /// Writes the next 256-byte value, which is durable on a majority when this returns.
     ///
     /// # Errors
-    /// Any answer but success, or none within `limit`.
+    /// The response is an error, or does not arrive within `timeout`.
     fn write(&mut self, timeout: Duration) -> impl Future<Output = Result<()>> + Send;
 
-    /// Reads the last value back, linearizable.
+    /// Reads the last value back with a linearizable read.
     ///
     /// # Errors
-    /// Any answer but success, another value, or no answer within `limit`.
+    /// The response is an error, has a different value, or does not arrive within `timeout`.
     fn read(&mut self, timeout: Duration) -> impl Future<Output = Result<()>> + Send;
 }
 
-/// Waits until there is a leader and a client can write and read through every member: so none lags behind.
+/// Waits until there is a leader and a client can write and read through every member, which shows that none lags behind.
 ///
 /// # Errors
-/// Not within a minute and a half; says what the last attempt met.
+/// The group is not ready within 90 seconds. The error includes that of the last attempt.
 pub async fn ready<P: SystemUnderTest>(system: &mut P) -> Result<()> {
     let mut last_error = None;
     let waiting = async {

@@ -1,4 +1,4 @@
-//! The 256 bytes that both groups store: a KrakenD configuration whose name fills it up.
+//! Generates the values that both groups store: KrakenD configurations whose name pads them to 256 bytes.
 
 use bytes::Bytes;
 use rand::Rng;
@@ -9,10 +9,10 @@ pub const VALUE_BYTES: usize = 256;
 
 const HEAD: &str = r#"{"version":3,"endpoints":[],"name":""#;
 const TAIL: &str = r#""}"#;
-/// Hexadecimal digits of the count.
+/// The number of hexadecimal digits of the counter.
 const COUNTER_DIGITS: usize = 16;
 
-/// One client's values: each differs from the one before in a count, and from other clients' in random letters.
+/// Generates one client's values. A counter distinguishes successive values, and random padding distinguishes clients.
 #[derive(Clone, Debug)]
 pub struct ValueGenerator {
     counter: u64,
@@ -20,7 +20,7 @@ pub struct ValueGenerator {
 }
 
 impl ValueGenerator {
-    /// A new series that starts at a random count, so that no version of an earlier series comes again.
+    /// Starts the counter at a random value, so that no version from an earlier generator is repeated.
     pub fn new() -> Self {
         let mut rng = rand::rng();
         let length = VALUE_BYTES - HEAD.len() - TAIL.len() - COUNTER_DIGITS;
@@ -34,14 +34,14 @@ impl ValueGenerator {
         }
     }
 
-    /// The next value.
+    /// Increments the counter and returns the new value.
     pub fn next_value(&mut self) -> Bytes {
         self.counter = self.counter.wrapping_add(1);
         let Self { counter, padding } = self;
         Bytes::from(format!("{HEAD}{counter:016x}{padding}{TAIL}"))
     }
 
-    /// Whether an answer holds the last value.
+    /// Whether the response body contains the most recently generated value.
     pub fn is_last_in(&self, response: &[u8]) -> bool {
         let last = format!("{:016x}{}", self.counter, self.padding);
         response

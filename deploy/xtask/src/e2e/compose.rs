@@ -1,4 +1,4 @@
-//! The handbook's commands for containers, on a Docker engine: the node's image alone, then the Compose file.
+//! Runs the handbook's container commands on a Docker engine: first the node's image alone, then the Compose file.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -127,7 +127,8 @@ fn check_image_contract() -> Result<()> {
     Ok(())
 }
 
-/// Uses the image `derived`, whose own file has no `/joined`.
+/// Checks that a node container joins a fleet. The configuration in the image `derived` has no `/joined`, so that endpoint must
+/// come from the manager.
 fn join_fleet() -> Result<()> {
     sh(r#"secret=$(openssl rand -hex 32)
         docker network create fleet

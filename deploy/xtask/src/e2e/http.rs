@@ -16,10 +16,10 @@ pub struct HttpResponse {
 }
 
 impl HttpResponse {
-    /// The body of a 200.
+    /// Returns the body of a 200 response.
     ///
     /// # Errors
-    /// Any other status.
+    /// The response has any other status.
     pub fn into_ok(self) -> Result<String> {
         ensure!(self.status == 200, "status {}: {}", self.status, self.body);
         Ok(self.body)
@@ -47,10 +47,10 @@ impl HttpConnection {
     }
 }
 
-/// The body of a 200, over a new connection.
+/// Sends a GET over a new connection and returns the response body.
 ///
 /// # Errors
-/// The request fails, or has another status.
+/// The request fails, or the status is not 200.
 pub fn get(address: SocketAddr, path: &str) -> Result<String> {
     HttpConnection::open(address)?.get(path)?.into_ok()
 }

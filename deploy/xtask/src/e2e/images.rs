@@ -13,9 +13,11 @@ use crate::image::{self, ImageArchive, LayerOwner, PROGRAMS, VERSION};
 use crate::package::ReleaseMetadata;
 use crate::run::{self, TempDir};
 
-/// Relative to the state directory, as the handbook has it relative to the repository.
+/// The image directory, relative to the state directory. The handbook uses the same path relative to the repository.
 const IMAGES_DIR: &str = "target/images";
 
+/// Writes the manager and node images into the state directory.
+///
 /// # Errors
 /// See [`image::write`].
 pub fn write_product_images(programs: &Path, state: &Path) -> Result<()> {

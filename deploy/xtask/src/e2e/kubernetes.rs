@@ -19,7 +19,7 @@ use crate::run;
 use release::{DEPLOYMENT, GatewayConfig};
 
 const HANDBOOK_PAGE: &str = "deploy/handbook/kubernetes.md";
-/// BusyBox's web server from the node's image, in a namespace that outlives the releases.
+/// Starts the backend, BusyBox's web server from the node's image, in a namespace that outlives the Helm releases.
 const START_BACKEND: &str = "kubectl run backend --image krakend-node:0.2.0 --port 8000 --expose -- \
     sh -c 'echo {} > /tmp/orders.json; exec httpd -f -p 8000 -h /tmp'; kubectl wait --for condition=Ready pod/backend --timeout 2m";
 
@@ -174,7 +174,7 @@ fn force_kill() -> Result<()> {
     let start = Instant::now();
     let pods = release::gateway_pods()?;
     let name = &pods.first().context("no gateway")?.name;
-    // `--force` alone still sends SIGTERM first. Stopped, the process cannot say goodbye before it is killed.
+    // `--force` alone still sends SIGTERM first. SIGSTOP keeps the node from leaving gracefully before it is killed.
     sh(&format!(
         "id=$(kubectl get pod {name} -o jsonpath='{{.status.containerStatuses[0].containerID}}')
          ctr --namespace k8s.io tasks kill --signal STOP ${{id#*//}}
@@ -262,6 +262,6 @@ fn restore() -> Result<()> {
         restored == serving,
         "the fleet served {serving}, and now {restored}"
     );
-    // The backup's nodes never said goodbye to this group, so they are removed after the grace period.
+    // The nodes recorded in the backup never left this group, so they are only removed after the grace period.
     retry(60, || release::wait_until_healthy(3))
 }

@@ -60,7 +60,7 @@ impl LoadGenerator {
         outcome
     }
 
-    /// Waits for the requests in flight.
+    /// Stops the load and waits for the requests in flight.
     ///
     /// # Errors
     /// A request failed.

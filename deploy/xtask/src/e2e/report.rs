@@ -1,4 +1,4 @@
-//! A scenario's steps and measurements, for people on standard error and optionally as JSON on standard output.
+//! Reports a scenario's steps and measurements: as text on standard error, and optionally as JSON on standard output.
 
 use std::time::Instant;
 
@@ -15,7 +15,7 @@ impl ScenarioReport {
     /// Runs and times a step.
     ///
     /// # Errors
-    /// The step's error, under its name.
+    /// Returns the step's error, with the step's name as context.
     pub fn step<T>(&mut self, name: &str, step: impl FnOnce() -> Result<T>) -> Result<T> {
         let start = Instant::now();
         let outcome = step();

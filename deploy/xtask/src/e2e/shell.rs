@@ -12,7 +12,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Runs a shell command line and returns its standard output.
 ///
 /// # Errors
-/// It ends with another status than 0; includes its output.
+/// The command exits with a non-zero status. The error includes its output.
 pub fn sh(line: &str) -> Result<String> {
     run::capture(Command::new("bash").args(["-e", "-o", "pipefail", "-c", line]))
 }

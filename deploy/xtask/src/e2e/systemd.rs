@@ -1,4 +1,4 @@
-//! The README's installation from Debian packages, on two machines with systemd, and beside KrakenD's own package.
+//! Tests the README's installation from Debian packages on two machines with systemd, alongside KrakenD's own package.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ const MANAGER: SystemdMachine = SystemdMachine(1);
 const NODE: SystemdMachine = SystemdMachine(2);
 
 impl SystemdMachine {
-    /// Its root directory, relative to the state directory.
+    /// The machine's root directory, relative to the state directory.
     fn root(self) -> PathBuf {
         PathBuf::from(format!("m{}", self.0))
     }
@@ -164,7 +164,7 @@ fn scenario(report: &mut ScenarioReport) -> Result<()> {
             NODE.run_readme_command(
                 "echo 'seed: manager-1.example.org:7000' | sudo tee /etc/krakend/service.yml",
             )?;
-            // The stand-in for KrakenD cannot serve.
+            // The stub KrakenD package cannot serve traffic, so use the embedded gateway.
             NODE.sh("echo 'gateway: embedded' >> /etc/krakend/service.yml")?;
             NODE.run_readme_command("sudo systemctl enable --now krakend-node")?;
             MANAGER

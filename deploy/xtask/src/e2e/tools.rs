@@ -1,4 +1,5 @@
-//! The platforms' programs, fetched into the user's cache. Debian's are unpacked rather than installed, so no daemon starts.
+//! Fetches the tools of each deployment platform into the user's cache. Debian packages are unpacked rather than installed, so no
+//! daemon starts.
 
 use std::ffi::OsString;
 use std::os::unix::fs::symlink;

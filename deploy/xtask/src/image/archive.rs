@@ -122,7 +122,7 @@ impl<'a> ImageArchive<'a> {
         self.store_blob(&file, media_type)
     }
 
-    /// Moves a file among the blobs and returns its descriptor.
+    /// Moves a file into the blob directory and returns its descriptor.
     fn store_blob(&self, file: &Path, media_type: &str) -> Result<Value> {
         let size = fs::metadata(file)?.len();
         let descriptor = json!({"mediaType": media_type, "digest": digest(file)?, "size": size});

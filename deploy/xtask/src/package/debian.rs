@@ -1,5 +1,5 @@
-//! One Debian package. By `dpkg-deb`, which is there wherever Debian's packages can be installed: cargo-deb would compile for minutes,
-//! and what it adds (maintainer scripts for units, stripping) is little and has to differ here.
+//! Builds a Debian package with `dpkg-deb`, which exists on every system that can install one. cargo-deb would take minutes to
+//! compile, and the little that it adds (maintainer scripts for units, stripping) has to work differently here.
 
 use std::path::Path;
 use std::process::Command;
@@ -13,7 +13,7 @@ use crate::run;
 
 const MAINTAINER_SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 
-/// Makes the package of `program` in `output`; returns its file's name.
+/// Builds the package of `program` in `output` and returns its file name.
 ///
 /// # Errors
 /// A file or a tool is missing.
@@ -50,7 +50,7 @@ pub fn build(
             &text.replace("@PROGRAM@", program),
         )?;
     }
-    // `dpkg --verify` compares with them.
+    // `dpkg --verify` compares the installed files with these checksums.
     let mut sums = Command::new("sh");
     sums.current_dir(tree.path("")).args([
         "-c",

@@ -1,4 +1,4 @@
-//! The files of a package where they will be on the machine.
+//! Lays out the files of a package at the paths where they will be installed.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -10,14 +10,16 @@ use super::manual;
 use super::release::{ReleaseMetadata, capture_stdout};
 use crate::run;
 
-/// A directory that stands for the root of a machine.
+/// A directory that represents the root of the target file system.
 pub struct PackageTree {
     root: PathBuf,
 }
 
 impl PackageTree {
+    /// Creates the root directory of the tree.
+    ///
     /// # Errors
-    /// The directory cannot be made.
+    /// The directory cannot be created.
     pub fn new(root: PathBuf) -> Result<Self> {
         std::fs::create_dir_all(&root).with_context(|| format!("make {}", root.display()))?;
         Ok(Self { root })
@@ -27,36 +29,36 @@ impl PackageTree {
         self.root.join(path)
     }
 
-    /// Writes a file, and the directories that it needs.
+    /// Writes a file, creating its parent directories.
     ///
     /// # Errors
-    /// It cannot be written.
+    /// The file cannot be written.
     pub fn write(&self, path: &str, content: impl AsRef<[u8]>) -> Result<()> {
         let file = self.create_parent_dirs(path)?;
         std::fs::write(&file, content).with_context(|| format!("write {}", file.display()))?;
         mode(&file, 0o644)
     }
 
-    /// Compresses a file, or all below a directory, as Debian has manual pages and changelogs.
+    /// Gzips a file, or all files below a directory, as Debian expects for manual pages and changelogs.
     ///
     /// # Errors
-    /// There is no gzip.
+    /// gzip is missing.
     pub fn compress(&self, path: &str) -> Result<()> {
         let mut gzip = Command::new("gzip");
         gzip.args(["--best", "--no-name", "--recursive"]);
         run::run(gzip.arg(self.path(path)))
     }
 
-    /// Writes something to be run.
+    /// Writes an executable file.
     ///
     /// # Errors
-    /// It cannot be written.
+    /// The file cannot be written.
     pub fn write_script(&self, path: &str, content: &str) -> Result<()> {
         self.write(path, content)?;
         mode(&self.path(path), 0o755)
     }
 
-    /// Where `path` is, with its directory made.
+    /// Creates the parent directories of `path` in the tree, and returns the full path of the file.
     fn create_parent_dirs(&self, path: &str) -> Result<PathBuf> {
         let file = self.path(path);
         let mut dir = self.root.clone();
@@ -64,7 +66,7 @@ impl PackageTree {
             dir.push(component);
             if !dir.is_dir() {
                 std::fs::create_dir(&dir).with_context(|| format!("make {}", dir.display()))?;
-                // Whatever the umask is.
+                // Set the mode explicitly, so that it does not depend on the umask.
                 mode(&dir, 0o755)?;
             }
         }
@@ -77,19 +79,19 @@ fn mode(path: &Path, mode: u32) -> Result<()> {
         .with_context(|| format!("set the mode of {}", path.display()))
 }
 
-/// A file of the repository.
+/// Reads a file by its path relative to the repository root.
 ///
 /// # Errors
-/// It cannot be read.
+/// The file cannot be read.
 pub fn read_repo_file(path: &str) -> Result<String> {
     let path = run::repo_root().join(path);
     std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))
 }
 
-/// Everything that one program consists of.
+/// Adds a binary to `tree`, with its systemd unit, settings, documentation and shell completions.
 ///
 /// # Errors
-/// A file is missing, or the program does not run here.
+/// A file is missing, or the binary does not run on this machine.
 pub fn populate(
     tree: &PackageTree,
     release: &ReleaseMetadata,
@@ -156,7 +158,7 @@ pub fn populate(
     Ok(())
 }
 
-/// An example as a settings file that changes nothing yet.
+/// Comments out every setting of an example file, so that installing it changes no default.
 fn comment_out(example: &str) -> String {
     let lines = example.lines().map(|line| match line.is_empty() {
         false if !line.starts_with('#') => format!("#{line}\n"),
@@ -165,10 +167,10 @@ fn comment_out(example: &str) -> String {
     lines.collect()
 }
 
-/// Names and texts.
+/// Generated file contents, each paired with the name of its manual page or shell.
 pub type NamedTexts<N> = Vec<(N, String)>;
 
-/// What the program writes as its manual.
+/// Runs the binary's `man` command and returns the pages that it wrote.
 fn generate_man_pages(program: &Path, tree: &PackageTree) -> Result<NamedTexts<String>> {
     let dir = tree.root.with_extension("man");
     capture_stdout(Command::new(program).arg("man").arg(&dir))?;

@@ -1,4 +1,4 @@
-//! The packages that a program's libraries come from. dpkg-shlibdeps would say the same after looking for five seconds.
+//! Maps a binary's shared libraries to Debian packages. dpkg-shlibdeps would give the same result, but takes five seconds.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,10 +7,10 @@ use anyhow::{Result, bail};
 
 use super::release::capture_stdout;
 
-/// The field `Depends` of a program's package, from what its dynamic linker asks for.
+/// Returns the `Depends` field of a binary's package, derived from the shared libraries that it links.
 ///
 /// # Errors
-/// It needs a library that this does not know.
+/// The binary needs a library whose package is not listed here.
 pub fn depends_field(program: &Path) -> Result<String> {
     depends_from_headers(&capture_stdout(
         Command::new("objdump")

@@ -1,4 +1,4 @@
-//! Manual page and completion of a program that writes neither itself: from its help.
+//! Derives a manual page and a shell completion from `--help`, for a binary that generates neither itself.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,15 +8,15 @@ use anyhow::{Context, Result};
 use super::files::NamedTexts;
 use super::release::capture_stdout;
 
-/// One page, with all commands in it, and a completion for bash.
+/// Returns a single manual page that covers all commands, and a completion script for bash.
 ///
 /// # Errors
-/// The program does not print its help.
+/// The binary does not print its help.
 pub fn from_help(
     program: &Path,
     name: &str,
 ) -> Result<(NamedTexts<String>, NamedTexts<&'static str>)> {
-    // A page on a terminal of 80 columns has two margins.
+    // Wrap at 72 columns, to leave room for the manual page's margins on an 80-column terminal.
     let help = |command: &[&str]| {
         let mut process = Command::new(program);
         capture_stdout(process.args(command).arg("--help").env("COLUMNS", "72"))
@@ -55,7 +55,7 @@ fn render_page(name: &str, sections: &[(String, String)]) -> Result<String> {
     Ok(page)
 }
 
-/// So that troff prints it as it is.
+/// Escapes a line so that troff prints it verbatim.
 fn escape_troff(line: &str) -> String {
     let line = line.replace('\\', "\\e").replace('-', "\\-");
     match line.starts_with(['.', '\'']) {
@@ -64,19 +64,19 @@ fn escape_troff(line: &str) -> String {
     }
 }
 
-/// Those that the help lists, but `help`.
+/// Returns the subcommands listed in the help text, except `help`.
 fn parse_commands(help: &str) -> Vec<&str> {
     let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1);
     listed
         .take_while(|line| !line.is_empty())
-        // What a command does goes on further right.
+        // Skip the continuation lines of descriptions, which are indented further.
         .filter(|line| line.starts_with("  ") && !line.starts_with("   "))
         .filter_map(|line| line.split_whitespace().next())
         .filter(|word| *word != "help")
         .collect()
 }
 
-/// Commands and flags.
+/// Returns the subcommands and long flags, separated by spaces, for bash's `complete -W`.
 fn completion_words(sections: &[(String, String)], commands: &[&str]) -> String {
     let lines = sections.iter().flat_map(|(_, text)| text.lines());
     let flags = lines.flat_map(|line| line.split([' ', ',', '=']));

@@ -1,28 +1,32 @@
+//! Collects the version, architecture, maintainer and timestamp of a release.
+
 use std::process::Command;
 
 use anyhow::{Context, Result};
 
 use crate::run;
 
-/// Where the sources are no repository.
+/// The maintainer to name when the sources are not in a Git repository.
 const FALLBACK_MAINTAINER: &str = "Whoever built it <root@localhost>";
 
-/// What stands in all packages of one release. Time and maintainer are those of the last commit: the same sources make the same
-/// packages.
+/// The metadata shared by all packages of a release. Time and maintainer come from the last commit, so that packages are
+/// reproducible.
 pub struct ReleaseMetadata {
     pub version: String,
-    /// In Debian's words: amd64, arm64.
+    /// Debian's name of the architecture, such as amd64 or arm64.
     pub architecture: String,
     pub maintainer: String,
-    /// Seconds since 1970.
+    /// The release time in seconds since the Unix epoch.
     pub time: String,
-    /// The same as a changelog has it.
+    /// The release time in the format of a Debian changelog.
     pub date: String,
 }
 
 impl ReleaseMetadata {
+    /// Reads the metadata from dpkg and Git.
+    ///
     /// # Errors
-    /// This is no Debian.
+    /// dpkg is missing, as on a system that is not based on Debian.
     pub fn read(version: &str) -> Result<Self> {
         let architecture = run::try_capture("dpkg", &["--print-architecture"]).context(
             "packages are made with dpkg and dpkg-deb, which every Debian and Ubuntu has",
@@ -50,10 +54,10 @@ impl ReleaseMetadata {
     }
 }
 
-/// Standard output of a command that ends well.
+/// Runs a command and returns its standard output, trimmed.
 ///
 /// # Errors
-/// It cannot be started, or ends with another status; with its words.
+/// The command cannot be started, or exits with a non-zero status. The error includes its standard error.
 pub fn capture_stdout(command: &mut Command) -> Result<String> {
     let name = command.get_program().to_string_lossy().into_owned();
     let output = command.output().with_context(|| format!("start {name}"))?;

@@ -1,9 +1,12 @@
+//! Checks that managers have the same state at the same applied index.
+
 use std::collections::HashMap;
 
 use super::CheckResult;
 use crate::robustness::history::{ClientOperation, OperationOutcome, OperationOutput};
 
-/// Managers that have applied the same index have the same newest version of a key, and a value has one digest.
+/// Checks that managers at the same applied index return the same newest version of a key, and that a value always has the same
+/// digest.
 pub fn check_agreement(operations: &[ClientOperation]) -> CheckResult {
     let mut by_index = HashMap::new();
     let mut digests: HashMap<u64, (&str, usize)> = HashMap::new();

@@ -1,3 +1,5 @@
+//! Measures the longest period in which the group acknowledged no write.
+
 use crate::robustness::history::{ClientOperation, OperationOutcome};
 
 /// The longest time between one acknowledged write and the next, within `from_ns..to_ns`, in milliseconds.

@@ -1,3 +1,5 @@
+//! Checks that blocking reads return neither too early nor too late.
+
 use std::collections::HashMap;
 
 use super::CheckResult;
@@ -5,18 +7,18 @@ use crate::robustness::history::{
     ClientAction, ClientOperation, OperationOutcome, OperationOutput,
 };
 
-/// A manager that has a change wakes whoever waits for it within this time.
+/// After applying a change, a manager must wake the reads that wait for it within this time.
 const MAX_WAKEUP_DELAY_NS: u64 = 2_000_000_000;
-/// Two answers so far apart show that a manager did not stand still in between, or just after the change.
+/// Two responses at least this far apart show that the manager was not paused between them, or just after the change.
 const MIN_RESPONSE_SPACING_NS: u64 = 100_000_000;
 
-/// When a manager answered, and the index that it had.
+/// The time of a response, and the manager's applied index in it.
 type TimedIndex = (u64, u64);
-/// By manager and its run.
+/// Responses, keyed by manager and by its run (start count).
 type ResponsesByRun = HashMap<(usize, u32), Vec<TimedIndex>>;
 
-/// A read that waits is answered beyond its index or at the end of its wait, never with something older; and soon once the
-/// manager has a newer version. Whether it shows the right version is for `linearizable` and `agreement` to say.
+/// Checks that a blocking read returns only with a higher index or when its wait expires, never with a lower index, and promptly
+/// once the manager has a newer version. `check_linearizable` and `check_agreement` verify the returned version.
 pub fn check_blocking_reads(operations: &[ClientOperation]) -> CheckResult {
     let mut published: Vec<u64> = operations.iter().filter_map(published_index).collect();
     published.sort_unstable();
@@ -72,7 +74,7 @@ fn published_index(operation: &ClientOperation) -> Option<u64> {
     }
 }
 
-/// In the order of their times.
+/// Groups the read responses by manager and run, each group sorted by time.
 fn responses_by_run(operations: &[ClientOperation]) -> ResponsesByRun {
     let mut responses = ResponsesByRun::new();
     for operation in operations {
@@ -92,8 +94,8 @@ fn responses_by_run(operations: &[ClientOperation]) -> ResponsesByRun {
     responses
 }
 
-/// Whether the manager told others of the change long before it woke this one. A stale read alone can be judged so: others may
-/// wait for the leader first.
+/// Whether the manager returned the change to other clients long before it woke this read. This only applies to stale reads,
+/// because linearizable reads may have to wait for the leader first.
 fn missed_wakeup(read: &ClientOperation, change: u64, responses: &[TimedIndex]) -> bool {
     let from = responses.partition_point(|(at, _)| *at < read.invoked_ns);
     let until = read.completed_ns.saturating_sub(MAX_WAKEUP_DELAY_NS);

@@ -1,3 +1,5 @@
+//! Checks the version chains that the managers list at the end of a run against the history of writes.
+
 use std::collections::HashMap;
 
 use super::CheckResult;
@@ -5,10 +7,11 @@ use crate::robustness::history::{
     ClientAction, ClientOperation, OperationOutcome, OperationOutput,
 };
 
-/// A fleet's newest versions that every manager lists; what is older may be forgotten, at another moment than in another list.
+/// Every manager lists at least this many of a fleet's newest versions. Older versions may be pruned, so lists read at different
+/// times can start differently.
 const MIN_RETAINED_VERSIONS: u64 = 10_000;
 
-/// A version as a manager lists it at the end.
+/// A version as a manager lists it at the end of a run.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct ListedVersion {
     pub number: u64,
@@ -17,12 +20,12 @@ pub struct ListedVersion {
     pub parent: Option<String>,
 }
 
-/// All versions that one manager lists at the end: a chain for each key.
+/// All versions that one manager lists at the end of a run, as one chain per key.
 pub type VersionChains = Vec<Vec<ListedVersion>>;
 
-/// The whole history of versions, read at the end from every manager: the same everywhere, each version on top of the one
-/// before, every acknowledged write in it once, under its key and number, and no write that was said to have failed. Only the
-/// oldest may be missing, behind ten thousand others.
+/// Checks the version lists read from every manager at the end. They must be identical, and each version's parent must be its
+/// predecessor. Every acknowledged write must appear once, under its key and number, and no failed write may appear. Only
+/// versions older than the newest ten thousand may be missing.
 pub fn check_chains(lists: &[VersionChains], operations: &[ClientOperation]) -> CheckResult {
     let Some(keys) = lists.iter().map(Vec::len).min() else {
         return CheckResult::fail("chain", "no manager listed its versions", Vec::new());

@@ -1,10 +1,10 @@
-//! What ran out by time, as the event trail tells it.
+//! Checks the event trail for premature expiries.
 
 use super::CheckResult;
 use crate::robustness::history::StreamEvent;
 
-/// No run is as long as anything that is given in it, leases of the workload `lease` apart: licences, leases and the reap time last for
-/// days. So what ran out did because somebody believed a wrong clock.
+/// Checks that nothing expired. Except in the `lease` workload, licences, leases and the reap time last for days, which is longer
+/// than any run. An expiry therefore means that a wrong clock was trusted.
 pub fn check_nothing_expired(events: &[StreamEvent]) -> CheckResult {
     let violations = events.iter().filter(|event| is_expiry(event)).map(|event| {
         let text = format!("at index {}: {}", event.index, event.message);

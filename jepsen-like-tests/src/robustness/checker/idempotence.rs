@@ -1,3 +1,5 @@
+//! Checks that a write retried with the same Idempotency-Key takes effect at most once.
+
 use std::collections::HashMap;
 
 use super::CheckResult;
@@ -5,15 +7,15 @@ use crate::robustness::history::{
     ClientAction, ClientOperation, OperationOutcome, OperationOutput,
 };
 
-/// A token as a manager lists it at the end.
+/// A token as a manager lists it at the end of a run.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 pub struct ListedToken {
     pub name: String,
     pub id: String,
 }
 
-/// Tokens made with an Idempotency-Key, read at the end from every manager: the same everywhere, each acknowledged one there
-/// exactly once, an open one at most once, a failed one not at all.
+/// Checks the tokens created with an Idempotency-Key against the lists read from every manager at the end. The lists must be
+/// identical. An acknowledged token must appear exactly once, an indeterminate one at most once, and a failed one never.
 pub fn check_idempotence(
     lists: &[Vec<ListedToken>],
     operations: &[ClientOperation],
@@ -53,7 +55,7 @@ pub fn check_idempotence(
     CheckResult::from_violations(CHECK, format!("{checked} writes"), violations)
 }
 
-/// The answer to a retry names what the first attempt made.
+/// Checks that the response to a retry names the token that the first attempt created.
 pub fn check_replayed_responses(
     lists: &[Vec<ListedToken>],
     operations: &[ClientOperation],

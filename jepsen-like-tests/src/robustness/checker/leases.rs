@@ -1,4 +1,4 @@
-//! Leases: what nodes say of themselves against what managers had committed for them.
+//! Compares the lease status that nodes report with the leases that the managers committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,32 +8,34 @@ use serde_json::Value;
 use super::CheckResult;
 
 const CHECK: &str = "leases";
-/// Managers show times cut to the second, and the machine is busy. A node's own reckoning ends earlier than the group's, never later.
+/// How long after its lease expiry a node may still appear licensed. Managers truncate times to seconds, and the machine is busy.
+/// A node's own deadline is never later than the group's.
 const LATE_TOLERANCE_MS: u64 = 2_500;
-/// Nobody has a lease before it was issued, but for the same reasons.
+/// How long before its lease was issued a node may appear licensed. Allows for truncated times and a busy machine.
 const EARLY_TOLERANCE_MS: u64 = 1_500;
-/// Answers are made some time between question and answer, and the moments of a start are not known to the tenth.
+/// The tolerance for the remaining time that a node reports. The status is computed at some point between request and response,
+/// and the timing of a restart is imprecise.
 const REMAINING_TOLERANCE_MS: u64 = 2_500;
-/// A start is charged a hundredth of the lease, and half as much for rounding.
+/// How many restarts can use up a lease. Each costs a hundredth of the lease, plus half as much again to allow for rounding.
 const STARTS_PER_LEASE: u64 = 66;
 
-/// One answer of one node. Times are UTC milliseconds of the machine, whatever the node's own clock says.
+/// The lease status from one response of a node. Times are Unix milliseconds on the test machine's clock, not the node's.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct NodeLeaseSample {
     pub node: usize,
-    /// How often the program had been started.
+    /// How many times the node had been started.
     pub run: u32,
     pub asked_ms: u64,
     pub answered_ms: u64,
-    /// Whether it serves with the licence's limits.
+    /// Whether the node serves with the licence's limits.
     pub licensed: bool,
     pub remaining_ms: u64,
-    /// How far the node has seen its own clock move.
+    /// The size of the wall clock jumps that the node has detected.
     pub clock_moved_ms: i64,
     pub id: String,
 }
 
-/// The end of a lease as a manager showed it, and when it did so first.
+/// A lease's expiry time as a manager reported it, and when it was first observed.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct LeaseExpiry {
     pub id: String,
@@ -41,7 +43,7 @@ pub struct LeaseExpiry {
     pub shown_ms: u64,
 }
 
-/// Both sides, as they were seen.
+/// The lease data collected from both nodes and managers.
 #[derive(Clone, Debug, Default)]
 pub struct LeaseObservations {
     pub samples: Vec<NodeLeaseSample>,
@@ -50,7 +52,7 @@ pub struct LeaseObservations {
 }
 
 impl LeaseObservations {
-    /// What a manager shows of all nodes.
+    /// Records the lease expiries in a manager's node list.
     pub fn record_committed(&mut self, nodes: &Value, shown_ms: u64) {
         for node in nodes["nodes"].as_array().into_iter().flatten() {
             let end = node["lease_expires_at"].as_str();
@@ -75,7 +77,7 @@ impl LeaseObservations {
         }
     }
 
-    /// Whether a lease that was committed covers the moment of the question.
+    /// Whether a committed lease covers the time of the sample.
     fn covers(&self, sample: &NodeLeaseSample, lease_ms: u64) -> bool {
         let from = sample.asked_ms.saturating_sub(LATE_TOLERANCE_MS);
         let to = sample.answered_ms + lease_ms + EARLY_TOLERANCE_MS;
@@ -84,8 +86,8 @@ impl LeaseObservations {
     }
 }
 
-/// No node serves with the licence's limits after its lease, and none is degraded while it has one that goes on, also over starts
-/// of the program.
+/// Checks that no node serves with the licence's limits after its lease expired, and that none degrades while its lease is valid,
+/// even across restarts.
 pub fn check_leases(observations: &LeaseObservations, lease_ms: u64) -> CheckResult {
     let mut violations = Vec::new();
     let mut add_violation = |text: String| violations.push((text, Vec::new()));

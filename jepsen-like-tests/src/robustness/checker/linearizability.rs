@@ -1,8 +1,8 @@
-//! Wing and Gong's search for a linearization, with Lowe's memoisation ("Testing for linearizability", 2017), on the
-//! linked list of calls and returns that Porcupine uses. Histories are split by key before (Horn and Kroening, 2015).
+//! Wing and Gong's search for a linearization, with Lowe's memoisation ("Testing for linearizability", 2017), on the linked list
+//! of calls and returns that Porcupine uses. The caller first splits histories by key (Horn and Kroening, 2015).
 //!
-//! An open operation (nobody knows whether it happened) has a call and no return: it may be linearized any time later,
-//! or never.
+//! An open (indeterminate) operation has a call and no return. It may be linearized at any later time, or never. All other
+//! operations are closed.
 
 use std::collections::HashSet;
 use std::fmt::Debug;
@@ -14,14 +14,14 @@ pub trait SequentialModel {
     type State: Clone + Eq + Hash + Debug;
     type Call: Debug;
 
-    /// Before any operation.
+    /// The state before any operation.
     fn initial(&self) -> Self::State;
 
-    /// The state after `call`, or nothing when `call` cannot have ended as it did in `state`.
+    /// Returns the state after `call`, or `None` if the call's observed result is impossible in `state`.
     fn step(&self, state: &Self::State, call: &Self::Call) -> Option<Self::State>;
 }
 
-/// An operation with its times. `to_ns` is absent when it is open.
+/// An operation with its invocation and completion times. `to_ns` is `None` if it is indeterminate.
 #[derive(Clone, Debug)]
 pub struct TimedCall<C> {
     pub call: C,
@@ -29,7 +29,7 @@ pub struct TimedCall<C> {
     pub to_ns: Option<u64>,
 }
 
-/// How much work is allowed.
+/// Limits on the steps and the time that the search may take.
 #[derive(Clone, Copy, Debug)]
 pub struct SearchBudget {
     pub steps: u64,
@@ -45,20 +45,20 @@ impl Default for SearchBudget {
     }
 }
 
-/// What the search found.
+/// The result of the search for a linearization.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LinearizabilityVerdict {
     Linearizable,
     /// No order explains the history.
     Violation {
-        /// Position of the operation that no order could place, on the longest way that was found.
+        /// The index of the operation that could not be appended to the longest partial linearization.
         stuck: usize,
-        /// Those that could have come before it and did not help either.
+        /// The concurrent operations. Linearizing them first did not help either.
         concurrent: Vec<usize>,
-        /// The state in which it could not have ended so.
+        /// The model state in which the stuck operation's result was impossible.
         state: String,
     },
-    /// The budget was used up. Not a pass.
+    /// The budget was exhausted. This does not count as a pass.
     Unknown {
         reason: String,
     },
@@ -83,8 +83,8 @@ struct HistoryListEntry {
     next: usize,
 }
 
-/// Which operations are linearized. Closed ones apart from open ones, because closed ones fill up from the front and
-/// need to be kept as a window only.
+/// Bit sets of the linearized operations. Completed (closed) and indeterminate (open) ones are separate, because the closed set
+/// fills up from the front, so only a window of it needs to be memoised.
 struct LinearizedSet {
     closed: Vec<u64>,
     open: Vec<u64>,
@@ -104,7 +104,7 @@ struct LinearizationSearch<'a, M: SequentialModel> {
     /// Entry 0 is the head of the list.
     entries: Vec<HistoryListEntry>,
     returns: Vec<usize>,
-    /// Bit of each operation in its set.
+    /// The bit position of each operation in its bit set.
     bits: Vec<usize>,
     linearized: LinearizedSet,
     closed_left: usize,
@@ -120,7 +120,7 @@ impl<'a, M: SequentialModel> LinearizationSearch<'a, M> {
         let (mut closed, mut open) = (0, 0);
         let mut bits = Vec::with_capacity(history.len());
         for (index, operation) in history.iter().enumerate() {
-            // At one instant the call sorts first: that only allows more orders.
+            // With equal timestamps, calls sort before returns, which only permits more orders.
             times.push((operation.from_ns, false, index));
             let counter = if let Some(to) = operation.to_ns {
                 times.push((to.max(operation.from_ns), true, index));
@@ -215,7 +215,7 @@ impl<'a, M: SequentialModel> LinearizationSearch<'a, M> {
         LinearizabilityVerdict::Linearizable
     }
 
-    /// Marks the operation as linearized unless that leads where the search has been.
+    /// Marks the operation as linearized and returns true, unless the search has already visited the resulting state.
     fn try_linearize(&mut self, operation: usize, state: &M::State) -> bool {
         self.set_linearized(operation, true);
         let new = self.visited.insert(self.memo_key(state));
@@ -296,7 +296,7 @@ impl<'a, M: SequentialModel> LinearizationSearch<'a, M> {
         }
     }
 
-    /// Keeps the place where the longest way ended, for people.
+    /// Records where the longest partial linearization ended, for the failure message.
     fn record_dead_end(&mut self, operation: usize, state: &M::State) {
         if self.stuck.is_some() && self.stack.len() <= self.deepest {
             return;

@@ -1,4 +1,4 @@
-//! What must hold, looked for in the histories alone. Every check gives a [`Finding`] by name.
+//! Checks invariants using only the recorded histories. Every check returns a named [`CheckResult`].
 
 mod agreement;
 mod availability;
@@ -38,19 +38,19 @@ use linearizability::{LinearizabilityVerdict, SearchBudget};
 
 use super::history::{ClientOperation, OperationOutcome};
 
-/// What one check says.
+/// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct CheckResult {
     pub check: &'static str,
     pub ok: bool,
-    /// What was wrong, or what was looked at.
+    /// Describes the violations or, if the check passed, how much was checked.
     pub detail: String,
-    /// Operations that show it.
+    /// The ids of the operations that demonstrate the violations.
     pub operations: Vec<usize>,
 }
 
 impl CheckResult {
-    /// It holds.
+    /// Creates the result of a passed check.
     pub fn pass(check: &'static str, detail: impl Into<String>) -> Self {
         Self {
             check,
@@ -60,7 +60,7 @@ impl CheckResult {
         }
     }
 
-    /// It does not hold.
+    /// Creates the result of a failed check.
     pub fn fail(check: &'static str, detail: impl Into<String>, operations: Vec<usize>) -> Self {
         Self {
             check,
@@ -70,7 +70,7 @@ impl CheckResult {
         }
     }
 
-    /// Passes when there are no complaints; otherwise shows the first five.
+    /// Passes if there are no violations. Otherwise fails and lists the first five.
     pub(super) fn from_violations(
         check: &'static str,
         summary: String,
@@ -96,8 +96,8 @@ impl CheckResult {
 
 const LINEARIZABLE: &str = "linearizable";
 
-/// Whether the history of every register is linearizable. A history of many registers is exactly when each one's is
-/// (Herlihy and Wing, 1990), so each key is searched by itself; the first that is not is shown.
+/// Checks that the history of every register is linearizable. A history of several registers is linearizable if and only if each
+/// register's is (Herlihy and Wing, 1990), so keys are checked separately. Reports the first key that fails.
 pub fn check_linearizable(operations: &[ClientOperation], budget: SearchBudget) -> CheckResult {
     let keys: BTreeSet<usize> = operations
         .iter()
@@ -114,7 +114,7 @@ pub fn check_linearizable(operations: &[ClientOperation], budget: SearchBudget) 
     CheckResult::pass(LINEARIZABLE, detail)
 }
 
-/// How many operations have an order, or what is wrong.
+/// Returns the number of operations checked if the key's history is linearizable, and the failed result otherwise.
 fn check_register(
     key: usize,
     operations: &[ClientOperation],
@@ -143,7 +143,7 @@ fn check_register(
     }
 }
 
-/// Whether every answer was one that the API promises.
+/// Checks that every response was one that the API allows.
 pub fn check_responses(operations: &[ClientOperation]) -> CheckResult {
     let violations = operations
         .iter()

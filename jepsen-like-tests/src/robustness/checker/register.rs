@@ -1,30 +1,30 @@
-//! One fleet's newest version as a register with compare-and-set.
+//! Models a fleet's newest version as a compare-and-set register.
 
 use super::linearizability::{SequentialModel, TimedCall};
 use crate::robustness::history::{
     ClientAction, ClientOperation, OperationOutcome, OperationOutput,
 };
 
-/// Number and value of the newest version; nothing before the first.
+/// The number and value of the newest version, or `None` before the first publication.
 pub type RegisterState = Option<(u64, u64)>;
 
-/// What an operation on the register did, as the client saw it.
+/// An operation on the register, with the result that the client observed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RegisterCall {
     Read(RegisterState),
-    /// `number` is absent when nobody saw the answer.
+    /// A compare-and-set. `number` is `None` if the outcome is indeterminate.
     Publish {
         parent: Option<u64>,
         value: u64,
         number: Option<u64>,
     },
-    /// The newest version was not `parent`.
+    /// A compare-and-set that failed because the newest version was not `parent`.
     Conflict {
         parent: Option<u64>,
     },
 }
 
-/// The sequential specification.
+/// The register's sequential specification.
 #[derive(Clone, Copy, Debug)]
 pub struct RegisterModel;
 
@@ -56,8 +56,8 @@ impl SequentialModel for RegisterModel {
     }
 }
 
-/// The operations on one key that the register's checker looks at, with their ids. Stale reads and open reads say nothing;
-/// failed operations did nothing.
+/// Returns the operations on one key that matter for linearizability, with their ids. Stale and indeterminate reads prove
+/// nothing, and failed operations had no effect.
 pub fn calls(key: usize, operations: &[ClientOperation]) -> Vec<(usize, TimedCall<RegisterCall>)> {
     let key_operations = operations
         .iter()

@@ -1,4 +1,4 @@
-//! Staged rollouts under faults: no node obeys an older order, and nothing is continued twice.
+//! Checks staged rollouts under faults: no node applies an older order, and no step is taken twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use super::CheckResult;
 
 const CHECK: &str = "rollouts";
 
-/// What a node said that it serves. The looks at one node are in the order in which they were taken.
+/// The order that a node reported serving. The samples of one node are recorded chronologically.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct AppliedOrder {
     pub node: usize,
@@ -14,8 +14,8 @@ pub struct AppliedOrder {
     pub version: u64,
 }
 
-/// `events` are kind and message of all that happened. Each rollout is of a version of its own, which its messages name, so a
-/// step that was taken twice is a message that comes twice.
+/// Checks the nodes' samples and the rollout events. `events` has the kind and message of every event. Each rollout has its own
+/// version, which its messages name, so a repeated step appears as a duplicate message.
 pub fn check_rollouts(samples: &[AppliedOrder], events: &[(&str, &str)]) -> CheckResult {
     let mut newest = BTreeMap::new();
     let mut versions = BTreeMap::new();

@@ -1,4 +1,5 @@
-//! Seats, as the event trail tells them: the trail is complete and in the log's order, so what it says holds at every index.
+//! Checks seats and node lifecycles against the event trail. The trail is complete and in log order, so it gives the state at
+//! every index.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,21 +7,21 @@ use super::CheckResult;
 
 const CHECK: &str = "seats";
 
-/// What is looked at of one event.
+/// The fields of a node event that the checks use.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct NodeEvent {
     pub index: u64,
     pub position: u64,
-    /// As the API names it.
+    /// The event kind, as the API names it.
     pub kind: String,
-    /// The node that it is about.
+    /// The node that the event is about.
     pub node: String,
-    /// In words.
+    /// The human-readable message.
     pub message: String,
 }
 
 impl NodeEvent {
-    /// From the API's JSON.
+    /// Parses an event from the API's JSON.
     pub fn from_json(event: &serde_json::Value) -> Option<Self> {
         Some(Self {
             index: event["index"].as_u64()?,
@@ -32,7 +33,7 @@ impl NodeEvent {
     }
 }
 
-/// How many seats one manager showed at one index.
+/// The number of seats in use that a manager reported at one log index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct SeatCountSample {
     pub manager: usize,
@@ -40,7 +41,7 @@ pub struct SeatCountSample {
     pub seats: u64,
 }
 
-/// Never more seats than the licence has, neither by the trail nor by what any manager showed at any time.
+/// Checks that the seats in use never exceed the licence's limit, either in the event trail or in any manager's response.
 pub fn check_seats(events: &[NodeEvent], samples: &[SeatCountSample], limit: u64) -> CheckResult {
     let mut violations = Vec::new();
     let mut seated = BTreeSet::new();
@@ -78,7 +79,7 @@ pub fn check_seats(events: &[NodeEvent], samples: &[SeatCountSample], limit: u64
     CheckResult::from_violations(CHECK, summary, violations)
 }
 
-/// One story for each node: it joins first, and nothing is told that cannot follow.
+/// Checks that each node's events start with a join and contain only valid state transitions.
 pub fn check_lifecycles(events: &[NodeEvent]) -> CheckResult {
     let mut last: BTreeMap<&str, &str> = BTreeMap::new();
     let mut violations = Vec::new();

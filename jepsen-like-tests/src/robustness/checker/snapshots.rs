@@ -1,16 +1,18 @@
+//! Checks that a run configured for frequent snapshots really wrote and installed some.
+
 use std::time::Duration;
 
 use super::CheckResult;
 use crate::log_lines::parse_line;
 
-/// Managers that write snapshots all the time have written some in a run as long as this.
+/// With frequent snapshots, a run of at least this length must have written some.
 const LONG_RUN: Duration = Duration::from_secs(120);
 const WRITTEN_PREFIX: &str = "wrote a snapshot";
-/// From a leader that had purged what was missing, and before the start of a manager that had lost its own. What a manager wrote
-/// itself it installs at many a start, and that shows nothing.
+/// The log messages for a snapshot sent by a leader that had purged the missing entries, and for one fetched at startup by a
+/// manager that had lost its own. Installing a local snapshot is routine at startup, so it is not counted.
 const INSTALLED_PREFIXES: [&str; 2] = ["received a snapshot", "fetched a snapshot"];
 
-/// Snapshots of all managers in a run: those that they wrote, and those that they got from others to install. One may come twice.
+/// How many snapshots all managers wrote in a run, and how many they received from peers. The same snapshot may be counted twice.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct SnapshotCounts {
     pub written: usize,
@@ -18,7 +20,7 @@ pub struct SnapshotCounts {
 }
 
 impl SnapshotCounts {
-    /// Adds those that a manager's log tells of. Logs outlive processes and wiped disks; counters do not.
+    /// Counts the snapshots in a manager's log file. Unlike metrics, logs survive restarts and wiped disks.
     pub fn add_from_log(&mut self, log: &str) {
         for line in log.lines() {
             let Some(("INFO", message)) = parse_line(line) else {
@@ -31,8 +33,9 @@ impl SnapshotCounts {
     }
 }
 
-/// Whether there were any where that was to happen: a run without them says nothing about them. `newcomers` came with an empty
-/// disk. `often`: how long the run was, where managers were to write them all the time and to keep hardly any log.
+/// Checks that the expected snapshots occurred, because otherwise the run did not test them. `empty_joins` is the number of
+/// managers that joined with an empty disk. `frequent_for` is the length of the run, if managers were configured to snapshot
+/// frequently and retain almost no log.
 pub fn check_snapshots(
     counts: SnapshotCounts,
     empty_joins: usize,

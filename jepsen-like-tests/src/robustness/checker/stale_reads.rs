@@ -1,3 +1,5 @@
+//! Checks the guarantees that stale reads must still provide.
+
 use std::collections::{HashMap, HashSet};
 
 use super::CheckResult;
@@ -5,8 +7,8 @@ use crate::robustness::history::{
     ClientAction, ClientOperation, OperationOutcome, OperationOutput,
 };
 
-/// Stale reads may be old, but never invented: a value must have been asked for before, of the same key, and on one run of a
-/// manager the applied index must not go back from one read to a later one.
+/// Checks that stale reads never return an invented value: a write of that value to the same key must have been invoked earlier.
+/// Also checks that a manager's applied index never decreases unless it restarts.
 pub fn check_stale_reads(operations: &[ClientOperation]) -> CheckResult {
     let mut invoked: HashMap<u64, (usize, u64)> = HashMap::new();
     let mut rejected = HashSet::new();
@@ -69,7 +71,7 @@ pub fn check_stale_reads(operations: &[ClientOperation]) -> CheckResult {
     CheckResult::from_violations("stale-reads", format!("{checked} reads"), violations)
 }
 
-/// A read that began after another had ended must not show an older index.
+/// Checks that a read that started after another completed does not return a lower index.
 fn check_monotonic(
     mut reads: Vec<(&ClientOperation, u64)>,
     violations: &mut Vec<(String, Vec<usize>)>,

@@ -1,4 +1,4 @@
-//! Stops, as the event trail tells them: only of nodes that were stopped.
+//! Checks that the event trail reports an operator's stop only for nodes that were really stopped.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use super::{CheckResult, NodeEvent};
 const STOPPED_BY_OPERATOR: &str = " removed: stopped by its operator";
 const LEASE_ENDED: &str = " unreachable: its lease has ended";
 
-/// `stopped`: how often each node was, by its name.
+/// Compares the stop events with `stopped`, the actual number of stops by node name.
 pub fn check_stops(events: &[NodeEvent], stopped: &BTreeMap<String, usize>) -> CheckResult {
     let mut reported: BTreeMap<&str, usize> = BTreeMap::new();
     for event in events {

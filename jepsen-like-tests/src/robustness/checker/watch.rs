@@ -1,3 +1,5 @@
+//! Checks that event streams deliver every event exactly once and in order.
+
 use std::collections::{HashMap, HashSet};
 
 use super::CheckResult;
@@ -5,18 +7,18 @@ use crate::robustness::history::{
     ClientAction, ClientOperation, OperationOutcome, OperationOutput, StreamEvent, fleet_name,
 };
 
-/// Everything that one reader got, over all its connections.
+/// The events that one reader received over all its connections.
 #[derive(Clone, Debug, Default, serde::Serialize)]
 pub struct ReceivedEvents {
     pub reader: usize,
     pub events: Vec<StreamEvent>,
     pub connections: usize,
-    /// Why it could not go on, if so.
+    /// The error that stopped the reader permanently, if any.
     pub broken: Option<String>,
 }
 
-/// Readers that began at the same index must have got the same events, each once and in order, up to `until`; and every
-/// acknowledged write after `from` must be among them.
+/// Checks that readers that started at the same index received the same events up to `until`, each once and in order. Every
+/// acknowledged write after `from` must have an event.
 pub fn check_event_streams(
     streams: &[ReceivedEvents],
     operations: &[ClientOperation],

@@ -1,4 +1,5 @@
-//! The kernel's side of a disk. Nothing is cached there: what a program reads after a power loss is what the image has.
+//! The FUSE interface of a simulated disk. Kernel caching is disabled, so that reads after a power loss return the contents of
+//! the image.
 
 use std::ffi::OsStr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,13 +15,14 @@ use fuser::{
 use super::image::{DiskError, DiskImage, InodeMetadata};
 
 const NO_CACHE: Duration = Duration::ZERO;
-/// As long as a common disk takes for an fsync. What is acknowledged before it ended is what a power loss takes.
+/// The fsync latency of a typical disk. A write that is acknowledged before its fsync completes can be lost in this window.
 const FSYNC_LATENCY: Duration = Duration::from_millis(12);
 
-/// What waits for a disk without power is dead before it hears of it. The kernel wants an answer all the same.
+/// Delays the error reply to an fsync after a power cut, so that the waiting process is killed before it sees the error. The
+/// kernel still needs a reply.
 const NO_POWER_REPLY_DELAY: Duration = Duration::from_millis(500);
 
-/// Answers the kernel from an image.
+/// Serves the kernel's FUSE requests from a disk image.
 #[derive(Debug)]
 pub struct FuseAdapter {
     image: Arc<Mutex<DiskImage>>,
@@ -167,7 +169,7 @@ impl Filesystem for FuseAdapter {
         reply: ReplyEmpty,
     ) {
         if !flags.is_empty() {
-            // Exchanging and the like: nobody here needs it.
+            // Flags such as `RENAME_EXCHANGE` are unsupported, because the managers do not need them.
             return reply.error(Errno::EINVAL);
         }
         let result = self
@@ -235,7 +237,7 @@ impl Filesystem for FuseAdapter {
         reply: ReplyWrite,
     ) {
         match self.image().write(ino.0, offset, data) {
-            // The kernel never asks for more than a few megabytes.
+            // The length fits, because the kernel never writes more than a few megabytes at once.
             Ok(()) => reply.written(u32::try_from(data.len()).unwrap_or(0)),
             Err(error) => reply.error(to_errno(error)),
         }
@@ -249,7 +251,7 @@ impl Filesystem for FuseAdapter {
         match self.image().begin_sync(ino.0) {
             Ok(Some(sync)) => {
                 let image = self.image.clone();
-                // Beside the others: a slow fsync does not keep the disk from answering.
+                // Use a separate thread, so that a slow fsync does not block other requests.
                 std::thread::spawn(move || {
                     std::thread::sleep(FSYNC_LATENCY);
                     let result = lock(&image).finish_sync(&sync);

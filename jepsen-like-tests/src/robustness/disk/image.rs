@@ -1,15 +1,17 @@
+//! An in-memory file system that tracks which data is durable.
+
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ffi::{OsStr, OsString};
 use std::ops::Range;
 
 use rand::Rng;
 
-/// The root directory's number, as the kernel wants it.
+/// The inode number that FUSE expects for the root directory.
 pub const ROOT_INODE: u64 = 1;
-/// A disk is full after this.
+/// The capacity of a disk.
 const MAX_BYTES: usize = 1 << 30;
 
-/// What can go wrong on a disk; the adapter makes error numbers of it.
+/// A file system error. The FUSE adapter converts it to an errno.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskError {
     NoSuchEntry,
@@ -27,9 +29,9 @@ type DirectoryEntries = BTreeMap<OsString, u64>;
 enum InodeContents {
     File {
         current: Vec<u8>,
-        /// What a power loss leaves.
+        /// The contents that survive a power loss.
         durable: Vec<u8>,
-        /// Bytes that differ, at most.
+        /// A range that covers every byte modified since the last fsync.
         dirty: Option<Range<usize>>,
     },
     Directory {
@@ -44,11 +46,11 @@ struct Inode {
     mode: u32,
     parent: u64,
     name: OsString,
-    /// Whether a power loss leaves a name for it.
+    /// Whether a directory entry for this inode survives a power loss.
     has_durable_name: bool,
 }
 
-/// What a file is, for `stat`.
+/// The attributes that `stat` returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InodeMetadata {
     pub number: u64,
@@ -57,7 +59,7 @@ pub struct InodeMetadata {
     pub mode: u32,
 }
 
-/// An fsync on its way to the platter.
+/// An fsync that has started but not completed.
 #[derive(Debug)]
 pub struct PendingFsync {
     number: u64,
@@ -67,10 +69,10 @@ pub struct PendingFsync {
     bytes: Vec<u8>,
 }
 
-/// A disk in memory that knows what has been fsynced. What has not is gone after [`Image::lose_power`].
+/// An in-memory disk that tracks which data has been fsynced. [`DiskImage::discard_unsynced`] drops the rest.
 ///
-/// Names follow the usual journaling file systems: an fsync of a file that was made since also makes its name last, and those of
-/// the directories above it; a rename or a removal lasts only after an fsync of the directory.
+/// Directory entries behave as on common journaling file systems. An fsync of a new file also makes its name and those of its
+/// ancestors durable. A rename or removal is durable only after an fsync of the directory.
 #[derive(Debug)]
 pub struct DiskImage {
     inodes: HashMap<u64, Inode>,
@@ -125,7 +127,7 @@ impl DiskImage {
         }
     }
 
-    /// What `stat` shows.
+    /// Returns an inode's attributes for `stat`.
     pub fn metadata(&self, number: u64) -> Result<InodeMetadata, DiskError> {
         let inode = self.inode(number)?;
         let (is_directory, size) = match &inode.contents {
@@ -145,7 +147,7 @@ impl DiskImage {
         self.metadata(*number.ok_or(DiskError::NoSuchEntry)?)
     }
 
-    /// Names and facts of everything in a directory.
+    /// Returns the name and attributes of every entry in a directory.
     pub fn list(&self, directory: u64) -> Result<Vec<(OsString, InodeMetadata)>, DiskError> {
         let entries = self.entries(directory)?.iter();
         entries
@@ -153,7 +155,7 @@ impl DiskImage {
             .collect()
     }
 
-    /// Makes a file or a directory.
+    /// Creates a file or a directory.
     pub fn create(
         &mut self,
         directory: u64,
@@ -190,7 +192,7 @@ impl DiskImage {
         self.metadata(number)
     }
 
-    /// Removes a name. What it named stays until nothing names it after a power loss either.
+    /// Removes a directory entry. The inode is freed only if it is still unreachable after a power loss.
     pub fn remove(
         &mut self,
         directory: u64,
@@ -210,7 +212,7 @@ impl DiskImage {
         Ok(())
     }
 
-    /// Moves a name, over another if there is one.
+    /// Renames an entry, replacing any existing target.
     pub fn rename(&mut self, from: (u64, &OsStr), to: (u64, &OsStr)) -> Result<(), DiskError> {
         let metadata = self.lookup(from.0, from.1)?;
         if let Ok(old) = self.lookup(to.0, to.1)
@@ -256,7 +258,7 @@ impl DiskImage {
         )
     }
 
-    /// Cuts or lengthens a file.
+    /// Truncates or extends a file.
     pub fn set_size(&mut self, number: u64, size: u64) -> Result<(), DiskError> {
         let size = usize::try_from(size).map_err(|_| DiskError::Full)?;
         self.modify_file(
@@ -300,7 +302,7 @@ impl DiskImage {
         Ok(())
     }
 
-    /// Takes what an fsync has to write. It counts only after [`Image::finish_sync`].
+    /// Captures the data that an fsync must write. It becomes durable only in [`DiskImage::finish_sync`].
     pub fn begin_sync(&mut self, number: u64) -> Result<Option<PendingFsync>, DiskError> {
         let inode = self.inodes.get_mut(&number).ok_or(DiskError::NoSuchEntry)?;
         let InodeContents::File { current, dirty, .. } = &mut inode.contents else {
@@ -317,7 +319,7 @@ impl DiskImage {
         }))
     }
 
-    /// The platter has it, unless the power went in between.
+    /// Makes the captured data durable, unless the power was cut since the fsync began.
     pub fn finish_sync(&mut self, sync: &PendingFsync) -> Result<(), DiskError> {
         if sync.epoch != self.epoch || !self.powered {
             return Err(DiskError::NoPower);
@@ -334,7 +336,7 @@ impl DiskImage {
         Ok(())
     }
 
-    /// Makes the name of something new last, and those above it.
+    /// Makes the directory entries of a new inode and of its ancestors durable.
     fn persist_name(&mut self, number: u64) {
         let mut number = number;
         while let Some(inode) = self.inodes.get_mut(&number) {
@@ -355,7 +357,7 @@ impl DiskImage {
         }
     }
 
-    /// fsync of a directory: its names last.
+    /// Fsyncs a directory, which makes its entries durable.
     pub fn sync_directory(&mut self, directory: u64) -> Result<(), DiskError> {
         if !self.powered {
             return Err(DiskError::NoPower);
@@ -377,16 +379,17 @@ impl DiskImage {
         Ok(())
     }
 
-    /// From now on no fsync succeeds. Programs that still run must not be able to acknowledge what is about to be lost.
+    /// Makes every fsync fail from now on, so that a process that is still running cannot acknowledge data that is about to be
+    /// lost.
     pub fn cut_power(&mut self) {
         self.powered = false;
     }
 
-    /// Everything that was not fsynced is gone, and the power is back. Of what was appended since, a beginning may have reached the platter by chance.
+    /// Discards everything that was not fsynced, and restores the power. A random prefix of appended data may survive.
     pub fn discard_unsynced(&mut self, rng: &mut impl Rng) {
         self.epoch += 1;
         self.powered = true;
-        // In order, so that the same chance meets the same file.
+        // Sort the inodes, so that the same seed has the same effect on each file.
         let mut numbers: Vec<u64> = self.inodes.keys().copied().collect();
         numbers.sort_unstable();
         for number in numbers {

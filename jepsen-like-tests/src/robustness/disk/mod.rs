@@ -1,5 +1,5 @@
-//! A disk that loses power: a file system in this process's memory, mounted below a manager's directory, that forgets what was
-//! not fsynced.
+//! Simulates power loss with an in-memory file system that is mounted under a manager's directory and discards data that was not
+//! fsynced.
 
 mod fuse;
 mod image;
@@ -24,10 +24,10 @@ pub struct SimulatedDisk {
 }
 
 impl SimulatedDisk {
-    /// Mounts an empty disk. `mark` is shown in the list of mounts.
+    /// Mounts an empty disk. `owner_tag` appears as its source in the mount table.
     ///
     /// # Errors
-    /// This machine does not allow it.
+    /// This machine does not allow FUSE mounts.
     pub fn mount(mount_point: &Path, owner_tag: &str) -> Result<Self> {
         std::fs::create_dir_all(mount_point)
             .with_context(|| format!("make {}", mount_point.display()))?;
@@ -45,13 +45,13 @@ impl SimulatedDisk {
         })
     }
 
-    /// From now on no fsync succeeds.
+    /// Makes every fsync fail until the power is restored.
     pub fn cut_power(&self) {
         let mut image = self.image.lock().unwrap_or_else(PoisonError::into_inner);
         image.cut_power();
     }
 
-    /// What was not fsynced is gone, and the power is back. No program may have files open.
+    /// Discards data that was not fsynced, and restores the power. No process may have files open.
     pub fn discard_unsynced(&self, rng: &mut impl Rng) {
         let mut image = self.image.lock().unwrap_or_else(PoisonError::into_inner);
         image.discard_unsynced(rng);

@@ -1,3 +1,5 @@
+//! Tests which data survives a power loss on the simulated disk.
+
 use std::ffi::OsStr;
 
 use rand::SeedableRng;
@@ -9,7 +11,7 @@ fn name(text: &str) -> &OsStr {
     OsStr::new(text)
 }
 
-/// A file with this content, not fsynced.
+/// Creates a file with this content, without an fsync.
 fn create_file(image: &mut DiskImage, directory: u64, text: &str, content: &[u8]) -> u64 {
     let created = image
         .create(directory, name(text), 0o600, false)
@@ -23,7 +25,7 @@ fn sync(image: &mut DiskImage, number: u64) {
     image.finish_sync(&sync).expect("powered");
 }
 
-/// Power losses of many seeds: what must be gone or there has to be so in all of them.
+/// Simulates a power loss. The seed is arbitrary, because the assertions must hold for any seed.
 fn lose_power(image: &mut DiskImage) {
     image.discard_unsynced(&mut StdRng::seed_from_u64(1));
 }

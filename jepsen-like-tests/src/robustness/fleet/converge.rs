@@ -1,4 +1,5 @@
-//! The end: everything is healed, some nodes are left dead or stopped, and what the group says must come to be true.
+//! The final convergence check. After all faults are healed, some nodes are killed or stopped, and the managers must eventually
+//! report the actual states.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -12,11 +13,12 @@ use crate::robustness::checker::CheckResult;
 use crate::wait;
 
 const CHECK: &str = "converged";
-/// Grace, a new leader's silence, the longest patience with a node that flapped, and debug builds on a busy machine.
+/// Allows for the grace period, a new leader's initial wait, the longest delay applied to a flapping node, and debug builds on a
+/// busy machine.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(120);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What became of a node.
+/// The actual state of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ActualNodeState {
     Runs,
@@ -25,17 +27,17 @@ enum ActualNodeState {
 }
 
 impl TestFleet {
-    /// Leaves some nodes dead, and waits until every manager shows what is true.
+    /// Kills or stops some nodes, and waits until every manager reports the actual states.
     ///
     /// # Errors
-    /// The system refuses to end a process.
+    /// A process cannot be ended.
     pub async fn check_convergence(&self) -> Result<CheckResult> {
         let mut order: Vec<_> = (0..NODE_COUNT).collect();
-        // After the plan's own numbers.
+        // Vary the seed, so that the choice is independent of the fault plan.
         let mut rng = node_rng(self.seed ^ 0x5eed);
         order.shuffle(&mut rng);
         let mut actual = vec![ActualNodeState::Runs; NODE_COUNT];
-        // Nobody is judged by what the faults left: first all of them must have come back.
+        // All nodes must recover first, so that the effects of earlier faults do not distort the check.
         if let Err(error) = self.wait_for_convergence(&actual).await {
             return Ok(CheckResult::fail(
                 CHECK,
@@ -94,7 +96,7 @@ impl TestFleet {
                             )
                         })
                         .collect();
-                    // A node that said goodbye and was killed before it came back keeps its seat for five minutes.
+                    // A node that left gracefully and was killed before it rejoined keeps its seat for five minutes.
                     let held = nodes.iter().filter(|it| it["state"] == "removed");
                     let held = held.filter(|it| it["holds_seat"] == true).count() as u64;
                     let free = self.seat_limit.saturating_sub(held);
@@ -112,7 +114,8 @@ impl TestFleet {
     }
 }
 
-/// What is not true. Who runs and has no seat is not in the list, or as it was when it lost it.
+/// Describes the first difference between the reported and the actual states. A running node without a seat is either unlisted,
+/// or still in the state in which it lost its seat.
 fn find_mismatch(
     states: &BTreeMap<&str, &str>,
     actual: &[ActualNodeState],

@@ -1,4 +1,4 @@
-//! What nodes say of their leases, and what managers show of them.
+//! Polls the nodes' lease status, and checks that active nodes are licensed after the faults.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -14,7 +14,7 @@ use crate::wait;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// Leases run out and are given again within seconds; the rest is for a busy machine.
+/// Leases expire and are renewed within seconds. The rest of this timeout allows for a busy machine.
 const RELICENSE_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub fn now_ms() -> u64 {
@@ -23,7 +23,7 @@ pub fn now_ms() -> u64 {
 }
 
 impl TestFleet {
-    /// Asks one node again and again. Nothing cuts this off: it asks from the bridge.
+    /// Polls one node's lease status. The requests come from the bridge, so partitions do not affect them.
     pub(super) async fn poll_node_lease(self, node: usize, stop: CancellationToken) {
         let (api, starts) = {
             let nodes = self.nodes.lock().await;
@@ -52,7 +52,7 @@ impl TestFleet {
         }
     }
 
-    /// Everything is healed: who is active must serve with the licence's limits.
+    /// Checks that every active node serves with the licence's limits once all faults are healed.
     pub async fn check_relicensed(&self) -> CheckResult {
         const CHECK: &str = "licensed-again";
         let all = wait::until(

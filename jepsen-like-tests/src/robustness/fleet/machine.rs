@@ -1,3 +1,5 @@
+//! Controls a node process in a network namespace.
+
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,30 +16,30 @@ use crate::robustness::host::{FakeWallClock, NetworkLab, ip_program};
 const EXIT_TIMEOUT: Duration = Duration::from_secs(45);
 const API_PORT: u16 = 7080;
 
-/// What all nodes of a run have in common.
+/// The options that all nodes of a run share.
 #[derive(Clone, Copy, Debug)]
 pub struct NodeMachineOptions<'a> {
     pub dir: &'a Path,
     pub program: &'a Path,
     pub seeds: &'a [Ipv4Addr],
     pub token: &'a Path,
-    /// The bug to switch on in a program that was built with `planted-bugs`.
+    /// The bug to enable in a binary built with `planted-bugs`.
     pub planted_bug: Option<&'a str>,
-    /// Whether their clocks are to be moved.
+    /// Whether each node gets a wall clock that the test can shift.
     pub fake_clocks: bool,
-    /// Whether many share a host: each has ports of its own.
+    /// Whether several nodes share a host, so that each needs its own ports.
     pub shared_host: bool,
 }
 
-/// One node on a host of its own.
+/// A node process on a lab host.
 #[derive(Debug)]
 pub struct NodeMachine {
     pub name: String,
-    /// Its own port, which listens everywhere here.
+    /// The address of the node's API, which listens on all interfaces in these tests.
     pub api: SocketAddr,
-    /// Starts so far.
+    /// How many times the node has been started.
     pub starts: Arc<AtomicU32>,
-    /// How often it was stopped as by an operator.
+    /// How many times the node was stopped with SIGTERM.
     pub stops: usize,
     dir: PathBuf,
     namespace: String,
@@ -49,7 +51,7 @@ pub struct NodeMachine {
 }
 
 impl NodeMachine {
-    /// Lays out node `number` on host `host` of the lab.
+    /// Creates the directory and settings for node `number` on lab host `host`.
     pub fn new(
         lab: &NetworkLab,
         (host, number): (usize, usize),
@@ -99,7 +101,7 @@ impl NodeMachine {
         Ok(node)
     }
 
-    /// Moves its wall clock, if it has one of its own, so many seconds ahead of the right one.
+    /// Sets the node's fake wall clock, if it has one, to `ahead_s` seconds ahead of real time.
     pub fn set_clock(&self, ahead_s: i64) -> Result<()> {
         match &self.clock {
             Some(clock) => clock.set_offset(ahead_s),
@@ -111,7 +113,7 @@ impl NodeMachine {
         self.dir.join("service.yml")
     }
 
-    /// Starts it, unless it runs.
+    /// Starts the node, unless it is already running.
     pub fn start(&mut self) -> Result<()> {
         if self.is_running() {
             return Ok(());
@@ -142,13 +144,13 @@ impl NodeMachine {
         Ok(())
     }
 
-    /// Whether the process is there, paused or not.
+    /// Whether the process is alive, even if paused.
     pub fn is_running(&mut self) -> bool {
         let process = self.process.as_mut();
         process.is_some_and(|process| process.exit_status().is_none())
     }
 
-    /// `kill -9`. Nothing happens when it does not run.
+    /// Kills the node with SIGKILL, if it is running.
     pub async fn kill(&mut self) -> Result<()> {
         self.paused = false;
         match self.process.take() {
@@ -160,7 +162,7 @@ impl NodeMachine {
         }
     }
 
-    /// SIGTERM: the operator stops it.
+    /// Stops the node with SIGTERM, as an operator would.
     pub fn terminate(&mut self) -> Result<()> {
         if !self.is_running() {
             return Ok(());
@@ -175,7 +177,7 @@ impl NodeMachine {
         }
     }
 
-    /// Waits for its end.
+    /// Waits for the process to exit.
     pub async fn wait_for_exit(&mut self) -> Result<()> {
         match self.process.take() {
             Some(mut process) => process.wait(EXIT_TIMEOUT).await.map(drop),
@@ -183,7 +185,7 @@ impl NodeMachine {
         }
     }
 
-    /// SIGSTOP or SIGCONT.
+    /// Pauses the node with SIGSTOP, or resumes it with SIGCONT.
     pub fn set_paused(&mut self, paused: bool) -> Result<()> {
         if !self.is_running() || self.paused == paused {
             return Ok(());

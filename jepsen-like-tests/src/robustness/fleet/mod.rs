@@ -1,5 +1,5 @@
-//! Nodes beside the managers, for the workloads `seats`, `lifecycle`, `lease` and `rollout`: real `krakend-node` processes on hosts of their own,
-//! what is done to them, and whether the group's word on them comes to be true.
+//! Runs real `krakend-node` processes on separate hosts for the workloads `seats`, `lifecycle`, `lease` and `rollout`. Injects
+//! faults into them, and checks that the managers' view of them converges to their actual state.
 
 mod converge;
 mod leases;
@@ -30,13 +30,13 @@ pub use machine::{NodeMachine, NodeMachineOptions};
 pub use plan::has_early_clock_jump;
 pub use rollouts::RolloutWorkload;
 
-/// Nodes of a run.
+/// The number of nodes in a run.
 const NODE_COUNT: usize = 10;
-/// Seats in `seats`: fewer than nodes, so that they are fought over.
+/// The seat limit in the `seats` workload. It is below the node count, so that nodes compete for seats.
 const SCARCE_SEATS: u64 = 5;
-/// From unreachable to down in these runs.
+/// The grace period after which an unreachable node is marked down in these runs.
 pub const GRACE_S: u64 = 6;
-/// How long a lease is given in `lease`: short enough to run out again and again. Nothing else is scaled.
+/// The lease duration in the `lease` workload, short enough to expire repeatedly. No other timing is scaled down.
 pub const LEASE_MS: u64 = 10_000;
 const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -48,14 +48,14 @@ const DAY_S: i64 = 86_400;
 pub struct TestFleet {
     nodes: Arc<tokio::sync::Mutex<Vec<NodeMachine>>>,
     network: LabNetwork,
-    /// Hosts of managers come first.
+    /// The number of manager hosts. Node hosts are numbered after them.
     managers: usize,
     clients: ClientContext,
-    /// Seats of the licence.
+    /// The number of seats that the licence allows.
     pub seat_limit: u64,
-    /// Whether some are stopped cleanly at the end: their seats are held, so only where there are enough.
+    /// Whether some nodes are stopped cleanly at the end. Stopped nodes keep their seats, so this needs enough seats for all.
     may_stop: bool,
-    /// Whether leases run out in this run.
+    /// Whether leases are short enough to expire during this run.
     short_leases: bool,
     seed: u64,
     seat_samples: Arc<Mutex<Vec<SeatCountSample>>>,
@@ -63,14 +63,14 @@ pub struct TestFleet {
     executed_faults: Arc<Mutex<Vec<ExecutedNodeFault>>>,
 }
 
-/// A fault that was carried out.
+/// A node fault that was injected, and when.
 #[derive(Clone, Debug, serde::Serialize)]
 struct ExecutedNodeFault {
     at_ns: u64,
     fault: NodeFault,
 }
 
-/// How many hosts the workloads need for nodes.
+/// Returns the number of node hosts that the workloads need.
 pub fn host_count(workloads: &[WorkloadKind]) -> usize {
     let node_workloads = [
         WorkloadKind::Seats,
@@ -85,10 +85,10 @@ pub fn host_count(workloads: &[WorkloadKind]) -> usize {
 }
 
 impl TestFleet {
-    /// Lays out the nodes, installs the licence and starts them all at once.
+    /// Installs the licence, prepares the nodes, and starts them all at once.
     ///
     /// # Errors
-    /// The group does not take the licence, or a program cannot be started.
+    /// The group does not accept the licence, or a process cannot be started.
     pub async fn start(
         (lab, network): (&NetworkLab, LabNetwork),
         options: &FaultRunOptions,
@@ -145,7 +145,7 @@ impl TestFleet {
         })
     }
 
-    /// Faults of nodes for `time`, and a look at every manager again and again. `loses`: packets get lost, too.
+    /// Spawns tasks that inject node faults for `time` and poll every manager. With short leases, the nodes are polled too.
     pub fn spawn_faults_and_pollers(
         &self,
         (time, with_packet_loss): (Duration, bool),
@@ -305,18 +305,18 @@ impl TestFleet {
         machines.iter_mut().try_for_each(NodeMachine::start)
     }
 
-    /// These reach no manager and no other node, and nobody reaches them.
+    /// Partitions these nodes from all managers and all other nodes, in both directions.
     async fn cut(&self, nodes: &[usize]) -> Result<()> {
         self.cut_from(nodes, self.managers + NODE_COUNT, false)
             .await
     }
 
-    /// These reach no manager, and no manager reaches them; `deaf`: only the latter.
+    /// Partitions these nodes from the managers. With `inbound_only`, only packets from the managers are dropped.
     async fn cut_managers(&self, nodes: &[usize], inbound_only: bool) -> Result<()> {
         self.cut_from(nodes, self.managers, inbound_only).await
     }
 
-    /// Cut off from so many hosts, of which those of managers come first.
+    /// Partitions these nodes from hosts `0..hosts`. Manager hosts have the lowest numbers.
     async fn cut_from(&self, nodes: &[usize], hosts: usize, inbound_only: bool) -> Result<()> {
         let isolated: BTreeSet<usize> = nodes.iter().map(|node| self.managers + node).collect();
         let pairs = isolated
@@ -337,10 +337,10 @@ impl TestFleet {
         tokio::task::spawn_blocking(move || network.set_packet_loss(&hosts, percent)).await?
     }
 
-    /// Everything connected, everybody running.
+    /// Undoes all faults, so that every node is connected and running.
     ///
     /// # Errors
-    /// The system refuses.
+    /// A system call or command fails.
     pub async fn heal(&self) -> Result<()> {
         self.cut(&[]).await?;
         let all: Vec<_> = (0..NODE_COUNT).collect();
@@ -350,10 +350,10 @@ impl TestFleet {
         self.start_all().await
     }
 
-    /// Names and own ports of the nodes that are members: who has no seat is not in gossip.
+    /// Returns the names and API addresses of the active nodes. A node without a seat does not take part in gossip.
     ///
     /// # Errors
-    /// No manager answers.
+    /// No manager responds.
     pub async fn members(&self) -> Result<Vec<(String, std::net::SocketAddr)>> {
         let active = self.active_nodes().await?;
         let nodes = self.nodes.lock().await;
@@ -373,7 +373,7 @@ impl TestFleet {
                     .seat_samples
                     .lock()
                     .unwrap_or_else(PoisonError::into_inner);
-                // The same as before at another index says nothing new.
+                // Skip a sample that repeats the previous one.
                 if all.last().is_none_or(|last| *last != sample) {
                     all.push(sample);
                 }
@@ -382,7 +382,7 @@ impl TestFleet {
         }
     }
 
-    /// What the managers showed.
+    /// Returns the seat counts that the managers reported.
     pub fn seat_samples(&self) -> Vec<SeatCountSample> {
         self.seat_samples
             .lock()
@@ -390,14 +390,14 @@ impl TestFleet {
             .clone()
     }
 
-    /// How often each node was stopped as by an operator, by its name.
+    /// Returns how many times each node was stopped with SIGTERM, by node name.
     pub async fn stop_counts(&self) -> BTreeMap<String, usize> {
         let nodes = self.nodes.lock().await;
         let stop_counts = nodes.iter().map(|node| (node.name.clone(), node.stops));
         stop_counts.collect()
     }
 
-    /// What was seen of leases; none where they do not run out.
+    /// Returns the collected lease data, or `None` if leases do not expire in this run.
     pub fn lease_observations(&self) -> Option<LeaseObservations> {
         self.short_leases.then(|| self.leases().clone())
     }
@@ -406,10 +406,10 @@ impl TestFleet {
         self.leases.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Writes what was done to nodes, and what was seen of their leases.
+    /// Writes the injected node faults and the lease observations to files in `dir`.
     ///
     /// # Errors
-    /// The file cannot be written.
+    /// A file cannot be written.
     pub fn write(&self, dir: &Path) -> Result<()> {
         let executed_faults = self
             .executed_faults
@@ -436,10 +436,10 @@ fn parse_seat_sample(manager: usize, reply: &SendOutcome) -> Option<SeatCountSam
     })
 }
 
-/// Issues a licence with the program, and installs it.
+/// Issues a licence with the manager binary, and installs it.
 ///
 /// # Errors
-/// It is not taken.
+/// The licence is not accepted.
 pub async fn install_license(
     options: &FaultRunOptions,
     clients: &ClientContext,
@@ -466,10 +466,10 @@ pub async fn install_license(
         .map(drop)
 }
 
-/// One for all nodes.
+/// Creates a join token that all nodes share.
 ///
 /// # Errors
-/// No manager makes one.
+/// The request is not accepted in time.
 pub async fn create_join_token(clients: &ClientContext, fleet: &str) -> Result<String> {
     let body = json!({"fleet": fleet, "ttl_s": 86_400, "max_uses": 1_000});
     let request = HttpRequest::json("POST", "/v1/join-tokens", &body);
@@ -499,7 +499,7 @@ async fn send_until_accepted(
     .await
 }
 
-/// What is random about nodes.
+/// The random number stream for node faults.
 const RNG_STREAM: usize = 30_001;
 
 fn node_rng(seed: u64) -> rand::rngs::StdRng {

@@ -1,3 +1,5 @@
+//! Generates the schedule of node faults from a seed.
+
 use std::time::Duration;
 
 use rand::Rng;
@@ -6,38 +8,38 @@ use rand::seq::SliceRandom;
 
 use super::{LEASE_MS, NODE_COUNT, node_rng};
 
-/// What is done to nodes. All of it is undone at its end.
+/// A fault injected into nodes. Each fault is undone when it ends.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeFault {
-    /// kill -9, started again after a while or at once.
+    /// Sends SIGKILL, and restarts the nodes after `ms`, which may be zero.
     Kill { nodes: Vec<usize>, ms: u64 },
-    /// SIGTERM, started again after a while.
+    /// Sends SIGTERM, and restarts the nodes after `ms`.
     Stop { nodes: Vec<usize>, ms: u64 },
-    /// SIGSTOP, SIGCONT after a while.
+    /// Sends SIGSTOP, and SIGCONT after `ms`.
     Pause { nodes: Vec<usize>, ms: u64 },
-    /// Cut off from managers and from other nodes.
+    /// Partitions the nodes from the managers and from other nodes.
     Cut { nodes: Vec<usize>, ms: u64 },
-    /// Cut and healed again and again.
+    /// Partitions and reconnects the nodes repeatedly.
     Flap {
         nodes: Vec<usize>,
         times: u64,
         ms: u64,
     },
-    /// Cut off from the managers alone; `deaf`: only what managers send is lost.
+    /// Partitions the nodes from the managers only. With `deaf`, only packets from the managers are dropped.
     CutManagers {
         nodes: Vec<usize>,
         deaf: bool,
         ms: u64,
     },
-    /// Of 100 packets to each of them, so many get lost.
+    /// Drops `percent` percent of the packets sent to each node.
     Loss {
         nodes: Vec<usize>,
         percent: u8,
         ms: u64,
     },
-    /// The wall clock jumps, and back at the end. `crash`: while they are cut off from the managers, and they are killed and
-    /// started with the wrong clock.
+    /// Shifts the nodes' wall clocks until the fault ends. With `crash`, the nodes are also partitioned from the managers,
+    /// killed, and restarted with the wrong clock.
     Clock {
         nodes: Vec<usize>,
         days: i64,
@@ -46,25 +48,25 @@ pub enum NodeFault {
     },
 }
 
-/// What a plan is for.
+/// The node count and the run length that a plan covers.
 #[derive(Clone, Copy, Debug)]
 pub struct NodePlanScope {
     pub nodes: usize,
     pub time_ms: u64,
 }
 
-/// A fault and its time from the beginning.
+/// A node fault and its offset from the start of the faults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScheduledNodeFault {
     pub at_ms: u64,
     pub fault: NodeFault,
 }
 
-/// All faults of nodes in a run. The same arguments give the same plan.
+/// Plans the node faults of a run. The same arguments give the same plan.
 pub fn plan(seed: u64, scope: NodePlanScope) -> Vec<ScheduledNodeFault> {
     let mut rng = node_rng(seed);
     let mut steps = Vec::new();
-    // The joins have begun.
+    // Let the nodes start joining before the first fault.
     let mut at_ms = rng.random_range(2_000..6_000);
     loop {
         let fault = random_fault(&mut rng, scope);
@@ -77,7 +79,8 @@ pub fn plan(seed: u64, scope: NodePlanScope) -> Vec<ScheduledNodeFault> {
     }
 }
 
-/// Packets that get lost, beside all that [`plan`] does: by itself, so that a seed goes on to mean what it meant without it.
+/// Plans packet loss in addition to the faults of [`plan`]. It is planned separately, so that a seed gives the same other faults
+/// with or without packet loss.
 pub fn plan_packet_loss(seed: u64, scope: NodePlanScope) -> Vec<ScheduledNodeFault> {
     let mut rng = node_rng(seed ^ 0x1055);
     let mut steps = Vec::new();
@@ -97,7 +100,7 @@ pub fn plan_packet_loss(seed: u64, scope: NodePlanScope) -> Vec<ScheduledNodeFau
     }
 }
 
-/// Whether the clock of a node jumps in the first half of a run. Few seeds do without.
+/// Whether a node's clock jumps in the first half of a run. This is true for most seeds.
 pub fn has_early_clock_jump(seed: u64, time: Duration) -> bool {
     let time_ms = time.as_millis() as u64;
     let scope = NodePlanScope {
@@ -122,7 +125,7 @@ fn duration_ms(fault: &NodeFault) -> u64 {
     }
 }
 
-/// One, two, half, or all of them.
+/// Picks one, two, half, or all of the nodes at random.
 fn random_victims(rng: &mut StdRng, nodes: usize) -> Vec<usize> {
     let count = [1, 1, 2, nodes / 2, nodes][rng.random_range(0..5)];
     let mut victims: Vec<_> = (0..nodes).collect();
@@ -134,7 +137,7 @@ fn random_victims(rng: &mut StdRng, nodes: usize) -> Vec<usize> {
 
 fn random_fault(rng: &mut StdRng, scope: NodePlanScope) -> NodeFault {
     let victims = random_victims(rng, scope.nodes);
-    // Shorter than silence is noticed, longer than that, and longer than grace.
+    // The fault is either too short to be detected, long enough to be detected, or longer than the grace period.
     let ms = [
         rng.random_range(0..2_000),
         rng.random_range(2_000..9_000),

@@ -1,4 +1,4 @@
-//! The workload `rollout`: versions go through the fleet in stages while people pause, abort and overtake them.
+//! The `rollout` workload, which runs staged rollouts while randomly pausing, aborting and superseding them.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -18,19 +18,19 @@ use crate::robustness::checker::{AppliedOrder, CheckResult};
 use crate::robustness::workload::create_fleet;
 use crate::wait;
 
-/// Every deadline of a rollout may run out in turn.
+/// Long enough for every deadline of a rollout to expire in sequence.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Not `default`, whose versions are a register of the other workloads.
+/// A separate fleet, because the other workloads use the versions of `default` as a register.
 const FLEET: &str = "gateways";
 
-/// Makes the fleet that the nodes join.
+/// Creates the fleet that the nodes join.
 pub async fn create_rollout_fleet(clients: &ClientContext) -> Result<&'static str> {
     create_fleet(&clients.new_client(), FLEET, super::SETUP_TIMEOUT).await?;
     Ok(FLEET)
 }
 
-/// See the module.
+/// Drives staged rollouts, and records the orders that the nodes apply.
 #[derive(Clone, Debug)]
 pub struct RolloutWorkload {
     fleet: TestFleet,
@@ -62,10 +62,10 @@ fn is_finished(rollout: &Value) -> bool {
 }
 
 impl RolloutWorkload {
-    /// Publishes the first version and sets a policy. Without traffic there is nothing to verify.
+    /// Sets a rollout policy and publishes the first version. The policy skips verification, because there is no traffic.
     ///
     /// # Errors
-    /// The group takes neither.
+    /// The group does not accept the policy or the version.
     pub async fn prepare(fleet: &TestFleet) -> Result<Self> {
         let policy = json!({"canary": "1", "batches": "each:3", "max_unavailable": "2", "verify_s": 0, "node_deadline_s": 5});
         let request = HttpRequest::json("PUT", format!("/v1/fleets/{FLEET}/policy"), &policy);
@@ -82,7 +82,7 @@ impl RolloutWorkload {
         })
     }
 
-    /// Publishes and steers until `stop`, and looks at the nodes until `all_stop`.
+    /// Publishes versions and controls their rollouts until `stop`, and polls the nodes until `all_stop`.
     pub fn start(&self, stop: &CancellationToken, all_stop: &CancellationToken) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
         tasks.spawn(self.clone().publish(stop.clone()));
@@ -127,7 +127,7 @@ impl RolloutWorkload {
                 _ if rollout["phase"] == "paused" => control_request(rollout, "resume"),
                 _ => continue,
             };
-            // Whatever comes of it shows in the events.
+            // The response is ignored, because the events record the outcome.
             self.fleet
                 .clients
                 .send(manager, request, REQUEST_TIMEOUT)
@@ -177,7 +177,7 @@ impl RolloutWorkload {
             .clone()
     }
 
-    /// After the last fault the rollout ends, and every node serves the last completed version.
+    /// Checks that the rollout finishes after the last fault, and that every node serves the last completed version.
     pub async fn check_completion(&self) -> CheckResult {
         let ended = wait::until("the rollout ends", COMPLETION_TIMEOUT, async || {
             let manager = self.fleet.clients.members()[0];

@@ -1,4 +1,4 @@
-//! What clients asked, what came of it, and when: the only thing that the checkers look at.
+//! The history of client operations, with their outcomes and times. It is the checkers' only input.
 
 mod operation;
 mod recorder;

@@ -1,34 +1,37 @@
+//! The types that make up a recorded history.
+
 use serde::{Deserialize, Serialize};
 
-/// What a client asked of a manager.
+/// A request that a client sent to a manager.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ClientAction {
-    /// A linearizable read of the newest version of the fleet that is this key.
+    /// A linearizable read of the newest version of this key's fleet.
     Read { key: usize },
-    /// The same with `?consistency=stale`.
+    /// A read of the newest version with `?consistency=stale`.
     StaleRead { key: usize },
-    /// One of the two (`stale` says which) that waits up to `wait_ms` for a version beyond the log index `after` of an earlier
-    /// answer.
+    /// A stale or linearizable read that waits up to `wait_ms` for a version beyond `after`, the log index of an earlier
+    /// response.
     BlockingRead {
         key: usize,
         after: u64,
         wait_ms: u64,
         stale: bool,
     },
-    /// Publishes `value` on top of `parent`: a compare-and-set. `keyed`: with an Idempotency-Key, resent until it was decided.
+    /// A compare-and-set that publishes `value` on top of `parent`. If `keyed`, it has an Idempotency-Key and is retried until
+    /// the result is definitive.
     Publish {
         key: usize,
         parent: Option<u64>,
         value: u64,
         keyed: bool,
     },
-    /// Makes an API token of this name, with an Idempotency-Key, resent until it was taken.
+    /// Creates an API token with this name. It has an Idempotency-Key and is retried until it is accepted.
     CreateToken { name: String },
 }
 
 impl ClientAction {
-    /// The register that it is about, if any.
+    /// The register that the action reads or writes, if any.
     pub fn key(&self) -> Option<usize> {
         match self {
             Self::Read { key }
@@ -40,7 +43,7 @@ impl ClientAction {
     }
 }
 
-/// The fleet that is this key. The first is the one that every group has.
+/// Returns the name of the fleet that serves as register `key`. Key 0 is `default`, which every group has.
 pub fn fleet_name(key: usize) -> String {
     match key {
         0 => "default".into(),
@@ -48,7 +51,7 @@ pub fn fleet_name(key: usize) -> String {
     }
 }
 
-/// A version as an answer showed it. The value is the harness's own number for the document, unique in a run.
+/// A version from a response. `value` is the harness's own number for the document, unique within a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObservedVersion {
     pub number: u64,
@@ -56,12 +59,12 @@ pub struct ObservedVersion {
     pub digest: String,
 }
 
-/// What an answer showed.
+/// The data that a successful operation returned.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OperationOutput {
-    /// The newest version; the log index that the manager had applied; the manager's run (0, 1, ... counting its starts)
-    /// when it was the same before and after.
+    /// The newest version and the manager's applied index. `run` is the manager's start count, or `None` if it restarted during
+    /// the read.
     Newest {
         version: Option<ObservedVersion>,
         index: u64,
@@ -71,7 +74,7 @@ pub enum OperationOutput {
         number: u64,
         index: u64,
     },
-    /// Ids in the answer and in the answer to the same request sent once more.
+    /// The token id in the response and, if the request was repeated, the id in the second response.
     Token {
         id: String,
         again: Option<String>,
@@ -83,13 +86,13 @@ pub enum OperationOutput {
 #[serde(rename_all = "snake_case")]
 pub enum OperationOutcome {
     Ok(OperationOutput),
-    /// Refused because the parent was not the newest version: nothing was written.
+    /// Rejected because the parent was not the newest version. Nothing was written.
     Conflict,
-    /// Nothing was written: not sent, or the manager said so.
+    /// The operation had no effect: the request was never sent, or the manager reported a definite failure.
     Failed(String),
-    /// It may have happened, may happen later, or never.
+    /// The operation may have taken effect, or may do so later or never.
     Indeterminate(String),
-    /// An answer that the API does not allow here. Counts as indeterminate, and fails a check of its own.
+    /// A response that the API does not allow here. It counts as indeterminate, and fails a separate check.
     Unexpected(String),
 }
 
@@ -98,7 +101,7 @@ pub enum OperationOutcome {
 pub struct ClientOperation {
     pub id: usize,
     pub client: usize,
-    /// Number of the manager that was asked (last), from 0.
+    /// The zero-based number of the manager that received the last attempt.
     pub manager: usize,
     pub action: ClientAction,
     pub invoked_ns: u64,
@@ -107,7 +110,7 @@ pub struct ClientOperation {
 }
 
 impl ClientOperation {
-    /// Whether it may take effect at any time after its invocation.
+    /// Whether the operation may take effect at any time after its invocation.
     pub fn is_indeterminate(&self) -> bool {
         matches!(
             self.outcome,
@@ -115,7 +118,7 @@ impl ClientOperation {
         )
     }
 
-    /// Whether it changes something when it takes effect.
+    /// Whether the operation changes state when it takes effect.
     pub fn is_write(&self) -> bool {
         matches!(
             self.action,
@@ -124,7 +127,7 @@ impl ClientOperation {
     }
 }
 
-/// An event as a reader of the event stream got it.
+/// An event received from a manager's event stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamEvent {
     pub index: u64,

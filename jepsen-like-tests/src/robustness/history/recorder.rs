@@ -1,3 +1,5 @@
+//! Records the invocation and completion of client operations.
+
 use std::io::Write;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,7 +14,7 @@ use super::{ClientAction, ClientOperation, OperationOutcome};
 pub struct RunClock(Instant);
 
 impl RunClock {
-    /// Starts at 0.
+    /// Starts the clock at zero.
     pub fn start() -> Self {
         Self(Instant::now())
     }
@@ -23,7 +25,7 @@ impl RunClock {
     }
 }
 
-/// Collects operations. Clones share it.
+/// Records operations. Clones share the same history.
 #[derive(Clone, Debug)]
 pub struct HistoryRecorder {
     pub clock: RunClock,
@@ -31,7 +33,7 @@ pub struct HistoryRecorder {
 }
 
 impl HistoryRecorder {
-    /// Empty.
+    /// Creates an empty recorder.
     pub fn new(clock: RunClock) -> Self {
         Self {
             clock,
@@ -39,7 +41,7 @@ impl HistoryRecorder {
         }
     }
 
-    /// Notes that a client asks now. As long as nothing completes it, it counts as indeterminate.
+    /// Records an invocation and returns the operation's id. The operation counts as indeterminate until it is completed.
     pub fn invoke(&self, client: usize, manager: usize, action: ClientAction) -> usize {
         let mut operations = self.lock();
         let id = operations.len();
@@ -56,7 +58,7 @@ impl HistoryRecorder {
         id
     }
 
-    /// Notes how it ended, now.
+    /// Records an operation's outcome and completion time.
     pub fn complete(&self, id: usize, manager: usize, outcome: OperationOutcome) {
         let now = self.clock.now_ns();
         if let Some(operation) = self.lock().get_mut(id) {
@@ -66,12 +68,12 @@ impl HistoryRecorder {
         }
     }
 
-    /// Everything so far.
+    /// Returns all operations recorded so far.
     pub fn operations(&self) -> Vec<ClientOperation> {
         self.lock().clone()
     }
 
-    /// How many ended well, definitely did nothing, and are open or may have happened.
+    /// Returns the numbers of successful, definitely failed, and indeterminate operations.
     pub fn counts(&self) -> [usize; 3] {
         let mut counts = [0; 3];
         for operation in self.lock().iter() {
@@ -92,7 +94,7 @@ impl HistoryRecorder {
     }
 }
 
-/// Writes one JSON document a line.
+/// Writes one JSON document per line.
 ///
 /// # Errors
 /// The file cannot be written.

@@ -1,15 +1,15 @@
-//! Removes what a lab made: its own at the end, and what owners left that are dead.
+//! Removes a lab's resources, both at the end of a run and after the owning process has died.
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::ip::ip;
 
-/// Before every name.
+/// The prefix of all bridge, veth and namespace names.
 pub const NAME_PREFIX: &str = "kj";
 const OWNER_TAG_PREFIX: &str = "krakend-jepsen";
 
-/// What a bridge says of its owner.
+/// Returns the tag that identifies this process as the owner of a bridge or mount.
 pub fn owner_tag() -> String {
     let pid = std::process::id();
     format!(
@@ -18,12 +18,13 @@ pub fn owner_tag() -> String {
     )
 }
 
-/// Field 22 of `/proc/PID/stat`: tells a process from a later one with its id. Nothing for a dead one.
+/// Returns field 22 of `/proc/PID/stat`, the start time, which distinguishes a process from a later one with the same id. `None`
+/// if the process is dead.
 pub fn start_time(pid: u32) -> Option<u64> {
     parse_start_time(&std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
 }
 
-/// Nothing for a process that is dead and waits for somebody to take notice.
+/// Returns `None` for a zombie or dead process.
 fn parse_start_time(stat: &str) -> Option<u64> {
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
     if matches!(fields.next()?, "Z" | "X") {
@@ -32,7 +33,8 @@ fn parse_start_time(stat: &str) -> Option<u64> {
     fields.nth(18)?.parse().ok()
 }
 
-/// Whether the owner that a mark names is still there. A mark that is none of ours has a living owner.
+/// Whether the process that the tag names is still running. Unrecognised tags count as alive, so that foreign resources are left
+/// alone.
 fn is_owner_alive(tag: &str) -> bool {
     let mut parts = tag.split('/');
     if parts.next() != Some(OWNER_TAG_PREFIX) {
@@ -77,7 +79,7 @@ pub fn remove_abandoned_labs() -> Vec<u8> {
     removed
 }
 
-/// Ends the slot's processes and removes its namespaces and bridge. What is not there is no error.
+/// Kills the slot's processes and removes its namespaces and bridge. Missing resources are ignored.
 pub fn remove_lab(slot: u8) {
     let names = ip("netns list").unwrap_or_default();
     let prefix = format!("{NAME_PREFIX}{slot}h");
@@ -97,7 +99,8 @@ pub fn remove_lab(slot: u8) {
         }
         let _ = ip(&format!("netns del {name}"));
     }
-    // A namespace takes its end of a cable along when the kernel gets around to it; the next start will not wait.
+    // The kernel removes a deleted namespace's veth links asynchronously. Delete them now, because the next run may start
+    // immediately.
     for veth in interfaces(&format!("{NAME_PREFIX}{slot}v")) {
         let _ = ip(&format!("link del {veth}"));
     }

@@ -1,3 +1,5 @@
+//! Corrupts a random file in a manager's data directory.
+
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -5,10 +7,10 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
-/// Files of the manager that are no data: locks, and what it writes anew.
+/// Files that are never corrupted, because they are locks or the manager rewrites them.
 const EXCLUDED_FILES: [&str; 4] = ["lock", "LOCK", "admin-token", "group-secret"];
 
-/// A file that was damaged, and how to undo it.
+/// A corrupted file, with the original contents needed to restore it.
 #[derive(Clone, Debug)]
 pub struct FileCorruption {
     pub file: PathBuf,
@@ -16,17 +18,17 @@ pub struct FileCorruption {
     original: Vec<u8>,
 }
 
-/// Damages one file below `data`: bits flipped, or its end cut off. The manager must not run.
+/// Corrupts one file under `data` by flipping a bit or truncating it. The manager must not be running.
 ///
-/// The last fifth of a file is spared: an end that was written within the last second may be cut or torn by a crash as well, and
-/// nobody can tell the two apart.
+/// The corruption never starts in the last fifth of the file. A crash can also truncate or tear a tail written within the last
+/// second, and the two cases are indistinguishable.
 ///
 /// # Errors
-/// There is no file yet, or the system refuses.
+/// There is no file yet, or an I/O operation fails.
 pub fn corrupt_random_file(data: &Path, rng: &mut StdRng) -> Result<FileCorruption> {
     let mut files = Vec::new();
     collect_files(data, &mut files)?;
-    // A file system lists in any order; the seed must not care.
+    // Directory order is arbitrary, so sort to make the choice depend on the seed alone.
     files.sort();
     let file = files
         .choose(rng)
@@ -39,7 +41,7 @@ pub fn corrupt_random_file(data: &Path, rng: &mut StdRng) -> Result<FileCorrupti
         bytes.truncate(rng.random_range(0..max_offset));
         format!("cut to {} of {} bytes", bytes.len(), original.len())
     } else {
-        // Where nothing was ever written, nothing is damaged.
+        // Skip zero bytes, because flipping a bit in unwritten space corrupts no data.
         let written: Vec<usize> = (0..max_offset)
             .filter(|offset| bytes[*offset] != 0)
             .collect();
@@ -56,10 +58,10 @@ pub fn corrupt_random_file(data: &Path, rng: &mut StdRng) -> Result<FileCorrupti
 }
 
 impl FileCorruption {
-    /// Puts the file back as it was.
+    /// Restores the file's original contents.
     ///
     /// # Errors
-    /// The system refuses.
+    /// The file cannot be written.
     pub fn undo(&self) -> Result<()> {
         write(&self.file, &self.original)
     }

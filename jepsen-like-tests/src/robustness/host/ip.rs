@@ -1,16 +1,16 @@
-//! The `ip` program.
+//! Runs the `ip` command from iproute2.
 
 use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-/// Where it is.
+/// Returns the path of the `ip` binary.
 pub fn program() -> Option<PathBuf> {
     find_system_binary("ip")
 }
 
-/// Where a program of the system is; a user's `PATH` often lacks its directories.
+/// Finds a binary on the `PATH` or in the system directories, which a user's `PATH` often lacks.
 pub fn find_system_binary(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path)
@@ -19,10 +19,10 @@ pub fn find_system_binary(name: &str) -> Option<PathBuf> {
         .find(|path| path.is_file())
 }
 
-/// Runs `ip` with these words, split at spaces.
+/// Runs `ip` with whitespace-separated arguments, and returns its output.
 ///
 /// # Errors
-/// It cannot be started or refuses; with its words.
+/// The command cannot be started or fails. The error includes its stderr.
 pub fn ip(arguments: &str) -> Result<String> {
     let program = program().context("there is no `ip` program: install iproute2")?;
     let output = Command::new(program)

@@ -1,3 +1,5 @@
+//! Creates and removes the network namespaces and the bridge of a run.
+
 use std::fs::File;
 use std::net::Ipv4Addr;
 
@@ -8,16 +10,16 @@ use super::ip::{ip, program};
 use super::network::LabNetwork;
 use super::wall_clock;
 
-/// Why there is no lab.
+/// The reason why the lab could not be set up.
 #[derive(Debug)]
 pub enum LabSetupError {
-    /// This machine does not allow it: the run is skipped, and says so.
+    /// This machine does not allow network namespaces, so the run is reported as skipped.
     NotPermitted(String),
-    /// Something broke.
+    /// Setup failed unexpectedly.
     Failed(anyhow::Error),
 }
 
-/// Namespaces and a bridge; removed when dropped, with every process in them.
+/// Network namespaces connected by a bridge. Dropping the lab removes them and kills their processes.
 #[derive(Debug)]
 pub struct NetworkLab {
     slot: u8,
@@ -25,16 +27,16 @@ pub struct NetworkLab {
 }
 
 impl NetworkLab {
-    /// Makes `hosts` hosts. First removes what dead owners left.
+    /// Creates `hosts` hosts, after removing any labs whose owners have died.
     ///
     /// # Errors
-    /// No root, no `ip`, no namespaces: [`LabError::NotPermitted`].
+    /// [`LabSetupError::NotPermitted`] without root, `ip` or namespace support.
     pub fn new(hosts: usize) -> Result<Self, LabSetupError> {
         if program().is_none() {
             let reason = "there is no `ip` program (package iproute2)";
             return Err(LabSetupError::NotPermitted(reason.into()));
         }
-        // One at a time: another start must not take a half-made lab for a dead one.
+        // Hold a file lock, so that a concurrent run does not mistake a half-built lab for an abandoned one.
         let lock = std::env::temp_dir().join("krakend-jepsen.lock");
         let lock = File::create(&lock)
             .with_context(|| format!("open {}", lock.display()))
@@ -71,7 +73,7 @@ impl NetworkLab {
         network.heal()?;
         let bridge_mac = std::fs::read_to_string(format!("/sys/class/net/{bridge}/address"))?;
         for host in 0..self.hosts {
-            // No address resolution: on a busy machine it is a fault of its own.
+            // Use static neighbour entries, because ARP on a busy machine would be an unplanned source of faults.
             let (name, mac) = (self.namespace(host), network.mac(host));
             ip(&format!(
                 "neigh replace {} lladdr {mac} dev {bridge} nud permanent",
@@ -119,12 +121,12 @@ impl NetworkLab {
         Ipv4Addr::new(198, 18, self.slot, u8::try_from(host + 1).unwrap_or(253))
     }
 
-    /// Where clients are: on the bridge itself, so that no partition cuts them off.
+    /// The address that clients send from. It is on the bridge itself, so partitions do not affect them.
     pub fn bridge_address(&self) -> Ipv4Addr {
         Ipv4Addr::new(198, 18, self.slot, 254)
     }
 
-    /// The cables between the hosts.
+    /// Returns a handle that controls the links between the hosts.
     pub fn network(&self) -> LabNetwork {
         let names = (0..self.hosts).map(|host| self.namespace(host)).collect();
         let addresses = (0..self.hosts).map(|host| self.address(host)).collect();
@@ -139,7 +141,7 @@ impl Drop for NetworkLab {
     }
 }
 
-/// The first free slot: making the bridge is what takes it.
+/// Claims the first free slot by creating its bridge.
 fn claim_slot() -> Result<u8, LabSetupError> {
     let mut last_error = anyhow!("no slot was tried");
     for slot in 0..=u8::MAX {

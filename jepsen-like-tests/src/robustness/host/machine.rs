@@ -1,3 +1,5 @@
+//! Controls a manager process in a network namespace, with its settings, disk and clock.
+
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,16 +19,16 @@ use crate::managers::write_private;
 use crate::process::ChildProcess;
 use crate::robustness::disk::SimulatedDisk;
 
-/// Web interface and API.
+/// The port of the dashboard and the API.
 pub const HTTP_PORT: u16 = 9897;
 const NODE_PORT: u16 = 7000;
 const MANAGER_PORT: u16 = 7001;
-/// Soon, so that a run sees many managers come and go.
+/// Learners are promoted quickly, so that a run covers many membership changes.
 const PROMOTE_AFTER_S: u64 = 2;
-/// A second without its entries is enough to need a snapshot.
+/// With these settings, a manager that misses one second of log entries needs a snapshot.
 const FREQUENT_SNAPSHOT_SETTINGS: &str =
     "raft_snapshot_threshold_bytes: 4096\nraft_snapshot_interval: 2s\nraft_trailing_logs: 8\n";
-/// A process that waits for a disk dies only when that has answered.
+/// A killed process that is blocked on disk I/O exits only after the disk has replied.
 const KILL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One manager on a host of its own.
@@ -38,49 +40,50 @@ pub struct ManagerMachine {
     namespace: String,
     address: Ipv4Addr,
     program: PathBuf,
-    /// The bug to switch on in a program that was built with `planted-bugs`.
+    /// The bug to enable in a binary built with `planted-bugs`.
     planted_bug: Option<String>,
-    /// Before the disk: it must be gone when that is unmounted.
+    /// Declared before `disk`, so that on drop the process is killed before the disk is unmounted.
     process: Option<ChildProcess>,
     paused: bool,
-    /// Whether it has got a SIGKILL already.
+    /// Whether the process has already been sent SIGKILL.
     killed: bool,
-    /// A clock of its own, where those of managers are moved.
+    /// The manager's fake wall clock, in runs with clock faults.
     pub clock: Option<FakeWallClock>,
-    /// How long it gives leases, where that is not as usual.
+    /// Overrides the default lease duration.
     pub lease_ms: Option<u64>,
-    /// Whether it writes snapshots all the time, and keeps hardly any log.
+    /// Whether the manager snapshots frequently and retains almost no log.
     pub frequent_snapshots: bool,
-    /// Whether it is to run: a host that waits for its manager has none.
+    /// Whether a manager should run on this host. False for a spare host.
     pub deployed: bool,
-    /// Whether it is coming or going: that it ends by itself is for whoever sees to that.
+    /// Whether the manager is joining or leaving. If it exits meanwhile, the membership code handles that instead of the
+    /// supervisor.
     pub is_changing_membership: bool,
-    /// Whether a file of it was damaged and has not been made good: it may refuse to run.
+    /// Whether one of the manager's files is currently corrupted, in which case it may refuse to start.
     pub is_corrupted: bool,
-    /// Whether it was started again since.
+    /// Whether the supervisor has restarted the manager since the corruption.
     pub restarted_after_corruption: bool,
     log_offset: u64,
-    /// A disk that can lose power; otherwise the directory is an ordinary one.
+    /// A simulated disk that can lose power. If `None`, the data is in an ordinary directory.
     disk: Option<SimulatedDisk>,
-    /// Starts so far: shared with clients, which must not compare answers of different runs.
+    /// The start count. It is shared with the clients, because responses must not be compared across restarts.
     starts: Arc<AtomicU32>,
 }
 
-/// How a manager comes to its group.
+/// How a manager becomes a member of its group.
 #[derive(Clone, Debug)]
 pub enum BootstrapMode {
-    /// Together with these.
+    /// Forms a new group with these peers.
     Form { peers: Vec<String>, secret: PathBuf },
-    /// Empty, through those that are there.
+    /// Rejoins through the existing members with an empty data directory.
     Rejoin { peers: Vec<String>, secret: PathBuf },
-    /// New, with a token that buys the secret.
+    /// Joins as a new member, exchanging a join token for the group secret.
     Join {
         managers: Vec<String>,
         token: String,
     },
 }
 
-/// How a process ended that nobody had told to.
+/// An exit of a manager process that the test did not cause.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct UnexpectedExit {
     pub machine: String,
@@ -89,10 +92,10 @@ pub struct UnexpectedExit {
 }
 
 impl ManagerMachine {
-    /// Lays out host number `host` of the lab below `dir`.
+    /// Creates the directory under `dir` for the manager on lab host `host`.
     ///
     /// # Errors
-    /// The directory cannot be made.
+    /// The directory cannot be created.
     pub fn new(
         lab: &NetworkLab,
         host: usize,
@@ -128,12 +131,12 @@ impl ManagerMachine {
         })
     }
 
-    /// `host:port` for the other managers.
+    /// The address that other managers connect to.
     pub fn manager_address(&self) -> SocketAddr {
         SocketAddr::from((self.address, MANAGER_PORT))
     }
 
-    /// Writes its settings file.
+    /// Writes the manager's settings file.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -184,24 +187,24 @@ impl ManagerMachine {
         std::fs::write(&file, text).with_context(|| format!("write {}", file.display()))
     }
 
-    /// Gives it a disk that can lose power.
+    /// Mounts a simulated disk that can lose power as the data directory.
     ///
     /// # Errors
-    /// This machine does not allow it.
+    /// This machine does not allow FUSE mounts.
     pub fn mount_disk(&mut self) -> Result<()> {
         self.disk = Some(SimulatedDisk::mount(&self.data_dir(), &owner_tag())?);
         Ok(())
     }
 
-    /// Whether it can lose power.
+    /// Whether the manager has a simulated disk, which power loss needs.
     pub fn has_disk(&self) -> bool {
         self.disk.is_some()
     }
 
-    /// The first moment of a power loss: nothing reaches the disk any more, and the process gets a SIGKILL that nobody waits for.
+    /// Begins a power loss: stops all writes from becoming durable, and sends SIGKILL without waiting for the exit.
     ///
     /// # Errors
-    /// The system refuses.
+    /// The signal cannot be sent.
     pub fn cut_power(&mut self) -> Result<()> {
         if let Some(disk) = &self.disk {
             disk.cut_power();
@@ -216,10 +219,10 @@ impl ManagerMachine {
         Ok(())
     }
 
-    /// kill -9, and what was not fsynced is gone.
+    /// Kills the manager and discards the data that it had not fsynced.
     ///
     /// # Errors
-    /// The system refuses.
+    /// The process cannot be killed.
     pub async fn lose_power(&mut self, rng: &mut StdRng) -> Result<()> {
         self.kill().await?;
         if let Some(disk) = &self.disk {
@@ -228,10 +231,10 @@ impl ManagerMachine {
         Ok(())
     }
 
-    /// Empties its data directory, so that no power loss brings anything back. It must not run.
+    /// Empties the data directory durably, so that a power loss cannot restore any files. The manager must not be running.
     ///
     /// # Errors
-    /// The system refuses.
+    /// An I/O operation fails.
     pub fn wipe(&self) -> Result<()> {
         let dir = self.data_dir();
         let wipe = || -> std::io::Result<()> {
@@ -243,21 +246,21 @@ impl ManagerMachine {
                     std::fs::remove_file(entry.path())?;
                 }
             }
-            // The directory itself stays: it may be where a disk is mounted.
+            // Keep the directory itself, because it may be a mount point.
             std::fs::File::open(&dir)?.sync_all()
         };
         wipe().with_context(|| format!("empty {}", dir.display()))
     }
 
-    /// Whether it has got the group's secret with its join token.
+    /// Whether the manager has exchanged its join token for the group secret.
     pub fn has_enrolled(&self) -> bool {
         self.data_dir().join("group-secret").exists()
     }
 
-    /// Starts the manager, unless it runs or is not to run.
+    /// Starts the manager, unless it is already running or is not deployed.
     ///
     /// # Errors
-    /// The program cannot be started.
+    /// The process cannot be started.
     pub fn start(&mut self) -> Result<()> {
         if !self.deployed || self.is_running() {
             return Ok(());
@@ -265,7 +268,7 @@ impl ManagerMachine {
         let ip = ip_program().context("there is no `ip` program")?;
         let (program, settings) = (self.program.display().to_string(), self.settings_path());
         let settings = settings.display().to_string();
-        // `ip netns exec` becomes the program: the process id is the manager's.
+        // `ip netns exec` replaces itself with the manager, so the process id is the manager's.
         let arguments = [
             "netns",
             "exec",
@@ -293,10 +296,10 @@ impl ManagerMachine {
         Ok(())
     }
 
-    /// `kill -9`, also of a paused one. Nothing happens when it does not run.
+    /// Kills the manager with SIGKILL, even if paused. Does nothing if it is not running.
     ///
     /// # Errors
-    /// The system refuses.
+    /// The process cannot be killed.
     pub async fn kill(&mut self) -> Result<()> {
         self.paused = false;
         let Some(mut process) = self.process.take() else {
@@ -306,17 +309,17 @@ impl ManagerMachine {
             return process.wait(KILL_TIMEOUT).await.map(drop);
         }
         if process.exit_status().is_some() {
-            // It ended by itself: whoever looks for that must find it.
+            // The process exited on its own. Keep it, so that `take_exit_status` reports the exit.
             self.process = Some(process);
             return Ok(());
         }
         process.kill().await
     }
 
-    /// SIGSTOP or SIGCONT.
+    /// Pauses the manager with SIGSTOP, or resumes it with SIGCONT.
     ///
     /// # Errors
-    /// The system refuses.
+    /// The signal cannot be sent.
     pub fn set_paused(&mut self, paused: bool) -> Result<()> {
         if !self.is_running() || self.paused == paused {
             return Ok(());
@@ -335,59 +338,59 @@ impl ManagerMachine {
         Ok(())
     }
 
-    /// Whether the process is there, paused or not.
+    /// Whether the process is alive, even if paused.
     pub fn is_running(&mut self) -> bool {
         self.process
             .as_mut()
             .is_some_and(|process| process.exit_status().is_none())
     }
 
-    /// Whether it is stopped by a signal.
+    /// Whether the process is paused by SIGSTOP.
     pub fn is_paused(&self) -> bool {
         self.paused
     }
 
-    /// How it ended, when nobody had killed it. Says so once.
+    /// Returns the exit status if the process exited on its own. Each exit is reported only once.
     pub fn take_exit_status(&mut self) -> Option<String> {
         let status = self.process.as_mut()?.exit_status()?;
         self.process = None;
         Some(status.to_string())
     }
 
-    /// From here on the log is looked at.
+    /// Marks the current end of the log for [`Self::log_since_mark`].
     pub fn mark_log(&mut self) {
         self.log_offset = std::fs::metadata(self.log_path()).map_or(0, |metadata| metadata.len());
     }
 
-    /// What it has said since the mark.
+    /// Returns the log output written since [`Self::mark_log`].
     pub fn log_since_mark(&self) -> String {
         let log = std::fs::read(self.log_path()).unwrap_or_default();
         let from = usize::try_from(self.log_offset).unwrap_or(usize::MAX);
         String::from_utf8_lossy(log.get(from..).unwrap_or_default()).into_owned()
     }
 
-    /// Whether it has ended for the first time since it was damaged.
+    /// Returns true only for the first exit after a corruption, which allows a single restart.
     pub fn claim_restart_after_corruption(&mut self) -> bool {
         let has_exited = self.process.is_some() && !self.is_running();
         has_exited && !std::mem::replace(&mut self.restarted_after_corruption, true)
     }
 
-    /// Counts its starts.
+    /// Returns the shared counter of the manager's starts.
     pub fn starts(&self) -> Arc<AtomicU32> {
         self.starts.clone()
     }
 
-    /// Its data directory.
+    /// The path of the manager's data directory.
     pub fn data_dir(&self) -> PathBuf {
         self.dir.join("data")
     }
 
-    /// Its log.
+    /// The path of the manager's log file.
     pub fn log_path(&self) -> PathBuf {
         self.dir.join("log")
     }
 
-    /// Where it puts the admin's token.
+    /// The file to which the manager writes the admin token.
     pub fn admin_token_path(&self) -> PathBuf {
         self.data_dir().join("admin-token")
     }

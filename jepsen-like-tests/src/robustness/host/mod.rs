@@ -1,7 +1,8 @@
-//! Hosts of our own: each manager in a network namespace with an address and a data directory, all joined by one bridge.
+//! Simulated hosts. Each manager runs in a network namespace with its own address and data directory, and one bridge connects
+//! them all.
 //!
-//! What is made here is named after a slot (`kj7b` is the bridge, `kj7h1` a host, `kj7v1` its cable), carries its owner's
-//! process id and start time, and is removed at the end, or at the next start when the owner died.
+//! Resources are named after a slot number (`kj7b` is the bridge, `kj7h1` a host, `kj7v1` its veth link) and tagged with the
+//! owner's process id and start time. They are removed at the end of the run, or by the next run if the owner died.
 
 mod cleanup;
 mod corruption;

@@ -1,3 +1,5 @@
+//! Injects partitions and packet loss between lab hosts.
+
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,29 +9,30 @@ use anyhow::Result;
 use super::ip::ip;
 use super::packet_loss;
 
-/// A cut from one host to another; what flows back is another cut.
+/// A blocked direction `(from, to)` between two hosts. The reverse direction is a separate cut.
 pub type LinkCut = (usize, usize);
 
-/// The cables between hosts. A cut is a neighbour entry that points to a hardware address which nobody has: packets leave
-/// and vanish without a word, in one direction, and the kernel needs no packet filter for it.
+/// Controls the links between hosts. A cut is a neighbour entry that points to an unused MAC address. This silently drops packets
+/// in one direction, without needing a packet filter.
 #[derive(Clone, Debug)]
 pub struct LabNetwork {
     slot: u8,
     namespaces: Vec<String>,
     addresses: Vec<Ipv4Addr>,
-    /// Where clients are.
+    /// The address that clients send from.
     bridge_address: Ipv4Addr,
     cuts: Arc<Mutex<PartitionState>>,
-    /// Hosts to which packets get lost.
+    /// The hosts that currently drop some incoming packets.
     lossy_hosts: Arc<Mutex<BTreeSet<usize>>>,
 }
 
-/// Who wants what cut. What one heals stays cut for the other.
+/// The cuts for manager faults and for node faults. They are tracked separately, so that healing one set leaves the other in
+/// place.
 #[derive(Debug, Default)]
 struct PartitionState {
     managers: BTreeSet<LinkCut>,
     nodes: BTreeSet<LinkCut>,
-    /// What the kernel was told; `None` before the first time.
+    /// The cuts currently applied in the kernel, or `None` if unknown, as at the start.
     applied: Option<BTreeSet<LinkCut>>,
 }
 
@@ -50,28 +53,28 @@ impl LabNetwork {
         }
     }
 
-    /// The hardware address of a host.
+    /// The MAC address of a host.
     pub fn mac(&self, host: usize) -> String {
         format!("02:6b:6a:{:02x}:00:{host:02x}", self.slot)
     }
 
-    /// The hardware address that nobody has.
+    /// A MAC address that no host has.
     fn blackhole_mac(&self) -> String {
         format!("02:6b:6a:{:02x}:ff:ff", self.slot)
     }
 
-    /// Lets through everything but `cuts` and those of [`Self::set_nodes`].
+    /// Replaces the cuts for manager faults. Those of [`Self::set_node_cuts`] remain.
     ///
     /// # Errors
-    /// The kernel refuses; which part holds then is unknown.
+    /// The kernel rejects a change. The cuts may then be partly applied.
     pub fn set_manager_cuts(&self, cuts: &BTreeSet<LinkCut>) -> Result<()> {
         self.update(|state| state.managers.clone_from(cuts))
     }
 
-    /// Lets through everything but `cuts` and those of [`Self::set`].
+    /// Replaces the cuts for node faults. Those of [`Self::set_manager_cuts`] remain.
     ///
     /// # Errors
-    /// The kernel refuses; which part holds then is unknown.
+    /// The kernel rejects a change. The cuts may then be partly applied.
     pub fn set_node_cuts(&self, cuts: &BTreeSet<LinkCut>) -> Result<()> {
         self.update(|state| state.nodes.clone_from(cuts))
     }
@@ -80,7 +83,7 @@ impl LabNetwork {
         let mut state = self.cuts.lock().unwrap_or_else(PoisonError::into_inner);
         update(&mut state);
         let cuts = &state.managers | &state.nodes;
-        // Unknown while it is being told, so that a failure is told anew.
+        // Mark the kernel state as unknown during the update, so that all entries are rewritten after a failure.
         let applied = state.applied.take();
         self.apply_cuts(&cuts, applied.as_ref())?;
         state.applied = Some(cuts);
@@ -113,25 +116,26 @@ impl LabNetwork {
         Ok(())
     }
 
-    /// Lets everything through.
+    /// Removes all cuts for manager faults.
     ///
     /// # Errors
-    /// The kernel refuses.
+    /// The kernel rejects a change.
     pub fn heal(&self) -> Result<()> {
         self.set_manager_cuts(&BTreeSet::new())
     }
 
-    /// Of 100 packets from other hosts to each of these, so many get lost; 0 ends it. What clients send always arrives.
+    /// Drops `percent` percent of the packets from other hosts to each of `hosts`. 0 turns the loss off. Client packets are never
+    /// dropped.
     ///
     /// # Errors
-    /// There is no `iptables`, or the kernel refuses.
+    /// `iptables` is missing, or the kernel rejects the rule.
     pub fn set_packet_loss(&self, hosts: &[usize], percent: u8) -> Result<()> {
         let mut lossy_hosts = self
             .lossy_hosts
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         for host in hosts {
-            // Where nothing gets lost there is nothing to end, and perhaps no program that could.
+            // A host without packet loss has no rule to remove, and `iptables` may not even be installed.
             if percent == 0 && !lossy_hosts.remove(host) {
                 continue;
             }
@@ -143,10 +147,10 @@ impl LabNetwork {
         Ok(())
     }
 
-    /// Whether packets can get lost here; tried on the first host.
+    /// Checks that packet loss can be injected, by trying it on the first host.
     ///
     /// # Errors
-    /// What is missing.
+    /// `iptables` or the kernel support is missing.
     pub fn probe_packet_loss(&self) -> Result<()> {
         let set = |percent| {
             packet_loss::set_packet_loss(&self.namespaces[0], self.bridge_address, percent)

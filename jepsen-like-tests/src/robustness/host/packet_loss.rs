@@ -1,4 +1,4 @@
-//! Packets that get lost by chance: `iptables` with its match `statistic`.
+//! Injects random packet loss with the `statistic` match of `iptables`.
 
 use std::net::Ipv4Addr;
 use std::process::Command;
@@ -7,10 +7,10 @@ use anyhow::{Context, Result, bail};
 
 use super::ip::{find_system_binary, program};
 
-/// Of 100 packets that come to a host, so many are lost; 0 ends it. Those from `spared` always arrive.
+/// Drops `percent` percent of a host's incoming packets, except those from `exempt`. 0 turns the loss off.
 ///
 /// # Errors
-/// There is no `iptables`, or the kernel refuses.
+/// `iptables` is missing, or the kernel rejects the rule.
 pub fn set_packet_loss(namespace: &str, exempt: Ipv4Addr, percent: u8) -> Result<()> {
     iptables(namespace, "-F INPUT")?;
     if percent == 0 {
@@ -29,7 +29,7 @@ fn iptables(namespace: &str, arguments: &str) -> Result<()> {
     let output = Command::new(program().context("there is no `ip` program")?)
         .args(["netns", "exec", namespace])
         .arg(iptables)
-        // Some versions have one lock for all namespaces.
+        // Wait for the lock, which some iptables versions share between all namespaces.
         .arg("-w")
         .args(arguments.split_whitespace())
         .output()

@@ -1,4 +1,4 @@
-//! Programs with a wall clock of their own (libfaketime). Their steady clocks stay as they are.
+//! Gives a process its own wall clock with libfaketime. Monotonic clocks are unaffected.
 
 use std::path::{Path, PathBuf};
 
@@ -11,23 +11,23 @@ const LIBRARIES: [&str; 3] = [
     "/usr/lib/aarch64-linux-gnu/faketime/libfaketime.so.1",
     "/usr/lib/faketime/libfaketime.so.1",
 ];
-/// Where the library keeps something for each process, by its id.
+/// The directory of libfaketime's shared memory files, which are named after the process id.
 const SHM_DIR: &str = "/dev/shm";
 const SHM_PREFIXES: [&str; 2] = ["faketime_shm_", "sem.faketime_sem_"];
 
-/// A wall clock that a file moves, within a second.
+/// A wall clock whose offset is read from a file. Changes take effect within a second.
 #[derive(Clone, Debug)]
 pub struct FakeWallClock {
     file: PathBuf,
 }
 
 impl FakeWallClock {
-    /// The library that moves clocks, where there is one.
+    /// Returns the path of libfaketime, if it is installed.
     pub fn library() -> Option<&'static str> {
         LIBRARIES.into_iter().find(|it| Path::new(it).exists())
     }
 
-    /// One that is right, with its file in `dir`.
+    /// Creates a clock with no offset, and its control file in `dir`.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -38,12 +38,12 @@ impl FakeWallClock {
         Ok(clock)
     }
 
-    /// Moves it so far ahead of the machine's, in seconds; below zero it is behind.
+    /// Sets the offset from the machine's clock in seconds. A negative offset puts the clock behind.
     ///
     /// # Errors
     /// The file cannot be written.
     pub fn set_offset(&self, ahead_s: i64) -> Result<()> {
-        // A rename, so that nobody reads half of it.
+        // Write and rename, so that the process never reads a partial file.
         let temporary = self.file.with_extension("new");
         let written = std::fs::write(&temporary, format!("{ahead_s:+}\n"));
         written
@@ -51,7 +51,7 @@ impl FakeWallClock {
             .with_context(|| format!("set the clock {}", self.file.display()))
     }
 
-    /// What a program that has this clock is started with; nothing where there is no library.
+    /// Returns the environment variables that make a process use this clock. Empty if libfaketime is missing.
     pub fn environment(&self) -> Vec<(&'static str, String)> {
         let Some(library) = Self::library() else {
             return Vec::new();
@@ -67,7 +67,8 @@ impl FakeWallClock {
     }
 }
 
-/// Who is killed leaves them behind, and no later program with that process id would start.
+/// Removes the libfaketime shared memory files that killed processes leave behind. They would keep a later process with the same
+/// id from starting.
 pub fn remove_stale_shm() {
     let Ok(entries) = std::fs::read_dir(SHM_DIR) else {
         return;

@@ -1,28 +1,30 @@
+//! Checks that each node's events match the disruption that the test applied to it.
+
 use std::collections::BTreeMap;
 
 use crate::robustness::checker::{CheckResult, NodeEvent};
 
-/// What may be told of a node while one thing happens to it.
+/// The disruption applied to a node, which determines the events allowed for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeDisruption {
-    /// Nothing happened to it.
+    /// The node was not disrupted.
     Undisturbed,
-    /// It was started anew: perhaps nobody noticed.
+    /// The node was restarted, which the managers may not have noticed.
     Restarted,
-    /// It was away for longer than the grace time, and came back.
+    /// The node was isolated for longer than the grace period, and came back.
     Away,
-    /// Its link came and went so many times.
+    /// The node's link was cut and healed this many times.
     Flapped(usize),
 }
 
 impl NodeDisruption {
-    /// What is wrong with the events of one node, by their kinds.
+    /// Returns a message if a node's sequence of event kinds does not match this disruption.
     fn find_violation(self, kinds: &[&str]) -> Option<String> {
         const OUTAGE_EVENTS: [&str; 3] = ["node_unreachable", "node_down", "node_active"];
         let is_valid = match self {
             Self::Undisturbed => kinds.is_empty(),
             Self::Away => kinds == OUTAGE_EVENTS,
-            // One way out and one way back, if any.
+            // At most one outage is allowed, and it must end in a recovery.
             Self::Restarted => {
                 let mut rest = OUTAGE_EVENTS.iter();
                 kinds.iter().all(|kind| rest.any(|it| it == kind))
@@ -40,7 +42,7 @@ impl NodeDisruption {
     }
 }
 
-/// Each node's events since some moment, by its id, against what happened to it.
+/// Checks each node's events against its entry in `disruptions`, which is keyed by node id.
 pub fn check_node_events(
     check: &'static str,
     all_events: &[NodeEvent],

@@ -1,6 +1,5 @@
-//! A crowd: many node processes and three managers. All nodes restarted at once, half of them cut off and healed, one link that
-//! flaps, the leader cut off from everybody. States must come to be true on every manager, and nothing may be told that did not
-//! happen.
+//! A test with many node processes and three managers. It restarts all nodes at once, isolates and reconnects half of them, flaps
+//! one link, and isolates the leader. Node states must converge on every manager, and no spurious event may be reported.
 
 mod expected_events;
 
@@ -24,43 +23,43 @@ use crate::managers::write_private;
 use crate::wait;
 use expected_events::{NodeDisruption, check_node_events};
 
-/// As long as a session's silence takes to be noticed, and a little more.
+/// Slightly longer than a manager takes to detect a silent session.
 const FLAP_CUT_DURATION: Duration = Duration::from_secs(12);
 const HEALED_DURATION: Duration = Duration::from_secs(6);
-/// So long that who is cut off has given up most of a hundred nodes.
+/// Long enough for the isolated leader to consider most of a hundred nodes dead.
 const LEADER_CUT_DURATION: Duration = Duration::from_secs(60);
-/// A hundred debug builds that start at once share two processors.
+/// Generous, because a hundred debug builds may start at once on two processors.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(420);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How much of it there is.
+/// The size of the large-fleet test.
 #[derive(Clone, Copy, Debug)]
 pub struct LargeFleetSize {
-    /// At least 4.
+    /// The number of nodes, at least 4.
     pub nodes: usize,
-    /// How often one link comes and goes.
+    /// How many times the flapping link is cut and healed.
     pub flaps: usize,
 }
 
 impl LargeFleetSize {
-    /// What a person asks for.
+    /// The size that the `--crowd` flag uses.
     pub const HUNDRED: Self = Self {
         nodes: 100,
         flaps: 6,
     };
 
-    /// On the third host for nodes, alone.
+    /// The node whose link flaps. It runs alone on the third node host.
     fn flapping_node(self) -> usize {
         self.nodes - 1
     }
 
-    /// On the second host for nodes.
+    /// The nodes that run on the second node host.
     fn second_half(self) -> std::ops::Range<usize> {
         self.nodes / 2..self.flapping_node()
     }
 }
 
-/// How it went.
+/// The outcome of the large-fleet test.
 #[derive(Debug)]
 pub enum LargeFleetOutcome {
     Skipped(String),
@@ -75,10 +74,10 @@ struct LargeFleet {
     managers: usize,
 }
 
-/// Runs it. Managers, programs and directory are those of the options.
+/// Runs the large-fleet test, taking the manager count, binaries and directory from `options`.
 ///
 /// # Errors
-/// It could not be carried out.
+/// The test could not be carried out.
 pub async fn run_large_fleet(
     options: &FaultRunOptions,
     size: LargeFleetSize,
@@ -209,7 +208,7 @@ impl LargeFleet {
         Ok(with_recovery_time(result, started))
     }
 
-    /// It sees all nodes die, and is told to decide nothing by that: neither then nor when it is back.
+    /// To the isolated leader, all nodes appear to die. It must not act on that, either during the partition or after it heals.
     async fn isolate_leader(&self) -> Result<CheckResult> {
         let since = self.applied_index().await?;
         let leader = self
@@ -222,7 +221,7 @@ impl LargeFleet {
         let started = Instant::now();
         self.isolate_host(None)?;
         self.wait_for_states(&|_| "active").await?;
-        // What the old leader had decided would be there by then.
+        // Leave time for any decisions of the old leader to appear as events.
         tokio::time::sleep(HEALED_DURATION).await;
         let result = self
             .check_events_since(since, "leader-away", |_| NodeDisruption::Undisturbed)
@@ -230,7 +229,7 @@ impl LargeFleet {
         Ok(with_recovery_time(result, started))
     }
 
-    /// One host and all others do not hear each other.
+    /// Partitions one host from all others, in both directions. `None` heals the partition.
     fn isolate_host(&self, isolated: Option<usize>) -> Result<()> {
         let others = (0..self.managers + 3).filter(|host| Some(*host) != isolated);
         let cuts: BTreeSet<LinkCut> = isolated
@@ -258,7 +257,7 @@ impl LargeFleet {
         ))
     }
 
-    /// Every manager shows what is true of every node.
+    /// Waits until every manager reports the expected state for every node.
     async fn wait_for_states(&self, expected_state: &dyn Fn(usize) -> &'static str) -> Result<()> {
         wait::until(
             "states are true on every manager",
@@ -291,7 +290,8 @@ impl LargeFleet {
         .await
     }
 
-    /// Every node says itself that it has a session: until then a list may show how it was before.
+    /// Waits until every node itself reports a session. Until then, a manager's node list may still show the state from before
+    /// the restart.
     async fn wait_for_sessions(&self) -> Result<()> {
         wait::until(
             "every node has a session",
@@ -316,7 +316,7 @@ impl LargeFleet {
         .await
     }
 
-    /// Everything that is told from now on has a higher one.
+    /// Returns the first manager's applied index. All future events have a higher index.
     async fn applied_index(&self) -> Result<u64> {
         Ok(self.node_list(0).await?.0)
     }

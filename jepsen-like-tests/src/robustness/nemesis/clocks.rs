@@ -1,4 +1,4 @@
-//! Managers whose clocks are wrong, and what the operator does about what they wrote.
+//! Skews the managers' clocks, and resets the group's time afterwards as an operator would.
 
 use std::time::{Duration, Instant};
 
@@ -12,13 +12,13 @@ use crate::wait::{PollResult, until};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const ALARM_TIMEOUT: Duration = Duration::from_secs(40);
-/// Until a program has seen that its clock was moved.
+/// How long a process takes to pick up a change of its fake clock.
 const CLOCK_CHANGE_DELAY: Duration = Duration::from_millis(1_200);
-/// A year ahead, and a month behind.
+/// The clock offsets to test: a year ahead, and a month behind.
 const CLOCK_OFFSETS_S: [i64; 2] = [31_536_000, -2_592_000];
 
 impl FaultInjector {
-    /// Moves the clocks of these so many seconds ahead of the right one; 0 ends it.
+    /// Sets these managers' clocks `ahead_s` seconds ahead of real time. 0 restores them.
     ///
     /// # Errors
     /// A file cannot be written.
@@ -30,11 +30,12 @@ impl FaultInjector {
         clocks.try_for_each(|clock| clock.set_offset(ahead_s))
     }
 
-    /// With all clocks right again: what the alarms ask of the operator, who sets the group's time to that of its leader. A minority that
-    /// leads while others are away can be told from nobody, and what it wrote is held until then.
+    /// Resets the group's time to the leader's clock, as the alarms instruct an operator to. Call this once all clocks are
+    /// correct again. A skewed leader cannot be detected while the other managers are unavailable, and the time that it committed
+    /// is held until this reset.
     ///
     /// # Errors
-    /// An alarm stays.
+    /// An alarm does not clear within `timeout`.
     pub async fn reset_time(&self, timeout: Duration) -> Result<()> {
         tokio::time::sleep(CLOCK_CHANGE_DELAY).await;
         until("the group's time is right", timeout, async || {
@@ -52,7 +53,8 @@ impl FaultInjector {
         .await
     }
 
-    /// With everything healed: a leader whose clock goes wrong hands on, every manager names it, and it has written nothing.
+    /// Checks that a leader with a skewed clock hands over leadership without committing the wrong time, and that every manager
+    /// raises an alarm about it. All faults must be healed first.
     pub async fn check_leader_clock_alarms(&self) -> CheckResult {
         let started = Instant::now();
         let mut violations = Vec::new();
@@ -92,14 +94,14 @@ impl FaultInjector {
         .await
     }
 
-    /// Whether the clock alarms of every manager are about this one alone.
+    /// Whether every manager's clock alarms concern only the `skewed` manager. With `None`, there must be no such alarms.
     async fn all_report_skew_of(&self, skewed: Option<usize>) -> Result<PollResult<()>> {
         for manager in self.clients.members() {
             let alarms = self.alarms(manager).await?;
             let clocks = alarms
                 .iter()
                 .filter(|it| alarm_kind(it).starts_with("clock-"));
-            // Its own word on a time that it is behind comes on top.
+            // Ignore `clock-behind`, which a manager additionally raises about itself when its clock is behind the group's time.
             let clocks: Vec<_> = clocks
                 .filter(|it| alarm_kind(it) != "clock-behind")
                 .collect();
@@ -134,7 +136,7 @@ fn alarm_kind(alarm: &Value) -> &str {
     alarm["kind"].as_str().unwrap_or_default()
 }
 
-/// Whether it says that this manager's clock is off.
+/// Whether the alarm reports that this manager's clock is off.
 fn is_clock_alarm_for(alarm: &Value, manager: usize) -> bool {
     let text = alarm["message"].as_str().unwrap_or_default();
     let name = format!("the clock of manager-{} is ", manager + 1);

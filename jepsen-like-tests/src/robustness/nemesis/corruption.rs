@@ -1,31 +1,33 @@
+//! The file corruption fault: corrupts a manager's file, records the manager's reaction, and restores the file.
+
 use anyhow::Result;
 use rand::rngs::StdRng;
 
 use super::fault_injector::FaultInjector;
 use crate::robustness::host::{FileCorruption, corrupt_random_file};
 
-/// What came of a damaged file.
+/// How a manager reacted to a corrupted file.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct CorruptionOutcome {
     pub machine: String,
     pub file: String,
     pub what: String,
-    /// How it ended when it refused; absent when it ran on.
+    /// The exit status if the manager refused to start, or `None` if it kept running.
     pub refused: Option<String>,
-    /// Whether its log names the file, or the directory that the file is in.
+    /// Whether the manager's log names the file or its directory.
     pub named: bool,
 }
 
 impl FaultInjector {
-    /// Stops a manager, damages one of its files and starts it again.
+    /// Kills a manager, corrupts one of its files, and restarts it.
     ///
     /// # Errors
-    /// The system refuses.
+    /// The process cannot be killed or started.
     pub async fn corrupt(&self, number: usize, rng: &mut StdRng) -> Result<Option<FileCorruption>> {
         let mut machines = self.machines.lock().await;
         let machine = &mut machines[number];
         machine.kill().await?;
-        // A manager that has not come far enough to have files is only restarted.
+        // A manager that has not written any files yet is only restarted.
         let Ok(corruption) = corrupt_random_file(&machine.data_dir(), rng) else {
             machine.start()?;
             return Ok(None);
@@ -36,10 +38,11 @@ impl FaultInjector {
         Ok(Some(corruption))
     }
 
-    /// Looks what the manager made of it. One that refused gets the file back as it was, as from a good copy.
+    /// Records the manager's reaction to the corruption. If it refused to start, restores the file as if from a backup, and
+    /// restarts it.
     ///
     /// # Errors
-    /// The system refuses.
+    /// The file cannot be written, or the process cannot be started.
     pub async fn repair(&self, number: usize, corruption: Option<&FileCorruption>) -> Result<()> {
         let Some(corruption) = corruption else {
             return Ok(());
@@ -67,7 +70,7 @@ impl FaultInjector {
         Ok(())
     }
 
-    /// What was damaged so far.
+    /// Returns the outcomes of all corruptions so far.
     pub async fn corruptions(&self) -> Vec<CorruptionOutcome> {
         self.corruptions.lock().await.clone()
     }

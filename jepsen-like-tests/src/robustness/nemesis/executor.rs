@@ -1,3 +1,5 @@
+//! Executes a fault plan, and records when each fault was active.
+
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -13,18 +15,19 @@ use crate::robustness::history::RunClock;
 use crate::robustness::host::LinkCut;
 use crate::robustness::workload::seeded_rng;
 
-/// A manager whose disk or vote is to be taken away waits so long for a group that can spare it; then nothing is done.
+/// How long a fault that removes a disk or a voter waits for the group to be healthy enough to tolerate it. After that, the fault
+/// is skipped.
 const HEALTHY_GROUP_TIMEOUT: Duration = Duration::from_secs(60);
-/// Shorter where others wait behind it.
+/// How long a corruption waits for a healthy group. It is shorter, because other process faults queue behind it.
 const CORRUPTION_WAIT_TIMEOUT: Duration = Duration::from_secs(12);
-/// How long the others write without the one that sleeps.
+/// How long the other managers keep writing without the paused one before they lose power.
 const PAUSE_BEFORE_POWER_LOSS: Duration = Duration::from_millis(1_500);
-/// How long the operator tries to set the group's time while other faults go on.
+/// How long resetting the group's time is retried while other faults continue.
 const TIME_RESET_TIMEOUT: Duration = Duration::from_secs(5);
-/// Voters that must be left.
+/// The number of voters that must remain after a removal.
 const MIN_VOTERS: usize = 3;
 
-/// A fault as it happened, for the report.
+/// The period during which a fault was active, for the report.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct FaultInterval {
     pub lane: FaultLane,
@@ -33,7 +36,7 @@ pub struct FaultInterval {
     pub to_ns: u64,
 }
 
-/// Carries out a plan.
+/// Executes a fault plan.
 #[derive(Clone, Debug)]
 pub struct FaultPlanExecutor {
     injector: FaultInjector,
@@ -42,7 +45,7 @@ pub struct FaultPlanExecutor {
 }
 
 impl FaultPlanExecutor {
-    /// One for a run.
+    /// Creates the executor for a run.
     pub fn new(injector: FaultInjector, clock: RunClock) -> Self {
         Self {
             injector,
@@ -51,11 +54,12 @@ impl FaultPlanExecutor {
         }
     }
 
-    /// Carries out the steps, each lane by itself, and returns when the last has ended or `stop` is cancelled. Does not heal.
-    /// A step that waits for the group delays those behind it in its lane; none begins later than `time` after the first.
+    /// Executes the steps, with the lanes running concurrently, and returns when the last step ends or `stop` is cancelled. Does
+    /// not heal afterwards. A step that waits for the group delays later steps in its lane. No step begins once `time` has
+    /// elapsed.
     ///
     /// # Errors
-    /// The system refuses something.
+    /// A system call or command fails.
     pub async fn run(
         &self,
         steps: Vec<ScheduledFault>,
@@ -91,7 +95,7 @@ impl FaultPlanExecutor {
         Ok(())
     }
 
-    /// Faults so far. One that lasts still ends now.
+    /// Returns the faults so far. A fault that is still active is reported as ending now.
     pub fn intervals(&self) -> Vec<FaultInterval> {
         let now = self.clock.now_ns();
         let mut intervals = self.lock().clone();
@@ -147,7 +151,7 @@ impl FaultPlanExecutor {
                     self.injector.set_paused(&paused, true).await?;
                     let _ = tokio::time::timeout(PAUSE_BEFORE_POWER_LOSS, stop.cancelled()).await;
                 }
-                // What the platter got by chance follows from the plan alone.
+                // Seed from the step, so that the plan alone determines which unsynced data survives.
                 let mut rng = seeded_rng(step.at_ms, step.lasts_ms as usize);
                 self.injector.lose_power(&managers, &mut rng).await?;
                 wait().await;
@@ -223,7 +227,7 @@ impl FaultPlanExecutor {
                 wait().await;
                 self.injector.set_clocks(&managers, 0).await?;
                 self.end_interval(interval);
-                // Perhaps nobody leads now. After the last fault it must come about.
+                // This may fail, because there may be no leader now. It only has to succeed after the last fault.
                 let _ = self.injector.reset_time(TIME_RESET_TIMEOUT).await;
             }
             ManagerFault::Pause { victims } => {
@@ -238,7 +242,7 @@ impl FaultPlanExecutor {
         Ok(())
     }
 
-    /// Among those that are to run. A host whose manager is not a member yet reaches everybody.
+    /// Computes the partition's cuts among the deployed managers. Spare hosts stay connected to all others.
     async fn cuts(&self, shape: PartitionShape, victim: usize) -> BTreeSet<LinkCut> {
         let members = self.injector.deployed().await;
         let position = members.iter().position(|number| *number == victim);

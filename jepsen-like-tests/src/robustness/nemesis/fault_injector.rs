@@ -1,3 +1,5 @@
+//! The basic fault operations on managers, and a supervisor that restarts managers that exit.
+
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,26 +18,26 @@ use crate::robustness::host::{LabNetwork, LinkCut, ManagerMachine, UnexpectedExi
 use crate::robustness::workload::ClientContext;
 
 const LEADER_LOOKUP_TIMEOUT: Duration = Duration::from_millis(700);
-/// As a supervisor would wait before it starts a program again.
+/// The delay before an exited manager is restarted, as under a process supervisor.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
-/// Everything that can be done to the managers. Clones share it.
+/// Injects faults into the managers. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct FaultInjector {
     pub machines: Arc<Mutex<Vec<ManagerMachine>>>,
     pub network: LabNetwork,
     pub(super) clients: ClientContext,
     pub(super) unexpected_exits: Arc<Mutex<Vec<UnexpectedExit>>>,
-    /// Held by whoever takes a disk or a vote away: one at a time, or data may be lost legitimately.
+    /// Held during a fault that removes a disk or a voter. Two such faults at once could legitimately lose data.
     pub(super) destructive_fault_lock: Arc<Mutex<()>>,
-    /// The group's secret.
+    /// The path of the group secret file.
     pub(super) secret: PathBuf,
     pub(super) corruptions: Arc<Mutex<Vec<CorruptionOutcome>>>,
     empty_joins: Arc<AtomicUsize>,
 }
 
 impl FaultInjector {
-    /// Hands on these machines.
+    /// Creates an injector for these managers.
     pub fn new(
         machines: Vec<ManagerMachine>,
         network: LabNetwork,
@@ -54,7 +56,7 @@ impl FaultInjector {
         }
     }
 
-    /// How many managers came to the group with an empty disk.
+    /// How many managers joined or rejoined the group with an empty disk.
     pub fn empty_joins(&self) -> usize {
         self.empty_joins.load(Ordering::Relaxed)
     }
@@ -63,7 +65,7 @@ impl FaultInjector {
         self.empty_joins.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Numbers of the managers that are to run.
+    /// Returns the numbers of the managers that should be running.
     pub async fn deployed(&self) -> Vec<usize> {
         let machines = self.machines.lock().await;
         let all = machines.iter().enumerate();
@@ -72,7 +74,8 @@ impl FaultInjector {
             .collect()
     }
 
-    /// Numbers of those that are meant, as things stand now. Where hosts are without a manager, another one is meant.
+    /// Resolves fault targets to the numbers of currently deployed managers. Target numbers wrap around, so that a spare host is
+    /// never chosen.
     pub async fn resolve(&self, targets: &[FaultTarget]) -> Vec<usize> {
         let deployed = self.deployed().await;
         let leader = if targets.iter().any(|target| target.leader) {
@@ -92,33 +95,33 @@ impl FaultInjector {
         managers
     }
 
-    /// Who leads by the word of the managers: the one of the highest term.
+    /// Returns the leader reported by the manager with the highest term.
     pub(super) async fn leader(&self) -> Option<usize> {
         self.clients.leader(LEADER_LOOKUP_TIMEOUT).await
     }
 
-    /// Cuts, and lets everything else through.
+    /// Applies these cuts, and heals all other links between managers.
     ///
     /// # Errors
-    /// The kernel refuses.
+    /// The kernel rejects a change.
     pub async fn set_cuts(&self, cuts: BTreeSet<LinkCut>) -> Result<()> {
         let network = self.network.clone();
         tokio::task::spawn_blocking(move || network.set_manager_cuts(&cuts)).await?
     }
 
-    /// Of 100 packets from other hosts to each of these, so many get lost; 0 ends it.
+    /// Drops `percent` percent of the packets from other hosts to each of these managers. 0 turns the loss off.
     ///
     /// # Errors
-    /// The kernel refuses.
+    /// The kernel rejects the rule.
     pub async fn set_packet_loss(&self, managers: &[usize], percent: u8) -> Result<()> {
         let (network, hosts) = (self.network.clone(), managers.to_vec());
         tokio::task::spawn_blocking(move || network.set_packet_loss(&hosts, percent)).await?
     }
 
-    /// kill -9.
+    /// Kills these managers with SIGKILL.
     ///
     /// # Errors
-    /// The system refuses.
+    /// A process cannot be killed.
     pub async fn kill(&self, managers: &[usize]) -> Result<()> {
         let mut machines = self.machines.lock().await;
         for number in managers {
@@ -127,10 +130,10 @@ impl FaultInjector {
         Ok(())
     }
 
-    /// Power loss of all of them at the same moment: first nothing reaches a disk any more, then nobody runs.
+    /// Simulates a simultaneous power loss on these managers. All disks lose power before any process exit is awaited.
     ///
     /// # Errors
-    /// The system refuses.
+    /// A process cannot be killed.
     pub async fn lose_power(&self, managers: &[usize], rng: &mut StdRng) -> Result<()> {
         let mut machines = self.machines.lock().await;
         for number in managers {
@@ -142,10 +145,10 @@ impl FaultInjector {
         Ok(())
     }
 
-    /// Starts those that do not run.
+    /// Starts any of these managers that are not running.
     ///
     /// # Errors
-    /// The program cannot be started.
+    /// A process cannot be started.
     pub async fn start(&self, managers: &[usize]) -> Result<()> {
         let mut machines = self.machines.lock().await;
         for number in managers {
@@ -154,10 +157,10 @@ impl FaultInjector {
         Ok(())
     }
 
-    /// SIGSTOP or SIGCONT.
+    /// Pauses these managers with SIGSTOP, or resumes them with SIGCONT.
     ///
     /// # Errors
-    /// The system refuses.
+    /// A signal cannot be sent.
     pub async fn set_paused(&self, managers: &[usize], paused: bool) -> Result<()> {
         let mut machines = self.machines.lock().await;
         for number in managers {
@@ -166,10 +169,10 @@ impl FaultInjector {
         Ok(())
     }
 
-    /// Everything connected, everybody running.
+    /// Undoes all faults, so that every manager is connected and running.
     ///
     /// # Errors
-    /// The system refuses.
+    /// A system call or command fails.
     pub async fn heal(&self) -> Result<()> {
         self.set_cuts(BTreeSet::new()).await?;
         let all: Vec<usize> = (0..self.clients.servers.len()).collect();
@@ -179,7 +182,7 @@ impl FaultInjector {
         self.start(&all).await
     }
 
-    /// Starts again what ended by itself, as a supervisor does, and takes note of it.
+    /// Records and restarts managers that exit on their own, like a process supervisor.
     pub async fn supervise(self, clock: RunClock, stop: CancellationToken) {
         while !stop.is_cancelled() {
             let mut machines = self.machines.lock().await;
@@ -189,7 +192,8 @@ impl FaultInjector {
                     continue;
                 }
                 if machine.is_corrupted {
-                    // It may refuse, or mend itself and want to be started once more; whoever damaged it looks at the end.
+                    // A corrupted manager may refuse to start, or repair itself and need one more restart. `repair` records the
+                    // outcome when the fault ends.
                     if machine.claim_restart_after_corruption() {
                         to_restart.push(number);
                     }
@@ -214,7 +218,7 @@ impl FaultInjector {
         }
     }
 
-    /// Those that ended by themselves so far.
+    /// Returns the unexpected manager exits so far.
     pub async fn unexpected_exits(&self) -> Vec<UnexpectedExit> {
         self.unexpected_exits.lock().await.clone()
     }

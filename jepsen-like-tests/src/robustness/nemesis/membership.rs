@@ -1,4 +1,4 @@
-//! Managers that come, go, and lose their disks.
+//! Membership faults: adding managers, removing them, and wiping their disks.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -16,17 +16,17 @@ use crate::robustness::host::{BootstrapMode, UnexpectedExit};
 use crate::robustness::workload::SendOutcome;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// A change of the membership may take the manager half a minute.
+/// A membership change can take the manager up to half a minute.
 const MEMBERSHIP_CHANGE_TIMEOUT: Duration = Duration::from_secs(35);
 const RETRY_INTERVAL: Duration = Duration::from_millis(400);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(90);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Clients may speak to a manager that was removed, as long as nobody has told them.
+/// How long a removed manager keeps receiving requests, as from clients that do not know of the removal yet.
 const LINGER_AFTER_REMOVAL: Duration = Duration::from_millis(1_500);
-/// At the end, with everything healed.
+/// How long the group may take to become healthy after all faults are healed.
 const FINAL_HEALTH_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// A line of the list of managers.
+/// An entry in the API's list of managers.
 #[derive(Clone, Debug)]
 struct ListedManager {
     id: String,
@@ -35,8 +35,7 @@ struct ListedManager {
 }
 
 impl FaultInjector {
-    /// The right to take one disk or vote away: nobody else does, and everybody else has theirs. Nothing when that does not
-    /// come about in time.
+    /// Acquires the exclusive right to remove one disk or voter, and waits until the group is healthy. Returns `None` on timeout.
     pub async fn lock_when_healthy(&self, timeout: Duration) -> Option<OwnedMutexGuard<()>> {
         let start = Instant::now();
         let guard = tokio::time::timeout(timeout, self.destructive_fault_lock.clone().lock_owned());
@@ -45,7 +44,7 @@ impl FaultInjector {
         self.wait_until_healthy(remaining).await.then_some(guard)
     }
 
-    /// Waits until every manager is ready and votes, and nobody else belongs to the group; whether that came about.
+    /// Waits until every deployed manager is a ready voter and the group has no other members. Returns false on timeout.
     pub async fn wait_until_healthy(&self, timeout: Duration) -> bool {
         let start = Instant::now();
         loop {
@@ -57,7 +56,7 @@ impl FaultInjector {
         }
     }
 
-    /// What is missing, if anything.
+    /// Returns the reason why the group is not healthy, or `None` if it is.
     async fn health_problem(&self) -> Option<String> {
         let deployed = self.deployed().await;
         for number in &deployed {
@@ -102,16 +101,16 @@ impl FaultInjector {
         list["managers"].as_array()?.iter().map(parse).collect()
     }
 
-    /// A host without a manager.
+    /// Returns a host that has no manager deployed.
     pub async fn spare_host(&self) -> Option<usize> {
         let machines = self.machines.lock().await;
         machines.iter().position(|machine| !machine.deployed)
     }
 
-    /// kill -9, and the data directory is emptied. It will come back through the others.
+    /// Kills a manager, empties its data directory, and configures it to rejoin through the others.
     ///
     /// # Errors
-    /// The system refuses.
+    /// The process cannot be killed, or an I/O operation fails.
     pub async fn wipe(&self, number: usize) -> Result<()> {
         let mut machines = self.machines.lock().await;
         let others = machines.iter().filter(|machine| machine.deployed);
@@ -127,10 +126,10 @@ impl FaultInjector {
         machine.configure(&mode)
     }
 
-    /// Lets one more manager in, with a new token where an earlier one was used up by an enrolment that came to nothing.
+    /// Adds a manager to the group. Retries with a new token if a failed enrolment used up the previous one.
     ///
     /// # Errors
-    /// The system refuses.
+    /// A process or file operation fails.
     pub async fn join(
         &self,
         number: usize,
@@ -158,11 +157,11 @@ impl FaultInjector {
         if !has_failed {
             return Ok(());
         }
-        // Its token may be used up, and another start would only say so.
+        // The token may be used up, in which case a restart would only fail again.
         self.retire(number).await
     }
 
-    /// Whether there was a token for it.
+    /// Requests a join token and starts the manager with it. Returns false if no token was issued.
     async fn begin_join(&self, number: usize) -> Result<bool> {
         let request = HttpRequest::json("POST", "/v1/managers", &json!({"ttl_s": 600}));
         let Some(invitation) = self.send_to_any(request, number).await.json() else {
@@ -188,7 +187,8 @@ impl FaultInjector {
         Ok(true)
     }
 
-    /// A token is good once: an enrolment whose answer was lost has used it up, and the program says so and ends.
+    /// Whether the manager exited without enrolling. A token is single-use, so if the enrolment response is lost, the manager
+    /// logs an error and exits.
     async fn enrolment_failed(&self, number: usize, clock: &RunClock) -> Result<bool> {
         let mut machines = self.machines.lock().await;
         let machine = &mut machines[number];
@@ -209,7 +209,7 @@ impl FaultInjector {
         Ok(false)
     }
 
-    /// Whether it votes. As soon as it is a member, clients are told.
+    /// Whether the manager has become a voter. Clients start using it as soon as it is a member.
     async fn has_joined(&self, number: usize, promote_manually: bool) -> bool {
         let Some(listed) = self.list_managers().await else {
             return false;
@@ -227,16 +227,16 @@ impl FaultInjector {
                 path: format!("/v1/managers/{}/promote", new.id),
                 ..HttpRequest::default()
             };
-            // One that is not ready for it is asked about again.
+            // If the learner is not ready for promotion, the next poll tries again.
             self.send_to_any(request, number).await;
         }
         new.voter
     }
 
-    /// Removes a manager and empties its host. When nobody can say whether it is removed, it is asked again at the end.
+    /// Removes a manager and wipes its host. If the removal cannot be confirmed, it is retried at the end of the run.
     ///
     /// # Errors
-    /// The system refuses.
+    /// A process or file operation fails.
     pub async fn leave(&self, number: usize) -> Result<()> {
         self.machines.lock().await[number].is_changing_membership = true;
         let start = Instant::now();
@@ -250,7 +250,7 @@ impl FaultInjector {
         Ok(())
     }
 
-    /// Asks for the removal as long as the leader lists it.
+    /// Requests the manager's removal if the leader still lists it. Returns whether it is removed.
     async fn try_remove(&self, number: usize) -> bool {
         let Some(listed) = self.list_managers().await else {
             return false;
@@ -274,20 +274,20 @@ impl FaultInjector {
         let mut machines = self.machines.lock().await;
         let machine = &mut machines[number];
         machine.kill().await?;
-        // One that has ended by itself, being no member any more, did well.
+        // A removed manager may exit on its own, so this does not count as a crash.
         machine.take_exit_status();
         machine.wipe()?;
         (machine.deployed, machine.is_changing_membership) = (false, false);
         Ok(())
     }
 
-    /// Hands the lead over, if the group will.
+    /// Requests a leadership transfer, which the group may reject.
     pub async fn transfer_leadership(&self, to: usize) {
         let request = HttpRequest::json("POST", "/v1/leadership", &json!({"to": manager_name(to)}));
         self.send_to_any(request, to).await;
     }
 
-    /// Asks one of the managers that clients speak to, another one than `not` where there is one.
+    /// Sends the request to a random member, avoiding `excluded` if there is another.
     async fn send_to_any(&self, request: HttpRequest, excluded: usize) -> SendOutcome {
         let mut members = self.clients.members();
         if members.len() > 1 {
@@ -299,10 +299,10 @@ impl FaultInjector {
             .await
     }
 
-    /// With everything healed: who was to go goes, and the group must become whole.
+    /// Finishes pending removals and checks that the group becomes healthy. All faults must be healed first.
     ///
     /// # Errors
-    /// The system refuses.
+    /// A process or file operation fails.
     pub async fn check_membership(&self) -> Result<CheckResult> {
         for number in self.deployed().await {
             if self.machines.lock().await[number].is_changing_membership {

@@ -1,4 +1,4 @@
-//! What is done to the managers: a plan that follows from the seed alone, and the hand that carries it out.
+//! Injects faults into the managers, following a plan that is derived from the seed alone.
 
 mod clocks;
 mod corruption;
@@ -55,7 +55,7 @@ pub enum FaultKind {
 }
 
 impl FaultKind {
-    /// What is done when nothing is named.
+    /// The fault kinds that are used when the command line names none.
     pub fn defaults(workloads: &[WorkloadKind]) -> Vec<Self> {
         let mut kinds = Self::value_variants().to_vec();
         kinds.retain(|kind| match kind {

@@ -1,20 +1,22 @@
+//! The shapes of network partitions, and the links that each one cuts.
+
 use std::collections::BTreeSet;
 
 use crate::robustness::host::LinkCut;
 
-/// How a network breaks.
+/// The topology of a network partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PartitionShape {
     /// Two groups; the victim is in the smaller one.
     Halves,
-    /// The victim alone.
+    /// The victim is isolated from all other hosts.
     Alone,
     /// Two groups that only the victim connects.
     Bridge,
-    /// The victim hears nobody, everybody hears it.
+    /// The victim can send packets, but receives none.
     Deaf,
-    /// Nobody hears the victim, it hears everybody.
+    /// The victim can receive packets, but all that it sends are dropped.
     Mute,
 }
 
@@ -27,10 +29,10 @@ impl PartitionShape {
         Self::Mute,
     ];
 
-    /// What is cut among `hosts` hosts.
+    /// Returns the links that this shape cuts among `hosts` hosts.
     pub fn cuts(self, victim: usize, hosts: usize) -> BTreeSet<LinkCut> {
         let all = || (0..hosts).flat_map(move |from| (0..hosts).map(move |to| (from, to)));
-        // Positions counted from the victim, so that groups follow it around the ring.
+        // Number the hosts cyclically from the victim, so that the groups are relative to it.
         let position = |host: usize| (host + hosts - victim) % hosts;
         let is_cut = |(from, to): &LinkCut| {
             let (from_position, to_position) = (position(*from), position(*to));

@@ -1,3 +1,5 @@
+//! Generates the schedule of manager faults from a seed.
+
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -5,14 +7,15 @@ use rand::seq::IndexedRandom;
 use super::{FaultKind, PartitionShape};
 use crate::robustness::workload::seeded_rng;
 
-/// Who is meant. The leader is looked up when the time has come; when nobody leads, the number counts.
+/// The manager that a fault targets. With `leader`, the leader is looked up when the fault starts, and `number` is the fallback
+/// if there is none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct FaultTarget {
     pub leader: bool,
     pub number: usize,
 }
 
-/// One fault.
+/// A fault injected into the managers.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ManagerFault {
@@ -20,29 +23,29 @@ pub enum ManagerFault {
         shape: PartitionShape,
         victim: FaultTarget,
     },
-    /// Of 100 packets from other hosts to each victim, so many get lost.
+    /// Drops `percent` percent of the packets from other hosts to each victim.
     Loss {
         victims: Vec<FaultTarget>,
         percent: u8,
     },
-    /// kill -9, started again at the end of the step.
+    /// Kills the victims with SIGKILL, and restarts them at the end of the step.
     Kill {
         victims: Vec<FaultTarget>,
     },
     Pause {
         victims: Vec<FaultTarget>,
     },
-    /// kill -9 with loss of what was not fsynced; started again at the end of the step. `paused` misses the last writes before
-    /// it, and wakes when the others are back: what they had acknowledged without a disk is nowhere then.
+    /// Kills the victims, discards their unsynced data, and restarts them at the end of the step. The `paused` manager misses the
+    /// last writes and resumes when the others are back, so a write acknowledged before its fsync then exists nowhere.
     Power {
         victims: Vec<FaultTarget>,
         paused: Option<FaultTarget>,
     },
-    /// The data directory is emptied after a kill -9; started again at the end of the step, and waited for until it has a vote.
+    /// Kills the victim and empties its data directory. At the end of the step, restarts it and waits until it is a voter.
     Wipe {
         victim: FaultTarget,
     },
-    /// One more manager, by a join token. `by_hand`: promoted by the operator, else by itself.
+    /// Adds a manager with a join token. With `by_hand`, it is promoted through the API instead of automatically.
     Join {
         by_hand: bool,
     },
@@ -50,32 +53,32 @@ pub enum ManagerFault {
     Leave {
         victim: FaultTarget,
     },
-    /// The lead is handed over.
+    /// Transfers leadership to another manager.
     Lead {
         to: FaultTarget,
     },
-    /// One file of a stopped manager is damaged; made good again at the end of the step if the manager refused it.
+    /// Corrupts one file of a stopped manager. If the manager refuses to start, the file is restored at the end of the step.
     Corrupt {
         victim: FaultTarget,
     },
-    /// The clocks of these are so many seconds ahead; below zero: behind. Right again at the end of the step.
+    /// Sets the victims' clocks `ahead_s` seconds ahead (behind, if negative) until the end of the step.
     Clock {
         victims: Vec<FaultTarget>,
         ahead_s: i64,
     },
 }
 
-/// Faults of one lane follow each other; those of different lanes overlap.
+/// A sequence of faults. Faults in one lane run one after another, and faults in different lanes may overlap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FaultLane {
     Network,
     Process,
-    /// Who belongs to the group, and with which disk. Its steps wait for the group, so they begin late when it is busy.
+    /// Membership changes and disk wipes. These steps wait for a healthy group, so they may start late.
     Members,
-    /// By itself, so that packets get lost while cuts come and go.
+    /// Packet loss has its own lane, so that it overlaps with partitions.
     Loss,
-    /// By itself, so that clocks are wrong while those are away who could tell.
+    /// Clock skew has its own lane, so that it can occur while the managers that could detect it are unavailable.
     Clock,
 }
 
@@ -99,13 +102,13 @@ pub struct ScheduledFault {
 }
 
 const BETWEEN_FAULTS_MS: std::ops::Range<u64> = 1_500..7_000;
-/// Only until somebody leads again.
+/// The gap between leader isolations, just long enough to elect a new leader.
 const BETWEEN_ISOLATIONS_MS: std::ops::Range<u64> = 1_000..2_500;
-/// Most of the time nothing gets lost: other faults wait for a group that is whole.
+/// The gaps between packet loss faults are long, because some other faults wait for a healthy group.
 const BETWEEN_LOSSES_MS: std::ops::Range<u64> = 8_000..20_000;
-/// How far clocks are off, in seconds: from ten minutes, which are believed where nobody can tell, to a year.
+/// Clock offsets in seconds. They range from ten minutes, which is accepted when no other clock can contradict it, to a year.
 const CLOCK_OFFSETS_S: [i64; 6] = [-2_592_000, -86_400, -600, 600, 86_400, 31_536_000];
-/// Hosts that wait for a manager when managers come and go.
+/// The number of extra hosts for managers that join during membership faults.
 const SPARE_HOSTS: usize = 2;
 
 /// How many hosts a group of `managers` needs under these kinds of faults.
@@ -116,7 +119,7 @@ pub fn manager_host_count(kinds: &[FaultKind], managers: usize) -> usize {
     }
 }
 
-/// All faults of a run of `time_ms`, in order of time. The same arguments give the same plan.
+/// Plans the faults for a run of `time_ms`, sorted by time. The same arguments give the same plan.
 pub fn plan(seed: u64, kinds: &[FaultKind], managers: usize, time_ms: u64) -> Vec<ScheduledFault> {
     let network: Vec<FaultKind> = kinds_for_lane(
         kinds,
@@ -175,7 +178,7 @@ fn kinds_for_lane(kinds: &[FaultKind], lane: &[FaultKind]) -> Vec<FaultKind> {
     kinds
 }
 
-/// How many managers there are, as far as the plan knows.
+/// The size of the group at the current point in the plan, and its bounds.
 #[derive(Clone, Copy)]
 struct PlannedGroupSize {
     min: usize,
@@ -287,7 +290,7 @@ fn random_fault(
     }
 }
 
-/// The group never becomes smaller than it was formed.
+/// Picks a join, a removal or a leadership transfer. The group never shrinks below its initial size.
 fn membership_change(group: &mut PlannedGroupSize, rng: &mut StdRng) -> ManagerFault {
     let target = FaultTarget {
         leader: rng.random_bool(0.3),
@@ -309,7 +312,7 @@ fn membership_change(group: &mut PlannedGroupSize, rng: &mut StdRng) -> ManagerF
     ManagerFault::Leave { victim: target }
 }
 
-/// Mostly one.
+/// Picks a random set of managers, usually just one.
 fn random_targets(managers: usize, rng: &mut StdRng) -> Vec<FaultTarget> {
     let mut victims = all_targets(managers);
     let count = if rng.random_bool(0.8) {
@@ -323,7 +326,7 @@ fn random_targets(managers: usize, rng: &mut StdRng) -> Vec<FaultTarget> {
     victims
 }
 
-/// Of the smallest group that there is. Mostly with whoever leads.
+/// Picks few enough managers to be a minority even at the group's smallest size. The leader is usually among them.
 fn minority_targets(group: PlannedGroupSize, rng: &mut StdRng) -> Vec<FaultTarget> {
     let max = group.min.saturating_sub(1) / 2;
     let count = rng.random_range(1..=max.max(1));
@@ -343,10 +346,11 @@ fn all_targets(managers: usize) -> Vec<FaultTarget> {
         .collect()
 }
 
-/// Started at once in half of the cases: a leader that comes back before anybody noticed is a fault of its own.
+/// Picks a fault's duration. Half of the kills restart immediately, because a leader that returns before its absence is detected
+/// is a distinct failure case.
 fn random_duration_ms(fault: &ManagerFault, kind: FaultKind, rng: &mut StdRng) -> u64 {
     match fault {
-        // Connections outlive it, so what waits in them arrives when it ends.
+        // Short enough for connections to survive, so that their buffered messages arrive when the partition heals.
         ManagerFault::Partition { .. } if kind == FaultKind::Isolate => {
             rng.random_range(1_500..3_800)
         }

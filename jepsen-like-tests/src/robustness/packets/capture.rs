@@ -1,3 +1,5 @@
+//! Captures the gossip packets that cross the lab's bridge.
+
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read};
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -9,17 +11,17 @@ use anyhow::{Context, Result};
 use rand::Rng;
 use socket2::{Domain, Protocol, Socket, Type};
 
-/// `AF_PACKET` and `ETH_P_ALL` of Linux: what passes the bridge's ports is seen by no ordinary socket.
+/// Linux's `AF_PACKET` and `ETH_P_ALL`. An ordinary socket cannot see the traffic that crosses the bridge.
 const AF_PACKET: i32 = 17;
 const ETH_P_ALL: u16 = 3;
 const GOSSIP_PORT: u16 = 7000;
 const UDP: u8 = 17;
-/// The newest, and some of all that came before.
+/// The store holds the most recent packets, and a random sample of older ones.
 const MAX_RECENT_PACKETS: usize = 256;
 const MAX_OLD_PACKETS: usize = 4_096;
 const READ_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// A gossip packet that passed by.
+/// A gossip packet captured on the bridge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CapturedPacket {
     pub from: SocketAddrV4,
@@ -42,10 +44,10 @@ pub struct PacketCapture {
 }
 
 impl PacketCapture {
-    /// Records what passes between hosts whose addresses begin like `net`.
+    /// Starts capturing packets between hosts whose addresses begin with `subnet`.
     ///
     /// # Errors
-    /// The system allows no such socket.
+    /// The system does not allow packet sockets.
     pub fn start(subnet: [u8; 3]) -> Result<Self> {
         let all_protocols = Protocol::from(i32::from(ETH_P_ALL.to_be()));
         let socket = Socket::new(Domain::from(AF_PACKET), Type::DGRAM, Some(all_protocols));
@@ -78,7 +80,7 @@ impl PacketCapture {
         Ok(Self { store, stop })
     }
 
-    /// What it has.
+    /// Calls `read` with the captured packets.
     pub fn with_store<T>(&self, read: impl FnOnce(&PacketStore) -> T) -> T {
         read(&lock(&self.store))
     }
@@ -92,7 +94,7 @@ impl Drop for PacketCapture {
 
 impl PacketStore {
     fn insert(&mut self, captured: CapturedPacket) {
-        // Each passes two ports of the bridge.
+        // Skip duplicates, because each packet is captured on two bridge ports.
         if self.recent.iter().rev().take(64).any(|it| *it == captured) {
             return;
         }
@@ -107,7 +109,7 @@ impl PacketStore {
         if self.old.len() < MAX_OLD_PACKETS {
             self.old.push(captured);
         } else {
-            // Of all that ever passed, each is kept as likely as any other.
+            // Reservoir sampling: every packet is equally likely to be retained.
             let index = rand::rng().random_range(0..self.count);
             if let Some(slot) = usize::try_from(index)
                 .ok()
@@ -130,7 +132,7 @@ fn is_retryable(kind: ErrorKind) -> bool {
     )
 }
 
-/// The gossip packet in an IPv4 packet between two hosts of the net.
+/// Extracts the gossip packet from an IPv4 packet between two hosts of the subnet.
 fn parse_gossip_packet(packet: &[u8], subnet: [u8; 3]) -> Option<CapturedPacket> {
     let first = *packet.first()?;
     let header = usize::from(first & 15) * 4;
@@ -150,7 +152,7 @@ fn parse_gossip_packet(packet: &[u8], subnet: [u8; 3]) -> Option<CapturedPacket>
     let from = SocketAddrV4::new(address(12)?, number(0)?);
     let to = SocketAddrV4::new(address(16)?, number(2)?);
     let payload = udp.get(8..usize::from(number(4)?))?;
-    // What we have sent ourselves comes from no gossip port.
+    // This excludes injected packets, whose source port is not the gossip port.
     (from.port() == GOSSIP_PORT && to.port() == GOSSIP_PORT && !payload.is_empty()).then(|| {
         CapturedPacket {
             from,

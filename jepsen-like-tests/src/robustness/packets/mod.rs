@@ -1,5 +1,5 @@
-//! Gossip packets that an attacker on the network sends: real ones are recorded on the bridge, and sent again, to the same member or
-//! another, cut, changed, or with nothing of theirs but the first bytes.
+//! Simulates a network attacker against gossip. Real packets are captured on the bridge and resent to the same or another member:
+//! unchanged, truncated, modified, or random after the first bytes.
 
 mod capture;
 
@@ -23,27 +23,27 @@ use capture::{CapturedPacket, PacketCapture};
 const CHECK: &str = "packets";
 const GOSSIP_PORT: u16 = 7000;
 const SEND_INTERVAL: Duration = Duration::from_millis(15);
-/// What is random about packets.
+/// The random number stream for packet attacks.
 const RNG_STREAM: usize = 40_001;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const COUNTER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Of each kind at the end, to each member.
+/// How many packets of each kind the final check sends to each member.
 const BURST_SIZE: u64 = 10;
-/// Of so many, some may be lost on the way: this is UDP.
+/// How many packets of the final burst a member must count as dropped. Fewer than were sent, because UDP may lose some.
 const MIN_DROPPED: u64 = 24;
 const MIN_OVERSIZE_BYTES: usize = 1_401;
 
-/// What is sent.
+/// How a captured packet is altered and resent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum PacketAttack {
-    /// A new packet once more to whom it was sent.
+    /// Resends the latest packet to its original recipient.
     Duplicate,
-    /// An old or new packet to anybody.
+    /// Resends an old or recent packet to a random host.
     Replay,
     Truncate,
-    /// One bit is another.
+    /// Flips one bit of the packet.
     Forge,
-    /// The first bytes of a real one, then anything.
+    /// Keeps the first bytes of a real packet and randomises the rest.
     Invent,
     Oversize,
 }
@@ -71,7 +71,7 @@ impl PacketAttack {
             Self::Invent => {
                 let prefix_length = rng.random_range(0..bytes.len().min(24) + 1);
                 rng.fill(&mut bytes[prefix_length..]);
-                // Otherwise it might be the packet itself.
+                // Ensure that the result differs from the original packet.
                 bytes[payload.len() - 1] = !payload[payload.len() - 1];
             }
             Self::Oversize => bytes.resize(rng.random_range(MIN_OVERSIZE_BYTES..8_000), 0),
@@ -80,17 +80,17 @@ impl PacketAttack {
     }
 }
 
-/// Somebody whose counters are looked at.
+/// A manager or node whose counters of dropped packets are checked.
 #[derive(Clone, Debug)]
 pub struct GossipMember {
     name: String,
     gossip: Ipv4Addr,
-    /// Where its `/metrics` are.
+    /// The address that serves the member's `/metrics`.
     http: SocketAddr,
 }
 
 impl GossipMember {
-    /// One with its `/metrics` there.
+    /// Creates a member that serves `/metrics` at `http` and gossips on the same IP address.
     pub fn new(name: &str, http: SocketAddr) -> Self {
         let gossip = match http.ip() {
             IpAddr::V4(address) => address,
@@ -104,7 +104,7 @@ impl GossipMember {
     }
 }
 
-/// The attacker. Clones share it.
+/// Sends forged and replayed gossip packets. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct PacketInjector {
     capture: Arc<PacketCapture>,
@@ -114,10 +114,10 @@ pub struct PacketInjector {
 }
 
 impl PacketInjector {
-    /// One on the bridge at `outside`, who sends to `hosts`.
+    /// Creates an injector that sends from `bridge_address` to `hosts`.
     ///
     /// # Errors
-    /// This machine does not allow it.
+    /// This machine does not allow packet capture.
     pub fn new(bridge_address: Ipv4Addr, hosts: Vec<Ipv4Addr>) -> Result<Self> {
         let [a, b, c, _] = bridge_address.octets();
         Ok(Self {
@@ -128,7 +128,7 @@ impl PacketInjector {
         })
     }
 
-    /// Sends until it is told to stop.
+    /// Sends packets until `stop` is cancelled.
     pub async fn run(self, seed: u64, stop: CancellationToken) {
         let mut rng = seeded_rng(seed, RNG_STREAM);
         while tokio::time::timeout(SEND_INTERVAL, stop.cancelled())
@@ -162,7 +162,7 @@ impl PacketInjector {
     }
 
     fn send(&self, attack: PacketAttack, to: Ipv4Addr, bytes: &[u8]) {
-        // Who is cut off or dead hears nothing, as of anybody.
+        // Send errors are ignored, because the target may be partitioned or dead.
         if self
             .socket
             .send_to(bytes, SocketAddrV4::new(to, GOSSIP_PORT))
@@ -173,7 +173,7 @@ impl PacketInjector {
         }
     }
 
-    /// Sends a known number to every member, each of which must count what it drops.
+    /// Sends a known number of invalid packets to every member, and checks that each counts them as dropped.
     pub async fn verify(&self, members: &[GossipMember], clients: &ClientContext) -> CheckResult {
         let mut violations = Vec::new();
         let mut dropped = 0;
@@ -217,7 +217,7 @@ impl PacketInjector {
                     &attack.mutate(&packet.payload, &mut rng),
                 );
             }
-            // Whatever the member makes of the first: the second is one too many.
+            // The member may accept the first copy, but must drop the second as a replay.
             for _ in 0..2 {
                 self.send(PacketAttack::Duplicate, member.gossip, &packet.payload);
             }
@@ -240,7 +240,7 @@ impl PacketInjector {
     }
 }
 
-/// Packets that a member has refused since its start, by its own counters.
+/// Returns how many packets a member has rejected since it started, according to its metrics.
 async fn dropped_packets(member: &GossipMember, clients: &ClientContext) -> Result<u64> {
     const METRIC_NAMES: [&str; 4] = [
         "krakend_cluster_gossip_packets_refused_total",

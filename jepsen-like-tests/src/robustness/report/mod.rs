@@ -1,4 +1,4 @@
-//! How a run went: for programs, for people, and for whoever wants to see it again.
+//! Reports a run's results as JSON, text and HTML, with the command that repeats the run.
 
 mod page;
 mod progress;

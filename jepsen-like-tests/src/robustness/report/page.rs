@@ -1,4 +1,4 @@
-//! A page that needs nothing but itself: operations by client over time, faults as bands, offending operations marked.
+//! Renders a self-contained HTML timeline of each client's operations, with faults as bands and offending operations marked.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -9,9 +9,9 @@ use crate::robustness::history::{ClientOperation, OperationOutcome as HistoryOut
 const ROW_HEIGHT: u64 = 16;
 const TOP_MARGIN: u64 = 60;
 const LEFT_MARGIN: u64 = 90;
-/// More operations than this make a page that no browser likes.
+/// Limits the operations on the page, so that browsers can still render it.
 const MAX_OPERATIONS: usize = 4_000;
-/// What is shown before and after the offending operations.
+/// How much time is shown before and after the offending operations.
 const CONTEXT_NS: u64 = 8_000_000_000;
 
 const STYLE: &str = "body{font:14px system-ui,sans-serif;margin:24px;color:#1b1f24;background:#fff}\
@@ -20,7 +20,7 @@ h1{font-size:20px}table{border-collapse:collapse;margin:12px 0}td{padding:4px 12
 text{font:11px system-ui,sans-serif}.ok{fill:#2e7d32}.no{fill:#9e9e9e}.open{fill:#ef9a00}.wrong{fill:#8e24aa}\
 .band{fill:#b3261e;opacity:.13}.mark{stroke:#b3261e;stroke-width:2.5}code{background:#f2f4f6;padding:2px 4px}";
 
-/// The whole page.
+/// Renders the whole HTML page.
 pub fn render(report: &FaultRunReport, operations: &[ClientOperation]) -> String {
     let marked: BTreeSet<usize> = report
         .results
@@ -61,7 +61,7 @@ fn headline(report: &FaultRunReport) -> String {
     }
 }
 
-/// Operations around the offending ones, or the last ones.
+/// Selects the operations around the offending ones, or the latest operations if none is marked.
 fn visible_operations<'a>(
     operations: &'a [ClientOperation],
     marked: &BTreeSet<usize>,
@@ -110,7 +110,7 @@ fn render_timeline(
     let clients: BTreeSet<usize> = visible.iter().map(|operation| operation.client).collect();
     let clients: Vec<usize> = clients.into_iter().collect();
     let height = TOP_MARGIN + clients.len() as u64 * ROW_HEIGHT + 20;
-    // 60 pixels a second, and at most what browsers take.
+    // Use 60 pixels per second, up to a width that browsers can handle.
     let width = LEFT_MARGIN + ((to - from) / 16_666_667).clamp(600, 30_000);
     let x = |ns: u64| {
         let share = ns.clamp(from, to) - from;

@@ -1,10 +1,12 @@
+//! Prints the progress of a run.
+
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 use crate::robustness::history::HistoryRecorder;
 use crate::robustness::nemesis::FaultPlanExecutor;
 
-/// Says how far the run is: on a terminal one line that is written over, elsewhere a line each half minute.
+/// Prints progress to stderr. On a terminal it overwrites a single line, and otherwise it prints a line every 30 seconds.
 pub async fn print_progress(
     time: Duration,
     recorder: HistoryRecorder,

@@ -1,3 +1,5 @@
+//! The results of a fault test run, and their output formats.
+
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -9,18 +11,18 @@ use crate::robustness::history::{ClientOperation, write_json_lines};
 use crate::robustness::host::UnexpectedExit;
 use crate::robustness::nemesis::{CorruptionOutcome, FaultInterval};
 
-/// How a run went.
+/// The results of a fault test run.
 #[derive(Clone, Debug)]
 pub struct FaultRunReport {
-    /// Does the same again.
+    /// The command that repeats the run.
     pub command: String,
     pub results: Vec<CheckResult>,
-    /// Operations that ended well, did nothing, and are open.
+    /// The numbers of successful, failed and indeterminate operations.
     pub counts: [usize; 3],
     pub longest_unavailable_ms: u64,
     pub unexpected_exits: Vec<UnexpectedExit>,
     pub faults: Vec<FaultInterval>,
-    /// Faults that were asked for and that this machine does not allow, by name.
+    /// The names of requested faults that this machine does not support.
     pub skipped: Vec<String>,
     pub corruptions: Vec<CorruptionOutcome>,
     pub snapshots: SnapshotCounts,
@@ -39,12 +41,12 @@ impl FaultRunReport {
         failed_checks.map(|result| result.check).collect()
     }
 
-    /// The page with the timeline; written when something failed.
+    /// The path of the HTML timeline, which is written only if a check failed.
     pub fn page_path(&self) -> PathBuf {
         self.dir.join("report.html")
     }
 
-    /// One line for programs.
+    /// Returns a JSON summary of the run.
     pub fn json(&self) -> Value {
         let [ok, failed, indeterminate] = self.counts;
         json!({
@@ -59,7 +61,7 @@ impl FaultRunReport {
         })
     }
 
-    /// One line a check for people.
+    /// Formats one human-readable line per check.
     pub fn format_lines(&self) -> String {
         let line = |result: &CheckResult| {
             let mark = if result.ok { "ok    " } else { "FAILED" };

@@ -1,3 +1,5 @@
+//! Prepares the managers and forms their group.
+
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,24 +14,24 @@ use crate::robustness::nemesis::{FaultKind, manager_host_count};
 use crate::robustness::workload::WorkloadKind;
 use crate::wait;
 
-/// On a busy machine a group of debug builds takes its time.
+/// Generous, because debug builds are slow to form a group on a busy machine.
 pub const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// What is there before the first start.
+/// Managers that are configured but not yet started.
 pub struct PreparedManagers {
     pub machines: Vec<ManagerMachine>,
     /// The file with the group's secret.
     pub secret: PathBuf,
 }
 
-/// Directories, settings and secret of every manager, and its disk where it has one of its own.
+/// Creates the group secret and each manager's directory and settings. Mounts simulated disks if power loss is requested.
 pub fn prepare(lab: &NetworkLab, options: &FaultRunOptions) -> Result<PreparedManagers> {
     let dir = &options.dir;
     std::fs::create_dir_all(dir).with_context(|| format!("make {}", dir.display()))?;
     if std::fs::read_dir(dir)?.next().is_some() {
         bail!("{} is not empty: name a new directory", dir.display());
     }
-    // Programs in a namespace start in another place.
+    // Use absolute paths, because processes in a namespace start in a different directory.
     let dir = std::fs::canonicalize(dir)?;
     let secret = dir.join("group-secret");
     write_secret(&secret)?;
@@ -73,7 +75,7 @@ pub fn prepare(lab: &NetworkLab, options: &FaultRunOptions) -> Result<PreparedMa
     Ok(PreparedManagers { machines, secret })
 }
 
-/// Starts the managers and waits until each is ready; the admin's token.
+/// Starts the managers and waits until each is ready. Returns them with the admin token.
 pub async fn form_group(
     mut machines: Vec<ManagerMachine>,
 ) -> Result<(Vec<ManagerMachine>, String)> {
@@ -84,7 +86,7 @@ pub async fn form_group(
         wait_until_ready(machine, BOOTSTRAP_TIMEOUT).await?;
     }
     let file = machines[0].admin_token_path();
-    // Written by the control loop, a moment after the group has formed.
+    // The control loop writes the token shortly after the group has formed.
     let token = wait::until(
         "the admin's token is written",
         BOOTSTRAP_TIMEOUT,

@@ -1,3 +1,5 @@
+//! Checks that the group recovers after the faults, and reads its final state.
+
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -11,20 +13,20 @@ use crate::wait;
 /// After the last fault is healed the group must serve within this time.
 pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 const READER_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
-/// A group that has not come back by then is not waited for once more.
+/// The timeout of the final reads if recovery has already failed. It is short, to avoid a second long wait.
 const UNRECOVERED_READ_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What is known after the faults.
+/// The versions, tokens and events collected after the faults.
 #[derive(Debug, Default)]
 pub struct FinalState {
     pub chains: Vec<VersionChains>,
     pub tokens: Vec<Vec<ListedToken>>,
     pub streams: Vec<ReceivedEvents>,
-    /// Index after which the readers began, and the one that they must reach.
+    /// The log index after which the event readers started, and the index that they must reach.
     pub watched_range: (u64, u64),
 }
 
-/// Everything is healed: every manager must answer, and a write must be taken. Clients go on until then.
+/// Checks that, after healing, every manager serves a read and the group accepts a write. The clients keep running until then.
 pub async fn check_recovery(
     client: &WorkloadClient,
     stop: CancellationToken,
@@ -44,7 +46,7 @@ pub async fn check_recovery(
     }
 }
 
-/// Reads everything from everywhere.
+/// Reads all versions and tokens from every manager, and collects the readers' events.
 pub async fn read_final_state(
     client: &WorkloadClient,
     readers: &[EventStreamReader],
@@ -82,7 +84,7 @@ async fn read_all(
             .push(workload::list_versions(client, manager).await?);
         state.tokens.push(workload::tokens(client, manager).await?);
     }
-    // Whether they arrive is for the checker to say.
+    // A timeout is ignored here, because the checker reports readers that are behind.
     let _ = wait::until(
         "every reader has the last event",
         READER_CATCH_UP_TIMEOUT,

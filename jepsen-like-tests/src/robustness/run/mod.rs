@@ -1,4 +1,4 @@
-//! One run from the first start to the report.
+//! Carries out one fault test run, from starting the managers to writing the report.
 
 pub(super) mod bootstrap;
 mod final_state;
@@ -27,23 +27,23 @@ use bootstrap::{BOOTSTRAP_TIMEOUT, form_group, prepare};
 use final_state::{FinalState, RECOVERY_TIMEOUT, check_recovery, read_final_state};
 use process_checks::{check_corruption_errors, check_no_crashes, count_snapshots};
 
-/// By this name an outcome tells that no clock of a node could be moved.
+/// The name listed among a report's skipped faults when node clocks cannot be shifted.
 pub const CLOCK_JUMPS: &str = "clock-jumps";
 
-/// How a run ended.
+/// Whether a run was skipped, failed to form its group, or completed with a report.
 #[derive(Debug)]
 pub enum FaultRunOutcome {
-    /// This machine does not allow it.
+    /// This machine does not allow network namespaces.
     Skipped(String),
     /// The group never became ready.
     NotFormed(String),
     Done(Box<FaultRunReport>),
 }
 
-/// Runs, checks, and writes history and report into the run's directory.
+/// Injects faults, runs the checks, and writes the history and report to the run's directory.
 ///
 /// # Errors
-/// The run could not be carried out; what the managers did wrong is in the outcome instead.
+/// The run could not be carried out. Failed checks are not errors, and appear in the report instead.
 pub async fn run(options: &FaultRunOptions) -> Result<FaultRunOutcome> {
     let managers = manager_host_count(&options.nemeses, options.managers);
     let lab = match NetworkLab::new(managers + fleet::host_count(&options.workloads)) {
@@ -91,7 +91,7 @@ pub async fn run(options: &FaultRunOptions) -> Result<FaultRunOutcome> {
     Ok(FaultRunOutcome::Done(Box::new(outcome)))
 }
 
-/// Who sends packets, where that is asked for and allowed.
+/// Creates the gossip packet injector, if that fault was requested and this machine allows it.
 fn packet_injector(
     lab: &NetworkLab,
     options: &FaultRunOptions,
@@ -108,7 +108,8 @@ fn packet_injector(
         .ok()
 }
 
-/// The kinds that this machine allows: power losses need disks of our own, lost packets a packet filter.
+/// Returns the requested fault kinds that this machine supports. Power loss needs simulated disks, and packet loss needs a packet
+/// filter.
 async fn supported_faults(
     options: &FaultRunOptions,
     injector: &FaultInjector,
@@ -133,14 +134,14 @@ async fn supported_faults(
             FaultKind::Power => has_disk,
             FaultKind::Packets => packets,
             FaultKind::Loss => supports_loss(),
-            // Of two clocks nobody knows which is wrong.
+            // With only two managers, there is no majority to determine which clock is wrong.
             FaultKind::Clock => FakeWallClock::library().is_some() && options.managers > 2,
             _ => true,
         })
         .collect()
 }
 
-/// What was asked for and not done, by the names of the command line.
+/// Returns the command-line names of the faults that were requested but not injected.
 fn skipped_faults(
     options: &FaultRunOptions,
     supported: &[FaultKind],
@@ -157,7 +158,7 @@ fn skipped_faults(
     skipped_faults
 }
 
-/// Faults, healing and checks. The last: the client that wrote first, and the log index of that.
+/// Injects the faults, heals them, and runs the checks. `reader_client` made the first write, at log index `from`.
 async fn run_under_faults(
     options: &FaultRunOptions,
     clients: &ClientContext,
@@ -221,7 +222,7 @@ async fn run_under_faults(
     let members = injector.check_membership().await?;
     let clocks = nemeses.contains(&FaultKind::Clock);
     if clocks {
-        // Or no state would come to be true. An alarm that stays is found below.
+        // Without this reset, node states could not converge. An alarm that remains is caught by the clock check below.
         let _ = injector.reset_time(RECOVERY_TIMEOUT).await;
     }
     let mut node_results = Vec::new();
@@ -318,7 +319,7 @@ async fn run_under_faults(
     Ok(outcome)
 }
 
-/// Everybody who gossips.
+/// Returns all managers and nodes that take part in gossip.
 async fn gossip_members(
     injector: &FaultInjector,
     fleet: Option<&TestFleet>,
@@ -348,7 +349,7 @@ fn start_readers(
     let nodes = fleet::host_count(&options.workloads) > 0;
     let count = match options.workloads.contains(&WorkloadKind::Watch) {
         true => options.managers,
-        // What the trail says of nodes is checked, too.
+        // Runs with nodes need one reader, because node events are checked too.
         false => usize::from(nodes),
     };
     (0..count)
@@ -359,7 +360,7 @@ fn start_readers(
         .collect()
 }
 
-/// What the trail says of nodes. Their names are the first word of each message.
+/// Extracts the node events from a stream. The node's name is the first word of each message.
 fn node_events(stream: &checker::ReceivedEvents) -> Vec<checker::NodeEvent> {
     let events = stream
         .events

@@ -1,9 +1,11 @@
+//! Checks based on the managers' process exits and log files.
+
 use std::path::Path;
 
 use crate::robustness::checker::{CheckResult, SnapshotCounts};
 use crate::robustness::nemesis::FaultInjector;
 
-/// No manager may end unless it was killed, and none may panic, even where that was survived.
+/// Checks that no manager exited unless it was killed, and that none panicked, even if it survived the panic.
 pub async fn check_no_crashes(injector: &FaultInjector) -> CheckResult {
     let mut violations: Vec<String> = injector
         .unexpected_exits()
@@ -22,7 +24,7 @@ pub async fn check_no_crashes(injector: &FaultInjector) -> CheckResult {
     CheckResult::fail("no-crash", violations.join("; "), Vec::new())
 }
 
-/// A manager that refuses a damaged file must say which.
+/// Checks that a manager that refuses to start with a corrupted file names that file in its log.
 pub async fn check_corruption_errors(injector: &FaultInjector) -> CheckResult {
     let corrupted = injector.corruptions().await;
     let silent: Vec<String> = corrupted
@@ -45,7 +47,7 @@ pub async fn check_corruption_errors(injector: &FaultInjector) -> CheckResult {
     CheckResult::fail("refusals", silent.join("; "), Vec::new())
 }
 
-/// Snapshots of all managers in the whole run.
+/// Counts the snapshots of all managers over the whole run.
 pub async fn count_snapshots(injector: &FaultInjector) -> SnapshotCounts {
     let mut counts = SnapshotCounts::default();
     for machine in injector.machines.lock().await.iter() {
@@ -54,7 +56,7 @@ pub async fn count_snapshots(injector: &FaultInjector) -> SnapshotCounts {
     counts
 }
 
-/// A host that never had a manager has no log.
+/// Returns an empty string for a missing log, as on a host that never ran a manager.
 fn read_log(log: &Path) -> String {
     let text = std::fs::read(log).unwrap_or_default();
     String::from_utf8_lossy(&text).into_owned()
@@ -74,7 +76,8 @@ fn find_panics(log: &Path) -> Vec<String> {
         .collect()
 }
 
-/// Sled panics over some of what a power loss leaves of its files. That is caught, and the state rebuilt: the log says so.
+/// Whether this is a Sled panic that is followed by a logged rebuild. Sled can panic on files left by a power loss. The manager
+/// catches that and rebuilds its state.
 fn is_recovered_sled_panic(lines: &[&str], index: usize) -> bool {
     const REBUILT: &str = "the applied state is rebuilt from snapshot file and log";
     let mut next = lines[index + 1..].iter();

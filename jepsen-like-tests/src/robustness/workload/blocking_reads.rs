@@ -1,3 +1,5 @@
+//! A client that follows a register with blocking reads.
+
 use std::time::Duration;
 
 use rand::Rng;
@@ -7,12 +9,13 @@ use tokio_util::sync::CancellationToken;
 use super::client::{RESPONSE_TIMEOUT, WorkloadClient};
 use super::register::blocking_read;
 
-/// How long a read waits, mostly: the checker has to see who slept through a change.
+/// The usual wait of a blocking read, long enough for the checker to detect a missed wakeup.
 const WAIT_MS: u64 = 5_000;
-/// Others come to the end of their wait.
+/// Some reads use this short wait, so that waits also expire.
 const SHORT_WAIT_MS: u64 = 50;
 
-/// Follows one register by reads that wait for the next version, from answer to answer, on managers at random.
+/// Follows one register with blocking reads on random managers. Each read waits for a version beyond the index of the previous
+/// response.
 pub async fn run(mut client: WorkloadClient, mut rng: StdRng, stop: CancellationToken) {
     client.timeout = Duration::from_millis(WAIT_MS) + RESPONSE_TIMEOUT;
     let key = client.context.random_key(&mut rng);

@@ -1,3 +1,5 @@
+//! The workloads' HTTP client, which distinguishes failed from indeterminate requests.
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
@@ -12,7 +14,7 @@ use tokio::net::TcpStream;
 use crate::http::{HttpRequest, HttpResponse};
 use crate::robustness::history::{HistoryRecorder, OperationOutcome};
 
-/// How long a client waits for an answer before it calls the outcome unknown.
+/// How long a client waits for a response before it records the outcome as indeterminate.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -20,45 +22,45 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug)]
 pub struct ManagerEndpoint {
     pub http: SocketAddr,
-    /// Counts its starts.
+    /// How many times the manager has been started.
     pub starts: Arc<AtomicU32>,
-    /// Whether it belongs to the group, as far as clients were told.
+    /// Whether clients currently treat the manager as a member of the group.
     pub is_member: Arc<AtomicBool>,
 }
 
-/// What all clients share.
+/// The state that all workload clients share.
 #[derive(Clone, Debug)]
 pub struct ClientContext {
     pub recorder: HistoryRecorder,
     pub servers: Arc<Vec<ManagerEndpoint>>,
-    /// How many registers there are: a fleet is one.
+    /// The number of registers. Each register is a fleet.
     pub keys: usize,
     token: Arc<str>,
     next_value: Arc<AtomicU64>,
     next_client_id: Arc<AtomicUsize>,
 }
 
-/// One client: at most one operation at a time.
+/// A client that has at most one operation in flight.
 #[derive(Clone, Debug)]
 pub struct WorkloadClient {
     pub id: usize,
-    /// How long it waits for an answer.
+    /// How long the client waits for a response.
     pub timeout: Duration,
     pub context: ClientContext,
 }
 
-/// What came of one request.
+/// The result of sending one request.
 #[derive(Debug)]
 pub enum SendOutcome {
     Response(HttpResponse),
-    /// Nothing was sent.
+    /// Connecting failed, so the request was never sent.
     NotSent(String),
-    /// It was sent, and nobody knows what came of it.
+    /// The request was sent but no response arrived, so its outcome is unknown.
     Lost(String),
 }
 
 impl ClientContext {
-    /// Clients with the admin's token.
+    /// Creates the context for clients that authenticate with the admin token.
     pub fn new(
         recorder: HistoryRecorder,
         servers: Vec<ManagerEndpoint>,
@@ -75,7 +77,7 @@ impl ClientContext {
         }
     }
 
-    /// One more client.
+    /// Creates a client with a new id.
     pub fn new_client(&self) -> WorkloadClient {
         WorkloadClient {
             id: self.next_client_id.fetch_add(1, Ordering::SeqCst),
@@ -84,46 +86,46 @@ impl ClientContext {
         }
     }
 
-    /// A number that no other call gives.
+    /// Returns a number that is unique within the run.
     pub fn unique_value(&self) -> u64 {
         self.next_value.fetch_add(1, Ordering::SeqCst)
     }
 
-    /// One of the keys, the lower ones more often: some are fought over, some are quiet.
+    /// Picks a random key, favouring low ones, so that some keys are contended and others are quiet.
     pub fn random_key(&self, rng: &mut StdRng) -> usize {
         let mut draw = || rng.random_range(0..self.keys);
         draw().min(draw())
     }
 
-    /// Numbers of the managers that clients speak to.
+    /// Returns the numbers of the managers that clients send requests to.
     pub fn members(&self) -> Vec<usize> {
         let is_member = |number: &usize| self.servers[*number].is_member.load(Ordering::SeqCst);
         (0..self.servers.len()).filter(is_member).collect()
     }
 
-    /// One of the managers.
+    /// Picks a random member of the group.
     pub fn random_manager(&self, rng: &mut StdRng) -> usize {
         self.members().choose(rng).copied().unwrap_or(0)
     }
 
-    /// Tells clients whether a manager belongs to the group.
+    /// Sets whether clients treat a manager as a member of the group.
     pub fn set_member(&self, manager: usize, is_member: bool) {
         self.servers[manager]
             .is_member
             .store(is_member, Ordering::SeqCst);
     }
 
-    /// Starts of a manager so far.
+    /// Returns how many times a manager has been started.
     pub fn starts(&self, manager: usize) -> u32 {
         self.servers[manager].starts.load(Ordering::SeqCst)
     }
 
-    /// Adds the token.
+    /// Adds the admin token to a request.
     pub fn with_auth(&self, request: HttpRequest) -> HttpRequest {
         request.header("authorization", format!("Bearer {}", self.token))
     }
 
-    /// Who leads by the word of the managers: the one of the highest term.
+    /// Queries all managers, and returns the leader reported by the one with the highest term.
     pub async fn leader(&self, timeout: Duration) -> Option<usize> {
         let servers = self.servers.len();
         let mut requests = tokio::task::JoinSet::new();
@@ -145,7 +147,7 @@ impl ClientContext {
         (1..=servers).contains(&number).then(|| number - 1)
     }
 
-    /// Sends one request to one manager and tells apart what can be told apart.
+    /// Sends one request to one manager, distinguishing a request that was never sent from one whose response was lost.
     pub async fn send(
         &self,
         manager: usize,
@@ -171,7 +173,7 @@ impl ClientContext {
 }
 
 impl SendOutcome {
-    /// The outcome when it is none of those that the caller expects.
+    /// Classifies a result that the caller did not expect as failed, indeterminate, or not allowed by the API.
     pub fn outcome(&self) -> OperationOutcome {
         match self {
             Self::NotSent(reason) => OperationOutcome::Failed(reason.clone()),
@@ -187,7 +189,7 @@ impl SendOutcome {
         }
     }
 
-    /// A good answer's JSON.
+    /// Returns the JSON body of a successful response.
     pub fn json(&self) -> Option<Value> {
         match self {
             Self::Response(response) if response.status.is_success() => response.json().ok(),
@@ -195,7 +197,7 @@ impl SendOutcome {
         }
     }
 
-    /// The status of an answer.
+    /// Returns the status code, if there was a response.
     pub fn status(&self) -> Option<u16> {
         match self {
             Self::Response(response) => Some(response.status.as_u16()),
@@ -203,7 +205,7 @@ impl SendOutcome {
         }
     }
 
-    /// A header of an answer.
+    /// Returns a header of the response, if there was one.
     pub fn header(&self, name: &str) -> Option<&str> {
         match self {
             Self::Response(response) => response.headers.get(name)?.to_str().ok(),

@@ -1,4 +1,4 @@
-//! What is read when everything is healed: the whole of what the managers have, from each of them.
+//! Reads each manager's complete state after all faults are healed. Also creates the fleets before a run.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -15,11 +15,11 @@ use crate::wait;
 
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A linearizable read on every manager, again and again until it is answered: afterwards each has applied everything that
-/// was acknowledged before.
+/// Retries a linearizable read on every manager until it succeeds. Afterwards, each manager has applied all previously
+/// acknowledged writes.
 ///
 /// # Errors
-/// One does not answer within `limit`.
+/// A manager does not respond within `timeout`.
 pub async fn read_from_all_managers(client: &WorkloadClient, timeout: Duration) -> Result<()> {
     for manager in client.context.members() {
         let description = format!("manager-{} answers a linearizable read", manager + 1);
@@ -34,16 +34,16 @@ pub async fn read_from_all_managers(client: &WorkloadClient, timeout: Duration) 
     Ok(())
 }
 
-/// The managers one after the other, as they are now.
+/// Picks the next of the current members in round-robin order.
 fn round_robin(client: &WorkloadClient, counter: &AtomicUsize) -> usize {
     let members = client.context.members();
     members[counter.fetch_add(1, Ordering::SeqCst) % members.len()]
 }
 
-/// Publishes until it is taken; the log index of it.
+/// Retries publishing a version until one is accepted, and returns its log index.
 ///
 /// # Errors
-/// Not taken within `limit`.
+/// No write is accepted within `timeout`.
 pub async fn barrier_write(client: &WorkloadClient, timeout: Duration) -> Result<u64> {
     let counter = AtomicUsize::new(0);
     wait::until("a write is taken", timeout, async || {
@@ -77,10 +77,10 @@ pub async fn barrier_write(client: &WorkloadClient, timeout: Duration) -> Result
     .await
 }
 
-/// The whole chain of versions of every key, oldest first, as one manager has it.
+/// Lists every key's chain of versions on one manager, oldest first.
 ///
 /// # Errors
-/// It does not answer, or with something else.
+/// The manager does not respond, or the response is malformed.
 pub async fn list_versions(client: &WorkloadClient, manager: usize) -> Result<VersionChains> {
     let mut chains = Vec::new();
     for key in 0..client.context.keys {
@@ -121,20 +121,22 @@ async fn versions_of_key(
     Ok(chain)
 }
 
-/// Makes the fleets that are keys, where they are missing.
+/// Creates the fleets that serve as registers, unless they exist.
 ///
 /// # Errors
-/// Not made within `limit`.
+/// A fleet is not created within `timeout`.
 pub async fn create_fleets(client: &WorkloadClient, timeout: Duration) -> Result<()> {
-    // The first is there from the start.
+    // Key 0 is the default fleet, which always exists.
     for key in 1..client.context.keys {
         create_fleet(client, &fleet_name(key), timeout).await?;
     }
     Ok(())
 }
 
+/// Creates a fleet, unless it exists.
+///
 /// # Errors
-/// Not made within `limit`.
+/// The fleet is not created within `timeout`.
 pub async fn create_fleet(client: &WorkloadClient, name: &str, timeout: Duration) -> Result<()> {
     let counter = AtomicUsize::new(0);
     wait::until("a fleet is made", timeout, async || {
@@ -156,10 +158,10 @@ pub async fn create_fleet(client: &WorkloadClient, name: &str, timeout: Duration
     .await
 }
 
-/// All tokens as one manager has them, by name and id.
+/// Lists all tokens on one manager, sorted by name and id.
 ///
 /// # Errors
-/// It does not answer, or with something else.
+/// The manager does not respond, or the response is malformed.
 pub async fn tokens(client: &WorkloadClient, manager: usize) -> Result<Vec<ListedToken>> {
     let mut listed = Vec::new();
     let mut cursor = String::new();
@@ -180,7 +182,7 @@ pub async fn tokens(client: &WorkloadClient, manager: usize) -> Result<Vec<Liste
     Ok(listed)
 }
 
-/// A manager on a busy machine may let a deadline pass; what it says in the end is what counts.
+/// Retries a `GET`, because a manager on a busy machine may miss a deadline and only its eventual response matters.
 async fn get_with_retry(client: &WorkloadClient, manager: usize, path: &str) -> Result<Value> {
     let description = format!("manager-{} answers {path}", manager + 1);
     wait::until(&description, RETRY_TIMEOUT, async || {

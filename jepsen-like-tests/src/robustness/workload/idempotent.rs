@@ -1,3 +1,5 @@
+//! The `idempotent` workload, which retries writes with an Idempotency-Key.
+
 use std::time::Duration;
 
 use rand::Rng;
@@ -12,11 +14,11 @@ use crate::robustness::history::{
     ClientAction, ObservedVersion, OperationOutcome, OperationOutput,
 };
 
-/// More tokens than this are not made: the managers keep 10,000.
+/// The most tokens that a client creates. The managers store at most 10,000.
 const MAX_TOKENS: u64 = 6_000;
 
-/// Makes tokens and publishes versions under Idempotency-Keys; gives up on an answer early, sometimes, and asks another
-/// manager with the same key until one decides.
+/// Creates tokens and publishes versions with Idempotency-Keys. Sometimes times out early on purpose, and retries on a random
+/// manager with the same key until a response is definitive.
 pub async fn run(client: WorkloadClient, mut rng: StdRng, stop: CancellationToken) {
     let mut created = 0;
     while !stop.is_cancelled() {
@@ -31,15 +33,16 @@ pub async fn run(client: WorkloadClient, mut rng: StdRng, stop: CancellationToke
     }
 }
 
-/// What came of a request that was sent again and again.
+/// The final result of a retried request.
 struct RetryResult {
     reply: SendOutcome,
     manager: usize,
-    /// Whether an earlier attempt may have done it: then a refusal or a stop leaves it open.
+    /// Whether an earlier attempt may have taken effect. If so, a final failure or cancellation leaves the operation
+    /// indeterminate.
     maybe_applied: bool,
 }
 
-/// Sends until a manager decides, or until the run ends.
+/// Retries a request until a manager responds definitively or the run ends.
 async fn send_until_definitive(
     client: &WorkloadClient,
     request: &HttpRequest,

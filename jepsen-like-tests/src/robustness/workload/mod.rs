@@ -1,4 +1,4 @@
-//! What clients do while the managers are treated badly.
+//! The client workloads that run while faults are injected.
 
 mod blocking_reads;
 mod client;
@@ -59,7 +59,7 @@ pub fn start(
     let has = |workload| workloads.contains(&workload);
     let registers = match (has(WorkloadKind::Register), has(WorkloadKind::Watch)) {
         (true, _) => REGISTER_CLIENTS,
-        // Readers of events need something that happens.
+        // Event readers need some writers to produce events.
         (false, true) => 2,
         (false, false) => 0,
     };
@@ -94,7 +94,7 @@ pub fn start(
     tasks
 }
 
-/// One seed makes all randomness; each user of it has a lane of its own.
+/// Derives a random number generator from the run's seed. Each consumer uses its own `stream` number.
 pub fn seeded_rng(seed: u64, stream: usize) -> StdRng {
     let stream = (stream as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     StdRng::seed_from_u64(seed ^ stream)

@@ -1,3 +1,5 @@
+//! The `readers` workload, in which each client stays with one manager and uses short timeouts.
+
 use std::time::Duration;
 
 use rand::Rng;
@@ -7,13 +9,14 @@ use tokio_util::sync::CancellationToken;
 use super::client::WorkloadClient;
 use super::register::{publish, read};
 
-/// Shorter than a manager needs to find out that it no longer leads: who waited longer would ask nothing at that moment.
+/// Shorter than a deposed leader takes to notice. With a longer timeout, the client would be blocked and send no new read in that
+/// window.
 const READ_TIMEOUT: Duration = Duration::from_millis(250);
 const WRITE_TIMEOUT: Duration = Duration::from_millis(700);
-/// All are about one register, so that what somebody wrote meanwhile is what the others read.
+/// All clients use one register, so that each client's writes affect the others' reads.
 const KEY: usize = 0;
 
-/// Reads from one manager; who `writes` publishes on top of what it has read.
+/// Reads repeatedly from one manager. If `writes`, also publishes on top of each version read.
 pub async fn run(
     mut client: WorkloadClient,
     (manager, writes): (usize, bool),

@@ -1,3 +1,5 @@
+//! The `register` workload: reads and compare-and-sets on a fleet's newest version.
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,12 +14,12 @@ use crate::robustness::history::{
     ClientAction, ObservedVersion, OperationOutcome, OperationOutput, fleet_name,
 };
 
-/// Where a key's versions are.
+/// Returns the API path of a key's versions.
 pub fn versions_path(key: usize) -> String {
     format!("/v1/fleets/{}/versions", fleet_name(key))
 }
 
-/// Reads, reads stale, and publishes on top of what it read last, on keys and managers at random.
+/// Performs linearizable reads, stale reads, and publications on top of the last version read, on random keys and managers.
 pub async fn run(client: WorkloadClient, mut rng: StdRng, stop: CancellationToken) {
     let mut known: Vec<Option<ObservedVersion>> = vec![None; client.context.keys];
     while !stop.is_cancelled() {
@@ -30,7 +32,7 @@ pub async fn run(client: WorkloadClient, mut rng: StdRng, stop: CancellationToke
                 }
             }
             45..60 => {
-                // What it shows may be old, so it makes no good parent: a conflict is worth something too, now and then.
+                // A stale result may be outdated, so it is used as the parent only occasionally, to exercise conflicts.
                 let result = read(&client, manager, key, true).await;
                 if let (Some(newest), true) = (result, rng.random_bool(0.2)) {
                     known[key] = newest;
@@ -47,7 +49,7 @@ pub async fn run(client: WorkloadClient, mut rng: StdRng, stop: CancellationToke
     }
 }
 
-/// One read; the newest version when it was answered.
+/// Performs and records one read. Returns the newest version, or `None` if the read failed.
 pub async fn read(
     client: &WorkloadClient,
     manager: usize,
@@ -67,7 +69,8 @@ pub async fn read(
     Some(version)
 }
 
-/// One read that waits for a version beyond the index `after`; the newest version and the index of the answer.
+/// Performs and records a read that waits for a version beyond log index `after`. Returns the newest version and the response's
+/// index.
 pub async fn blocking_read(
     client: &WorkloadClient,
     manager: usize,
@@ -88,11 +91,11 @@ pub async fn blocking_read(
     request_newest(client, manager, action, query).await
 }
 
-/// What a read asks for.
+/// The parameters of a read.
 struct ReadQuery {
     key: usize,
     stale: bool,
-    /// The parameters by which it waits, if it does.
+    /// The query parameters of a blocking read. Empty for other reads.
     wait_parameters: String,
 }
 
@@ -136,7 +139,7 @@ async fn request_newest(
     }
 }
 
-/// A manager that has just come and not caught up may say so to a stale read, and to nothing else.
+/// Whether the response is `no-such-fleet`. A new manager that has not caught up may return this, but only for a stale read.
 fn is_unknown_fleet(reply: &SendOutcome) -> bool {
     match reply {
         SendOutcome::Response(response) => {
@@ -155,7 +158,7 @@ fn parse_newest(reply: &SendOutcome) -> Option<(Option<ObservedVersion>, u64)> {
     Some((Some(parse_version(first)?), index))
 }
 
-/// A version as the API lists it; its message carries the value.
+/// Parses a version from the API's list. The register value is encoded in its message.
 pub fn parse_version(listed: &Value) -> Option<ObservedVersion> {
     Some(ObservedVersion {
         number: listed["number"].as_u64()?,
@@ -184,7 +187,7 @@ pub fn publish_request(key: usize, value: u64, parent: Option<&ObservedVersion>)
     }
 }
 
-/// What an answer to a publication says; nothing when it is neither yes nor a conflict.
+/// Returns the outcome and digest of a publication, or `None` if the reply is neither a success nor a conflict.
 pub fn parse_publish_reply(reply: &SendOutcome) -> Option<(OperationOutcome, Option<String>)> {
     if reply.status() == Some(409) {
         return Some((OperationOutcome::Conflict, None));
@@ -200,7 +203,7 @@ pub fn parse_publish_reply(reply: &SendOutcome) -> Option<(OperationOutcome, Opt
     ))
 }
 
-/// One publication on top of `parent`; what was published.
+/// Performs and records one publication on top of `parent`. Returns the new version on success.
 pub async fn publish(
     client: &WorkloadClient,
     manager: usize,

@@ -1,3 +1,5 @@
+//! Reads the managers' event stream, resuming after every disconnection.
+
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -15,20 +17,20 @@ use crate::http::HttpRequest;
 use crate::robustness::checker::ReceivedEvents;
 use crate::robustness::history::StreamEvent;
 
-/// The managers send live figures every other second; a stream that is silent for longer is a dead one.
+/// Managers send live statistics every two seconds, so a stream that is idle for this long is dead.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
-/// A message is some kilobytes.
+/// Limits the size of a buffered message. Real messages are a few kilobytes.
 const MAX_BUFFER_BYTES: usize = 4 << 20;
 
-/// A reader of the event stream that goes on, on any manager, from the last event that it has.
+/// Reads the event stream. After a disconnection, it resumes from its last event on any manager.
 #[derive(Clone, Debug)]
 pub struct EventStreamReader {
     stream: Arc<Mutex<ReceivedEvents>>,
 }
 
-/// Where a stream stands.
+/// The position from which a stream resumes.
 struct StreamPosition {
-    /// `Last-Event-ID`, once there was an event.
+    /// The `Last-Event-ID` to send, or `None` before the first event.
     last_event_id: Option<String>,
     after: u64,
 }
@@ -58,7 +60,7 @@ impl EventStreamReader {
         reader
     }
 
-    /// What it has so far.
+    /// Returns the events received so far.
     pub fn received(&self) -> ReceivedEvents {
         self.lock().clone()
     }
@@ -80,7 +82,7 @@ impl EventStreamReader {
             after,
         };
         loop {
-            // An end is what this is about: only a refusal for good is worth keeping.
+            // Disconnections are expected. Only a permanent rejection (4xx) is recorded as an error.
             if let Err(error) = self.follow(&clients, manager, &mut position).await {
                 let text = format!("{error:#}");
                 if text.contains("answered 4") {
@@ -161,14 +163,14 @@ impl EventStreamReader {
     }
 }
 
-/// The member after this manager, around the ring.
+/// Returns the member after this manager, wrapping around.
 fn next_manager(clients: &ClientContext, manager: usize) -> usize {
     let members = clients.members();
     let after = members.iter().find(|number| **number > manager);
     after.or(members.first()).copied().unwrap_or(manager)
 }
 
-/// Id and event of one message; live figures have no id.
+/// Parses a message into its id and event. Returns `None` for live statistics, which have no id.
 fn parse_event(message: &str) -> Option<(String, StreamEvent)> {
     let field = |name: &str| {
         let mut found = message.lines().filter_map(|line| line.strip_prefix(name));

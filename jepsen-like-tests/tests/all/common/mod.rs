@@ -1,3 +1,5 @@
+//! Helpers that run the end-to-end scenario and the fault injection tests, and that report skipped tests.
+
 #![allow(dead_code, reason = "each test binary uses a part of it")]
 
 use std::path::PathBuf;
@@ -11,7 +13,7 @@ use jepsen_like_tests::robustness::{FaultRunOptions, FaultRunOutcome, run};
 use jepsen_like_tests::{GatewayKind, ScenarioOptions, run_once};
 use tempfile::TempDir;
 
-/// Runs the scenario in a directory that is kept when it fails.
+/// Runs the scenario in a temporary directory, which is kept if the scenario fails.
 pub async fn assert_scenario_passes(gateway: GatewayKind, krakend_bin: Option<PathBuf>) {
     let dir = tempfile::Builder::new()
         .prefix("scenario-")
@@ -42,12 +44,12 @@ pub async fn assert_scenario_passes(gateway: GatewayKind, krakend_bin: Option<Pa
     );
 }
 
-/// The tester's seed: another one in each run, printed with the command that does the same again.
+/// Picks a random seed for a fault injection run. The run prints it as part of the command that reproduces the run.
 pub fn random_seed() -> u64 {
     rand::random_range(1..1_000_000)
 }
 
-/// A run against three managers, and the directory that it writes into.
+/// Returns the options for a run against three managers, and the run's output directory.
 pub fn run_options(
     (duration, seed): (Duration, u64),
     workloads: Vec<WorkloadKind>,
@@ -78,8 +80,9 @@ pub fn run_options(
     (options, dir)
 }
 
-/// Treats three managers badly, for `time` and as the seed says: every check must pass. `None` where the machine allows no
-/// hosts of our own; what else it does not allow is said. The directory has what the run wrote, and is kept when it failed.
+/// Injects the faults that `seed` selects into three managers for `duration`, and asserts that every check passes. Returns `None`
+/// if this machine does not permit network namespaces; fault kinds that it does not permit are reported as skipped. The returned
+/// directory holds the run's output, and is kept if the run fails.
 pub async fn assert_survives_faults(
     (duration, seed): (Duration, u64),
     workloads: Vec<WorkloadKind>,
@@ -115,7 +118,7 @@ pub async fn assert_survives_faults(
     Some((*outcome, dir))
 }
 
-/// Says what was not tried, also to the file that `cargo xtask test` sums up from. With `CI=true` it is a failure.
+/// Reports a skipped test like [`report_skipped`], but fails the test if `CI=true`.
 pub fn skip(reason: &str) {
     assert!(
         std::env::var("CI").as_deref() != Ok("true"),
@@ -124,7 +127,7 @@ pub fn skip(reason: &str) {
     report_skipped(reason);
 }
 
-/// Says what this machine does not allow to be tried, also to the file that `cargo xtask test` sums up from.
+/// Reports a test that cannot run on this machine, on standard error and in the file that `cargo xtask test` summarises.
 pub fn report_skipped(reason: &str) {
     eprintln!("skipped: {reason}");
     if let Some(file) = std::env::var_os("XTASK_SKIPS") {

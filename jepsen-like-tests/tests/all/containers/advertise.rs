@@ -106,7 +106,7 @@ async fn a_member_with_a_wrong_address_stays_where_it_was_and_raises_an_alarm() 
     let mut cluster = ContainerCluster::start(3).await?;
     restart_with(&mut cluster.group, 2, UNUSED_ADDRESS).await?;
     wait_until_ready(&cluster.group, 2).await?;
-    // As the leader, it must not write the address itself.
+    // Even as the leader, the manager must not commit its own wrong address.
     cluster
         .run("managers transfer-leadership manager-3", 0)
         .await?;
@@ -136,7 +136,7 @@ async fn the_leader_replicates_to_a_manager_that_moved_twice() -> Result<()> {
         set_setting(&cluster.group, 2, "listen_managers", &address)?;
         restart_with(&mut cluster.group, 2, host).await?;
         wait_for_text(&cluster, "/v1/managers", &address, true).await?;
-        // The new leader opens its connections with the address that will be outdated.
+        // Change the leader, so that its connections use the address that the next move makes stale.
         if host == "127.0.0.3" {
             cluster
                 .run("managers transfer-leadership manager-2", 0)

@@ -9,7 +9,7 @@ use crate::group::TIMEOUT;
 
 const OTHER_SECRET: &str = "another-secret-0123456789abcdef0123456789";
 
-/// A certificate of a removed secret is as useless as an expired one, and takes no minute to get.
+/// Removing the group secret stands in for expiry: it invalidates certificates just the same, without a minute's wait.
 #[tokio::test(flavor = "multi_thread")]
 async fn pods_with_and_without_a_seat_download_with_their_renewed_certificates() -> Result<()> {
     let cluster = ContainerCluster::start(1).await?;
@@ -21,7 +21,7 @@ async fn pods_with_and_without_a_seat_download_with_their_renewed_certificates()
         pod.wait_until_serving("two").await?;
         pods.push(pod);
     }
-    // No pod can enrol again.
+    // Replace the join secret, so that no pod can enrol again.
     cluster.write_secret("join/edge", OTHER_SECRET)?;
     let file = cluster.group.dir.path().join("group-secret");
     let (old, new) = (std::fs::read_to_string(&file)?, "5e".repeat(32));
@@ -64,7 +64,7 @@ async fn a_revoked_pod_stays_out_until_it_has_a_valid_join_secret() -> Result<()
     pod.wait_until_serving("one").await?;
     cluster.wait_for_node_count(1).await?;
     cluster.write_secret("join/edge", OTHER_SECRET)?;
-    // Once this one is in, the manager has read the new file.
+    // Once this pod has joined, the manager must have read the new join secret.
     let witness = cluster.start_pod("witness", &[("KRAKEND_NODE_JOIN_SECRET", OTHER_SECRET)])?;
     witness.wait_until_serving("one").await?;
 

@@ -21,7 +21,7 @@ pub const OLD_SECRET: &str = "old-join-secret-0123456789abcdef0123456789";
 const ADMIN_TOKEN: &str = "admin-token-0123456789abcdef0123456789";
 const FLEET_TOKEN: &str = "fleet-token-0123456789abcdef0123456789";
 
-/// A group with the fleet `edge`.
+/// A manager group that is set up from secret files and has the fleet `edge`.
 pub struct ContainerCluster {
     pub group: ManagerGroup,
     backend: SampleBackend,
@@ -72,7 +72,7 @@ impl ContainerCluster {
         Ok(cluster)
     }
 
-    /// Replaces the file at once, as Kubernetes does.
+    /// Replaces a secret file atomically, as Kubernetes does.
     pub fn write_secret(&self, name: &str, text: &str) -> Result<()> {
         let next = self.secrets.path().join("next");
         write_private(&next, text)?;
@@ -120,7 +120,7 @@ impl ContainerCluster {
         Ok(format!("config publish {} {flags}", file.display()))
     }
 
-    /// Runs a command of the operator, and expects this exit code.
+    /// Runs a CLI command with the admin token, and expects this exit code.
     pub async fn run(&self, line: &str, code: i32) -> Result<String> {
         self.run_as(ADMIN_TOKEN, line, code).await
     }
@@ -145,7 +145,7 @@ impl ContainerCluster {
         Ok(text)
     }
 
-    /// With a file in its image that responds with `image`.
+    /// Starts a pod whose image contains a configuration that responds with the name `image`.
     pub fn start_pod(&self, name: &str, environment: &[(&str, &str)]) -> Result<SimulatedPod> {
         self.start_pod_with(name, &self.document("image"), environment)
     }
@@ -231,7 +231,7 @@ impl SimulatedPod {
             .is_success())
     }
 
-    /// The name that its endpoint responds with.
+    /// Returns the name that the pod's `/name` endpoint responds with.
     pub async fn served_name(&self) -> Result<String> {
         let body = HttpRequest::get("/name")
             .send(self.public, TIMEOUT)
@@ -272,13 +272,13 @@ impl SimulatedPod {
         self.process.wait(TIMEOUT).await.map(drop)
     }
 
-    /// The same pod after its container was killed.
+    /// Kills the pod's process and starts it again with the same directory.
     pub async fn kill_and_restart(mut self) -> Result<Self> {
         self.process.kill().await?;
         self.restart()
     }
 
-    /// The same pod after it has stopped.
+    /// Starts a stopped pod again with the same directory.
     pub fn restart(mut self) -> Result<Self> {
         self.process = start(&self.dir, &self.environment)?;
         Ok(self)

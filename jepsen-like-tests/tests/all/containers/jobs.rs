@@ -1,4 +1,4 @@
-//! Publishing jobs that run again with every synchronisation.
+//! Tests publishing jobs, which a deployment tool runs again on every synchronisation.
 
 use anyhow::{Result, ensure};
 use jepsen_like_tests::wait::{PollResult, until};
@@ -14,7 +14,7 @@ async fn racing_jobs_all_succeed_and_their_token_cannot_be_revoked_by_hand() -> 
     let versions = cluster.get("/v1/fleets/edge/versions").await?;
     ensure!(versions["versions"][0]["number"] == 1, "{versions}");
 
-    // The target of a rollback must not come from a cache that the publication before it outdated.
+    // Fill the cache first: the rollback must not take its target from an entry that the next publication makes stale.
     cluster.get("/v1/fleets").await?;
     cluster.publish("two", "--yes", 0).await?;
     let output = cluster.run("config rollback", 0).await?;

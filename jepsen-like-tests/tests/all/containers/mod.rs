@@ -16,7 +16,7 @@ use cluster::{ContainerCluster, OLD_SECRET, SECRET};
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pod_without_a_seat_serves_follows_a_rollback_and_takes_a_freed_seat() -> Result<()> {
     let cluster = ContainerCluster::start(1).await?;
-    // The file of the image is served only while the fleet has no version, and its placeholder never.
+    // The image's configuration is served only while the fleet has no version. A placeholder configuration is never served.
     let placeholder = cluster.start_pod_with("empty", r#"{"version": 3}"#, &[])?;
     let mut first = cluster.start_pod("first", &[])?;
     let second = cluster.start_pod("second", &[("KRAKEND_NODE_JOIN_SECRET", OLD_SECRET)])?;
@@ -184,7 +184,7 @@ async fn a_stopping_pod_cannot_refuse_the_version_that_its_successor_is_made_for
     }
     old.process.terminate()?;
     until("it is not ready", TIMEOUT, || async {
-        // It may have ended already.
+        // The process may have exited already.
         Ok(if old.is_ready().await.unwrap_or(false) {
             PollResult::Pending("ready".into())
         } else {
@@ -249,7 +249,7 @@ impl ContainerCluster {
         .await
     }
 
-    /// With a canary whose name begins with `prefix`.
+    /// Waits until the rollout awaits approval, with a canary whose name begins with `prefix`.
     async fn wait_for_approval_phase(&self, prefix: &str) -> Result<()> {
         until("the rollout awaits approval", TIMEOUT, || async {
             let rollout = self.get("/v1/fleets/edge/rollouts/1").await?;

@@ -1,4 +1,4 @@
-//! A group of real managers for tests of what they answer.
+//! Starts a group of real manager processes and sends API requests to them.
 #![allow(dead_code)]
 
 use std::{
@@ -27,12 +27,12 @@ use tokio::{
 
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Managers in a directory of their own.
+/// A Raft group of manager processes in a temporary directory.
 pub struct ManagerGroup {
     pub dir: tempfile::TempDir,
     pub managers: Vec<ManagerProcess>,
     pub token: String,
-    /// With `https` the command line and browsers ask, and [`Self::ask`] does not.
+    /// The URL scheme for the CLI and browsers. [`Self::request`] always uses plain HTTP, so it does not work with `https`.
     pub scheme: &'static str,
 }
 
@@ -41,7 +41,8 @@ impl ManagerGroup {
         Self::start_wrapped(count, |_, binary| Ok(binary.to_owned())).await
     }
 
-    /// `wrap` may put something else in the program's place.
+    /// Starts a group in which `wrap` maps each manager's directory and binary to the executable to run, such as a wrapper
+    /// script.
     pub async fn start_wrapped(
         count: usize,
         wrap: impl Fn(&Path, &Path) -> Result<PathBuf>,
@@ -49,12 +50,12 @@ impl ManagerGroup {
         Self::start_uniform(count, "", wrap).await
     }
 
-    /// `settings`: lines at the end of each manager's settings file.
+    /// Starts a group with `settings` appended to each manager's settings file.
     pub async fn start_with_settings(count: usize, settings: &str) -> Result<Self> {
         Self::start_uniform(count, settings, |_, binary| Ok(binary.to_owned())).await
     }
 
-    /// With settings of its own for each manager.
+    /// Starts a group with `settings(index)` appended to each manager's settings file.
     pub async fn start_with_each_settings(
         count: usize,
         settings: impl Fn(usize) -> String,
@@ -62,7 +63,7 @@ impl ManagerGroup {
         Self::start_and_wait(count, settings, |_, binary| Ok(binary.to_owned())).await
     }
 
-    /// Managers that speak HTTPS with certificates of their own.
+    /// Starts managers that serve HTTPS with certificates that they generate.
     pub async fn start_https(count: usize) -> Result<Self> {
         let settings = |_| "https: auto\n".to_owned();
         let group = Self::launch(count, settings, |_, binary| Ok(binary.to_owned())).await?;
@@ -72,7 +73,7 @@ impl ManagerGroup {
         })
     }
 
-    /// What certifies their HTTPS.
+    /// The path of the CA certificate that signs the managers' HTTPS certificates.
     pub fn ca_file(&self) -> PathBuf {
         self.managers[0].data_dir().join("https-ca.pem")
     }
@@ -104,7 +105,7 @@ impl ManagerGroup {
         Ok(group)
     }
 
-    /// Until the first token is there.
+    /// Starts the managers and waits until the admin token has been written.
     async fn launch(
         count: usize,
         settings: impl Fn(usize) -> String,
@@ -123,7 +124,7 @@ impl ManagerGroup {
         Ok(group)
     }
 
-    /// Directories and settings. No manager runs yet, and there is no token.
+    /// Creates the directories and settings files. No manager runs yet, and `token` is empty.
     pub fn prepare(
         count: usize,
         settings: impl Fn(usize) -> String,
@@ -172,7 +173,7 @@ impl ManagerGroup {
             .await
     }
 
-    /// Asks while the test goes on; the request is on its way on return, as far as one can know.
+    /// Sends a request in a background task. It may not have reached the manager yet when this returns.
     pub fn spawn_request(
         &self,
         index: usize,
@@ -187,7 +188,7 @@ impl ManagerGroup {
         self.request(index, request).await?.ok()?.json()
     }
 
-    /// The position of the manager that leads.
+    /// Waits for a leader and returns its index.
     pub async fn leader(&self) -> Result<usize> {
         until("a leader", TIMEOUT, || async {
             for index in 0..self.managers.len() {
@@ -203,7 +204,7 @@ impl ManagerGroup {
         .await
     }
 
-    /// Who leads, once all follow that one and nobody is behind.
+    /// Waits until all managers follow the same leader and none lags. Returns the leader's index.
     pub async fn wait_until_converged(&self) -> Result<usize> {
         until("a whole group", TIMEOUT, || async {
             let leader = self.leader().await?;
@@ -228,7 +229,7 @@ impl ManagerGroup {
         .await
     }
 
-    /// The messages of this kind of event, newest first, once there is one.
+    /// Waits for an event of this kind, and returns the messages of all such events, newest first.
     pub async fn wait_for_event_messages(&self, index: usize, kind: &str) -> Result<Vec<String>> {
         until(kind, TIMEOUT, || async {
             let request = HttpRequest::get(format!("/v1/events?history=true&kind={kind}"));
@@ -266,7 +267,7 @@ impl ManagerGroup {
         self.request(index, request).await?.ok()
     }
 
-    /// Many writes of which each is an event; leaves nothing behind but events.
+    /// Creates `count` tokens in a background task, to produce one event per write.
     pub fn spawn_writes(&self, worker: usize, count: usize) -> JoinHandle<Result<()>> {
         let server = self.http(0);
         let requests: Vec<_> = (0..count)
@@ -283,7 +284,8 @@ impl ManagerGroup {
         })
     }
 
-    /// The ids of at least `count` events after `last` (from the beginning without), from a connection of its own.
+    /// Opens a new event stream after `last`, or from the beginning, and reads until it has `count` events or has caught up.
+    /// Returns their ids.
     pub async fn stream_event_ids(
         &self,
         manager: usize,
@@ -303,7 +305,7 @@ impl ManagerGroup {
         let mut ids = Vec::new();
         let reading = async {
             let mut buffer = [0; 4096];
-            // The first live figures come after everything that is there already.
+            // The first `live` message follows all stored events, so it marks the end of the backlog.
             while ids.len() < count && !text.contains("event: live") {
                 let length = stream.read(&mut buffer).await?;
                 ensure!(length > 0, "the stream ended: {text}");
@@ -319,7 +321,7 @@ impl ManagerGroup {
     }
 }
 
-/// The live figures that the stream tells first, of a fleet.
+/// Returns the first live statistics that the event stream sends for a fleet.
 pub async fn live_statistics(group: &ManagerGroup, index: usize, fleet: &str) -> Result<Value> {
     let mut stream = TcpStream::connect(group.http(index)).await?;
     let request = format!(
@@ -333,7 +335,7 @@ pub async fn live_statistics(group: &ManagerGroup, index: usize, fleet: &str) ->
         loop {
             let event = text.split("event: live\ndata: ").nth(1);
             if let Some((data, _)) = event.and_then(|it| it.split_once("\n\n")) {
-                // Chunks of the transfer end between lines, not within one.
+                // No chunked decoding is needed, because chunk boundaries never fall inside a line.
                 return Ok(serde_json::from_str(data)?);
             }
             let length = stream.read(&mut buffer).await?;
@@ -346,7 +348,7 @@ pub async fn live_statistics(group: &ManagerGroup, index: usize, fleet: &str) ->
         .context("the stream tells no live figures")?
 }
 
-/// Ids of the messages that have come to their end.
+/// Returns the ids of the completely received messages of an event stream.
 fn complete_ids(text: &str) -> Vec<(u64, u32)> {
     let Some(end) = text.rfind("\n\n") else {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! Requests that make a dashboard worth looking at: several endpoints, some slow, some that fail.
+//! Generates realistic traffic for the dashboard tests: several endpoints, some slow and some failing.
 #![allow(dead_code, reason = "each test binary uses a part of it")]
 
 use std::net::SocketAddr;
@@ -15,11 +15,11 @@ use tokio::task::JoinHandle;
 use crate::group::TIMEOUT;
 use crate::pool::NodePool;
 
-/// So many answers make lines in the charts and rows in the tables.
+/// The number of responses after which the charts have lines and the tables have rows.
 pub const MIN_RESPONSES_FOR_CHARTS: u64 = 4_000;
 /// Pause of each client between two requests.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(8);
-/// Paths and how often each is asked in a round.
+/// The requested paths, each with its number of requests per round.
 const REQUEST_MIX: [(&str, u64); 7] = [
     ("/users/7", 6),
     ("/orders/3", 5),
@@ -27,19 +27,19 @@ const REQUEST_MIX: [(&str, u64); 7] = [
     ("/documents/terms", 3),
     // The backend has no such document: 404 becomes the gateway's 500.
     ("/users/nobody", 1),
-    // Takes longer than the endpoint's time-out.
+    // This request takes longer than the endpoint's timeout.
     ("/slow", 1),
     ("/nowhere", 1),
 ];
 
-/// Clients of every node of a pool.
+/// Background clients that send requests to every node of a pool.
 pub struct LoadGenerator {
     stop: Arc<AtomicBool>,
     responses: Arc<AtomicU64>,
     clients: Vec<JoinHandle<()>>,
 }
 
-/// Six endpoints in front of two backends.
+/// A document with five endpoints in front of two backends.
 pub fn document([orders, users]: [&str; 2], timeout: &str) -> String {
     let build_endpoint = |endpoint: &str, backends: &[(&str, &str)]| {
         let backends: Vec<_> = backends
@@ -87,7 +87,7 @@ impl LoadGenerator {
         }
     }
 
-    /// Waits for so many answers, whatever they say, and for a minute to have passed in between.
+    /// Waits until `count` responses of any status have arrived and more than a minute has passed.
     pub async fn wait_for_responses(&self, count: u64) -> Result<()> {
         let started = std::time::Instant::now();
         until("there were answers", 4 * TIMEOUT, || async {
@@ -131,7 +131,7 @@ async fn run_client(
         }
         let position = usize::try_from(sequence * 5).unwrap_or_default() % round.len();
         let path = round[position];
-        // A rate that never moves shows nothing.
+        // Vary the request rate, so that the charts are not flat.
         let slowdown = if (sequence / 600) % 2 == 0 { 1 } else { 3 };
         if HttpRequest::get(path).send(node, TIMEOUT).await.is_ok() {
             responses.fetch_add(1, Ordering::Relaxed);

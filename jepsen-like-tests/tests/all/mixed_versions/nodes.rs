@@ -1,4 +1,4 @@
-//! A node of an earlier release among those of this version.
+//! Tests a node of an earlier release in a fleet of current nodes.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,7 +10,7 @@ use crate::common;
 use crate::group::TIMEOUT;
 use crate::test_fleet::{NODES, TestFleet};
 
-/// The node program of the newest release that knows bundles, or of the newest that does not.
+/// Returns the node binary of the newest release with or without bundle support, according to `supports_bundles`.
 fn released_node(supports_bundles: bool) -> Option<PathBuf> {
     let has_bundles = |bin_dir: &Path| {
         let mut help = Command::new(bin_dir.join("krakend-cluster-manager"));
@@ -66,7 +66,7 @@ async fn a_node_of_level_11_takes_templates_that_need_nothing_new_and_is_named_o
         );
     }
 
-    // It comes back to a fleet that has taken such a version meanwhile.
+    // The old node rejoins after the fleet has moved to a version that the node does not support.
     fleet.pool.terminate(2).await?;
     fleet.publish(&newer, "--wait", 0).await?;
     fleet.pool.restart_with_binary(2, earlier).await?;
@@ -107,7 +107,7 @@ async fn an_earlier_node_takes_part_in_rollouts_and_is_never_given_a_bundle() ->
         "{output}"
     );
 
-    // It comes back to a fleet that has taken a bundle meanwhile.
+    // The old node rejoins after the fleet has moved to a bundle.
     fleet.pool.terminate(2).await?;
     fleet.publish(&plain, bundle, 0).await?;
     fleet.pool.restart_with_binary(2, earlier).await?;

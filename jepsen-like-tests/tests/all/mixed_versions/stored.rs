@@ -1,4 +1,4 @@
-//! What managers of earlier releases have stored, under managers of this version.
+//! Tests that current managers read the state and log that earlier releases stored.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use crate::common;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What starts next runs this program: what managers and nodes run are links.
+/// Points the symlinks that managers and nodes run at the binaries in `bin_dir`. This takes effect at their next start.
 fn link_binaries(bin_dir: &Path, links: &Path) -> Result<()> {
     for name in ["krakend-cluster-manager", "krakend-node"] {
         let link = links.join(name);
@@ -41,7 +41,7 @@ async fn write(
     cluster.api.write(request, TIMEOUT).await
 }
 
-/// Two nodes that serve two versions and are stopped, and what operators do meanwhile.
+/// Fills the state: two nodes serve two versions and then stop, and an operator changes fleets, tokens and keys meanwhile.
 async fn populate_state(cluster: &mut ScenarioCluster) -> Result<()> {
     cluster.install_license(2).await?;
     let token = cluster.api.create_join_token().await?;
@@ -90,7 +90,7 @@ async fn populate_state(cluster: &mut ScenarioCluster) -> Result<()> {
     Ok(())
 }
 
-/// The backup that a manager makes of its own state.
+/// Downloads a backup of one manager's own state.
 async fn backup(cluster: &ScenarioCluster, index: usize) -> Result<Bytes> {
     let bearer = format!("Bearer {}", cluster.api.token());
     let request = HttpRequest::get("/v1/snapshot").header("authorization", bearer);
@@ -101,7 +101,8 @@ async fn backup(cluster: &ScenarioCluster, index: usize) -> Result<Bytes> {
         .body)
 }
 
-/// A backup's records, compressed: the head before them names the program's version, the digest behind them covers it.
+/// Returns a backup's compressed records. Strips the header, which names the binary's version, and the trailing digest, which
+/// covers the header.
 fn records(backup: &[u8]) -> Result<&[u8]> {
     const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
     const TAIL_BYTES: usize = 40;
@@ -110,7 +111,7 @@ fn records(backup: &[u8]) -> Result<&[u8]> {
     backup.get(begin.context("no records")?..end).context("cut")
 }
 
-/// Whichever version a manager runs, it has the state that the others have, byte by byte.
+/// Waits until all managers have byte-identical state, whichever version each runs.
 async fn wait_for_equal_states(cluster: &ScenarioCluster, description: &str) -> Result<()> {
     let description = format!("equal states, {description}");
     until(&description, TIMEOUT, || async {
@@ -118,7 +119,7 @@ async fn wait_for_equal_states(cluster: &ScenarioCluster, description: &str) -> 
         for index in 0..cluster.managers.len() {
             all.push(backup(cluster, index).await?);
         }
-        // An entry may come between two answers.
+        // A mismatch is retried, because an entry may be applied between two downloads.
         let first = records(&all[0])?;
         let mut same = true;
         for other in &all[1..] {
@@ -133,7 +134,7 @@ async fn wait_for_equal_states(cluster: &ScenarioCluster, description: &str) -> 
     .await
 }
 
-/// Whether there is something of every kind that a backup tells of.
+/// Checks that the state has at least one record of every kind that a backup lists.
 async fn assert_has_every_record_kind(cluster: &ScenarioCluster, bin_dir: &Path) -> Result<()> {
     let file = cluster.options.dir.join("one.backup");
     fs::write(&file, backup(cluster, 0).await?)?;

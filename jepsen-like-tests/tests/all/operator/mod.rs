@@ -1,4 +1,4 @@
-//! The command line, as an operator uses it.
+//! Helpers that run the CLI against a manager group, as an operator does.
 #![allow(dead_code)]
 
 use std::process::{Command, Output};
@@ -8,7 +8,7 @@ use jepsen_like_tests::options::sibling_bin_dir;
 
 use crate::group::ManagerGroup;
 
-/// The command line as an operator has it, with every manager named.
+/// Builds a CLI command whose environment has the group's token and the addresses of all its managers.
 pub fn command(group: &ManagerGroup, arguments: &[&str]) -> Result<Command> {
     let servers: Vec<_> = group
         .managers
@@ -32,13 +32,13 @@ pub fn command(group: &ManagerGroup, arguments: &[&str]) -> Result<Command> {
     Ok(command)
 }
 
-/// Runs it to its end.
+/// Runs a CLI command to completion.
 pub fn cli(group: &ManagerGroup, arguments: &[&str]) -> Result<Output> {
     let mut command = command(group, arguments)?;
     command.output().context("the command line")
 }
 
-/// What it prints when it ends well.
+/// Runs a CLI command that must succeed, and returns its standard output.
 pub fn cli_stdout(group: &ManagerGroup, arguments: &[&str]) -> Result<String> {
     let output = cli(group, arguments)?;
     let error = String::from_utf8_lossy(&output.stderr);
@@ -50,7 +50,7 @@ pub fn cli_stdout(group: &ManagerGroup, arguments: &[&str]) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
-/// The same, asked of this manager alone.
+/// Like [`cli_stdout`], but connects only to the manager at `index`.
 pub fn cli_stdout_via(group: &ManagerGroup, index: usize, arguments: &[&str]) -> Result<String> {
     let server = format!("{}://{}", group.scheme, group.http(index));
     cli_stdout(group, &[arguments, &["--server", &server]].concat())

@@ -1,4 +1,4 @@
-//! A page of the dashboard in a real browser, and what tests do with it.
+//! A page object that drives the dashboard in a real browser.
 #![allow(dead_code, reason = "each test binary uses a part of it")]
 
 use std::path::{Path, PathBuf};
@@ -14,20 +14,20 @@ use serde_json::Value;
 use crate::common;
 use crate::group::{ManagerGroup, TIMEOUT};
 
-/// Widths and heights of which pictures are taken, with the part of their names.
+/// The file name suffix, width and height of each screenshot size.
 pub const VIEWPORTS: [(&str, u32, u32); 2] = [("", 1440, 900), ("-phone", 390, 844)];
 
 pub struct DashboardPage<'a> {
     pub browser: &'a Browser,
     pub base_url: String,
     pub group: &'a ManagerGroup,
-    /// The text of axe-core, where it is there.
+    /// The source code of axe-core, if it is installed.
     pub axe: Option<String>,
-    /// What it found so far: one run shows all.
+    /// Accessibility and layout violations so far. They are collected so that one run reports all of them.
     violations: Mutex<Vec<String>>,
 }
 
-/// Chromium and its driver; without them the test is skipped.
+/// Finds Chromium and its driver. Reports the test as skipped if either is missing.
 pub fn find_browser() -> Option<BrowserBinaries> {
     let found = BrowserBinaries::find();
     if found.is_none() {
@@ -38,7 +38,7 @@ pub fn find_browser() -> Option<BrowserBinaries> {
     found
 }
 
-/// axe-core, which `cargo xtask setup` puts into the user's cache.
+/// Loads axe-core, which `cargo xtask setup` installs into the user's cache.
 pub fn load_axe() -> Result<Option<String>> {
     let configured = std::env::var_os("KRAKEND_CM_AXE").map(PathBuf::from);
     let cache = std::env::var_os("XDG_CACHE_HOME")
@@ -56,14 +56,14 @@ pub fn load_axe() -> Result<Option<String>> {
     }
 }
 
-/// Where pictures stay.
+/// Creates and returns the directory for screenshots.
 pub fn screenshot_dir() -> Result<PathBuf> {
     let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("dashboard");
     std::fs::create_dir_all(&dir)?;
     Ok(dir)
 }
 
-/// What lies right of the sheet, unless it scrolls by itself.
+/// Describes the elements that overflow the right edge of `#sheet`, except those that scroll on their own.
 const OVERFLOW_SCRIPT: &str = "const sheet = document.querySelector('#sheet'); if (!sheet || sheet.scrollWidth <= sheet.clientWidth) return ''; const edge = sheet.getBoundingClientRect().right + 1; return sheet.scrollWidth + ' of ' + sheet.clientWidth + ': ' + [...sheet.querySelectorAll('*')].filter(e => e.getBoundingClientRect().right > edge).slice(0, 8).map(e => e.tagName + '.' + (e.getAttribute('class') ?? '')).join(' ')";
 
 impl<'a> DashboardPage<'a> {
@@ -115,7 +115,7 @@ impl DashboardPage<'_> {
         .await
     }
 
-    /// Waits until something with this `data-testid` is in the page.
+    /// Waits until the page has an element with this `data-testid`.
     pub async fn wait_for_element(&self, test_id: &str) -> Result<()> {
         let script = format!("return !!document.querySelector('[data-testid=\"{test_id}\"]')");
         self.wait_until(&format!("{test_id} is there"), &script)
@@ -131,7 +131,7 @@ impl DashboardPage<'_> {
         .await
     }
 
-    /// Clicks once the thing is there and may be used.
+    /// Waits until the element exists and is enabled, then clicks it.
     pub async fn click(&self, test_id: &str) -> Result<()> {
         let script = format!(
             "const e = document.querySelector('[data-testid=\"{test_id}\"]'); return !!e && !e.disabled && e.getAttribute('aria-disabled') !== 'true'"
@@ -158,12 +158,12 @@ impl DashboardPage<'_> {
             .json()
     }
 
-    /// Signs in with the admin's token, after having asked for the page of the nodes.
+    /// Opens the nodes page and signs in with the admin token.
     pub async fn sign_in(&self) -> Result<()> {
         self.sign_in_with(&self.group.token).await
     }
 
-    /// The same with another token, for whoever is signed out.
+    /// Opens the nodes page and signs in with `token`. The browser must be signed out.
     pub async fn sign_in_with(&self, token: &str) -> Result<()> {
         self.browser.emulate_screen(1440, 900, "light").await?;
         self.browser
@@ -176,7 +176,7 @@ impl DashboardPage<'_> {
         .await?;
         self.browser.type_into("login-token", token).await?;
         self.browser.click("login-submit").await?;
-        // The address that was asked for is the one that opens.
+        // After sign-in, the originally requested page opens.
         self.wait_for_text("page-title", "Nodes").await
     }
 
@@ -189,7 +189,7 @@ impl DashboardPage<'_> {
         .await
     }
 
-    /// Pictures in both themes and on a phone; nothing is too wide, and axe-core looks at each.
+    /// Takes screenshots in both themes at desktop and phone size. Checks each for horizontal overflow and runs axe-core on it.
     pub async fn screenshot_and_audit(&self, dir: &Path, name: &str) -> Result<()> {
         for (size, width, height) in VIEWPORTS {
             for scheme in ["light", "dark"] {
@@ -204,7 +204,7 @@ impl DashboardPage<'_> {
                 );
                 let overflow = self.browser.run_script(OVERFLOW_SCRIPT).await?;
                 if overflow.as_str() != Some("") {
-                    // Told at the end with what axe-core finds, so that one run tells of all pages.
+                    // Report the overflow at the end with axe-core's violations, so that one run covers all pages.
                     let line = format!("{name}{size}-{scheme}: scrolls sideways: {overflow}");
                     eprintln!("{line}");
                     let mut violations = self
@@ -222,7 +222,7 @@ impl DashboardPage<'_> {
         self.browser.emulate_screen(1440, 900, "light").await
     }
 
-    /// One picture of what is there now.
+    /// Takes one screenshot of the current page at this size and colour scheme.
     pub async fn screenshot(
         &self,
         file: &Path,
@@ -235,14 +235,14 @@ impl DashboardPage<'_> {
 
     async fn settle(&self, width: u32, height: u32, scheme: &str) -> Result<()> {
         self.browser.emulate_screen(width, height, scheme).await?;
-        // Two frames, and the end of what moves when something opens.
+        // Wait for two frames and for opening animations to finish.
         self.browser
             .run_script("return new Promise(done => requestAnimationFrame(() => requestAnimationFrame(() => setTimeout(() => done(true), 150))))")
             .await
             .map(drop)
     }
 
-    /// What axe-core holds for serious or critical in the page as it is now.
+    /// Runs axe-core on the current page and records its serious and critical violations.
     async fn audit_accessibility(&self, name: &str) -> Result<()> {
         let Some(axe) = &self.axe else { return Ok(()) };
         if self.browser.run_script("return typeof axe").await? != "object" {
@@ -272,7 +272,7 @@ impl DashboardPage<'_> {
         Ok(())
     }
 
-    /// Nothing that axe-core holds for serious or critical was in any picture.
+    /// Fails if any audited page overflowed or had a serious or critical axe-core violation.
     pub fn assert_accessible(&self) -> Result<()> {
         let violations = self
             .violations

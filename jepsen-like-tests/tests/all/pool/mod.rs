@@ -1,4 +1,4 @@
-//! Real nodes of a group, each with a directory of its own.
+//! Starts and controls real node processes that join a manager group, each with its own directory.
 #![allow(dead_code)]
 
 mod per_node;
@@ -25,10 +25,10 @@ use serde_json::{Value, json};
 use super::group::{ManagerGroup, TIMEOUT};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// What `service.yml` says of the gateway.
+/// The line of `service.yml` that selects the embedded gateway.
 const EMBEDDED_GATEWAY_SETTING: &str = "gateway: embedded";
 
-/// The library that moves a program's clock.
+/// Returns the path of libfaketime, which shifts a process's wall clock, if it is installed.
 pub fn faketime_library() -> Option<&'static str> {
     FakeWallClock::library()
 }
@@ -48,7 +48,8 @@ pub struct NodePool {
     binary: PathBuf,
 }
 
-/// A killed node leaves its KrakenD behind, in a process group of its own: it is known by the node's files that it runs from.
+/// Kills leftover KrakenD processes. They outlive a killed node because they have their own process group, and are recognised by
+/// the node's data directory in their command line.
 impl Drop for NodePool {
     fn drop(&mut self) {
         self.nodes.iter_mut().for_each(|it| it.process = None);
@@ -70,13 +71,13 @@ impl NodePool {
         Self::start_all(group, count, None, EMBEDDED_GATEWAY_SETTING).await
     }
 
-    /// Nodes with a real KrakenD behind their front door.
+    /// Starts nodes that run a real KrakenD behind their front proxy.
     pub async fn start_krakend(group: &ManagerGroup, count: usize, krakend: &Path) -> Result<Self> {
         let gateway = format!("gateway: krakend\nkrakend_bin: {}", krakend.display());
         Self::start_all(group, count, None, &gateway).await
     }
 
-    /// `count` nodes with addresses and settings of their own, of which the first `now` are started; the others by
+    /// Prepares `count` nodes with individual addresses and settings, and starts the first `start_count`. Start the others with
     /// [`Self::join`].
     pub async fn start_on(
         group: &ManagerGroup,
@@ -101,7 +102,7 @@ impl NodePool {
         Ok(pool)
     }
 
-    /// Starts it, and waits until it has an id.
+    /// Starts a node and waits until it has an id.
     pub async fn join(&mut self, index: usize) -> Result<()> {
         self.restart(index).await?;
         let id = until("it has an id", TIMEOUT, || async {
@@ -116,7 +117,7 @@ impl NodePool {
         Ok(())
     }
 
-    /// The same with a join token of its own.
+    /// Like [`Self::join`], but uses `token` instead of the pool's join token.
     pub async fn join_with_token(&mut self, index: usize, token: &str) -> Result<()> {
         let dir = &self.nodes[index].dir;
         let (file, settings) = (dir.join("join-token"), dir.join("service.yml"));
@@ -129,7 +130,7 @@ impl NodePool {
         self.join(index).await
     }
 
-    /// Under wall clocks that a file moves; the boot clock stays.
+    /// Starts nodes whose wall clocks [`Self::set_clock`] can shift. The boot clock is unaffected.
     pub async fn start_with_clocks(
         group: &ManagerGroup,
         count: usize,
@@ -164,7 +165,7 @@ impl NodePool {
         Ok(pool)
     }
 
-    /// Directories and settings; nothing runs yet.
+    /// Creates a join token and the nodes' directories and settings, without starting any node.
     async fn prepare(
         group: &ManagerGroup,
         count: usize,
@@ -220,17 +221,17 @@ impl NodePool {
         })
     }
 
-    /// From its next start on it runs on a machine that calls itself so.
+    /// Sets the `/etc/machine-id` that the node sees from its next start.
     pub fn set_machine_id(&mut self, index: usize, name: &str) {
         self.nodes[index].machine_id = Some(name.into());
     }
 
-    /// Where the node keeps what it has.
+    /// Returns the node's data directory.
     pub fn data_dir(&self, index: usize) -> PathBuf {
         self.nodes[index].dir.join("data")
     }
 
-    /// What `from` keeps, while it runs, becomes what `to` begins with.
+    /// Copies the data directory of the running node `from` to the node `to`.
     pub fn clone_data(&self, from: usize, to: usize) -> Result<()> {
         copy_dir(&self.data_dir(from), &self.data_dir(to))
     }
@@ -243,7 +244,7 @@ impl NodePool {
         self.nodes[index].public
     }
 
-    /// The only version that it keeps on its disk.
+    /// Returns the path of the node's stored version. Fails unless there is exactly one.
     pub fn stored_version(&self, index: usize) -> Result<PathBuf> {
         let versions = std::fs::read_dir(self.nodes[index].dir.join("data/versions"))?;
         let files: std::io::Result<Vec<_>> = versions.map(|it| it.map(|it| it.path())).collect();
@@ -253,7 +254,7 @@ impl NodePool {
         }
     }
 
-    /// From its next start on it serves at another address.
+    /// Changes the address at which the node serves, from its next start.
     pub fn move_to(&mut self, index: usize, host: std::net::Ipv4Addr) -> Result<()> {
         let node = &mut self.nodes[index];
         let file = node.dir.join("service.yml");
@@ -268,7 +269,7 @@ impl NodePool {
         Ok(())
     }
 
-    /// Starts it, and waits until it answers on its own port.
+    /// Starts a node, killing it first if it is running, and waits until its API responds.
     pub async fn restart(&mut self, index: usize) -> Result<()> {
         if self.nodes[index].process.is_some() {
             self.kill(index).await?;
@@ -298,7 +299,7 @@ impl NodePool {
         process.context("it does not run")?.kill().await
     }
 
-    /// SIGTERM, and waits for the end.
+    /// Sends SIGTERM to a node and waits for it to exit successfully.
     pub async fn terminate(&mut self, index: usize) -> Result<()> {
         let process = self.nodes[index].process.take();
         let mut process = process.context("it does not run")?;
@@ -308,7 +309,7 @@ impl NodePool {
         Ok(())
     }
 
-    /// `krakend-node leave`: what it printed.
+    /// Runs `krakend-node leave`, waits for the node to exit, and returns the command's output.
     pub async fn leave(&mut self, index: usize) -> Result<String> {
         let settings = self.nodes[index].dir.join("service.yml");
         let settings = settings.display().to_string();
@@ -337,13 +338,13 @@ impl NodePool {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// What `krakend-node members` prints.
+    /// Returns the output of `krakend-node members`.
     pub async fn members_table(&self, index: usize) -> Result<String> {
         let api = self.nodes[index].api.to_string();
         self.run_cli(&["members", "--api", &api]).await
     }
 
-    /// What `krakend-node status` prints.
+    /// Returns the output of `krakend-node status`.
     pub async fn status_table(&self, index: usize) -> Result<String> {
         let api = self.nodes[index].api.to_string();
         self.run_cli(&["status", "--api", &api]).await
@@ -373,7 +374,7 @@ impl NodePool {
         Ok(String::from_utf8_lossy(&response.body).into_owned())
     }
 
-    /// Waits until each node that runs has this mode.
+    /// Waits until every running node reports this mode.
     pub async fn wait_for_mode(&self, mode: &str, timeout: Duration) -> Result<()> {
         self.wait_for_status("mode", mode, timeout).await
     }
@@ -398,13 +399,13 @@ impl NodePool {
         .await
     }
 
-    /// A version that the gateway answers by itself, and waits until all serve it.
+    /// Publishes a sample version that has no running backend, and waits until all running nodes serve it.
     pub async fn publish(&self, group: &ManagerGroup) -> Result<()> {
         group.publish(0).await?;
         self.wait_for_first_version().await
     }
 
-    /// The first version, and waits until all that run serve it.
+    /// Publishes `document` as the first version, and waits until all running nodes serve it.
     pub async fn publish_document(&self, group: &ManagerGroup, document: &Value) -> Result<()> {
         let request = HttpRequest::json("POST", "/v1/fleets/default/versions", document);
         group
@@ -430,7 +431,8 @@ impl NodePool {
         .await
     }
 
-    /// The gateway answers with the version's route: its backend is not there, and says so.
+    /// Checks that the gateway is healthy and serves the sample version's route. A backend error counts as served, because no
+    /// backend runs.
     pub async fn assert_serving(&self, index: usize) -> Result<()> {
         let request = HttpRequest::get("/__health");
         let health = request
@@ -440,7 +442,7 @@ impl NodePool {
         self.assert_route_served(index).await
     }
 
-    /// The same of a node that says it wants no traffic.
+    /// Like [`Self::assert_serving`], but skips the health check, which a drained node fails.
     pub async fn assert_route_served(&self, index: usize) -> Result<()> {
         let response = HttpRequest::get("/a")
             .send(self.nodes[index].public, REQUEST_TIMEOUT)
@@ -471,7 +473,7 @@ impl NodePool {
         .await
     }
 
-    /// Flips a bit in the middle of a file of the node, which must not run.
+    /// Flips a bit in the middle of one of the node's data files. The node must be stopped.
     pub fn corrupt_file(&self, index: usize, file: &str) -> Result<()> {
         let path = self.nodes[index].dir.join("data").join(file);
         let mut bytes = std::fs::read(&path)?;
@@ -480,7 +482,7 @@ impl NodePool {
         std::fs::write(path, bytes).context("damage a file")
     }
 
-    /// Moves the node's wall clock. A rename, so that the program never reads half of it.
+    /// Shifts the node's wall clock. The offset file is replaced by a rename, so that the node never reads a partial write.
     pub fn set_clock(&self, index: usize, offset: &str) -> Result<()> {
         let file = self.nodes[index].dir.join("clock");
         let temporary = file.with_extension("new");
@@ -496,7 +498,7 @@ fn copy_dir(from: &Path, to: &Path) -> Result<()> {
         let target = to.join(entry.file_name());
         match entry.file_type()? {
             kind if kind.is_dir() => copy_dir(&entry.path(), &target)?,
-            // It runs meanwhile, and what it has just written anew is gone.
+            // The source node is running, so a file that it is rewriting may have disappeared.
             kind if kind.is_file() => match std::fs::copy(entry.path(), target) {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                     return Err(error.into());

@@ -1,4 +1,4 @@
-//! Nodes that differ from each other.
+//! Starts nodes with individual settings, environments or binaries.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,7 @@ use super::NodePool;
 use crate::group::ManagerGroup;
 
 impl NodePool {
-    /// `settings` gives each node its lines of `service.yml`, the one on its gateway among them.
+    /// Starts nodes with `settings(index)` appended to each `service.yml`. These settings also select the gateway.
     pub async fn start_with_each_settings(
         group: &ManagerGroup,
         count: usize,
@@ -35,7 +35,7 @@ impl NodePool {
         self.restart_with_binary(index, binary).await
     }
 
-    /// Starts a node anew as another program, which knows no labels.
+    /// Restarts a node with another binary. Removes `labels` from its settings, because an older binary does not support them.
     pub async fn restart_with_binary(&mut self, index: usize, binary: PathBuf) -> Result<()> {
         let file = self.nodes[index].dir.join("service.yml");
         let settings = std::fs::read_to_string(&file)?;

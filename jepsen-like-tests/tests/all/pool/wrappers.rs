@@ -1,4 +1,4 @@
-//! Scripts in the place of a program: they give it a world of its own, and become it.
+//! Wrapper scripts that set up a clock, environment or machine id and then `exec` a binary.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-/// With a wall clock that the file `clock` moves.
+/// Wraps a binary so that the file `clock` shifts its wall clock.
 pub fn with_clock(library: &str, home: &Path, binary: &Path) -> Result<PathBuf> {
     let clock = home.join("clock");
     let text = format!(
@@ -17,7 +17,7 @@ pub fn with_clock(library: &str, home: &Path, binary: &Path) -> Result<PathBuf> 
     write_script(home.join("run"), &text)
 }
 
-/// With these variables, whose values hold no single quote.
+/// Wraps a binary so that it runs with these environment variables. The values must not contain single quotes.
 pub fn with_environment(
     environment: &[(&str, &str)],
     home: &Path,
@@ -34,7 +34,7 @@ pub fn with_environment(
     write_script(home.join("with-environment"), &text)
 }
 
-/// On a machine that calls itself so: the program sees a copy of `/etc`, in which only that is different.
+/// Wraps a binary so that it sees a copy of `/etc` that differs only in having `name` as its `machine-id`.
 pub fn with_machine_id(name: &str, home: &Path, binary: &Path) -> Result<PathBuf> {
     let etc = home.join("etc");
     if !etc.exists() {

@@ -1,4 +1,4 @@
-//! Clients of every node that go on until they are dropped.
+//! Background clients that send requests to every node until they are dropped.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,20 +15,21 @@ use super::NODES;
 use crate::group::TIMEOUT;
 use crate::pool::NodePool;
 
-/// How one client behaves.
+/// The request pattern of one client.
 #[derive(Clone, Copy, Debug)]
 pub enum ClientBehaviour {
-    /// Asks for this path on one connection, with a pause of so many milliseconds. `{id}` is another number each time.
+    /// Requests this path over one connection, pausing for the given milliseconds between requests. `{id}` is replaced by a new
+    /// number each time.
     KeepAlive(&'static str, u64),
     NewConnection,
-    /// Its body takes a tenth of a second.
+    /// Sends requests whose body takes 100 ms to upload.
     SlowBody,
 }
 
 #[derive(Default)]
 struct ClientCounters {
     responses: AtomicU64,
-    /// Whatever was not a whole answer of 200.
+    /// Errors of the requests that did not get a complete 200 response.
     failures: Mutex<Vec<String>>,
 }
 
@@ -55,7 +56,7 @@ impl LoadClients {
         self.counters.failures.lock().expect("no panic").clone()
     }
 
-    /// Waits for so many more answers. How many there are in all.
+    /// Waits for `additional` more responses, and returns the total so far.
     pub async fn wait_for_responses(&self, additional: u64) -> Result<u64> {
         let responses = || self.counters.responses.load(Ordering::Relaxed);
         let target = responses() + additional;
@@ -93,7 +94,8 @@ async fn run_client(node: SocketAddr, behaviour: ClientBehaviour, counters: Arc<
     }
 }
 
-/// Nothing is sent twice: a connection that ends without `Connection: close` costs a request.
+/// Sends one request and reads its response. It never retries, so a connection that is closed without `Connection: close` causes
+/// a failure.
 async fn exchange(
     node: SocketAddr,
     behaviour: ClientBehaviour,

@@ -1,4 +1,4 @@
-//! Three nodes that serve a first version, for tests of staged rollouts.
+//! A fixture with three nodes that serve a first version, for tests of publications and staged rollouts.
 
 pub mod clients;
 
@@ -23,7 +23,7 @@ pub struct TestFleet {
     pub group: ManagerGroup,
     pub pool: NodePool,
     pub backend: SampleBackend,
-    /// A manager that lives.
+    /// The index of the manager that receives API requests. A test that kills this manager must select another.
     pub queried_manager: usize,
 }
 
@@ -60,7 +60,7 @@ impl TestFleet {
         Ok(fleet)
     }
 
-    /// `/users/{id}`, `/admin` behind a validator, `/large/{id}` and `POST /upload`.
+    /// A document with the endpoints `/users/{id}`, `/admin` (behind a JWT validator), `/large/{id}` and `POST /upload`.
     pub fn document(&self, name: &str) -> Value {
         let validator = json!({
             "alg": "HS256", "disable_jwk_security": true, "jwk_local_path": self.group.dir.path().join("keys.json"),
@@ -76,7 +76,7 @@ impl TestFleet {
         })
     }
 
-    /// Runs the command line, whose words are separated by blanks, and expects this exit code. What it printed, on either stream.
+    /// Runs the CLI with the space-separated arguments in `line` and expects this exit code. Returns the combined output.
     pub async fn run(&self, line: &str, code: i32) -> Result<String> {
         let arguments: Vec<_> = line.split(' ').collect();
         let mut command = tokio::process::Command::from(command(&self.group, &arguments)?);
@@ -112,7 +112,7 @@ impl TestFleet {
             .json()
     }
 
-    /// The latest one, in short.
+    /// Returns the summary of the fleet's latest rollout.
     pub async fn rollout(&self) -> Result<Value> {
         Ok(self.get("/v1/fleets").await?["fleets"][0]["rollout"].take())
     }
@@ -128,7 +128,7 @@ impl TestFleet {
         .await
     }
 
-    /// As the nodes themselves say it, the lowest first.
+    /// Returns the version that each node itself reports as applied, in ascending order.
     pub async fn serving_versions(&self) -> Result<Vec<u64>> {
         let mut versions = Vec::new();
         for index in 0..NODES {
@@ -139,7 +139,7 @@ impl TestFleet {
         Ok(versions)
     }
 
-    /// Kinds and messages of the alarms about rollouts.
+    /// Returns the kind and message of each rollout alarm.
     pub async fn rollout_alarms(&self) -> Result<Vec<String>> {
         let status = self.get("/v1/status").await?;
         let all = status["alarms"].as_array().context("alarms")?.iter();

@@ -1,4 +1,4 @@
-//! What the dashboard shows of requests, in a real browser.
+//! Browser checks of the dashboard's traffic charts and tables.
 
 use std::path::Path;
 
@@ -6,7 +6,8 @@ use anyhow::Result;
 
 use crate::page::DashboardPage;
 
-/// Moves the pointer along a heat strip; true when each strip got the cross-hair and nothing else of the rows was touched.
+/// Moves the pointer along a heat strip. Returns true if every strip shows the cross-hair and nothing else in the rows was
+/// mutated.
 const CROSS_HAIR_SCRIPT: &str = "const rows = document.querySelector('[data-testid=\"endpoint\"]').closest('tbody'); let others = 0;
     const touched = r => [...r.addedNodes, ...r.removedNodes, ...(r.type === 'childList' ? [] : [r.target])];
     const watch = new MutationObserver(all => all.flatMap(touched).forEach(n => { if (n.nodeType === 1 && !n.classList.contains('cross')) others++ }));
@@ -19,7 +20,7 @@ const CROSS_HAIR_SCRIPT: &str = "const rows = document.querySelector('[data-test
     watch.disconnect();
     return others === 0 && rows.querySelectorAll('.cross').length === rows.querySelectorAll('.heat').length";
 
-/// The two charts of a page have lines, and the tables have figures.
+/// The traffic page's charts have lines, and its tables have data.
 pub async fn traffic_is_displayed(page: &DashboardPage<'_>) -> Result<()> {
     page.open("/traffic", "Traffic").await?;
     page.wait_until(
@@ -42,7 +43,7 @@ pub async fn traffic_is_displayed(page: &DashboardPage<'_>) -> Result<()> {
         "const all = [...document.querySelectorAll('.top-errors strong')].map(e => e.innerText[0]); return all.includes('4') && all.includes('5')",
     )
     .await?;
-    // New figures may come meanwhile; then it is looked at again.
+    // A live update may mutate the rows meanwhile, in which case the check is retried.
     page.wait_until(
         "the cross-hair draws no row anew",
         &format!("return (async () => {{ {CROSS_HAIR_SCRIPT} }})()"),
@@ -50,7 +51,7 @@ pub async fn traffic_is_displayed(page: &DashboardPage<'_>) -> Result<()> {
     .await
 }
 
-/// A row opens the traffic of what it names, and calls to a backend have charts and heat of their own.
+/// Clicking a row filters the traffic to its endpoint or backend. Backend calls have their own charts and heat strips.
 pub async fn rows_open_their_traffic(page: &DashboardPage<'_>) -> Result<()> {
     let rows =
         |testid: &str| format!("[...document.querySelectorAll('[data-testid=\"{testid}\"]')]");
@@ -87,7 +88,7 @@ pub async fn rows_open_their_traffic(page: &DashboardPage<'_>) -> Result<()> {
     .await
 }
 
-/// What the charts draw can be read as a table, and a stretch of time can be named; the address carries it.
+/// A chart can be viewed as a table, and a custom time range can be entered and is stored in the URL.
 pub async fn charts_have_tables_and_custom_ranges(
     page: &DashboardPage<'_>,
     dir: &Path,
@@ -134,7 +135,7 @@ pub async fn charts_have_tables_and_custom_ranges(
         .await
 }
 
-/// Where names are cut, what stays of each is whole, and no two are alike; on a phone as well.
+/// Truncated backend names keep their ending fully visible and remain distinct, also at phone size.
 pub async fn truncated_backend_names_differ(
     page: &DashboardPage<'_>,
     path: &str,
@@ -152,7 +153,7 @@ pub async fn truncated_backend_names_differ(
     page.browser.emulate_screen(1440, 900, "light").await
 }
 
-/// The chart of requests shows bytes instead, in their units.
+/// The request chart can be switched to bytes, with byte units.
 pub async fn bytes_are_displayed(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
     page.open("/traffic", "Traffic").await?;
     page.wait_until_loaded().await?;
@@ -168,7 +169,7 @@ pub async fn bytes_are_displayed(page: &DashboardPage<'_>, dir: &Path) -> Result
         .await
 }
 
-/// The managers of a test have no yesterday: its question is answered with the minutes that have just been.
+/// A test group has no data for yesterday, so this script redirects the query for yesterday to the last few minutes.
 const FAKE_YESTERDAY_SCRIPT: &str = "const real = window.fetch; window.fetch = (path, init) => {
         const url = new URL(path.url ?? path, location.href); const from = url.searchParams.get('from');
         if (url.pathname !== '/v1/statistics' || !from) return real(path, init);
@@ -177,7 +178,7 @@ const FAKE_YESTERDAY_SCRIPT: &str = "const real = window.fetch; window.fetch = (
         return real(path.url ? new Request(url.href, path) : url.href, init);
     }";
 
-/// Beside the rate stands how it compares, as soon as there is something to compare it with.
+/// The change since yesterday appears next to the request rate, once there is data to compare with.
 pub async fn the_rate_is_compared_with_yesterday(page: &DashboardPage<'_>) -> Result<()> {
     let beside = "const text = document.querySelector('[aria-labelledby=\"requests-title\"] .beside').innerText;";
     page.open("/", "Overview").await?;
@@ -197,7 +198,7 @@ pub async fn the_rate_is_compared_with_yesterday(page: &DashboardPage<'_>) -> Re
     page.browser.remove_init_script(key).await
 }
 
-/// Nodes that have run for minutes fill the line of ten minutes, and the end of the line of an hour.
+/// For nodes that have run for a few minutes, the sparkline fills the ten-minute range but only the end of the one-hour range.
 pub async fn sparklines_follow_the_range(page: &DashboardPage<'_>) -> Result<()> {
     page.open("/nodes", "Nodes").await?;
     for (range, start_condition) in [("1 h", "x > 40"), ("10 min", "x < 20")] {

@@ -1,5 +1,5 @@
-//! What a proxy costs that does nothing else, with the same crates as the embedded gateway: no routes, no statistics, no limits, and
-//! answers are not read as JSON. Each connection has a task, as hyper's own client has it.
+//! A minimal proxy as a baseline, built from the same crates as the embedded gateway. It has no routing, statistics or limits,
+//! and does not parse responses as JSON. Each connection has its own task, as in hyper's own client.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -40,10 +40,10 @@ fn client() -> UpstreamClient {
     Client::builder(TokioExecutor::new()).build(connector)
 }
 
-/// Serves until it is killed.
+/// Serves until the process is killed.
 ///
 /// # Errors
-/// The port is taken.
+/// The port is in use.
 pub async fn serve(arguments: &BareProxyArguments) -> Result<()> {
     let listener = TcpListener::bind(arguments.listen).await?;
     let (client, backend) = (client(), arguments.backend);
@@ -106,7 +106,7 @@ async fn forward(
     }
 }
 
-/// One request of the benchmark itself.
+/// Sends a single GET, which the harness uses to check that a server is ready.
 pub async fn get(url: &str, token: &str) -> Result<(u16, Bytes)> {
     let request = Request::get(url)
         .header("authorization", format!("Bearer {token}"))
@@ -121,7 +121,7 @@ pub async fn get(url: &str, token: &str) -> Result<(u16, Bytes)> {
         .context("no answer within 5 s")?
 }
 
-/// A token signed with an encoded key.
+/// Returns a JWT signed with HS256 using the base64url-encoded `key`.
 pub fn sign_token(key: &str) -> Result<String> {
     let encoded = |text: &str| URL_SAFE_NO_PAD.encode(text);
     let head = encoded(r#"{"alg":"HS256","kid":"bench","typ":"JWT"}"#);

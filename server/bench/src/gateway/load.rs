@@ -1,4 +1,4 @@
-//! What wrk measures.
+//! Generates load with wrk and parses its results.
 
 use std::fmt;
 use std::process::Stdio;
@@ -11,18 +11,18 @@ use tokio::process::Command;
 use super::GatewayArguments;
 use super::servers::{NginxBackend, library_path};
 
-/// Of one server and row.
+/// The measurements of one server in one benchmark case.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LoadMetrics {
     pub per_s: f64,
     pub p50_ms: f64,
     pub p99_ms: f64,
-    /// Answers other than 2xx, and connections that broke.
+    /// The number of non-2xx responses and connection errors.
     pub errors: u64,
-    /// Processor time of the server over the whole time.
+    /// The server's CPU time over the whole measurement.
     #[serde(default)]
     pub cpu_s: f64,
-    /// For the front door, without its KrakenD.
+    /// The CPU time per request. For the front proxy, this excludes its KrakenD process.
     #[serde(default)]
     pub cpu_us_per_request: f64,
     #[serde(default)]
@@ -51,7 +51,7 @@ impl fmt::Display for LoadMetrics {
     }
 }
 
-/// wrk's own report is for people: this one is for us.
+/// A Lua script that makes wrk print its results as JSON, because its own report is not machine-readable.
 const REPORT_SCRIPT: &str = r#"
 done = function(summary, latency)
   local e = summary.errors
@@ -61,7 +61,7 @@ done = function(summary, latency)
 end
 "#;
 
-/// Asks as fast as answers come.
+/// Runs wrk, which sends each request as soon as the previous response arrives.
 pub async fn measure(
     arguments: &GatewayArguments,
     backend: &NginxBackend,
@@ -101,7 +101,7 @@ pub async fn measure(
     Ok(metrics)
 }
 
-/// Until it answers as it should.
+/// Waits until `url` responds with 200 and a JSON object.
 pub async fn wait_until_serving(url: &str, token: &str) -> Result<()> {
     let deadline = Instant::now() + Duration::from_secs(20);
     let mut last_error = String::from("no answer");
@@ -118,7 +118,7 @@ pub async fn wait_until_serving(url: &str, token: &str) -> Result<()> {
     bail!("{url} is not served: {last_error}")
 }
 
-/// Until it accepts connections. wrk then checks the statuses.
+/// Waits until the address accepts connections. wrk checks the response statuses later.
 pub async fn wait_for_port(address: std::net::SocketAddr) -> Result<()> {
     let connecting = async {
         while tokio::net::TcpStream::connect(address).await.is_err() {

@@ -1,7 +1,7 @@
-//! The embedded gateway beside KrakenD, HAProxy and a proxy that does nothing else, in one run before the same backend.
+//! Compares the embedded gateway with KrakenD, HAProxy and a minimal proxy, in one run and with the same backend.
 //!
-//! One server answers at a time, and they take turns, so that a slow minute of the machine meets all of them. nginx is the backend,
-//! wrk the client, with 64 kept connections.
+//! Only one server runs at a time, and they alternate, so that a temporary slowdown of the machine affects them all. nginx is the
+//! backend, and wrk is the client, with 64 keep-alive connections.
 
 mod bare_proxy;
 mod load;
@@ -64,10 +64,10 @@ pub struct GatewayArguments {
     pub dir: PathBuf,
 }
 
-/// No-op, with clients that come over TLS.
+/// The report row that measures the no-op endpoint with TLS clients.
 const TLS_ROW: &str = "tls";
 
-/// What is asked, by name and path.
+/// The benchmark cases, as report row name and request path.
 const ROWS: [(&str, &str); 7] = [
     ("no-op", "/no-op"),
     (TLS_ROW, "/no-op"),
@@ -78,10 +78,10 @@ const ROWS: [(&str, &str); 7] = [
     ("token", "/token"),
 ];
 
-/// Measures, and prints what came out.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
-/// A program is missing, or a server does not answer as it should.
+/// A binary is missing, or a server does not respond as expected.
 pub async fn run(arguments: &GatewayArguments) -> Result<()> {
     std::fs::create_dir_all(&arguments.dir)
         .with_context(|| format!("make {}", arguments.dir.display()))?;
@@ -122,7 +122,7 @@ pub async fn run(arguments: &GatewayArguments) -> Result<()> {
     Ok(())
 }
 
-/// One server, started for it and ended afterwards.
+/// Starts one server, measures it, and stops it.
 async fn measure_server(
     server: &ServerUnderTest,
     arguments: &GatewayArguments,
@@ -140,7 +140,7 @@ async fn measure_server(
     } else {
         load::wait_until_serving(&url, backend.token()).await?;
     }
-    // Connections, caches and statistics exist before it counts.
+    // Warm up connections, caches and statistics before measuring.
     measure(arguments, backend, &url, 1).await?;
     let cpu_before = members.cpu_s()?;
     let mut metrics = measure(arguments, backend, &url, seconds).await?;
@@ -148,7 +148,7 @@ async fn measure_server(
     metrics.cpu_s = members.cpu_s()?.iter().sum::<f64>() - cpu_before.iter().sum::<f64>();
     metrics.cpu_us_per_request = metrics.cpu_s * 1e6 / (metrics.per_s * f64::from(seconds));
     metrics.memory_mb = members.memory_mb()?.iter().sum();
-    // The front door ends its KrakenD.
+    // Use SIGTERM, so that the front proxy also stops its KrakenD.
     members.terminate(0).await?;
     Ok(metrics)
 }

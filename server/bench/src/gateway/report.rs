@@ -1,4 +1,4 @@
-//! Medians, and ratios to KrakenD's.
+//! Reports each server's median results, and its throughput relative to KrakenD.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::load::LoadMetrics;
 use super::servers::SERVERS;
 
-/// One kind of request.
+/// The results of all servers for one kind of request.
 #[derive(Clone, Debug, Serialize)]
 pub struct GatewayReportRow {
     pub name: &'static str,
@@ -19,7 +19,7 @@ pub struct GatewayReportRow {
     rounds: Vec<(&'static str, LoadMetrics)>,
 }
 
-/// The whole run.
+/// The results of the whole gateway benchmark.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct GatewayReport {
     pub rows: Vec<GatewayReportRow>,
@@ -38,7 +38,7 @@ impl GatewayReportRow {
         self.rounds.push((server, metrics));
     }
 
-    /// Each figure's median by itself.
+    /// Computes the median of each metric separately over the rounds.
     pub fn medians(mut self) -> Self {
         for server in &SERVERS {
             let median_of = |metric: fn(&LoadMetrics) -> f64| {

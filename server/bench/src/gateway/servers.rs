@@ -1,4 +1,4 @@
-//! Who is measured, and how each is set up for the same work.
+//! The servers under test, each configured to do the same work.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::{GatewayArguments, TLS_ROW};
 use crate::process::{MemberProcesses, ProcessSpec, free_ports, loopback};
 
-/// What the backend answers: a page of records as an API has them.
+/// The backend's response body: a page of records, as from a typical API.
 fn backend_body() -> String {
     let records: Vec<_> = (0..10)
         .map(|id| json!({"id": id, "name": format!("Record {id}"), "tags": ["one", "two"], "price": 10.5, "stock": {"here": 3, "there": 12}}))
@@ -17,7 +17,7 @@ fn backend_body() -> String {
     json!({"page": 1, "records": records, "total": 10}).to_string()
 }
 
-/// A key for both gateways, and a token that it signed (HS256), without an end.
+/// The HS256 key that both gateways use to validate the benchmark's token, which in practice never expires.
 const SIGNING_KEY: &str = "bm90LWEtc2VjcmV0LW9ubHktYS1iZW5jaG1hcmstMDE";
 
 pub struct NginxBackend {
@@ -67,13 +67,13 @@ impl NginxBackend {
     }
 }
 
-/// A gateway or a proxy.
+/// A gateway or proxy that is measured.
 pub struct ServerUnderTest {
     pub name: &'static str,
-    /// Rows that it can answer; all where there are none.
+    /// The benchmark cases that the server supports. Empty means all.
     rows: &'static [&'static str],
     program: fn(&GatewayArguments) -> Option<&Path>,
-    /// Writes its configuration, and says with which arguments it reads it.
+    /// Writes the server's configuration, and returns the command-line arguments that load it.
     configure: fn(&ServerSetup<'_>) -> Result<Vec<String>>,
 }
 
@@ -86,7 +86,7 @@ pub struct ServerSetup<'s> {
 
 const PLAIN_PROXY_ROWS: &[&str] = &["no-op", TLS_ROW, "json"];
 
-/// In the order of their turns.
+/// All servers, in the order in which they are measured.
 pub static SERVERS: [ServerUnderTest; 7] = [
     ServerUnderTest {
         name: "ours",
@@ -141,7 +141,7 @@ pub static SERVERS: [ServerUnderTest; 7] = [
     },
 ];
 
-/// The metrics that a node turns on in its KrakenD, to tell their cost from the front door's.
+/// The metrics that a node enables in its KrakenD. Measuring them alone separates their cost from the front proxy's.
 fn backend_metrics() -> Result<Value> {
     let port = *free_ports(1)?.first().context("a port")?;
     let off = json!({"disable_metrics": true, "disable_traces": true, "disable_propagation": true});
@@ -186,12 +186,12 @@ impl ServerUnderTest {
 }
 
 impl ServerSetup<'_> {
-    /// The same file for KrakenD and for the embedded gateway.
+    /// Writes the configuration that KrakenD and the embedded gateway share, and returns the command-line arguments.
     fn write_krakend_config(&self, arguments: &[&str]) -> Result<Vec<String>> {
         self.write_krakend_config_with(arguments, json!({}))
     }
 
-    /// With more namespaces of the service.
+    /// Like `write_krakend_config`, with additional service-level `extra_config` namespaces.
     fn write_krakend_config_with(
         &self,
         arguments: &[&str],
@@ -233,7 +233,7 @@ impl ServerSetup<'_> {
         Ok(all)
     }
 
-    /// A file with a certificate and its key, in the row for TLS.
+    /// Writes a PEM file with a certificate and its key. Returns `None` except in the TLS case.
     fn certificate(&self) -> Result<Option<PathBuf>> {
         if self.row != TLS_ROW {
             return Ok(None);
@@ -262,7 +262,7 @@ impl ServerSetup<'_> {
     }
 }
 
-/// Programs of unpacked packages find their libraries beside them.
+/// Returns the `LD_LIBRARY_PATH` assignment with which a binary from an unpacked package finds its libraries.
 pub fn library_path(program: &Path) -> String {
     let usr = program.parent().and_then(Path::parent);
     let library_path = usr.unwrap_or(program).join("lib/x86_64-linux-gnu");
@@ -273,7 +273,7 @@ fn process_spec(name: &str, program: &Path, arguments: Vec<String>, log: PathBuf
     let env_arguments = [library_path(program), program.display().to_string()];
     ProcessSpec {
         name: name.to_owned(),
-        // It becomes the program: figures are of that one.
+        // `env` replaces itself with the server, so the CPU and memory measurements are the server's.
         program: "/usr/bin/env".into(),
         arguments: env_arguments.into_iter().chain(arguments).collect(),
         log,

@@ -1,4 +1,4 @@
-//! Real UDP on loopback: a pool of ours in this process, one of memberlist in its own.
+//! Measures gossip over real UDP on loopback. Our pool runs in this process, and memberlist's in a separate one.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -11,14 +11,14 @@ use tokio::net::UdpSocket;
 use tokio::process::Command;
 use uuid::Uuid;
 
-/// What a real pool did.
+/// The measurements of a pool on real sockets.
 #[derive(Clone, Copy, Debug)]
 pub struct PoolMeasurements {
-    /// Until the first knew, for the slowest death.
+    /// The longest time until the first member detected a failure.
     pub first_s: f64,
-    /// Until all knew, for the slowest death.
+    /// The longest time until all members knew of a failure.
     pub all_s: f64,
-    /// Payload that one member sent in quiet times.
+    /// The payload bytes per second that one member sent while the pool was idle.
     pub bytes_per_member_s: f64,
 }
 
@@ -46,8 +46,10 @@ async fn start_member(index: usize) -> Result<(GossipHandle, SocketAddr)> {
     Ok((gossip, addr))
 }
 
+/// Measures a pool of our gossip members.
+///
 /// # Errors
-/// The pool does not form, or a death is not known to all in time.
+/// The pool does not form, or not all members learn of a failure in time.
 pub async fn measure_ours(members: usize, deaths: usize) -> Result<PoolMeasurements> {
     let mut pool = Vec::new();
     for index in 0..members {
@@ -119,8 +121,10 @@ struct MemberlistReport {
     bytes_per_member_s: f64,
 }
 
+/// Measures a pool of memberlist members.
+///
 /// # Errors
-/// The program does not run, or says something else than its report.
+/// The binary fails to run, or its output is not a valid report.
 pub async fn measure_memberlist(
     program: &Path,
     members: usize,

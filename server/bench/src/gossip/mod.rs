@@ -1,4 +1,5 @@
-//! `gossip`: the protocol itself in virtual time, then real UDP on loopback beside hashicorp's memberlist.
+//! The `gossip` benchmark. It simulates the protocol in virtual time, and then compares it with HashiCorp's memberlist over real
+//! UDP on loopback.
 
 mod loopback;
 mod simulate;
@@ -33,18 +34,18 @@ pub struct GossipArguments {
     pub memberlist: PathBuf,
 }
 
-/// Pool sizes and losses that are simulated.
+/// The simulated pool sizes. Each is combined with every packet loss rate.
 const SIMULATED_POOL_SIZES: [usize; 4] = [10, 100, 1_000, 5_000];
 const LOSS_RATES: [f64; 4] = [0.0, 0.05, 0.2, 0.3];
-/// Further pools, of the sizes that are usual, at the loss at which an hour must go by without a false down.
+/// Additional pools of typical sizes, at the loss rate at which no live member may be declared down within an hour.
 const TYPICAL_POOLS: [(usize, f64); 2] = [(12, 0.2), (30, 0.2)];
-/// Pools on real sockets.
+/// The pool sizes that are measured on real sockets.
 const REAL_POOL_SIZES: [usize; 2] = [30, 100];
 
-/// Runs everything and prints what came of it.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
-/// A pool does not form, or memberlist does not run.
+/// A pool does not form, or memberlist fails to run.
 pub async fn run(arguments: &GossipArguments) -> Result<()> {
     let sizes = match (arguments.real_only, arguments.quick) {
         (true, _) => 0,
@@ -105,7 +106,7 @@ pub async fn run(arguments: &GossipArguments) -> Result<()> {
     Ok(())
 }
 
-/// To milliseconds.
+/// Rounds seconds to millisecond precision.
 fn round_to_ms(seconds: f64) -> f64 {
     (seconds * 1_000.0).round() / 1_000.0
 }

@@ -1,4 +1,4 @@
-//! One pool in virtual time: first quiet, for traffic and false downs, then with deaths.
+//! Simulates one pool in virtual time. An idle period measures traffic and false positives, and then members are killed.
 
 use krakend_gossip::GossipConfig;
 use serde_json::{Value, json};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::round_to_ms;
 use super::simulated_pool::SimulatedPool;
 
-/// How much of a pool is simulated.
+/// The length of a simulation's idle period, and the number of members to kill.
 #[derive(Clone, Copy, Debug)]
 pub struct SimulationPlan {
     pub quiet_ms: u64,
@@ -14,7 +14,7 @@ pub struct SimulationPlan {
 }
 
 impl SimulationPlan {
-    /// Of a pool that nobody leaves for an hour.
+    /// A plan in which no member fails for the first hour.
     pub fn hour() -> Self {
         Self {
             quiet_ms: 3_600_000,
@@ -22,7 +22,7 @@ impl SimulationPlan {
         }
     }
 
-    /// Virtual time that a size affords.
+    /// A plan whose length is affordable for this pool size.
     pub fn for_pool_size(members: usize, quick: bool) -> Self {
         let (quiet_ms, deaths) = match members {
             0..=10 => (3_600_000, 40),
@@ -41,7 +41,7 @@ impl SimulationPlan {
     }
 }
 
-/// What came of it.
+/// The results for one pool size and loss rate.
 #[derive(Debug)]
 pub struct SimulationResult {
     members: usize,
@@ -49,18 +49,18 @@ pub struct SimulationResult {
     first_p50_s: f64,
     all_p50_s: f64,
     all_max_s: f64,
-    /// Times that a member was said to be down while it lived, in `member_hours`.
+    /// How many times a live member was declared down during `member_hours`.
     false_downs: usize,
-    /// What all members lived together, while others died as well.
+    /// The total uptime of all members, including the phase in which members were killed.
     member_hours: f64,
     bytes_per_member_s: f64,
     packets_per_member_s: f64,
     probes_failed_per_member_s: f64,
 }
 
-/// Nobody has said that a member is down before this time is over: then it is given up.
+/// How long the simulation waits for all members to detect a failure.
 const DETECTION_TIMEOUT_MS: u64 = 120_000;
-/// Until what a start has stirred up is still.
+/// The time allowed for the gossip caused by a start to die down.
 const SETTLE_MS: u64 = 5_000;
 
 pub fn run(members: usize, loss: f64, seed: u64, plan: &SimulationPlan) -> SimulationResult {
@@ -105,18 +105,18 @@ pub fn run(members: usize, loss: f64, seed: u64, plan: &SimulationPlan) -> Simul
     }
 }
 
-/// One death, from its moment on.
+/// The detection times of one failure, measured from the kill.
 struct FailureDetection {
-    /// Until the first knew.
+    /// The time until the first member detected the failure.
     first_ms: u64,
-    /// Until all knew, or it was given up; then the member came back.
+    /// The time until all members knew of the failure, or the timeout. The killed member was then restarted.
     all_ms: u64,
-    /// How often it was rightly said to be down.
+    /// How many times the killed member was correctly declared down.
     true_downs: usize,
 }
 
 fn simulate_failure(pool: &mut SimulatedPool) -> FailureDetection {
-    // Members probe in step: at any moment of a round.
+    // Members probe in lockstep, so kill at a random offset within the probe period.
     let offset_ms = pool.random_ms(GossipConfig::lan().probe_period_ms);
     pool.run(offset_ms);
     let dead = pool.random_member();
@@ -146,7 +146,7 @@ fn simulate_failure(pool: &mut SimulatedPool) -> FailureDetection {
     }
 }
 
-/// Of values in order.
+/// Returns the median of sorted values.
 fn median(values: &[f64]) -> f64 {
     values.get(values.len() / 2).copied().unwrap_or(0.0)
 }

@@ -1,4 +1,4 @@
-//! Engines on a simulated network: delay, loss and deaths, all from one seed.
+//! Runs gossip engines on a simulated network. Delays, packet loss and failures all derive from one seed.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -11,13 +11,13 @@ use krakend_gossip::{
 use rand010::rngs::StdRng;
 use rand010::{RngExt, SeedableRng};
 
-/// A virtual millisecond apart from the next one is all that order needs.
+/// A min-heap entry: the virtual time in milliseconds, a sequence number that breaks ties, and a member index or packet slot.
 type ScheduledEvent = Reverse<(u64, u64, usize)>;
 
 pub struct SimulatedPool {
     pub now: u64,
     pub engines: Vec<Option<GossipEngine>>,
-    /// Who declared whom down and when: (time, observer, member).
+    /// Every time that a member was declared down, as (time, observer, member).
     pub downs: Vec<(u64, usize, usize)>,
     pub packets: u64,
     pub bytes: u64,
@@ -57,7 +57,7 @@ fn identity(index: usize, bump: u64) -> MemberIdentity {
 }
 
 impl SimulatedPool {
-    /// A pool in which everybody knows everybody.
+    /// Creates a pool in which all members already know each other.
     pub fn new(members: usize, loss: f64, seed: u64) -> Self {
         let mut pool = Self {
             now: 0,
@@ -105,7 +105,7 @@ impl SimulatedPool {
         self.rng.random_range(0..self.engines.len())
     }
 
-    /// A time below this limit.
+    /// Returns a random duration below `limit_ms`.
     pub fn random_ms(&mut self, limit_ms: u64) -> u64 {
         self.rng.random_range(0..limit_ms)
     }
@@ -132,7 +132,7 @@ impl SimulatedPool {
         while self.step(until) {}
     }
 
-    /// One event; false when the next one is later.
+    /// Processes the next event. Returns false if none is due by `until`.
     pub fn step(&mut self, until: u64) -> bool {
         let poll = self.polls.peek().map_or(u64::MAX, |Reverse((at, ..))| *at);
         let packet = self

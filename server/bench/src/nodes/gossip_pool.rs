@@ -1,4 +1,4 @@
-//! The gossip of simulated nodes: the engine and driver of `krakend-node`, one socket on loopback for each.
+//! Gossip for simulated nodes. Each runs the engine and driver of `krakend-node` on its own loopback socket.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,21 +16,21 @@ use tokio::sync::broadcast::{Receiver, error::RecvError};
 use uuid::Uuid;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Managers are members, too.
+/// The number of managers, which are also members of the gossip pool.
 const MANAGERS: usize = 3;
 
-/// What gossip did.
+/// The measurements of the gossip pool.
 #[derive(Debug, Serialize)]
 pub struct GossipPoolReport {
-    /// From the moment at which all begin to join until each knows all others and the managers.
+    /// The time from when all nodes start joining until each knows all other nodes and the managers.
     pub all_known_s: f64,
-    /// Payload that a node sends, with all nodes at rest.
+    /// The payload bytes per second that a node sends while all nodes are idle.
     pub bytes_per_node_s: f64,
-    /// How often a node held another one for dead, from then on; none has died.
+    /// How many times a node declared another down during the idle period, in which none had failed.
     pub false_downs: u64,
 }
 
-/// All that is shared among the simulated nodes.
+/// The gossip state that the simulated nodes share.
 #[derive(Clone)]
 pub struct SharedGossipPool {
     managers: Arc<[SocketAddr]>,
@@ -38,7 +38,7 @@ pub struct SharedGossipPool {
     downs: Arc<AtomicU64>,
 }
 
-/// A measurement that has begun.
+/// A measurement in progress, with the counter values at its start.
 pub struct GossipMeasurement {
     pool: SharedGossipPool,
     started: Instant,
@@ -47,7 +47,7 @@ pub struct GossipMeasurement {
     all_known_s: f64,
 }
 
-/// One node's place in the pool.
+/// One node's membership in the gossip pool.
 pub struct GossipMembership {
     pool: SharedGossipPool,
     id: Uuid,
@@ -68,7 +68,7 @@ impl SharedGossipPool {
         members.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// How long it took since `began`.
+    /// Waits until every node knows all other members. Returns the seconds since `started`.
     pub async fn wait_for_convergence(
         &self,
         nodes: usize,
@@ -123,7 +123,7 @@ impl GossipMeasurement {
     }
 }
 
-/// The node falls silent, as in a crash.
+/// Stops the node's gossip without announcing a leave, as in a crash.
 impl Drop for GossipMembership {
     fn drop(&mut self) {
         let members = self.pool.members.lock();
@@ -141,13 +141,13 @@ impl GossipMembership {
         }
     }
 
-    /// For `Hello`; empty before it is a member.
+    /// Returns the gossip address for `Hello`, or an empty string before the node has joined.
     pub fn address(&self) -> String {
         let gossip = self.gossip.as_ref();
         gossip.map_or_else(String::new, |it| it.identity().addr.to_string())
     }
 
-    /// Joins the pool, unless it has.
+    /// Joins the pool, unless the node has already joined.
     pub async fn join(&mut self, ring: &wire::KeyRing) -> Result<()> {
         if self.gossip.is_some() {
             return Ok(());

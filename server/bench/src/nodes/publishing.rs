@@ -1,4 +1,4 @@
-//! How long a version takes to reach all nodes at once.
+//! Measures how long a version takes to reach all nodes when it is rolled out to all at once.
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use crate::managers::ManagerGroup;
 const PUBLICATIONS: usize = 30;
 const ENDPOINTS: usize = 1_000;
 
-/// From a publication to the last node's acknowledgement, by the leader's clock.
+/// The times from a publication to the last node's acknowledgement, on the leader's clock.
 #[derive(Debug, Serialize)]
 pub struct PublishingReport {
     pub publications: usize,

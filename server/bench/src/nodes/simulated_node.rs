@@ -1,4 +1,4 @@
-//! One simulated node: its identity, its sessions, and what it counts.
+//! A simulated node, with its identity, sessions and generated statistics.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,10 +24,10 @@ use super::gossip_pool::GossipMembership;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 const SAMPLE_PERIOD_MS: u64 = 10_000;
-/// Kept samples that go out together, as `krakend-node` sends them: up to 32 KiB, and one is some 4 KB.
+/// The number of backlog samples per batch. `krakend-node` sends batches of up to 32 KiB, and a sample is about 4 KB.
 const BACKLOG_BATCH_SIZE: u64 = 8;
 
-/// What a node has after it enrolled.
+/// The identity and credentials that a node has after enrolment.
 pub struct NodeIdentity {
     pub tls_config: Arc<rustls::ClientConfig>,
     store_id: [u8; 16],
@@ -41,15 +41,15 @@ pub struct SimulatedNode {
     pub number: usize,
     pub identity: Arc<NodeIdentity>,
     pub managers: Arc<[SocketAddr]>,
-    /// Whom it asks first.
+    /// The index of the manager that the node connects to first.
     pub leader: usize,
-    /// Minutes of statistics that it has kept, and tells first.
+    /// The minutes of buffered statistics that the node uploads before any new samples.
     pub backlog_minutes: u64,
-    /// The same of all nodes together.
+    /// The minutes of buffered statistics that all nodes together have yet to upload.
     pub total_backlog: Arc<AtomicU64>,
 }
 
-/// What a node counts within a session.
+/// Generates a node's statistics samples within one session.
 struct SampleGenerator {
     stream: [u8; 16],
     seq: u64,
@@ -99,7 +99,7 @@ pub fn hello(number: usize, identity: &NodeIdentity, gossip_address: &str) -> Ou
 }
 
 impl SimulatedNode {
-    /// Its life: finds the leader, stays with it, comes back when it is lost.
+    /// Finds the leader, holds a session with it, and reconnects whenever the session ends.
     pub async fn run(mut self, mut membership: Option<GossipMembership>) {
         let mut manager = self.leader;
         loop {
@@ -118,7 +118,7 @@ impl SimulatedNode {
         mut connection: ManagerConnection,
         mut membership: Option<&mut GossipMembership>,
     ) -> Result<()> {
-        // Heartbeats wait behind what was kept.
+        // The channel is large, because heartbeats queue behind the statistics backlog.
         let (sender, outgoing) = mpsc::channel(1_000);
         let send = |message| {
             let message = NodeMessage {
@@ -185,7 +185,7 @@ impl SimulatedNode {
     }
 }
 
-/// Downloads the version, and acknowledges it as a gateway that takes no time would.
+/// Downloads the version and returns its acknowledgement, as if the gateway had applied it instantly.
 async fn download_and_acknowledge(
     connection: &mut ManagerConnection,
     order: wire::Desired,
@@ -214,14 +214,14 @@ impl SampleGenerator {
         Self { stream, seq: 0 }
     }
 
-    /// The last ten seconds; never across a minute's edge, as a node cuts them.
+    /// Returns a batch for the last ten seconds. As on a real node, a sample never crosses a minute boundary.
     fn latest_batch(&mut self) -> OutboundMessage {
         let end_ms = now_ms() / SAMPLE_PERIOD_MS * SAMPLE_PERIOD_MS;
         let sample = self.sample(end_ms - SAMPLE_PERIOD_MS, SAMPLE_PERIOD_MS);
         self.batch(vec![sample])
     }
 
-    /// The first of so many minutes until now.
+    /// Returns the oldest batch of a backlog that covers the last `minutes` minutes.
     fn backlog_batch(&mut self, minutes: u64) -> OutboundMessage {
         let begin_ms = (now_ms() / MINUTE_MS - minutes) * MINUTE_MS;
         let samples = (0..minutes.min(BACKLOG_BATCH_SIZE))
@@ -237,12 +237,12 @@ impl SampleGenerator {
         })
     }
 
-    /// What a gateway with five endpoints counts.
+    /// Generates an encoded sample for a gateway with five endpoints.
     fn sample(&mut self, start_ms: u64, length_ms: u64) -> Bytes {
         self.seq += 1;
         let endpoints = (0..5).map(|endpoint| {
             let mut latency = LatencySketch::default();
-            // Between 1 and 50 ms, most of them short.
+            // Latencies are between 1 and 50 ms, and mostly short.
             (1..50).for_each(|_| latency.add(50_f64.powf(rand::rng().random())));
             EndpointSample {
                 endpoint: format!("/endpoint/{endpoint}"),

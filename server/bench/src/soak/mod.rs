@@ -68,6 +68,8 @@ impl ResourceUsage {
     }
 }
 
+/// Runs the soak test and prints the gateway's resource usage.
+///
 /// # Errors
 /// The gateway does not start, or does not pass.
 pub async fn run(arguments: &SoakArguments) -> Result<()> {

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 /// A peer that stalls outlasts the gateway's timeouts, so that the gateway has to give up.
 const STALL: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(300);
-/// The example of RFC 6455.
+/// WebSocket handshake headers with the example key from RFC 6455.
 const UPGRADE: &str = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n";
 const SWITCHING: &str = "HTTP/1.1 101 -\r\nUpgrade: websocket\r\nSec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n";
 

@@ -10,7 +10,8 @@ use crate::e2e::shell::{retry, sh};
 
 pub const DEPLOYMENT: &str = "deployment/krakend-gateway-default";
 
-/// A configuration whose responses name it. `/orders` always works; `/stock` fails in a bad one.
+/// A configuration that can be identified by a marker in its responses. `/orders` always works; `/stock` fails in a bad
+/// configuration.
 pub struct GatewayConfig<'a> {
     marker: &'a str,
     stock_path: &'a str,
@@ -39,7 +40,7 @@ impl<'a> GatewayConfig<'a> {
         json!({"version": 3, "endpoints": [endpoint("/orders", "/orders.json"), endpoint("/stock", self.stock_path)]})
     }
 
-    /// Writes it to `krakend.json`.
+    /// Writes the configuration to `krakend.json`.
     pub fn write(&self) -> Result<()> {
         Ok(std::fs::write("krakend.json", self.to_json().to_string())?)
     }

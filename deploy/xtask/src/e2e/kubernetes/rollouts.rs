@@ -1,4 +1,5 @@
-//! `helm upgrade` and `helm rollback` as staged rollouts. Each pod is asked directly which configuration it serves.
+//! Tests `helm upgrade` and `helm rollback` as staged rollouts. Each pod is queried directly for the configuration that it
+//! serves.
 
 use std::collections::BTreeSet;
 use std::thread;
@@ -13,7 +14,7 @@ use crate::e2e::load::LoadGenerator;
 use crate::e2e::shell::{ensure_documented, retry, sh};
 
 const UPGRADE: &str = "helm upgrade krakend deploy/helm/krakend-cluster --reuse-values --set-file fleets.default.config=krakend.json";
-/// Shorter than the chart's default, which the good upgrade runs with.
+/// A verification window shorter than the chart's default, which `good_upgrade` uses.
 const VERIFY_WINDOW: Duration = Duration::from_secs(20);
 
 pub fn good_upgrade() -> Result<()> {
@@ -26,7 +27,7 @@ pub fn good_upgrade() -> Result<()> {
 }
 
 pub fn bad_upgrade() -> Result<()> {
-    // The canary fails these requests, which is how the rollout finds out.
+    // The canary fails these requests, which is how the rollout detects the bad version.
     let _failing = LoadGenerator::start(release::gateway_address()?, "/stock");
     let pods = release::gateway_pods()?;
     GatewayConfig::bad("v3").write()?;
@@ -50,7 +51,7 @@ pub fn bad_upgrade() -> Result<()> {
     ensure_all_serve("v2")
 }
 
-/// Revision 2 has the licence and the first configuration.
+/// Rolls back to Helm revision 2, which has the licence and the first configuration.
 pub fn rollback() -> Result<()> {
     let pods = release::gateway_pods()?;
     sh("helm rollback krakend 2")?;

@@ -1,4 +1,4 @@
-//! Reads that wait, each with something that the check must find.
+//! Tests that the blocking read check detects each kind of violation.
 
 use super::super::{check_blocking_reads, check_linearizable};
 use super::SearchBudget;
@@ -8,7 +8,7 @@ use crate::robustness::history::{
 
 const WAIT_MS: u64 = 5_000;
 
-/// On the first manager, in milliseconds; what it `saw` is a number of a version and an index.
+/// A read on the first manager that returned version `number` at log index `index`. Times are in milliseconds.
 fn read(action: ClientAction, times: (u64, u64), (number, index): (u64, u64)) -> ClientOperation {
     let version = ObservedVersion {
         number,
@@ -51,7 +51,7 @@ fn blocking_read(after: u64, stale: bool) -> ClientAction {
     }
 }
 
-/// Version `number` at index 10 times that.
+/// A publication of version `number` at log index `10 * number`.
 fn publish(number: u64, times: (u64, u64)) -> ClientOperation {
     let action = ClientAction::Publish {
         key: 0,

@@ -1,5 +1,5 @@
-//! Histories from a generator that runs a real register, and the same with one thing made wrong. Small ones are also
-//! decided by trying every order.
+//! Property tests on histories generated from a correct register, with and without an injected violation. Short histories are
+//! also checked by brute force.
 
 use proptest::prelude::*;
 use rand::rngs::StdRng;
@@ -9,11 +9,11 @@ use super::super::linearizability::SequentialModel;
 use super::super::register::RegisterState;
 use super::*;
 
-/// Runs clients against one register; each operation takes effect at one moment between its two times. Some answers are
-/// lost, and what was lost may take effect much later or never.
+/// Simulates clients of one register. Each operation takes effect at an instant between its invocation and completion. Some
+/// responses are lost, and those operations may take effect much later or never.
 fn run_register(seed: u64, operations: usize, clients: usize) -> Vec<TimedCall<RegisterCall>> {
     let mut rng = StdRng::seed_from_u64(seed);
-    // (moment of effect, from, to or none, number of the operation)
+    // (time of effect, invocation time, completion time unless the response was lost)
     let mut effects: Vec<(u64, u64, Option<u64>)> = Vec::new();
     let mut idle_from = vec![0_u64; clients];
     for _ in 0..operations {
@@ -69,7 +69,7 @@ fn run_register(seed: u64, operations: usize, clients: usize) -> Vec<TimedCall<R
     history
 }
 
-/// Tries every order: the definition itself, for short histories.
+/// Decides linearizability by trying every order. Only feasible for short histories.
 fn brute_force(
     history: &[TimedCall<RegisterCall>],
     done: &mut Vec<bool>,
@@ -104,7 +104,8 @@ fn brute_force(
     false
 }
 
-/// Makes a read show what was replaced before the read began: that is always wrong, since values never come back.
+/// Makes a read return a value that was overwritten before the read began. This is always a violation, because values are never
+/// reused.
 fn make_stale(history: &mut [TimedCall<RegisterCall>], pick: usize) -> bool {
     let writes: Vec<(u64, u64, u64)> = history
         .iter()
@@ -170,7 +171,7 @@ proptest! {
         let mut history = run_register(seed, operations, 4);
         let chosen = history.iter().position(|timed| matches!(timed.call, RegisterCall::Publish { number: Some(_), .. }));
         prop_assume!(chosen.is_some());
-        // Said to have been refused for a parent that fits nobody else.
+        // Remove an acknowledged write whose value a read has returned.
         let Some(at) = chosen else { return Ok(()) };
         let RegisterCall::Publish { value, .. } = history[at].call else { return Ok(()) };
         prop_assume!(history.iter().any(|timed| matches!(timed.call, RegisterCall::Read(Some((_, seen))) if seen == value)));

@@ -1,4 +1,4 @@
-//! Histories whose verdict is known by hand.
+//! Tests the linearizability checker on handwritten histories with known verdicts.
 
 use std::time::Duration;
 
@@ -91,7 +91,7 @@ fn an_open_write_may_take_effect_late_or_never() {
         read(1, 10, (7, 8))
     ]));
     assert!(is_linearizable(&[write.clone(), publish(0, 11, 1, (5, 6))]));
-    // Once it has happened it stays, and it cannot happen before it was asked for.
+    // The write cannot be undone once it is visible, and cannot take effect before it was invoked.
     assert!(!is_linearizable(&[
         write,
         read(1, 10, (5, 6)),
@@ -139,7 +139,7 @@ fn two_leaders_are_found() {
 
 #[test]
 fn a_write_that_happened_twice_is_found() {
-    // A, B, and A's document again.
+    // After writes A and B, A's value appears again as version 3.
     assert!(!is_linearizable(&[
         publish(0, 10, 1, (0, 1)),
         publish(10, 11, 2, (2, 3)),
@@ -170,7 +170,7 @@ fn a_long_history_with_many_open_writes_is_decided() {
         history.push(publish(parent, number, number, (at, at + 5)));
         parent = number;
         if number % 10 == 0 {
-            // On a parent that is gone soon: it never happens.
+            // This write's parent is replaced soon, so the write never takes effect.
             history.push(indeterminate_write(parent, 1_000_000 + number, at + 6));
         }
         history.push(read(number, number, (at + 6, at + 9)));

@@ -1,3 +1,5 @@
+//! Tests of the checkers, and helpers that build register histories.
+
 mod blocking;
 mod generated;
 mod handwritten;
@@ -19,7 +21,7 @@ fn publish(parent: u64, value: u64, number: u64, times: (u64, u64)) -> TimedCall
     }
 }
 
-/// A write that nobody knows the end of.
+/// A write whose outcome is unknown.
 fn indeterminate_write(parent: u64, value: u64, from_ns: u64) -> TimedCall<RegisterCall> {
     TimedCall {
         call: RegisterCall::Publish {
@@ -42,7 +44,7 @@ fn conflict(parent: u64, times: (u64, u64)) -> TimedCall<RegisterCall> {
     }
 }
 
-/// A read of version `number` with `value`; 0 for none.
+/// A read that returned version `number` with `value`. Number 0 means that there was no version.
 fn read(number: u64, value: u64, times: (u64, u64)) -> TimedCall<RegisterCall> {
     TimedCall {
         call: RegisterCall::Read((number > 0).then_some((number, value))),

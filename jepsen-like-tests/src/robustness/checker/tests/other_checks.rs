@@ -1,4 +1,4 @@
-//! The other checks, each with something that it must find.
+//! Tests that the remaining checks (stale reads, agreement, chains, idempotence, events) detect violations.
 
 use super::super::*;
 use crate::robustness::history::{
@@ -109,7 +109,7 @@ fn a_value_that_turns_up_under_another_key_is_found() {
 fn each_key_is_a_register_of_its_own() {
     let numbered = |key, id, value, number| write_to(key, id, value, published(number, id as u64));
     let budget = linearizability::SearchBudget::default();
-    // On one key the second would have needed the first as its parent.
+    // On the same key, the second write would need the first as its parent.
     assert!(check_linearizable(&[numbered(0, 0, 7, 1), numbered(1, 1, 8, 1)], budget).ok);
     let one_key = [numbered(1, 0, 7, 1), numbered(1, 1, 8, 1)];
     let result = check_linearizable(&one_key, budget);
