@@ -59,21 +59,23 @@ pub fn restrict_permissions(dir: &Path, own_names: &[&str]) -> io::Result<()> {
             Some(prefix) => name.starts_with(prefix),
             None => name == **it,
         });
-        match is_ours {
-            true => result = result.and(restrict_recursively(&entry.path())),
-            false => has_foreign_entries = true,
+        if is_ours {
+            result = result.and(restrict_recursively(&entry.path()));
+        } else {
+            has_foreign_entries = true;
         }
     }
-    match has_foreign_entries {
-        true => result,
-        false => result.and(restrict_path(dir).or_else(|error| {
+    if has_foreign_entries {
+        result
+    } else {
+        result.and(restrict_path(dir).or_else(|error| {
             // The root of a mounted volume is owned by another user, and this process has access through its group.
             if error.kind() == io::ErrorKind::PermissionDenied {
                 Ok(())
             } else {
                 Err(error)
             }
-        })),
+        }))
     }
 }
 

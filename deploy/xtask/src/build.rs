@@ -30,12 +30,11 @@ pub struct BuildArgs {
 /// A build fails, or the optimised binaries fail the demo scenario.
 pub fn run(args: &BuildArgs) -> Result<()> {
     web::run(&WebArgs::default())?;
-    match args.release {
-        false => debug_binaries(),
-        true => {
-            optimised_binaries(&PACKAGES)?;
-            smoke_test()
-        }
+    if args.release {
+        optimised_binaries(&PACKAGES)?;
+        smoke_test()
+    } else {
+        debug_binaries()
     }
 }
 

@@ -98,9 +98,10 @@ pub fn for_demo(with_browser: bool) -> Result<()> {
     let missing: Vec<&SystemDependency> = needed
         .filter(|dependency| !(dependency.is_installed)())
         .collect();
-    match missing.is_empty() {
-        true => Ok(()),
-        false => install(&missing, true),
+    if missing.is_empty() {
+        Ok(())
+    } else {
+        install(&missing, true)
     }
 }
 

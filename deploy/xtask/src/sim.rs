@@ -24,9 +24,10 @@ pub struct SimArgs {
 /// The build fails, or a seed fails.
 pub fn run(args: &SimArgs) -> Result<()> {
     let mut cargo = run::cargo_command();
-    let test_filter = match args.planted {
-        true => "simulation::tests::planted",
-        false => "simulation::tests::no_seed",
+    let test_filter = if args.planted {
+        "simulation::tests::planted"
+    } else {
+        "simulation::tests::no_seed"
     };
     // Select the whole workspace, as every other test run does, so that nothing is built twice.
     cargo.args([

@@ -92,9 +92,12 @@ pub async fn hunt(
     only: &[String],
     print_line: &mut dyn FnMut(&str),
 ) -> Result<BugHuntOutcome> {
-    let is_selected = |bug: &&str| match only.is_empty() {
-        true => !RARELY_TRIGGERED_BUGS.contains(bug),
-        false => *bug == "none" || only.iter().any(|it| it == bug),
+    let is_selected = |bug: &&str| {
+        if only.is_empty() {
+            !RARELY_TRIGGERED_BUGS.contains(bug)
+        } else {
+            *bug == "none" || only.iter().any(|it| it == bug)
+        }
     };
     // The faults and workloads that detect the bugs must find nothing when no bug is enabled.
     let mut baseline = options.clone();

@@ -173,9 +173,10 @@ async fn behind_a_trusted_proxy_the_client_s_address_counts() -> Result<()> {
     // The admin token may exist shortly before the group reaches the feature level that enables the audit trail.
     until("the newest level", TIMEOUT, || async {
         let level = get(&group, "/v1/feature-level").await?;
-        Ok(match level["level"] == level["supported"] {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending(level.to_string()),
+        Ok(if level["level"] == level["supported"] {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(level.to_string())
         })
     })
     .await?;

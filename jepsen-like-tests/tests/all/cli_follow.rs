@@ -68,11 +68,10 @@ async fn wait_for_same_list(
 ) -> Result<()> {
     until(source.0, TIMEOUT, || async {
         let (printed, all) = (follower.records()?, list(group, source.0, source.1).await?);
-        Ok(match printed == all && all.len() > more_than {
-            true => PollResult::Ready(()),
-            false => {
-                PollResult::Pending(format!("{} of {}: {printed:?}", printed.len(), all.len()))
-            }
+        Ok(if printed == all && all.len() > more_than {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(format!("{} of {}: {printed:?}", printed.len(), all.len()))
         })
     })
     .await
@@ -171,9 +170,10 @@ async fn wait_for_log_tail(
             let message = it["message"].as_str().unwrap_or_default();
             message.contains(expected)
         });
-        Ok(match has_expected && followed.ends_with(&lines) {
-            true => PollResult::Ready((followed.len(), lines.len())),
-            false => PollResult::Pending(format!("{} told, {} there", followed.len(), lines.len())),
+        Ok(if has_expected && followed.ends_with(&lines) {
+            PollResult::Ready((followed.len(), lines.len()))
+        } else {
+            PollResult::Pending(format!("{} told, {} there", followed.len(), lines.len()))
         })
     })
     .await
@@ -183,9 +183,10 @@ async fn wait_for_log_tail(
 async fn wait_until_node_responds(group: &ManagerGroup) -> Result<()> {
     until("the node answers", TIMEOUT, || async {
         let output = cli(group, &["log-level", "--node", "node-1"])?;
-        Ok(match output.status.success() {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending(String::from_utf8_lossy(&output.stderr).into_owned()),
+        Ok(if output.status.success() {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(String::from_utf8_lossy(&output.stderr).into_owned())
         })
     })
     .await

@@ -37,9 +37,10 @@ async fn a_cloned_node_is_named_with_both_addresses_by_alarm_api_and_command_lin
         // gossip addresses.
         let output = node["duplicate_addresses"].to_string();
         let both = (0..2).all(|index| output.contains(&pool.public(index).to_string()));
-        Ok(match node["duplicate_since"].is_string() && both {
-            true => PollResult::Ready(node),
-            false => PollResult::Pending(node.to_string()),
+        Ok(if node["duplicate_since"].is_string() && both {
+            PollResult::Ready(node)
+        } else {
+            PollResult::Pending(node.to_string())
         })
     });
     let addresses = duplicate.await?["duplicate_addresses"].clone();
@@ -77,9 +78,10 @@ async fn a_moved_node_is_reported_with_both_addresses_and_is_no_duplicate() -> R
             .await?
             .ok()?
             .json()?;
-        Ok(match node["moved"].is_object() {
-            true => PollResult::Ready(node),
-            false => PollResult::Pending(node.to_string()),
+        Ok(if node["moved"].is_object() {
+            PollResult::Ready(node)
+        } else {
+            PollResult::Pending(node.to_string())
         })
     });
     let node = node.await?;
@@ -151,9 +153,10 @@ async fn a_directory_copied_to_another_machine_becomes_a_node_of_its_own() -> Re
             let mut found = nodes.iter().filter(|it| it["id"] == id);
             found.any(|it| it["state"] == "active")
         };
-        Ok(match active(&original) && active(&new_id) {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending(list.to_string()),
+        Ok(if active(&original) && active(&new_id) {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(list.to_string())
         })
     })
     .await?;

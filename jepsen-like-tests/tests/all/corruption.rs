@@ -155,9 +155,10 @@ async fn a_manager_alone_with_a_damaged_log_ends_with_74_and_says_what_to_do() -
     let mut managers = start_managers(dir.path(), 1)?;
     let manager = &mut managers[0];
     until("the admin token", TIMEOUT, || async {
-        Ok(match manager.admin_token_path().exists() {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending("no file".into()),
+        Ok(if manager.admin_token_path().exists() {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending("no file".into())
         })
     })
     .await?;

@@ -29,9 +29,10 @@ async fn wait_for_api(
 ) -> Result<Value> {
     until(&format!("{path} tells it"), TIMEOUT, || async {
         let body = page.api(path).await?;
-        Ok(match predicate(&body) {
-            true => PollResult::Ready(body),
-            false => PollResult::Pending(body.to_string()),
+        Ok(if predicate(&body) {
+            PollResult::Ready(body)
+        } else {
+            PollResult::Pending(body.to_string())
         })
     })
     .await

@@ -20,9 +20,10 @@ async fn wait_for_connection_state(browser: &Browser, expected: &str) -> Result<
     let script = "return document.querySelector('[data-testid=\"live\"]')?.dataset.state ?? 'none'";
     until(&format!("the page is {expected}"), TIMEOUT, || async {
         let state = browser.run_script(script).await?;
-        Ok(match state == expected {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending(state.to_string()),
+        Ok(if state == expected {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(state.to_string())
         })
     })
     .await
@@ -37,9 +38,10 @@ async fn host(browser: &Browser) -> Result<String> {
 async fn wait_for_failover(browser: &Browser, first: &str) -> Result<String> {
     until("the page is at another manager", TIMEOUT, || async {
         let current = host(browser).await.unwrap_or_default();
-        Ok(match current != first && !current.is_empty() {
-            true => PollResult::Ready(current),
-            false => PollResult::Pending(current),
+        Ok(if current != first && !current.is_empty() {
+            PollResult::Ready(current)
+        } else {
+            PollResult::Pending(current)
         })
     })
     .await

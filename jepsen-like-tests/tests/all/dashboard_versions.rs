@@ -235,9 +235,10 @@ async fn a_changed_file_is_published(page: &DashboardPage<'_>, pool: &NodePool) 
     let before = newest_version(page).await?;
     let file = until("the node has the newest version", TIMEOUT, || async {
         let node = page.api(&format!("/v1/nodes/{}", pool.id(0))).await?;
-        Ok(match node["applied_version"] == before {
-            true => PollResult::Ready(pool.stored_version(0)?),
-            false => PollResult::Pending(node.to_string()),
+        Ok(if node["applied_version"] == before {
+            PollResult::Ready(pool.stored_version(0)?)
+        } else {
+            PollResult::Pending(node.to_string())
         })
     })
     .await?;

@@ -142,9 +142,10 @@ async fn assert_counted_once(rounds: Range<usize>, krakend: Option<&Path>) -> Re
     }
     until("the last leader knows ten seconds", TIMEOUT, || async {
         let (_, steps) = ten_second_buckets(&group, 0, &format!("&node={}", pool.id(0))).await?;
-        Ok(match steps.values().any(|requests| *requests > 0) {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending(format!("{steps:?}")),
+        Ok(if steps.values().any(|requests| *requests > 0) {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(format!("{steps:?}"))
         })
     })
     .await?;
@@ -281,9 +282,10 @@ async fn wait_until_reported(group: &ManagerGroup, pool: &NodePool) -> Result<()
             let late = nodes
                 .iter()
                 .any(|node| until_ms(node).is_none_or(|it| it < end as i64));
-            Ok(match nodes.len() == NODES && !late {
-                true => PollResult::Ready(()),
-                false => PollResult::Pending(statistics["nodes"].to_string()),
+            Ok(if nodes.len() == NODES && !late {
+                PollResult::Ready(())
+            } else {
+                PollResult::Pending(statistics["nodes"].to_string())
             })
         },
     )

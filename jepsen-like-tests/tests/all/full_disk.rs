@@ -63,9 +63,10 @@ async fn wait_for_spooled_samples(pool: &NodePool, predicate: impl Fn(u64) -> bo
     until("the samples that wait", TIMEOUT, || async {
         let status = pool.status(0).await?;
         let waiting = status["samples_waiting"].as_u64().context("a number")?;
-        Ok(match predicate(waiting) {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending(status.to_string()),
+        Ok(if predicate(waiting) {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(status.to_string())
         })
     })
     .await
@@ -75,12 +76,11 @@ async fn wait_for_disk_alarm(group: &ManagerGroup, low: bool) -> Result<()> {
     until("the alarm", TIMEOUT, || async {
         let status = group.status(0).await?;
         let alarms = status["alarms"].as_array().context("alarms")?;
-        Ok(
-            match alarms.iter().any(|it| it["kind"] == "disk-low") == low {
-                true => PollResult::Ready(()),
-                false => PollResult::Pending(status["alarms"].to_string()),
-            },
-        )
+        Ok(if alarms.iter().any(|it| it["kind"] == "disk-low") == low {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(status["alarms"].to_string())
+        })
     })
     .await
 }
@@ -166,9 +166,10 @@ async fn every_manager_tells_whose_disks_are_nearly_full() -> Result<()> {
                 let Ok(alarms) = disk_alarms(&group, queried).await else {
                     return Ok(PollResult::Pending(format!("manager {queried} is silent")));
                 };
-                Ok(match alarms == (low.clone(), low.len() == 2) {
-                    true => PollResult::Ready(()),
-                    false => PollResult::Pending(format!("manager {queried}: {alarms:?}")),
+                Ok(if alarms == (low.clone(), low.len() == 2) {
+                    PollResult::Ready(())
+                } else {
+                    PollResult::Pending(format!("manager {queried}: {alarms:?}"))
                 })
             })
             .await?;

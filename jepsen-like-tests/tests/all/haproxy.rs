@@ -141,9 +141,10 @@ impl HaproxyProcess {
         until(&format!("{count} nodes are up"), TIMEOUT, || async {
             let nodes = self.nodes().await?;
             let up = nodes.values().filter(|it| it.0.starts_with("UP")).count();
-            Ok(match up == count {
-                true => PollResult::Ready(()),
-                false => PollResult::Pending(format!("{nodes:?}")),
+            Ok(if up == count {
+                PollResult::Ready(())
+            } else {
+                PollResult::Pending(format!("{nodes:?}"))
             })
         })
         .await

@@ -47,9 +47,10 @@ async fn start_https_manager(settings: &str) -> Result<(tempfile::TempDir, Manag
     manager.start()?;
     let token = manager.admin_token_path();
     until("the admin token", TIMEOUT, || async {
-        Ok(match token.exists() {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending("it is not there yet".into()),
+        Ok(if token.exists() {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending("it is not there yet".into())
         })
     })
     .await?;

@@ -29,9 +29,10 @@ async fn keyring(cluster: &ScenarioCluster, arguments: &[&str]) -> Result<Result
         .await
         .context("run `krakend-cluster-manager keyring`")?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    Ok(match output.status.success() {
-        true => Ok(text(&output.stdout)),
-        false => Err(text(&output.stderr)),
+    Ok(if output.status.success() {
+        Ok(text(&output.stdout))
+    } else {
+        Err(text(&output.stderr))
     })
 }
 
@@ -54,9 +55,10 @@ async fn wait_for_gossip_nodes(cluster: &ScenarioCluster, nodes: usize) -> Resul
             .ok()?;
         let text = String::from_utf8_lossy(&response.body).into_owned();
         let mut lines = text.lines().filter(|line| line.contains("gossip_members"));
-        Ok(match lines.any(|line| line.ends_with(&expected)) {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending(lines.collect::<Vec<_>>().join("; ")),
+        Ok(if lines.any(|line| line.ends_with(&expected)) {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(lines.collect::<Vec<_>>().join("; "))
         })
     })
     .await

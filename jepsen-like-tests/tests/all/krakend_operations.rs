@@ -72,9 +72,10 @@ async fn wait_for_event(group: &ManagerGroup, kind: &str) -> Result<()> {
         let list = group.request(0, HttpRequest::get("/v1/events?history=true&limit=200"));
         let list = list.await?.ok()?.json()?;
         let mut events = list["events"].as_array().into_iter().flatten();
-        Ok(match events.any(|event| event["kind"] == kind) {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending(list.to_string().chars().take(200).collect()),
+        Ok(if events.any(|event| event["kind"] == kind) {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(list.to_string().chars().take(200).collect())
         })
     })
     .await

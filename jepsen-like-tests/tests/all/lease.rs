@@ -196,9 +196,10 @@ async fn leaving_frees_the_seat_and_a_stop_without_managers_is_bounded() -> Resu
         let members = pool.members(2).await?;
         let member = members.iter().find(|member| member["id"] == left.as_str());
         let state = member.map_or("unknown".to_owned(), |it| it["state"].to_string());
-        Ok(match state.contains("left") {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending(state),
+        Ok(if state.contains("left") {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(state)
         })
     })
     .await?;
@@ -209,9 +210,10 @@ async fn leaving_frees_the_seat_and_a_stop_without_managers_is_bounded() -> Resu
         let nodes = group.request(0, request).await?.ok()?.json()?;
         let nodes = nodes["nodes"].as_array().cloned().unwrap_or_default();
         let node = nodes.iter().find(|node| node["id"] == left.as_str());
-        Ok(match node.is_some_and(|node| node["state"] == "removed") {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending(format!("{node:?}")),
+        Ok(if node.is_some_and(|node| node["state"] == "removed") {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(format!("{node:?}"))
         })
     })
     .await
@@ -235,9 +237,10 @@ async fn a_leave_without_a_leader_frees_the_seat_once_a_leader_is_elected() -> R
             .await?
             .ok()?
             .json()?;
-        Ok(match license["seats_used"] == 1 {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending(license.to_string()),
+        Ok(if license["seats_used"] == 1 {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(license.to_string())
         })
     })
     .await

@@ -84,9 +84,10 @@ impl LicenseIssuer {
             "--key-file",
             &self.public_key_file,
         ])?;
-        Ok(match output.status.success() {
-            true => Ok(stdout_text(&output)),
-            false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+        Ok(if output.status.success() {
+            Ok(stdout_text(&output))
+        } else {
+            Err(String::from_utf8_lossy(&output.stderr).into_owned())
         })
     }
 }
@@ -101,9 +102,10 @@ async fn transfer_leadership(group: &ManagerGroup, to: usize) -> Result<()> {
     until("it leads", TIMEOUT, || async {
         let request = HttpRequest::json("POST", "/v1/leadership", &json!({ "to": name }));
         let response = group.request(group.leader().await?, request).await?;
-        Ok(match response.status.is_success() {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending(response.excerpt()),
+        Ok(if response.status.is_success() {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(response.excerpt())
         })
     })
     .await
@@ -214,9 +216,10 @@ async fn an_invalid_licence_is_rejected_with_its_reason_and_changes_nothing() ->
         std::fs::write(&issuer.public_key_file, key)?;
         until("the alarm follows the key file", TIMEOUT, || async {
             let found = unverified_alarms(&group.status(0).await?);
-            Ok(match found.len() == expected {
-                true => PollResult::Ready(()),
-                false => PollResult::Pending(format!("{found:?}")),
+            Ok(if found.len() == expected {
+                PollResult::Ready(())
+            } else {
+                PollResult::Pending(format!("{found:?}"))
             })
         })
         .await?;
@@ -244,9 +247,12 @@ async fn an_invalid_licence_is_rejected_with_its_reason_and_changes_nothing() ->
 async fn a_manager_with_another_key_than_the_others_decides_about_no_licence() -> Result<()> {
     let (issuer, other_issuer) = (LicenseIssuer::new()?, LicenseIssuer::new()?);
     let mismatched = 1;
-    let key = |index| match index == mismatched {
-        true => &other_issuer.public_key_file,
-        false => &issuer.public_key_file,
+    let key = |index| {
+        if index == mismatched {
+            &other_issuer.public_key_file
+        } else {
+            &issuer.public_key_file
+        }
     };
     let mut group = ManagerGroup::start_with_each_settings(3, |index| {
         format!("license_key_file: {}\n", key(index))
@@ -316,9 +322,10 @@ async fn expiry_notices_come_once_and_a_manager_that_cannot_verify_alarms_and_st
     group.kill(leader).await?;
     until("the notice of the last seven days", TIMEOUT, || async {
         let notices = events(&group, "license_notice").await?;
-        Ok(match notices.is_empty() {
-            true => PollResult::Pending("no notice".into()),
-            false => PollResult::Ready(()),
+        Ok(if notices.is_empty() {
+            PollResult::Pending("no notice".into())
+        } else {
+            PollResult::Ready(())
         })
     })
     .await?;
@@ -342,9 +349,10 @@ async fn expiry_notices_come_once_and_a_manager_that_cannot_verify_alarms_and_st
                     .as_str()
                     .is_some_and(|it| it.starts_with(&name))
             });
-            Ok(match named {
-                true => PollResult::Ready(()),
-                false => PollResult::Pending(format!("{found:?}")),
+            Ok(if named {
+                PollResult::Ready(())
+            } else {
+                PollResult::Pending(format!("{found:?}"))
             })
         },
     )
@@ -355,9 +363,10 @@ async fn expiry_notices_come_once_and_a_manager_that_cannot_verify_alarms_and_st
         let log = std::fs::read_to_string(group.managers[leader].log_path())?;
         let transferred = log.contains("cannot verify the licence and hands the leadership to");
         let leads = group.leader().await? == leader;
-        Ok(match transferred && !leads {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending(format!("handed: {transferred}, leads: {leads}")),
+        Ok(if transferred && !leads {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(format!("handed: {transferred}, leads: {leads}"))
         })
     });
     transferred.await?;

@@ -24,9 +24,10 @@ async fn wait_for_managers(
     until(description, TIMEOUT, || async {
         let list = get(group, index, "/v1/managers").await?;
         let all = list["managers"].as_array().context("managers")?;
-        Ok(match all.iter().all(&predicate) {
-            true => PollResult::Ready(all.clone()),
-            false => PollResult::Pending(list.to_string()),
+        Ok(if all.iter().all(&predicate) {
+            PollResult::Ready(all.clone())
+        } else {
+            PollResult::Pending(list.to_string())
         })
     })
     .await

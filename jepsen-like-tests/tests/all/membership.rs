@@ -166,9 +166,10 @@ impl LoopbackManagerGroup {
         until(description, TIMEOUT, || async {
             let list = api.get("/v1/managers").await?;
             let list = list["managers"].as_array().cloned().unwrap_or_default();
-            Ok(match predicate(&list) {
-                true => PollResult::Ready(list),
-                false => PollResult::Pending(json!(list).to_string()),
+            Ok(if predicate(&list) {
+                PollResult::Ready(list)
+            } else {
+                PollResult::Pending(json!(list).to_string())
             })
         })
         .await
@@ -246,9 +247,10 @@ async fn a_fourth_manager_joins_by_token_leads_and_is_removed() -> Result<()> {
         let ready = HttpRequest::get("/readyz").send(removed, TIMEOUT).await?;
         let text = String::from_utf8_lossy(&ready.body).into_owned();
         Ok(
-            match text.contains("leads the group according to gossip, but") {
-                true => PollResult::Ready(()),
-                false => PollResult::Pending(text),
+            if text.contains("leads the group according to gossip, but") {
+                PollResult::Ready(())
+            } else {
+                PollResult::Pending(text)
             },
         )
     })
@@ -336,9 +338,10 @@ async fn all_managers_move_to_other_addresses_and_heal_through_a_node() -> Resul
         let file = manager.dir.join("data/gossip-members");
         until("the gossip members are remembered", TIMEOUT, || async {
             let text = std::fs::read_to_string(&file).unwrap_or_default();
-            Ok(match text.contains(&node.gossip.to_string()) {
-                true => PollResult::Ready(()),
-                false => PollResult::Pending(text),
+            Ok(if text.contains(&node.gossip.to_string()) {
+                PollResult::Ready(())
+            } else {
+                PollResult::Pending(text)
             })
         })
         .await?;
@@ -371,9 +374,10 @@ async fn all_managers_move_to_other_addresses_and_heal_through_a_node() -> Resul
     let api = group.api();
     until("the node follows", TIMEOUT, || async {
         let nodes = api.nodes().await?;
-        Ok(match nodes.iter().any(|it| it["state"] == "active") {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending(json!(nodes).to_string()),
+        Ok(if nodes.iter().any(|it| it["state"] == "active") {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(json!(nodes).to_string())
         })
     })
     .await?;
@@ -440,9 +444,10 @@ async fn start_node(group: &LoopbackManagerGroup, fleet: &str) -> Result<Running
     let client = group.api();
     let active = until("the node is active", TIMEOUT, || async {
         let nodes = client.nodes().await?;
-        Ok(match nodes.iter().any(|it| it["state"] == "active") {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending(json!(nodes).to_string()),
+        Ok(if nodes.iter().any(|it| it["state"] == "active") {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(json!(nodes).to_string())
         })
     });
     if let Err(error) = active.await {

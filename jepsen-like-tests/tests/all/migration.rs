@@ -84,9 +84,10 @@ async fn a_live_machine_moves_from_krakend_to_a_node_and_back() -> Result<()> {
     wait_until_serving(ports[0], "/users/7").await?;
     until("the node has joined", TIMEOUT, || async {
         let nodes = cli_stdout(&group, &["nodes"])?;
-        Ok(match nodes.contains("gateway-1") {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending(nodes),
+        Ok(if nodes.contains("gateway-1") {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(nodes)
         })
     })
     .await?;

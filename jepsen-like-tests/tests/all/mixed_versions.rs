@@ -141,9 +141,10 @@ async fn upgrade_and_downgrade(earlier: PathBuf, current: PathBuf) -> Result<()>
         TIMEOUT,
         || async {
             let status = level(&group).await?;
-            Ok(match status["level"] == status["supported"] {
-                true => PollResult::Ready(status["level"].clone()),
-                false => PollResult::Pending(status.to_string()),
+            Ok(if status["level"] == status["supported"] {
+                PollResult::Ready(status["level"].clone())
+            } else {
+                PollResult::Pending(status.to_string())
             })
         },
     );
@@ -198,9 +199,10 @@ async fn upgrade_and_downgrade(earlier: PathBuf, current: PathBuf) -> Result<()>
         TIMEOUT,
         || async {
             let log = std::fs::read_to_string(&log)?;
-            Ok(match log.contains(&refusal) {
-                true => PollResult::Ready(()),
-                false => PollResult::Pending(log.lines().last().unwrap_or_default().to_owned()),
+            Ok(if log.contains(&refusal) {
+                PollResult::Ready(())
+            } else {
+                PollResult::Pending(log.lines().last().unwrap_or_default().to_owned())
             })
         },
     )

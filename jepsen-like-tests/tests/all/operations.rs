@@ -208,9 +208,10 @@ async fn a_file_edited_by_hand_is_reported_as_drift_and_restored_by_a_restart() 
     std::fs::write(&file, edited)?;
     let node = until("the drift is shown", TIMEOUT, || async {
         let node = get_node(&group, 0, &id).await?;
-        Ok(match node["drift"].is_object() {
-            true => PollResult::Ready(node),
-            false => PollResult::Pending(node.to_string()),
+        Ok(if node["drift"].is_object() {
+            PollResult::Ready(node)
+        } else {
+            PollResult::Pending(node.to_string())
         })
     })
     .await?;
@@ -293,9 +294,10 @@ async fn the_cli_finds_a_manager_suggests_names_and_uses_its_documented_exit_cod
     let status = until("healthy", TIMEOUT, || async {
         let output = cli(&group, &["status"])?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        Ok(match output.status.success() {
-            true => PollResult::Ready(text),
-            false => PollResult::Pending(text),
+        Ok(if output.status.success() {
+            PollResult::Ready(text)
+        } else {
+            PollResult::Pending(text)
         })
     })
     .await?;

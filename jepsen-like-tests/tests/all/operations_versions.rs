@@ -214,9 +214,10 @@ async fn a_join_token_that_leaked_is_found_and_revoked_and_no_list_has_its_text(
     );
     until("it is gone", TIMEOUT, || async {
         let listed = cli_stdout(&group, &["token", "list-join"])?;
-        Ok(match listed.contains(id) {
-            false => PollResult::Ready(()),
-            true => PollResult::Pending(listed),
+        Ok(if listed.contains(id) {
+            PollResult::Pending(listed)
+        } else {
+            PollResult::Ready(())
         })
     })
     .await

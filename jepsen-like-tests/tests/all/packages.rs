@@ -200,9 +200,10 @@ impl ChrootMachine {
             let response = HttpRequest::get(path)
                 .send(self.socket_address(port), REQUEST_TIMEOUT)
                 .await?;
-            Ok(match response.status.is_success() {
-                true => PollResult::Ready(response.excerpt()),
-                false => PollResult::Pending(format!("{} {}", response.status, response.excerpt())),
+            Ok(if response.status.is_success() {
+                PollResult::Ready(response.excerpt())
+            } else {
+                PollResult::Pending(format!("{} {}", response.status, response.excerpt()))
             })
         });
         let log = || std::fs::read_to_string(self.root.with_extension("log"));

@@ -46,9 +46,12 @@ fn monitoring_dir() -> PathBuf {
 
 fn percent_encode(text: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric();
-    let encode_byte = |byte: u8| match plain(byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
+    let encode_byte = |byte: u8| {
+        if plain(byte) {
+            char::from(byte).to_string()
+        } else {
+            format!("%{byte:02X}")
+        }
     };
     text.bytes().map(encode_byte).collect()
 }
@@ -118,9 +121,10 @@ impl PrometheusServer {
             let data = self.get("/api/v1/targets?state=active").await?;
             let targets = data["activeTargets"].as_array().context("targets")?;
             let up = targets.iter().filter(|it| it["health"] == "up").count();
-            Ok(match up == count && targets.len() == count {
-                true => PollResult::Ready(()),
-                false => PollResult::Pending(data.to_string()),
+            Ok(if up == count && targets.len() == count {
+                PollResult::Ready(())
+            } else {
+                PollResult::Pending(data.to_string())
             })
         })
         .await
@@ -251,9 +255,10 @@ async fn prometheus_finds_everything_counts_what_was_sent_and_fills_the_board() 
             || async {
                 let found = prometheus.query(&query).await?;
                 let is_number = |it: &Value| it["value"][1].as_str().is_some_and(|v| v != "NaN");
-                Ok(match !found.is_empty() && found.iter().all(is_number) {
-                    true => PollResult::Ready(()),
-                    false => PollResult::Pending(format!("{found:?}")),
+                Ok(if !found.is_empty() && found.iter().all(is_number) {
+                    PollResult::Ready(())
+                } else {
+                    PollResult::Pending(format!("{found:?}"))
                 })
             },
         )
@@ -272,9 +277,10 @@ async fn prometheus_finds_everything_counts_what_was_sent_and_fills_the_board() 
         || async {
             let found = prometheus.query(query).await?;
             let exact = found.iter().filter(|it| it["value"][1] == sent.as_str());
-            Ok(match found.len() == 3 && exact.count() == 3 {
-                true => PollResult::Ready(()),
-                false => PollResult::Pending(format!("{found:?}")),
+            Ok(if found.len() == 3 && exact.count() == 3 {
+                PollResult::Ready(())
+            } else {
+                PollResult::Pending(format!("{found:?}"))
             })
         },
     )
@@ -338,9 +344,10 @@ async fn wait_for_rule_evaluation(prometheus: &PrometheusServer) -> Result<()> {
         let rules = groups.iter().filter_map(|it| it["rules"].as_array());
         let rules: Vec<&Value> = rules.flatten().collect();
         let healthy = rules.iter().filter(|it| it["health"] == "ok").count();
-        Ok(match rules.len() >= 15 && healthy == rules.len() {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending(data.to_string()),
+        Ok(if rules.len() >= 15 && healthy == rules.len() {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(data.to_string())
         })
     })
     .await

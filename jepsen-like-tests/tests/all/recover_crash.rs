@@ -40,9 +40,10 @@ async fn killed_manager(dir: &Path) -> Result<ManagerProcess> {
     manager.configure(&[manager.peer_address], &secret, 5)?;
     manager.start()?;
     until("the admin's token", TIMEOUT, || async {
-        Ok(match manager.admin_token_path().exists() {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending("none".into()),
+        Ok(if manager.admin_token_path().exists() {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending("none".into())
         })
     })
     .await?;

@@ -38,9 +38,10 @@ async fn wait_until_serving(port: u16, path: &str) -> Result<()> {
         let response = HttpRequest::get(path)
             .send(loopback(port), REQUEST_TIMEOUT)
             .await?;
-        Ok(match response.status.is_success() {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending(format!("{} {}", response.status, response.excerpt())),
+        Ok(if response.status.is_success() {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(format!("{} {}", response.status, response.excerpt()))
         })
     })
     .await

@@ -51,9 +51,10 @@ async fn wait_for_alarm(group: &ManagerGroup, kind: &str, expected: bool) -> Res
         let status = group.status(0).await?;
         let alarms = status["alarms"].as_array().context("alarms")?;
         let found = alarms.iter().find(|it| it["kind"] == kind);
-        Ok(match found.is_some() == expected {
-            true => PollResult::Ready(found.cloned().unwrap_or_default()),
-            false => PollResult::Pending(status["alarms"].to_string()),
+        Ok(if found.is_some() == expected {
+            PollResult::Ready(found.cloned().unwrap_or_default())
+        } else {
+            PollResult::Pending(status["alarms"].to_string())
         })
     })
     .await
@@ -76,9 +77,10 @@ async fn requests_for_removed_endpoints_raise_an_alarm_that_names_the_rollback()
     until("the requests are counted", TIMEOUT, || async {
         let request = HttpRequest::get("/v1/statistics?range_s=600");
         let statistics = group.request(0, request).await?.ok()?.json()?;
-        Ok(match statistics["totals"]["requests"] == 20 {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending(statistics["totals"].to_string()),
+        Ok(if statistics["totals"]["requests"] == 20 {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(statistics["totals"].to_string())
         })
     })
     .await?;
@@ -178,9 +180,10 @@ async fn removing_endpoints_needs_confirmation_in_a_terminal() -> Result<()> {
     until("it goes back", TIMEOUT, || async {
         let (code, output) = run_in_terminal(&group, &["config", "rollback"], "")?;
         // Retry, because the manager refreshes its view of the versions only once per second.
-        Ok(match code == Some(0) && output.contains(" again") {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending(output),
+        Ok(if code == Some(0) && output.contains(" again") {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(output)
         })
     })
     .await

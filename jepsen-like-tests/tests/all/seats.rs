@@ -147,9 +147,10 @@ async fn wait_for_seats(
         let (_, nodes) = nodes(group, manager).await?;
         let active = nodes.iter().filter(|node| node["state"] == "active");
         let (active, seated) = (active.count(), seat_holders(&nodes));
-        Ok(match seated.len() >= count && active >= count {
-            true => PollResult::Ready(seated),
-            false => PollResult::Pending(format!("{} seats, {active} active", seated.len())),
+        Ok(if seated.len() >= count && active >= count {
+            PollResult::Ready(seated)
+        } else {
+            PollResult::Pending(format!("{} seats, {active} active", seated.len()))
         })
     })
     .await
@@ -197,9 +198,10 @@ async fn fifty_nodes_at_once_never_take_an_eleventh_seat_and_come_in_when_the_li
             .iter()
             .filter(|it| it.log().contains(NO_SEAT_MESSAGE))
             .count();
-        Ok(match reported >= NODES - 10 {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending(format!("{reported} were told")),
+        Ok(if reported >= NODES - 10 {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(format!("{reported} were told"))
         })
     })
     .await?;
@@ -294,9 +296,10 @@ async fn fifty_nodes_at_once_never_take_an_eleventh_seat_and_come_in_when_the_li
                 .iter()
                 .find(|it| it["name"] == name)
                 .context("still shown")?;
-            Ok(match node["state"] == "removed" {
-                true => PollResult::Ready(()),
-                false => PollResult::Pending(node["state"].to_string()),
+            Ok(if node["state"] == "removed" {
+                PollResult::Ready(())
+            } else {
+                PollResult::Pending(node["state"].to_string())
             })
         },
     )

@@ -86,9 +86,10 @@ async fn wait_for_next_step(cluster: &ScenarioCluster, expected: &str) -> Result
             return Ok(PollResult::Pending("no answer".into()));
         };
         let next = status["next"].as_str().unwrap_or_default();
-        Ok(match next.contains(expected) {
-            true => PollResult::Ready(status),
-            false => PollResult::Pending(status.to_string()),
+        Ok(if next.contains(expected) {
+            PollResult::Ready(status)
+        } else {
+            PollResult::Pending(status.to_string())
         })
     })
     .await
@@ -132,9 +133,10 @@ async fn wait_for_log(log: &Path, expected: &str, times: usize) -> Result<()> {
         TIMEOUT,
         || async {
             let found = read_log(log).matches(expected).count();
-            Ok(match found >= times {
-                true => PollResult::Ready(()),
-                false => PollResult::Pending(format!("{found} times")),
+            Ok(if found >= times {
+                PollResult::Ready(())
+            } else {
+                PollResult::Pending(format!("{found} times"))
             })
         },
     )
@@ -287,9 +289,10 @@ async fn certificates_renew_themselves_and_a_node_that_was_off_for_longer_comes_
     // Wait longer than the lifetime: the certificate may have been renewed just before the kill, and the group's time may lag
     // slightly.
     until("the node's certificate has run out", TIMEOUT, || async {
-        Ok(match killed_at.elapsed() > CERTIFICATE_LIFETIME * 3 / 2 {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending(format!("{:?}", killed_at.elapsed())),
+        Ok(if killed_at.elapsed() > CERTIFICATE_LIFETIME * 3 / 2 {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(format!("{:?}", killed_at.elapsed()))
         })
     })
     .await?;

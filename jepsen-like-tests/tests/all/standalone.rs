@@ -157,9 +157,10 @@ async fn a_krakend_alone_serves_comes_back_after_a_crash_and_is_gone_after_sigte
     )?;
     until("another KrakenD serves", TIMEOUT, || async {
         let current = wait_for_gateway_pid(node.pid()).await?;
-        Ok(match current == first {
-            false => PollResult::Ready(()),
-            true => PollResult::Pending("the same".into()),
+        Ok(if current == first {
+            PollResult::Pending("the same".into())
+        } else {
+            PollResult::Ready(())
         })
     })
     .await?;

@@ -53,9 +53,10 @@ async fn wait_for_alarm(group: &ManagerGroup, index: usize, kind: &str, name: &s
                     .as_str()
                     .is_some_and(|it| it.contains(name))
         });
-        Ok(match is_raised {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending(status["alarms"].to_string()),
+        Ok(if is_raised {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(status["alarms"].to_string())
         })
     })
     .await
@@ -69,9 +70,10 @@ async fn skew_leader_clock(group: &ManagerGroup, offset: &str) -> Result<usize> 
     set_clock(group, skewed, offset)?;
     until("another leader", TIMEOUT, || async {
         let leader = group.leader().await?;
-        Ok(match leader != skewed {
-            true => PollResult::Ready(leader),
-            false => PollResult::Pending("the same one".into()),
+        Ok(if leader != skewed {
+            PollResult::Ready(leader)
+        } else {
+            PollResult::Pending("the same one".into())
         })
     })
     .await?;
@@ -103,9 +105,10 @@ async fn restore_clock(group: &ManagerGroup, skewed: usize) -> Result<()> {
         || async {
             let status = group.status((skewed + 1) % 3).await?;
             let alarms = status["alarms"].as_array().context("alarms")?;
-            Ok(match alarms.iter().any(|it| it["kind"] == "clock-off") {
-                true => PollResult::Pending(status["alarms"].to_string()),
-                false => PollResult::Ready(()),
+            Ok(if alarms.iter().any(|it| it["kind"] == "clock-off") {
+                PollResult::Pending(status["alarms"].to_string())
+            } else {
+                PollResult::Ready(())
             })
         },
     )
@@ -185,9 +188,10 @@ async fn a_leader_a_year_behind_expires_nothing_steps_down_and_raises_an_alarm()
     let dead = pool.id(0).to_owned();
     until("the node is down", TIMEOUT, || async {
         let node = get_node(&group, 0, &dead).await?;
-        Ok(match node["state"] == "down" {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending(node["state"].to_string()),
+        Ok(if node["state"] == "down" {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(node["state"].to_string())
         })
     })
     .await?;

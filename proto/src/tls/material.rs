@@ -53,9 +53,10 @@ impl TlsMaterial {
         let roots: Vec<_> = roots
             .collect::<Result<_, _>>()
             .map_err(unusable("group's authorities"))?;
-        match roots.is_empty() {
-            true => Err(unusable("group's authorities")("there is none")),
-            false => Ok(roots),
+        if roots.is_empty() {
+            Err(unusable("group's authorities")("there is none"))
+        } else {
+            Ok(roots)
         }
     }
 

@@ -153,9 +153,10 @@ pub fn run(arguments: &StatisticsArguments) -> Result<()> {
         last_minutes: measure_live_series(&simulation, arguments, &mut rng),
         room: measure_eviction(&mut simulation, arguments.nodes, &minutes)?,
     };
-    match arguments.json {
-        true => println!("{}", serde_json::to_string(&report)?),
-        false => println!("{}", serde_json::to_string_pretty(&report)?),
+    if arguments.json {
+        println!("{}", serde_json::to_string(&report)?)
+    } else {
+        println!("{}", serde_json::to_string_pretty(&report)?)
     }
     Ok(())
 }

@@ -129,12 +129,13 @@ impl AuditCommand {
             Self::Verify => {
                 let response: api::AuditVerification = client.get("/v1/audit/verify").await?;
                 output.print(&response, format_verification)?;
-                match response.ok {
-                    true => Ok(()),
-                    false => bail!(
+                if response.ok {
+                    Ok(())
+                } else {
+                    bail!(
                         "the audit trail fails verification: {}",
                         response.problem.unwrap_or_default()
-                    ),
+                    )
                 }
             }
         }

@@ -272,9 +272,10 @@ impl ApiClient {
             let body =
                 body.map_err(|error| format!("{server}: the response was cut off: {error}"))?;
             let body = body.to_bytes();
-            let body = match is_compressed {
-                true => decompress(&body).map_err(|error| format!("{server}: {error}"))?,
-                false => body.to_vec(),
+            let body = if is_compressed {
+                decompress(&body).map_err(|error| format!("{server}: {error}"))?
+            } else {
+                body.to_vec()
             };
             Ok((status, body))
         };
@@ -303,9 +304,10 @@ fn format_connection_error(server: &str, error: &hyper_util::client::legacy::Err
 }
 
 fn format_timeout(server: &str, request: &ApiRequest) -> String {
-    let effect = match request.read_only || request.method == Method::GET {
-        true => "nothing was changed",
-        false => "a write may or may not have happened",
+    let effect = if request.read_only || request.method == Method::GET {
+        "nothing was changed"
+    } else {
+        "a write may or may not have happened"
     };
     let timeout_s = request.timeout.as_secs();
     format!("{server} did not answer within {timeout_s} s; {effect}")
@@ -326,11 +328,12 @@ fn load_token(source: Option<TokenSource>) -> anyhow::Result<String> {
         Some(TokenSource::File(path)) => path,
         None => DEFAULT_TOKEN_FILE.into(),
     };
-    let token = read_token(&path).map_err(|error| match error.is_missing() {
-        true => anyhow!(
+    let token = read_token(&path).map_err(|error| if error.is_missing() {
+        anyhow!(
             "{error}: name the file with the token by --token-file, KRAKEND_CM_TOKEN_FILE or a profile"
-        ),
-        false => anyhow!("the token {error}"),
+        )
+    } else {
+        anyhow!("the token {error}")
     })?;
     if let Some(warning) = &token.warning {
         krakend_log::print_stderr!("warning: {warning}");

@@ -296,9 +296,10 @@ impl ConfigCommand {
                 };
                 let body = serde_json::json!({ "to": to, "message": message });
                 // A version that never served is rolled out like a new one, which a freeze may stop.
-                let attended = match rollout::is_attended() {
-                    true => "?attended=true",
-                    false => "",
+                let attended = if rollout::is_attended() {
+                    "?attended=true"
+                } else {
+                    ""
                 };
                 let path = format!("/v1/fleets/{}/rollback{attended}", percent_encode(&fleet));
                 let published = client.request(ApiRequest::post(path, &body)).await?;

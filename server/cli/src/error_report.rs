@@ -64,9 +64,10 @@ fn to_problem(error: &anyhow::Error, text: &str) -> Value {
         // These types always serialise.
         return serde_json::to_value(&*api_error.problem).unwrap_or_default();
     }
-    let (kind, title) = match error.is::<UnreachableError>() {
-        true => (UNREACHABLE_PROBLEM_TYPE, "No manager answered"),
-        false => ("about:blank", "The command failed"),
+    let (kind, title) = if error.is::<UnreachableError>() {
+        (UNREACHABLE_PROBLEM_TYPE, "No manager answered")
+    } else {
+        ("about:blank", "The command failed")
     };
     json!({ "type": kind, "title": title, "detail": text })
 }

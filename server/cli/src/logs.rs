@@ -145,9 +145,10 @@ impl LogLevelArgs {
             let current: api::LogLevel = client.get(&path).await?;
             return output.print(&current, |it| it.level.clone().unwrap_or_default());
         }
-        let until = match self.reset {
-            true => "from its settings",
-            false => "until its next start",
+        let until = if self.reset {
+            "from its settings"
+        } else {
+            "until its next start"
         };
         let request = ApiRequest {
             method: Method::PUT,

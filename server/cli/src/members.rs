@@ -135,9 +135,10 @@ pub async fn ensure_fleet_exists(client: &ApiClient, fleet: &str) -> anyhow::Res
 
 pub fn ensure_fleet_listed(list: &api::FleetList, fleet: &str) -> anyhow::Result<()> {
     let names: Vec<_> = list.fleets.iter().map(|it| it.name.as_str()).collect();
-    match names.contains(&fleet) {
-        true => Ok(()),
-        false => bail!("there is no fleet {fleet}{}", hint(fleet, names)),
+    if names.contains(&fleet) {
+        Ok(())
+    } else {
+        bail!("there is no fleet {fleet}{}", hint(fleet, names))
     }
 }
 

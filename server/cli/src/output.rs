@@ -55,9 +55,10 @@ impl OutputFormat {
             Self::Json => serde_json::to_string(value)?,
             Self::Yaml => format!("---\n{}", serde_yaml_ng::to_string(value)?.trim_end()),
         };
-        match print_line(&text)? {
-            true => Ok(()),
-            false => Err(ExitCodeError::with_code(0, "")),
+        if print_line(&text)? {
+            Ok(())
+        } else {
+            Err(ExitCodeError::with_code(0, ""))
         }
     }
 

@@ -171,9 +171,10 @@ pub fn format_estimate(windows_s: u64, rules: &api::RolloutRules) -> String {
         0 => "as long as the nodes need to switch".into(),
         seconds => format!("about {}", format_duration(seconds)),
     };
-    match rules.approval {
-        true => format!("{time}, plus the wait for approval"),
-        false => time,
+    if rules.approval {
+        format!("{time}, plus the wait for approval")
+    } else {
+        time
     }
 }
 

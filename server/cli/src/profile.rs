@@ -74,14 +74,15 @@ impl ConnectionSettings {
                 return Err(error).with_context(|| format!("reading {}", path.display()));
             }
         };
-        let file: ProfilesFile = match text.trim().is_empty() {
-            true => ProfilesFile::default(),
-            false => serde_yaml_ng::from_str(&text).with_context(|| {
+        let file: ProfilesFile = if text.trim().is_empty() {
+            ProfilesFile::default()
+        } else {
+            serde_yaml_ng::from_str(&text).with_context(|| {
                 format!(
                     "{} is invalid; expected `profiles:`, under it a name, and under that `servers: [URL]`, `token_file: FILE`, `ca_file: FILE`",
                     path.display()
                 )
-            })?,
+            })?
         };
         Self::resolve(options, file, Some(&path))
     }
@@ -134,9 +135,10 @@ fn by_precedence<T>(
     (given, is_flag): (Option<T>, bool),
     (from_profile, is_profile_flag): (Option<T>, bool),
 ) -> Option<T> {
-    match is_profile_flag && !is_flag {
-        true => from_profile.or(given),
-        false => given.or(from_profile),
+    if is_profile_flag && !is_flag {
+        from_profile.or(given)
+    } else {
+        given.or(from_profile)
     }
 }
 

@@ -273,12 +273,13 @@ fn format_action_result(
         Action::Approve => format!("approved {name}"),
         Action::Abort => format!("aborted {name}"),
     };
-    match waits {
-        true => text,
-        false => format!(
+    if waits {
+        text
+    } else {
+        format!(
             "{text}; follow it with {}",
             describe::suggested_command("watch", updated)
-        ),
+        )
     }
 }
 

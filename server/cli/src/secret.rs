@@ -66,9 +66,10 @@ fn format_status(status: &api::SecretStatus) -> String {
         lines.push(format!("{:<12} {holds}{uses}{learner}", manager.name));
     }
     for secret in &status.secrets {
-        let names = match secret.node_names.is_empty() {
-            true => String::new(),
-            false => format!(" ({})", secret.node_names.join(", ")),
+        let names = if secret.node_names.is_empty() {
+            String::new()
+        } else {
+            format!(" ({})", secret.node_names.join(", "))
         };
         let tokens = match (&secret.join_tokens, &secret.api_tokens) {
             (Some(join), Some(api)) => {

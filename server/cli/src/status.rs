@@ -77,9 +77,10 @@ pub async fn run(client: &ApiClient, watch: WatchArgs, output: OutputFormat) -> 
     }
     let summary = fetch_summary(client).await?;
     output.print(&summary, format_summary)?;
-    match summary.healthy {
-        true => Ok(()),
-        false => Err(ExitCodeError::with_code(EXIT_DEGRADED, "")),
+    if summary.healthy {
+        Ok(())
+    } else {
+        Err(ExitCodeError::with_code(EXIT_DEGRADED, ""))
     }
 }
 
@@ -281,13 +282,14 @@ fn available_level(levels: &api::FeatureLevel) -> Option<u32> {
 fn format_summary(summary: &StatusSummary) -> String {
     let (status, license) = (&summary.status, &summary.license);
     let colours = has_colours();
-    let verdict = match summary.healthy {
-        true => highlighted("healthy", HighlightColour::Good, colours),
-        false => format!(
+    let verdict = if summary.healthy {
+        highlighted("healthy", HighlightColour::Good, colours)
+    } else {
+        format!(
             "{}: {}",
             highlighted("degraded", HighlightColour::Bad, colours),
             summary.problems.join("; ")
-        ),
+        )
     };
     let leader = match &status.leader_name {
         Some(name) => format!("{name} leads, term {}", status.term),

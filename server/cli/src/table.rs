@@ -159,9 +159,10 @@ impl fmt::Display for TextTable {
             for (column, (cell, width)) in row.iter().zip(&widths).enumerate() {
                 // Log lines and messages may contain line breaks, which would break the row.
                 let text = truncate(&cell.text.replace(['\n', '\r'], " "), *width);
-                let pad = match column == last {
-                    true => 0,
-                    false => width - char_count(&text) + COLUMN_GAP.len(),
+                let pad = if column == last {
+                    0
+                } else {
+                    width - char_count(&text) + COLUMN_GAP.len()
                 };
                 match cell.highlight {
                     Some(highlight) => f.write_str(&highlighted(&text, highlight, self.colours))?,

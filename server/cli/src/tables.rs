@@ -159,9 +159,10 @@ pub fn versions(list: &api::VersionList) -> String {
             version.published_at.clone(),
             version.author.clone(),
             version.message.clone(),
-            match version.pruned {
-                true => format!("{} (dropped)", version.size_bytes),
-                false => version.size_bytes.to_string(),
+            if version.pruned {
+                format!("{} (dropped)", version.size_bytes)
+            } else {
+                version.size_bytes.to_string()
             },
             version.digest.clone(),
         ];
@@ -179,12 +180,13 @@ pub fn versions(list: &api::VersionList) -> String {
 
 pub fn published(published: &api::Published) -> String {
     let (number, digest) = (published.number, &published.digest);
-    let mut text = match published.unchanged {
-        true => format!("unchanged: v{number} ({digest}) is the newest and has this content"),
-        false => format!(
+    let mut text = if published.unchanged {
+        format!("unchanged: v{number} ({digest}) is the newest and has this content")
+    } else {
+        format!(
             "published v{number} ({digest}) at index {}",
             published.index
-        ),
+        )
     };
     for warning in findings(&published.warnings, &published.summary) {
         text.push('\n');
@@ -308,9 +310,10 @@ pub fn statistics(statistics: &api::Statistics) -> String {
 
 /// Joins a backend's host and URL pattern. The row that sums the remaining backends has `(other)` as both, which is shown once.
 fn backend_name(host: &str, url_pattern: &str) -> String {
-    match host == url_pattern {
-        true => host.to_owned(),
-        false => format!("{host}{url_pattern}"),
+    if host == url_pattern {
+        host.to_owned()
+    } else {
+        format!("{host}{url_pattern}")
     }
 }
 

@@ -180,9 +180,10 @@ fn api_token_table(list: &Value) -> String {
         table.add_row([
             text_or_dash(&token["name"]),
             text_or_dash(&token["role"]),
-            match fleets.is_empty() {
-                true => "all fleets".into(),
-                false => fleets.join(" "),
+            if fleets.is_empty() {
+                "all fleets".into()
+            } else {
+                fleets.join(" ")
             },
             text_or_dash(&token["expires_at"]),
             text_or_dash(&token["created_by"]),
@@ -212,9 +213,10 @@ fn join_token_table(list: &api::JoinTokenList) -> String {
             variant_name(token.role).into(),
             or_dash(token.fleet.clone()).into(),
             format!("{} of {}", token.uses_left, token.max_uses).into(),
-            match token.usable || token.uses_left == 0 {
-                true => TableCell::highlighted(token.expires_at.clone(), highlight),
-                false => format!("{} (expired)", token.expires_at).into(),
+            if token.usable || token.uses_left == 0 {
+                TableCell::highlighted(token.expires_at.clone(), highlight)
+            } else {
+                format!("{} (expired)", token.expires_at).into()
             },
             token.created_by.as_str().into(),
             or_dash(token.created_at.clone()).into(),

@@ -237,9 +237,10 @@ fn is_unreachable(liveness: NodeLiveness, settings: &LifeCycleSettings) -> bool 
         liveness.gossip,
         GossipLiveness::Down | GossipLiveness::Withdrawn
     );
-    let threshold_ms = match is_down_in_gossip && liveness.ever_seen {
-        true => flap_delay_ms,
-        false => flap_delay_ms.max(settings.silent_ms),
+    let threshold_ms = if is_down_in_gossip && liveness.ever_seen {
+        flap_delay_ms
+    } else {
+        flap_delay_ms.max(settings.silent_ms)
     };
     liveness.silent_ms >= threshold_ms
 }
@@ -247,9 +248,10 @@ fn is_unreachable(liveness: NodeLiveness, settings: &LifeCycleSettings) -> bool 
 /// Whether a node has been silent long enough to be marked down. Any contact restarts the grace period. For the time before this
 /// leader's election, the caller relies on the timestamp in the state.
 fn is_silent_past_grace(liveness: NodeLiveness, settings: &LifeCycleSettings) -> bool {
-    let threshold_ms = match liveness.ever_seen {
-        true => settings.grace_ms,
-        false => settings.grace_ms.min(settings.silent_ms),
+    let threshold_ms = if liveness.ever_seen {
+        settings.grace_ms
+    } else {
+        settings.grace_ms.min(settings.silent_ms)
     };
     liveness.silent_ms >= threshold_ms
 }
@@ -288,13 +290,11 @@ fn next_gossip_report(
     was_blocked: bool,
     settings: &LifeCycleSettings,
 ) -> Option<Command> {
-    let blocked = match was_blocked {
-        false => node.state == NodeState::Active && liveness.blocked_ms >= settings.blocked_ms,
+    let blocked = if was_blocked {
         // A leader that has not seen the node in gossip yet leaves it marked as blocked.
-        true => {
-            !(liveness.gossip.is_alive()
-                || matches!(node.state, NodeState::Down | NodeState::Removed))
-        }
+        !(liveness.gossip.is_alive() || matches!(node.state, NodeState::Down | NodeState::Removed))
+    } else {
+        node.state == NodeState::Active && liveness.blocked_ms >= settings.blocked_ms
     };
     (blocked != was_blocked).then_some(Command::ReportGossip {
         node_id: node.id,

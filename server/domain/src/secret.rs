@@ -133,12 +133,13 @@ pub fn next_secret_step(
 ) -> SecretRotationStep {
     if newest != in_use {
         let lacking = voters_without(newest, managers);
-        return match lacking.is_empty() {
-            true => SecretRotationStep::Rotate { id: newest },
-            false => SecretRotationStep::Add {
+        return if lacking.is_empty() {
+            SecretRotationStep::Rotate { id: newest }
+        } else {
+            SecretRotationStep::Add {
                 id: newest,
                 to: lacking.iter().map(|it| it.name.clone()).collect(),
-            },
+            }
         };
     }
     let lacking: Vec<_> = managers.iter().filter(|it| it.lacks(in_use)).collect();

@@ -36,9 +36,10 @@ fn sole_address_in(ipv4: &str, ipv6: &str) -> Option<IpAddr> {
 fn choose_wildcard(ipv4: Option<&str>, ipv6: Option<&str>) -> IpAddr {
     let has_ipv4 = |table| parse_ipv4_table(table).next().is_some();
     let has_ipv6 = |table| parse_ipv6_table(table).next().is_some();
-    match ipv4.is_some_and(|it| !has_ipv4(it)) && ipv6.is_some_and(has_ipv6) {
-        true => DUAL_STACK,
-        false => IPV4,
+    if ipv4.is_some_and(|it| !has_ipv4(it)) && ipv6.is_some_and(has_ipv6) {
+        DUAL_STACK
+    } else {
+        IPV4
     }
 }
 

@@ -105,9 +105,10 @@ impl PacketCodec {
             return Err(PacketError::Malformed);
         }
         let (header, body) = signed.split_at(HEADER_BYTES);
-        let body = match key.encrypts() {
-            true => key.decrypt(nonce(header), header, body).map(Cow::Owned),
-            false => Some(Cow::Borrowed(body)),
+        let body = if key.encrypts() {
+            key.decrypt(nonce(header), header, body).map(Cow::Owned)
+        } else {
+            Some(Cow::Borrowed(body))
         };
         let body = body.ok_or(PacketError::BadMac)?;
         let (instance, counter) = (be_u64(&header[8..16]), be_u64(&header[16..24]));

@@ -96,12 +96,11 @@ fn the_fuzz_target_withstands_its_corpus_with_changes() {
         decode::run(&bytes);
         if krakend_gossip::decodes(&bytes) {
             decoded += 1;
-            match inputs.len() < MAX_INPUTS {
-                true => inputs.push(bytes),
-                false => {
-                    let index = rng.random_range(corpus_len..MAX_INPUTS);
-                    inputs[index] = bytes;
-                }
+            if inputs.len() < MAX_INPUTS {
+                inputs.push(bytes)
+            } else {
+                let index = rng.random_range(corpus_len..MAX_INPUTS);
+                inputs[index] = bytes;
             }
         }
     }

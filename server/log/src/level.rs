@@ -110,9 +110,10 @@ fn parse_level_name(name: &str) -> Option<String> {
 /// Builds the filter. A plain level applies to the binary's own crates, through `directives`, because libraries log their
 /// internals at `info`.
 pub fn filter(directives: fn(&str) -> String, level: &str) -> Result<EnvFilter, LogLevelError> {
-    let text = match level.contains([',', '=']) {
-        true => level.to_owned(),
-        false => directives(level),
+    let text = if level.contains([',', '=']) {
+        level.to_owned()
+    } else {
+        directives(level)
     };
     EnvFilter::try_new(&text).map_err(|_| LogLevelError::Unknown(level.into()))
 }

@@ -224,9 +224,10 @@ mod tests {
             let chunk = ring.read(Some(cursor), 2);
             assert_eq!(chunk.missed, 0);
             cursor = chunk.cursor;
-            match chunk.lines.is_empty() {
-                true => break,
-                false => read.extend(chunk.lines.into_iter().map(|line| line.message)),
+            if chunk.lines.is_empty() {
+                break;
+            } else {
+                read.extend(chunk.lines.into_iter().map(|line| line.message))
             }
         }
         assert_eq!(read, ["10", "11", "12", "13", "14"]);

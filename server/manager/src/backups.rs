@@ -124,9 +124,10 @@ async fn write(
     let reserve_bytes = manager.disk_reserve_bytes;
     let write_task = move || {
         // `write_file` reports a missing directory with a clearer message.
-        let headroom = match dir.is_dir() {
-            true => DiskHeadroom::if_same_disk(&data_dir, &dir, reserve_bytes)?,
-            false => None,
+        let headroom = if dir.is_dir() {
+            DiskHeadroom::if_same_disk(&data_dir, &dir, reserve_bytes)?
+        } else {
+            None
         };
         write_file((&dir, headroom), &snapshot, keep)
     };

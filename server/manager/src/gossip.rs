@@ -86,9 +86,10 @@ pub(crate) async fn refresh_address(
         loop {
             tokio::time::sleep(ADDRESS_REFRESH_INTERVAL).await;
             let peers = peer_addresses(&settings, &group);
-            match is_stuck_on_loopback(&settings, &gossip).await {
-                true => locator.without_name().refresh(&gossip, peers).await,
-                false => locator.refresh(&gossip, peers).await,
+            if is_stuck_on_loopback(&settings, &gossip).await {
+                locator.without_name().refresh(&gossip, peers).await
+            } else {
+                locator.refresh(&gossip, peers).await
             }
         }
     };

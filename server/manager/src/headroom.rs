@@ -42,9 +42,10 @@ impl DiskHeadroom {
         reserve_bytes: Option<u64>,
     ) -> io::Result<Option<Self>> {
         let device = |path: &Path| std::fs::metadata(path).map(|it| it.dev());
-        match device(data_dir)? == device(dir)? {
-            true => Self::measure(dir.into(), reserve_bytes).map(Some),
-            false => Ok(None),
+        if device(data_dir)? == device(dir)? {
+            Self::measure(dir.into(), reserve_bytes).map(Some)
+        } else {
+            Ok(None)
         }
     }
 

@@ -64,9 +64,12 @@ pub(crate) fn join_token(path: &Path) -> anyhow::Result<JoinToken> {
     let (text, origin) = match text.ok().filter(|it| !it.trim().is_empty()) {
         Some(text) => (text, "KRAKEND_CM_JOIN_TOKEN".into()),
         None => {
-            let secret = read_token(path).map_err(|error| match error.is_missing() {
-                true => invalid(error.to_string()),
-                false => StartupSettingsError(format!("the join token {error}")),
+            let secret = read_token(path).map_err(|error| {
+                if error.is_missing() {
+                    invalid(error.to_string())
+                } else {
+                    StartupSettingsError(format!("the join token {error}"))
+                }
             })?;
             (secret.text, path.display().to_string())
         }

@@ -279,11 +279,12 @@ fn problem(
 ) -> Option<String> {
     let verified = license::read(&keys(licensing), &record.token).and_then(|license| {
         license.check_group(&GroupLineage::of(state))?;
-        match license.claims == record.claims {
-            true => Ok(()),
-            false => Err(LicenseError::Claims(
+        if license.claims == record.claims {
+            Ok(())
+        } else {
+            Err(LicenseError::Claims(
                 "its text does not match the installed claims".into(),
-            )),
+            ))
         }
     });
     verified.err().map(|error| error.to_string())

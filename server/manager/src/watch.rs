@@ -59,9 +59,10 @@ impl TopicWatch {
             })
             .collect();
         async move {
-            match waits.is_empty() {
-                true => std::future::pending().await,
-                false => drop(select_all(waits).await),
+            if waits.is_empty() {
+                std::future::pending().await
+            } else {
+                drop(select_all(waits).await)
             }
         }
     }

@@ -97,12 +97,13 @@ async fn readiness(State(board): StatusBoardState) -> impl IntoResponse {
     if board.runtime.is_draining() {
         return (StatusCode::SERVICE_UNAVAILABLE, "the node is draining\n");
     }
-    match board.runtime.is_ready() {
-        true => (StatusCode::OK, "ready\n"),
-        false => (
+    if board.runtime.is_ready() {
+        (StatusCode::OK, "ready\n")
+    } else {
+        (
             StatusCode::SERVICE_UNAVAILABLE,
             "the gateway has no configuration or is down\n",
-        ),
+        )
     }
 }
 

@@ -192,9 +192,10 @@ pub async fn request_leave(
             .take(MAX_MESSAGE_BYTES)
             .read_to_string(&mut text)
             .await?;
-        match text.is_empty() {
-            true => Err(std::io::ErrorKind::UnexpectedEof.into()),
-            false => Ok(text),
+        if text.is_empty() {
+            Err(std::io::ErrorKind::UnexpectedEof.into())
+        } else {
+            Ok(text)
         }
     };
     match tokio::time::timeout(timeout, exchange).await {

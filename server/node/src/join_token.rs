@@ -77,9 +77,12 @@ fn find_token(settings: &NodeSettings) -> Result<JoinToken, JoinTokenError> {
         return parse(text);
     }
     let secret = disk::run_blocking(|| read_token(&settings.join_token_file));
-    let secret = secret.map_err(|error| match error.is_missing() {
-        true => JoinTokenError::Missing(error),
-        false => JoinTokenError::File(error),
+    let secret = secret.map_err(|error| {
+        if error.is_missing() {
+            JoinTokenError::Missing(error)
+        } else {
+            JoinTokenError::File(error)
+        }
     })?;
     parse(&secret.text)
 }

@@ -180,9 +180,10 @@ async fn run_with_notifier(
         time: Default::default(),
     };
     let connector_task = tokio::spawn(async move {
-        match has_managers {
-            true => connector.run().await,
-            false => LeaveOutcome::NeverJoined,
+        if has_managers {
+            connector.run().await
+        } else {
+            LeaveOutcome::NeverJoined
         }
     });
     let sampling = tokio::spawn({

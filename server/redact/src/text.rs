@@ -75,9 +75,10 @@ pub fn redact(text: &str, mode: SecretDetectionMode, replace: SecretReplacer<'_>
     let mut rest = text;
     while let Some((block, is_private)) = find_pem_block(rest) {
         redactor.scan_urls(&rest[..block.start]);
-        match is_private {
-            true => redactor.push_redacted(&rest[block.clone()]),
-            false => redactor.out.push_str(&rest[block.clone()]),
+        if is_private {
+            redactor.push_redacted(&rest[block.clone()])
+        } else {
+            redactor.out.push_str(&rest[block.clone()])
         }
         rest = &rest[block.end..];
     }
@@ -196,9 +197,10 @@ impl TextRedactor<'_> {
             NextWordHint::Prose => is_last && !is_prose(word),
             NextWordHint::Anything => false,
         };
-        match is_secret {
-            true => self.push_redacted(word),
-            false => self.scan_segments(word),
+        if is_secret {
+            self.push_redacted(word)
+        } else {
+            self.scan_segments(word)
         }
         self.next = next;
     }
@@ -237,9 +239,10 @@ impl TextRedactor<'_> {
             SecretDetectionMode::Prose => is_random(word),
             SecretDetectionMode::Document => is_random(word) || is_hex_key(word),
         };
-        match looks_generated || (is_webhook && is_suspicious(word)) {
-            true => self.push_redacted(word),
-            false => self.out.push_str(word),
+        if looks_generated || (is_webhook && is_suspicious(word)) {
+            self.push_redacted(word)
+        } else {
+            self.out.push_str(word)
         }
     }
 }
@@ -255,9 +258,10 @@ fn find_pem_block(text: &str) -> Option<(Range<usize>, bool)> {
         let last = &rest[end + PEM_END.len()..];
         Some(text.len() - last.len() + last.find("-----")? + 5)
     });
-    let truncated_end = match is_private {
-        true => text.len(),
-        false => text.len() - rest.len(),
+    let truncated_end = if is_private {
+        text.len()
+    } else {
+        text.len() - rest.len()
     };
     Some((start..end.unwrap_or(truncated_end), is_private))
 }
@@ -283,9 +287,10 @@ fn hint_after(word: &str, following: &str) -> NextWordHint {
     if name.eq_ignore_ascii_case("bearer") || name.eq_ignore_ascii_case("basic") {
         return NextWordHint::Secret;
     }
-    let hint = match following.starts_with('=') && is_secret_parameter(name) {
-        true => NextWordHint::Secret,
-        false => hint_for_name(name),
+    let hint = if following.starts_with('=') && is_secret_parameter(name) {
+        NextWordHint::Secret
+    } else {
+        hint_for_name(name)
     };
     if hint == NextWordHint::Anything {
         return hint;

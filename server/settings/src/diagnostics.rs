@@ -58,9 +58,10 @@ impl SettingsDiagnostics {
     /// # Errors
     /// Returns all recorded errors.
     pub fn finish<T>(self, settings: T) -> Result<T, InvalidSettingsError> {
-        match self.errors.is_empty() {
-            true => Ok(settings),
-            false => Err(InvalidSettingsError(self.errors)),
+        if self.errors.is_empty() {
+            Ok(settings)
+        } else {
+            Err(InvalidSettingsError(self.errors))
         }
     }
 }

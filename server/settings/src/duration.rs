@@ -22,9 +22,10 @@ pub fn parse_duration(text: &str) -> Result<u64, String> {
         let part = number.checked_mul(unit).ok_or_else(help)?;
         seconds = seconds.checked_add(part).ok_or_else(help)?;
     }
-    match text.is_empty() {
-        true => Err(help()),
-        false => Ok(seconds),
+    if text.is_empty() {
+        Err(help())
+    } else {
+        Ok(seconds)
     }
 }
 

@@ -17,9 +17,12 @@ pub fn without_empty_variables(command: clap::Command) -> clap::Command {
         let value = argument.get_env().and_then(std::env::var_os);
         value.is_some_and(|it| it.to_string_lossy().trim().is_empty())
     };
-    let command = command.mut_args(|argument| match is_empty(&argument) {
-        true => argument.env(None::<&'static str>),
-        false => argument,
+    let command = command.mut_args(|argument| {
+        if is_empty(&argument) {
+            argument.env(None::<&'static str>)
+        } else {
+            argument
+        }
     });
     command.mut_subcommands(without_empty_variables)
 }

@@ -92,9 +92,10 @@ impl SettingsSources {
                 Err(error) => error,
             };
             // The parser omits the location if the error is at the very start of the file.
-            let default_location = match error.to_string().contains(" at line ") {
-                true => "",
-                false => " at line 1 column 1",
+            let default_location = if error.to_string().contains(" at line ") {
+                ""
+            } else {
+                " at line 1 column 1"
             };
             reasons.push(self.friendly_message(&format!("{error}{default_location}"), known_keys));
             let rest = blank_out_key(&text, error.location().map_or(1, |it| it.line()));

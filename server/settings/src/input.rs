@@ -33,11 +33,12 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     }
     let mut bytes = Vec::new();
     io::stdin().lock().read_to_end(&mut bytes)?;
-    match bytes.is_empty() {
-        true => Err(io::Error::new(
+    if bytes.is_empty() {
+        Err(io::Error::new(
             ErrorKind::UnexpectedEof,
             "standard input is empty",
-        )),
-        false => Ok(CACHED_STDIN.get_or_init(|| bytes).clone()),
+        ))
+    } else {
+        Ok(CACHED_STDIN.get_or_init(|| bytes).clone())
     }
 }

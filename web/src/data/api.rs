@@ -66,9 +66,10 @@ impl RequestError {
                         newer.author, newer.number
                     );
                 }
-                let mut message = match detail.is_empty() {
-                    true => format!("The manager answered with status {status}"),
-                    false => format::capitalize(detail),
+                let mut message = if detail.is_empty() {
+                    format!("The manager answered with status {status}")
+                } else {
+                    format::capitalize(detail)
                 };
                 if !message.ends_with(['.', '!', '?', ' ']) {
                     message.push('.');

@@ -22,9 +22,10 @@ pub const TIME_RANGES: [(u32, &str); 6] = [
 
 /// Returns the `step` query parameter for a range. It is empty unless the managers' default step would be too coarse.
 pub fn step_param(range_s: u32) -> &'static str {
-    match range_s <= TIME_RANGES[0].0 {
-        true => "10s",
-        false => "",
+    if range_s <= TIME_RANGES[0].0 {
+        "10s"
+    } else {
+        ""
     }
 }
 
@@ -172,9 +173,10 @@ impl AppStore {
     /// Selects the next longer or shorter time range.
     pub fn step_range(self, longer: bool) {
         let current = self.range_s.get_untracked();
-        let found = match longer {
-            true => TIME_RANGES.iter().find(|r| r.0 > current),
-            false => TIME_RANGES.iter().rev().find(|r| r.0 < current),
+        let found = if longer {
+            TIME_RANGES.iter().find(|r| r.0 > current)
+        } else {
+            TIME_RANGES.iter().rev().find(|r| r.0 < current)
         };
         if let Some((range_s, _)) = found {
             self.select_range(*range_s);

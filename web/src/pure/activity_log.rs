@@ -215,9 +215,10 @@ pub fn term(events: &[Event], row: &ActivityLogRow, current_term: Option<u64>) -
     let (mut next, mut before) = (None, None);
     for event in events {
         if event.kind == EventKind::LeaderElected && before.is_none() {
-            match event.index > row.index {
-                true => next = clock::parse(&event.time),
-                false => before = timeline::parse_term(&event.message),
+            if event.index > row.index {
+                next = clock::parse(&event.time);
+            } else {
+                before = timeline::parse_term(&event.message);
             }
         }
     }

@@ -235,17 +235,21 @@ impl ChartSpec {
         let axis = ChartAxis {
             min: values.first().copied().unwrap_or(0.0),
             // A logarithmic axis ends a little above the data, not at the next power of ten.
-            max: match self.logarithmic {
-                true => last.max(largest * 1.25),
-                false => last,
+            max: if self.logarithmic {
+                last.max(largest * 1.25)
+            } else {
+                last
             },
             from_px,
             to_px,
             logarithmic: self.logarithmic,
         };
-        let label = |v: f64| match self.bytes {
-            true => byte_label(v),
-            false => tick_label(v, !self.logarithmic),
+        let label = |v: f64| {
+            if self.bytes {
+                byte_label(v)
+            } else {
+                tick_label(v, !self.logarithmic)
+            }
         };
         let ticks = values.into_iter().map(|v| (axis.position(v), label(v)));
         let ticks = ticks.collect();
@@ -279,9 +283,10 @@ impl ChartSpec {
     pub fn adjacent_step(&self, at: Option<i64>, later: bool) -> Option<i64> {
         let steps = self.step_starts();
         let after = steps.partition_point(|start| *start <= at.unwrap_or(i64::MAX));
-        let next = match later || at.is_none() {
-            true => after.min(steps.len().saturating_sub(1)),
-            false => after.saturating_sub(2),
+        let next = if later || at.is_none() {
+            after.min(steps.len().saturating_sub(1))
+        } else {
+            after.saturating_sub(2)
         };
         steps.get(next).copied()
     }

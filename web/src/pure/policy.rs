@@ -133,9 +133,10 @@ pub fn preview(response: &Value) -> Option<(String, String)> {
     if has_canary && rules["approval"] == true {
         rest += " After the canary it waits for approval.";
     }
-    rest += match rules["on_failure"] == "halt" {
-        true => " A failure halts it.",
-        false => " A failure rolls it back.",
+    rest += if rules["on_failure"] == "halt" {
+        " A failure halts it."
+    } else {
+        " A failure rolls it back."
     };
     Some((format!("Goes to {nodes} in {steps}{duration_text}."), rest))
 }

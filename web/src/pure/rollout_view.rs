@@ -127,9 +127,10 @@ fn nodes(batches: &[RolloutBatch]) -> Vec<&RolloutNode> {
 pub fn as_sentence(message: &str) -> String {
     let text = message.trim_end_matches('.').to_owned() + ".";
     let mut first = text.chars().take_while(|c| !" ,:;".contains(*c));
-    match first.all(|c| c.is_ascii_alphabetic()) {
-        true => format::capitalize(&text),
-        false => text,
+    if first.all(|c| c.is_ascii_alphabetic()) {
+        format::capitalize(&text)
+    } else {
+        text
     }
 }
 
@@ -208,9 +209,10 @@ impl RolloutPlan {
                 return format!(", {} to verify", format::duration(ms));
             }
             (RolloutPhase::Canary | RolloutPhase::Rolling, _) => {
-                return match batch.nodes.len() > max_unavailable as usize {
-                    true => format!(", at most {max_unavailable} at once"),
-                    false => String::new(),
+                return if batch.nodes.len() > max_unavailable as usize {
+                    format!(", at most {max_unavailable} at once")
+                } else {
+                    String::new()
                 };
             }
             _ => super::config_status::phase(phase).1,
@@ -297,9 +299,12 @@ fn differs(new: &ComparedSide, old: &ComparedSide) -> bool {
 
 fn metrics(new: &ComparedSide, old: &ComparedSide) -> Vec<(&'static str, String, String)> {
     let (a, b) = (failure_ratios(new), failure_ratios(old));
-    let format_ratio = |ratio: f64| match ratio.is_finite() {
-        true => format::percent(ratio) + " %",
-        false => format::NO_DATA.to_owned(),
+    let format_ratio = |ratio: f64| {
+        if ratio.is_finite() {
+            format::percent(ratio) + " %"
+        } else {
+            format::NO_DATA.to_owned()
+        }
     };
     let mut out = Vec::new();
     if new.requests == 0 {

@@ -43,9 +43,10 @@ pub fn remap_findings(checked: &str, current: &str, findings: &[Finding]) -> Vec
     let remap = |finding: &Finding| {
         let line = (finding.line as usize).max(1);
         let after = old.checked_sub(line)?;
-        match line <= above {
-            true => Some(line),
-            false => (after < below).then(|| new - after),
+        if line <= above {
+            Some(line)
+        } else {
+            (after < below).then(|| new - after)
         }
     };
     findings.iter().map(remap).collect()

@@ -21,9 +21,12 @@ pub fn table(chart: &ChartSpec, description: String) -> AnyView {
     let rows = chart.rows();
     // The 10-minute range has 10-second steps, so its times need seconds.
     let in_seconds = chart.to - chart.from <= 600_000;
-    let time = |at: i64| match in_seconds {
-        true => chart.zone.format_hms(at),
-        false => chart.zone.format_datetime(at, chart.to),
+    let time = |at: i64| {
+        if in_seconds {
+            chart.zone.format_hms(at)
+        } else {
+            chart.zone.format_datetime(at, chart.to)
+        }
     };
     let rows = rows
         .into_iter()

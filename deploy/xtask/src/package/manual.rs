@@ -58,9 +58,10 @@ fn render_page(name: &str, sections: &[(String, String)]) -> Result<String> {
 /// Escapes a line so that troff prints it verbatim.
 fn escape_troff(line: &str) -> String {
     let line = line.replace('\\', "\\e").replace('-', "\\-");
-    match line.starts_with(['.', '\'']) {
-        true => format!("\\&{line}"),
-        false => line,
+    if line.starts_with(['.', '\'']) {
+        format!("\\&{line}")
+    } else {
+        line
     }
 }
 

@@ -62,17 +62,16 @@ impl NodeMachine {
         std::fs::create_dir_all(&dir).with_context(|| format!("make {}", dir.display()))?;
         let seeds = options.seeds.iter();
         let seeds: String = seeds.map(|it| format!("  - {it}:7000\n")).collect();
-        let (api, ports) = match options.shared_host {
-            false => (API_PORT, String::new()),
-            true => {
-                let port = |base: usize| base + number;
-                let ports = format!(
-                    "listen: 0.0.0.0:{}\ngossip_listen: 0.0.0.0:{}\n",
-                    port(20_000),
-                    port(21_000)
-                );
-                (u16::try_from(port(22_000))?, ports)
-            }
+        let (api, ports) = if options.shared_host {
+            let port = |base: usize| base + number;
+            let ports = format!(
+                "listen: 0.0.0.0:{}\ngossip_listen: 0.0.0.0:{}\n",
+                port(20_000),
+                port(21_000)
+            );
+            (u16::try_from(port(22_000))?, ports)
+        } else {
+            (API_PORT, String::new())
         };
         let text = format!(
             "seed:\n{seeds}name: {name}\ndata_dir: {}\njoin_token_file: {}\napi_listen: 0.0.0.0:{api}\n{ports}gateway: embedded\nretry_max_s: 3\nshutdown_grace_s: 5\n",

@@ -78,9 +78,10 @@ pub fn host_count(workloads: &[WorkloadKind]) -> usize {
         WorkloadKind::Lease,
         WorkloadKind::Rollout,
     ];
-    match workloads.iter().any(|it| node_workloads.contains(it)) {
-        true => NODE_COUNT,
-        false => 0,
+    if workloads.iter().any(|it| node_workloads.contains(it)) {
+        NODE_COUNT
+    } else {
+        0
     }
 }
 
@@ -103,9 +104,10 @@ impl TestFleet {
         };
         install_license(options, clients, secret, seat_limit).await?;
         let dir = std::fs::canonicalize(&options.dir)?;
-        let fleet = match options.workloads.contains(&WorkloadKind::Rollout) {
-            true => rollouts::create_rollout_fleet(clients).await?,
-            false => "default",
+        let fleet = if options.workloads.contains(&WorkloadKind::Rollout) {
+            rollouts::create_rollout_fleet(clients).await?
+        } else {
+            "default"
         };
         let token = create_join_token(clients, fleet).await?;
         let file = dir.join("node-join-token");

@@ -172,9 +172,10 @@ impl ManagerMachine {
         };
         let lease = self.lease_ms.map(|ms| format!("lease_s: {}\n", ms / 1000));
         let lease = lease.unwrap_or_default();
-        let snapshots = match self.frequent_snapshots {
-            true => FREQUENT_SNAPSHOT_SETTINGS,
-            false => "",
+        let snapshots = if self.frequent_snapshots {
+            FREQUENT_SNAPSHOT_SETTINGS
+        } else {
+            ""
         };
         let text = format!(
             "name: {}\ndata_dir: {}\nlisten_http: 0.0.0.0:{HTTP_PORT}\nlisten_nodes: 0.0.0.0:{NODE_PORT}\nlisten_managers: 0.0.0.0:{MANAGER_PORT}\nadvertise: {}\npromote_after_s: {PROMOTE_AFTER_S}\ngrace_s: {}\n{lease}{snapshots}{mode}",

@@ -114,9 +114,10 @@ pub async fn run_large_fleet(
         shared_host: true,
     };
     let nodes = (0..size.nodes).map(|number| {
-        let host = match number == size.flapping_node() {
-            true => 2,
-            false => usize::from(size.second_half().contains(&number)),
+        let host = if number == size.flapping_node() {
+            2
+        } else {
+            usize::from(size.second_half().contains(&number))
         };
         NodeMachine::new(&lab, (managers + host, number), node_options)
     });
@@ -170,17 +171,23 @@ impl LargeFleet {
     async fn isolate_half(&self) -> Result<CheckResult> {
         let since = self.applied_index().await?;
         self.isolate_host(Some(self.managers + 1))?;
-        let expected_state = |number| match self.size.second_half().contains(&number) {
-            true => "down",
-            false => "active",
+        let expected_state = |number| {
+            if self.size.second_half().contains(&number) {
+                "down"
+            } else {
+                "active"
+            }
         };
         self.wait_for_states(&expected_state).await?;
         let started = Instant::now();
         self.isolate_host(None)?;
         self.wait_for_states(&|_| "active").await?;
-        let disruption = |number| match self.size.second_half().contains(&number) {
-            true => NodeDisruption::Away,
-            false => NodeDisruption::Undisturbed,
+        let disruption = |number| {
+            if self.size.second_half().contains(&number) {
+                NodeDisruption::Away
+            } else {
+                NodeDisruption::Undisturbed
+            }
         };
         let result = self
             .check_events_since(since, "half-away", disruption)
@@ -198,9 +205,12 @@ impl LargeFleet {
         }
         let started = Instant::now();
         self.wait_for_states(&|_| "active").await?;
-        let disruption = |number| match number == self.size.flapping_node() {
-            true => NodeDisruption::Flapped(self.size.flaps),
-            false => NodeDisruption::Undisturbed,
+        let disruption = |number| {
+            if number == self.size.flapping_node() {
+                NodeDisruption::Flapped(self.size.flaps)
+            } else {
+                NodeDisruption::Undisturbed
+            }
         };
         let result = self
             .check_events_since(since, "one-flaps", disruption)

@@ -113,9 +113,10 @@ const SPARE_HOSTS: usize = 2;
 
 /// How many hosts a group of `managers` needs under these kinds of faults.
 pub fn manager_host_count(kinds: &[FaultKind], managers: usize) -> usize {
-    match kinds.contains(&FaultKind::Membership) {
-        true => managers + SPARE_HOSTS,
-        false => managers,
+    if kinds.contains(&FaultKind::Membership) {
+        managers + SPARE_HOSTS
+    } else {
+        managers
     }
 }
 

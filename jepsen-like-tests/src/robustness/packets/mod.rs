@@ -227,12 +227,10 @@ impl PacketInjector {
             COUNTER_TIMEOUT,
             async || {
                 let now = dropped_packets(member, clients).await?;
-                Ok(match now >= before + MIN_DROPPED {
-                    true => wait::PollResult::Ready(now),
-                    false => wait::PollResult::Pending(format!(
-                        "{} of at least {MIN_DROPPED}",
-                        now - before
-                    )),
+                Ok(if now >= before + MIN_DROPPED {
+                    wait::PollResult::Ready(now)
+                } else {
+                    wait::PollResult::Pending(format!("{} of at least {MIN_DROPPED}", now - before))
                 })
             },
         )

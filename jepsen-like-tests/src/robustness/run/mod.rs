@@ -347,10 +347,11 @@ fn start_readers(
     stop: &CancellationToken,
 ) -> Vec<EventStreamReader> {
     let nodes = fleet::host_count(&options.workloads) > 0;
-    let count = match options.workloads.contains(&WorkloadKind::Watch) {
-        true => options.managers,
+    let count = if options.workloads.contains(&WorkloadKind::Watch) {
+        options.managers
+    } else {
         // Runs with nodes need one reader, because node events are checked too.
-        false => usize::from(nodes),
+        usize::from(nodes)
     };
     (0..count)
         .map(|number| {

@@ -56,9 +56,10 @@ pub async fn read(
     key: usize,
     stale: bool,
 ) -> Option<Option<ObservedVersion>> {
-    let action = match stale {
-        true => ClientAction::StaleRead { key },
-        false => ClientAction::Read { key },
+    let action = if stale {
+        ClientAction::StaleRead { key }
+    } else {
+        ClientAction::Read { key }
     };
     let query = ReadQuery {
         key,

@@ -238,9 +238,10 @@ impl ManagerGroup {
             let found: Vec<_> = events
                 .filter_map(|it| it["message"].as_str().map(String::from))
                 .collect();
-            Ok(match found.is_empty() {
-                true => PollResult::Pending(list.to_string()),
-                false => PollResult::Ready(found),
+            Ok(if found.is_empty() {
+                PollResult::Pending(list.to_string())
+            } else {
+                PollResult::Ready(found)
             })
         })
         .await

@@ -92,12 +92,11 @@ impl LoadGenerator {
         let started = std::time::Instant::now();
         until("there were answers", 4 * TIMEOUT, || async {
             let (received, elapsed) = (self.responses.load(Ordering::Relaxed), started.elapsed());
-            Ok(
-                match received >= count && elapsed > Duration::from_secs(75) {
-                    true => PollResult::Ready(()),
-                    false => PollResult::Pending(format!("{received} answers after {elapsed:?}")),
-                },
-            )
+            Ok(if received >= count && elapsed > Duration::from_secs(75) {
+                PollResult::Ready(())
+            } else {
+                PollResult::Pending(format!("{received} answers after {elapsed:?}"))
+            })
         })
         .await
     }

@@ -114,9 +114,10 @@ async fn an_earlier_node_takes_part_in_rollouts_and_is_never_given_a_bundle() ->
     fleet.pool.wait_until_joined(TIMEOUT).await?;
     let node = until("it counts as refusing", TIMEOUT, || async {
         let nodes = fleet.get("/v1/nodes").await?.to_string();
-        Ok(match nodes.contains("the version is a bundle") {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending(nodes),
+        Ok(if nodes.contains("the version is a bundle") {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(nodes)
         })
     });
     node.await?;

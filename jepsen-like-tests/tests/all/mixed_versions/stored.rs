@@ -69,9 +69,10 @@ async fn populate_state(cluster: &mut ScenarioCluster) -> Result<()> {
             let reported = cluster.api.get("/v1/statistics").await?;
             let keyring = cluster.api.get("/v1/keyring").await?;
             let reported = reported["nodes"].as_array().map_or(0, Vec::len);
-            Ok(match reported == 2 && keyring["waiting_for"] == json!([]) {
-                true => PollResult::Ready(()),
-                false => PollResult::Pending(format!("{reported} have reported; {keyring}")),
+            Ok(if reported == 2 && keyring["waiting_for"] == json!([]) {
+                PollResult::Ready(())
+            } else {
+                PollResult::Pending(format!("{reported} have reported; {keyring}"))
             })
         },
     )
@@ -126,9 +127,10 @@ async fn wait_for_equal_states(cluster: &ScenarioCluster, description: &str) -> 
             same &= records(other)? == first;
         }
         let lengths: Vec<_> = all.iter().map(Bytes::len).collect();
-        Ok(match same {
-            true => PollResult::Ready(()),
-            false => PollResult::Pending(format!("backups of {lengths:?} bytes")),
+        Ok(if same {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(format!("backups of {lengths:?} bytes"))
         })
     })
     .await

@@ -462,11 +462,10 @@ impl NodePool {
             TIMEOUT,
             || async {
                 let content = std::fs::read_to_string(&log)?;
-                Ok(match content.contains(text) {
-                    true => PollResult::Ready(()),
-                    false => {
-                        PollResult::Pending(content.lines().last().unwrap_or_default().to_owned())
-                    }
+                Ok(if content.contains(text) {
+                    PollResult::Ready(())
+                } else {
+                    PollResult::Pending(content.lines().last().unwrap_or_default().to_owned())
                 })
             },
         )

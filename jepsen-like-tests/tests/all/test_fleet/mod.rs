@@ -120,9 +120,10 @@ impl TestFleet {
     pub async fn wait_for_phase(&self, phase: &str) -> Result<Value> {
         until(&format!("the rollout is {phase}"), TIMEOUT, || async {
             let rollout = self.rollout().await?;
-            Ok(match rollout["phase"] == phase {
-                true => PollResult::Ready(rollout),
-                false => PollResult::Pending(rollout.to_string()),
+            Ok(if rollout["phase"] == phase {
+                PollResult::Ready(rollout)
+            } else {
+                PollResult::Pending(rollout.to_string())
             })
         })
         .await

@@ -31,12 +31,13 @@ impl SimulationPlan {
             // Thousands of members take much more time and memory than hundreds.
             _ => (10_000, 3),
         };
-        match quick {
-            true => Self {
+        if quick {
+            Self {
                 quiet_ms: quiet_ms / 10,
                 deaths: deaths / 2,
-            },
-            false => Self { quiet_ms, deaths },
+            }
+        } else {
+            Self { quiet_ms, deaths }
         }
     }
 }

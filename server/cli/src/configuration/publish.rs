@@ -100,9 +100,10 @@ impl PostPublishArgs {
 
 /// Returns the query parameter that shows or hides secrets in a diff.
 pub fn secrets_parameter(show_secrets: bool) -> &'static str {
-    match show_secrets {
-        true => "secrets=shown",
-        false => "secrets=hidden",
+    if show_secrets {
+        "secrets=shown"
+    } else {
+        "secrets=hidden"
     }
 }
 

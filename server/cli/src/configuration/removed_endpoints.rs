@@ -64,9 +64,10 @@ pub async fn warn_and_confirm(
         return Ok(false);
     }
     print_stderr!("{}", format_warning(fleet, &removed, statistics.is_some()));
-    match !should_prompt || prompt_to_confirm()? {
-        true => Ok(should_prompt),
-        false => Err(ExitCodeError::with_code(1, "nothing was published")),
+    if !should_prompt || prompt_to_confirm()? {
+        Ok(should_prompt)
+    } else {
+        Err(ExitCodeError::with_code(1, "nothing was published"))
     }
 }
 
@@ -130,9 +131,10 @@ fn format_warning(fleet: &str, removed: &[RemovedEndpoint], has_counts: bool) ->
     let mut lines = vec![format!(
         "{} of fleet {fleet} will be removed{}",
         plural(count, "endpoint"),
-        match has_counts {
-            true => ", with these requests in the last day:",
-            false => " (request counts unavailable):",
+        if has_counts {
+            ", with these requests in the last day:"
+        } else {
+            " (request counts unavailable):"
         }
     )];
     let listed = removed.iter().take(MAX_LISTED);

@@ -119,11 +119,12 @@ async fn write_archive(
     client: &ApiClient,
 ) -> anyhow::Result<String> {
     collect(client, &mut archive).await?;
-    let settings = match settings_file.is_empty() {
-        false => settings_file,
-        true => ["cluster-manager.yml", "service.yml"]
+    let settings = if settings_file.is_empty() {
+        ["cluster-manager.yml", "service.yml"]
             .map(|name| Path::new("/etc/krakend").join(name))
-            .to_vec(),
+            .to_vec()
+    } else {
+        settings_file
     };
     for path in settings {
         archive.add_settings(&path)?;
@@ -325,9 +326,10 @@ fn assign_directories(by_id: BTreeMap<String, (String, String)>) -> Vec<(String,
     let names: Vec<_> = by_id.values().map(|(name, _)| name.clone()).collect();
     let is_duplicate = |name: &String| names.iter().filter(|it| *it == name).count() > 1;
     let named = by_id.into_iter().map(|(id, (name, server))| {
-        let directory = match is_duplicate(&name) {
-            true => format!("{name}-{}", id.get(..8).unwrap_or(&id)),
-            false => name,
+        let directory = if is_duplicate(&name) {
+            format!("{name}-{}", id.get(..8).unwrap_or(&id))
+        } else {
+            name
         };
         (directory, server)
     });

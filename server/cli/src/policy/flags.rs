@@ -121,9 +121,12 @@ pub fn format_as_flags(policy: &api::RolloutPolicy) -> String {
         flag("max-unavailable", policy.max_unavailable),
         flag("verify", policy.verify_s.map(format_duration)),
         flag("on-failure", on_failure),
-        policy.approval.map(|it| match it {
-            true => "--approval".to_owned(),
-            false => "--approval=false".to_owned(),
+        policy.approval.map(|it| {
+            if it {
+                "--approval".to_owned()
+            } else {
+                "--approval=false".to_owned()
+            }
         }),
         flag("node-deadline", policy.node_deadline_s.map(format_duration)),
         flag("when-quiet", policy.when_quiet.map(variant_name)),

@@ -159,9 +159,10 @@ pub fn with_advice(text: String, rollout: &api::RolloutSummary) -> String {
 /// Describes the batch sizes, such as `a canary of 1 node, then 2 batches of 1 node`.
 pub fn batches(sizes: &[u32], rules: &api::RolloutRules) -> String {
     let steps = steps(sizes, rules.has_canary);
-    match sizes.iter().any(|it| *it > rules.max_unavailable) {
-        true => format!("{steps}, {} at a time", rules.max_unavailable),
-        false => steps,
+    if sizes.iter().any(|it| *it > rules.max_unavailable) {
+        format!("{steps}, {} at a time", rules.max_unavailable)
+    } else {
+        steps
     }
 }
 
@@ -194,9 +195,10 @@ pub fn rules(rules: &api::RolloutRules) -> Vec<(&'static str, String)> {
             format_duration(seconds)
         ),
     };
-    let approval = match rules.approval {
-        true => "waits for `rollout approve` after the canary",
-        false => "not needed",
+    let approval = if rules.approval {
+        "waits for `rollout approve` after the canary"
+    } else {
+        "not needed"
     };
     let failure = match rules.on_failure {
         api::OnFailure::RollBack => "rolls back",

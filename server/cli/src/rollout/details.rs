@@ -189,9 +189,10 @@ fn node_table(staged: &api::StagedRollout) -> Option<String> {
 pub fn format_comparison(staged: &api::StagedRollout) -> Option<String> {
     let mut newest_first = staged.batches.iter().rev();
     let comparison = newest_first.find_map(|it| it.comparison.as_ref())?;
-    let (against, old) = match comparison.against_before {
-        true => ("the same nodes before their switch", "before"),
-        false => ("old", "old"),
+    let (against, old) = if comparison.against_before {
+        ("the same nodes before their switch", "before")
+    } else {
+        ("old", "old")
     };
     let mut table = TextTable::new(&[
         "endpoint",
@@ -224,9 +225,10 @@ pub fn format_comparison(staged: &api::StagedRollout) -> Option<String> {
             table.add_row(side(String::new(), "before", before));
         }
     }
-    let quiet = match comparison.quiet {
-        true => " (not judged: too few requests)",
-        false => "",
+    let quiet = if comparison.quiet {
+        " (not judged: too few requests)"
+    } else {
+        ""
     };
     let (since, until) = (&comparison.since, &comparison.until);
     let text = format!("New against {against}, from {since} to {until}{quiet}:\n{table}");

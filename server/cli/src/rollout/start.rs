@@ -166,12 +166,11 @@ pub fn format_plan(staged: &api::StagedRollout, wait: WaitArgs) -> String {
         describe::batches(&sizes, &staged.rules),
         policy::format_estimate(windows * window_s, &staged.rules)
     );
-    match wait.is_enabled() {
-        true => text,
-        false => {
-            let watch = describe::suggested_command("watch", &staged.summary);
-            format!("{text}\nfollow it with {watch}")
-        }
+    if wait.is_enabled() {
+        text
+    } else {
+        let watch = describe::suggested_command("watch", &staged.summary);
+        format!("{text}\nfollow it with {watch}")
     }
 }
 

@@ -202,11 +202,12 @@ impl<'a> TrafficCounts<'a> {
             return VersionHealth::Unknown;
         }
         let Some(before) = before else {
-            return match limits.is_exceeded(total, limits.fleet_error_rate)
+            return if limits.is_exceeded(total, limits.fleet_error_rate)
                 || total.rejected * 2 > total.total
             {
-                true => VersionHealth::Unknown,
-                false => VersionHealth::Healthy,
+                VersionHealth::Unknown
+            } else {
+                VersionHealth::Healthy
             };
         };
         let rejected = self.endpoints();
@@ -216,11 +217,12 @@ impl<'a> TrafficCounts<'a> {
             failed: total.failed + rejected,
             ..total
         };
-        match limits.is_exceeded(as_failed, limits.fleet_error_rate)
+        if limits.is_exceeded(as_failed, limits.fleet_error_rate)
             || self.rejects_more(before, TOTAL, limits)
         {
-            true => VersionHealth::Unhealthy,
-            false => VersionHealth::Healthy,
+            VersionHealth::Unhealthy
+        } else {
+            VersionHealth::Healthy
         }
     }
 }

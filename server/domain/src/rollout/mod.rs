@@ -379,9 +379,10 @@ impl Rollout {
 
     /// The CLI command that applies the action `verb` to this rollout.
     pub fn command(&self, verb: &str) -> String {
-        let fleet = match self.fleet == FleetName::default_fleet() {
-            true => String::new(),
-            false => format!(" --fleet {}", self.fleet),
+        let fleet = if self.fleet == FleetName::default_fleet() {
+            String::new()
+        } else {
+            format!(" --fleet {}", self.fleet)
         };
         format!("krakend-cluster-manager rollout {verb} {}{fleet}", self.id)
     }

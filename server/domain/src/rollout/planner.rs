@@ -336,9 +336,10 @@ impl<'a> StepPlanner<'a> {
                 .iter()
                 .any(|it| it.passed && it.comparison.is_some());
             let is_empty = batch().next().is_none();
-            return match rollout.rules.verify_ms == 0 || is_empty || (is_last && was_judged) {
-                true => (!rollout.is_paused()).then_some(RolloutStep::Pass(None)),
-                false => Some(RolloutStep::Verify),
+            return if rollout.rules.verify_ms == 0 || is_empty || (is_last && was_judged) {
+                (!rollout.is_paused()).then_some(RolloutStep::Pass(None))
+            } else {
+                Some(RolloutStep::Verify)
             };
         }
         if rollout.is_paused() {
@@ -404,9 +405,10 @@ impl<'a> StepPlanner<'a> {
         else {
             let since_ms = rollout.since_ms.max(self.observed.leading_since_ms);
             let is_due = self.now >= since_ms + rules.verify_ms + STATISTICS_TIMEOUT_MS;
-            let step = match rollout.accepted.contains(&RolloutReason::NoStatistics) {
-                true => RolloutStep::Pass(None),
-                false => RolloutStep::Fail(RolloutReason::NoStatistics, None),
+            let step = if rollout.accepted.contains(&RolloutReason::NoStatistics) {
+                RolloutStep::Pass(None)
+            } else {
+                RolloutStep::Fail(RolloutReason::NoStatistics, None)
             };
             return (is_due && !awaits_operator).then_some(step);
         };

@@ -358,9 +358,10 @@ impl fmt::Display for RolloutPolicy {
             ),
         ];
         let parts: Vec<_> = parts.into_iter().flatten().collect();
-        match parts.is_empty() {
-            true => f.write_str("preparation only"),
-            false => f.write_str(&parts.join(", ")),
+        if parts.is_empty() {
+            f.write_str("preparation only")
+        } else {
+            f.write_str(&parts.join(", "))
         }
     }
 }

@@ -129,9 +129,10 @@ impl<'a> BitReader<'a> {
     #[inline]
     pub fn read_bits(&mut self, count: u32) -> u64 {
         let value = self.read_short(count.min(32));
-        match count > 32 {
-            true => value | (self.read_short(count - 32) << 32),
-            false => value,
+        if count > 32 {
+            value | (self.read_short(count - 32) << 32)
+        } else {
+            value
         }
     }
 

@@ -215,9 +215,10 @@ impl LiveSteps {
             let names = step.interner.resolver();
             let nodes = step.nodes.iter();
             for (id, node) in nodes.filter(|(id, _)| query.node.is_none_or(|only| only == **id)) {
-                let packed = match with_details {
-                    true => names.restore(node),
-                    false => node.total_only(),
+                let packed = if with_details {
+                    names.restore(node)
+                } else {
+                    node.total_only()
                 };
                 out.insert(key(*id), packed);
             }

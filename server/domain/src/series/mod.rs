@@ -190,8 +190,9 @@ pub(crate) fn align_down(at_ms: Millis, length_ms: u64) -> Millis {
 
 /// The time under which a sample is counted: its start, or `now` if the start is too far in the future.
 pub(crate) fn effective_start_ms(start_ms: Millis, now: Millis) -> Millis {
-    match start_ms > now + MAX_CLOCK_AHEAD_MS {
-        true => now,
-        false => start_ms,
+    if start_ms > now + MAX_CLOCK_AHEAD_MS {
+        now
+    } else {
+        start_ms
     }
 }

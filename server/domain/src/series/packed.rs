@@ -348,9 +348,10 @@ impl PackedWindow {
     pub(crate) fn retain_series(&self, should_retain: impl Fn(SeriesName<'_>) -> bool) -> Self {
         let mut all = BTreeMap::new();
         for series in self.series() {
-            let key = match series.kind == SeriesKind::Total || should_retain(series.key()) {
-                true => series.key(),
-                false => (series.kind, OTHER_SERIES, OTHER_SERIES),
+            let key = if series.kind == SeriesKind::Total || should_retain(series.key()) {
+                series.key()
+            } else {
+                (series.kind, OTHER_SERIES, OTHER_SERIES)
             };
             add_body(&mut all, key, series.body);
         }

@@ -121,16 +121,18 @@ pub fn plan_step(
     }
     if let Some(step) = step_ms.filter(|step| (1..MINUTE_MS).contains(step)) {
         let is_valid = step.is_multiple_of(LIVE_WINDOW_MS) && MINUTE_MS.is_multiple_of(step);
-        return match is_valid && from + 11 * MINUTE_MS >= now {
-            true => aligned((from, to), step, MINUTE_MS),
-            false => Err(QueryError::Live),
+        return if is_valid && from + 11 * MINUTE_MS >= now {
+            aligned((from, to), step, MINUTE_MS)
+        } else {
+            Err(QueryError::Live)
         };
     }
     let day = 24 * HOUR_MS;
     // Allow some slack, so that a query for the last day still gets per-minute steps.
-    let finest = match from + day + 2 * MINUTE_MS >= now && to - from <= day + 2 * MINUTE_MS {
-        true => MINUTE_MS,
-        false => HOUR_MS,
+    let finest = if from + day + 2 * MINUTE_MS >= now && to - from <= day + 2 * MINUTE_MS {
+        MINUTE_MS
+    } else {
+        HOUR_MS
     };
     let step = step_ms.unwrap_or(finest);
     if step == 0 || !step.is_multiple_of(finest) {
@@ -267,9 +269,10 @@ fn add_steps(source: &WindowSource<'_>, result: &mut StatisticsResult) {
         add_filtered_steps(source, &spans, result);
     } else {
         let totals: Box<dyn Iterator<Item = (Millis, WindowRef<'_>)> + '_> =
-            match query.step_ms < source.min_window_ms() {
-                true => Box::new(source.live_totals()),
-                false => Box::new(source.totals(&spans, query.node)),
+            if query.step_ms < source.min_window_ms() {
+                Box::new(source.live_totals())
+            } else {
+                Box::new(source.totals(&spans, query.node))
             };
         for (start_ms, window) in totals {
             let step = result

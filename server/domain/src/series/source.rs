@@ -65,9 +65,10 @@ impl<'a> WindowSource<'a> {
             let is_folded_hour =
                 start_ms.is_multiple_of(HOUR_MS) && start_ms + HOUR_MS <= query.to_ms.min(folded);
             // With hourly steps the range consists of whole hours. An hour that is not fully folded is read from its minutes.
-            let length = match is_folded_hour && min_step_ms.is_multiple_of(HOUR_MS) {
-                true => HOUR_MS,
-                false => self.min_window_ms(),
+            let length = if is_folded_hour && min_step_ms.is_multiple_of(HOUR_MS) {
+                HOUR_MS
+            } else {
+                self.min_window_ms()
             };
             out.push((start_ms, length));
             start_ms += length;
@@ -133,9 +134,10 @@ impl<'a> WindowSource<'a> {
 
     /// One node's windows with endpoints and backends, as far back as they are retained.
     pub fn details(&self, node: NodeId) -> impl Iterator<Item = TimedWindow> {
-        let windows = match self.query.node == Some(node) {
-            true => self.details.get_or_init(|| self.read_details(node)).clone(),
-            false => self.read_details(node),
+        let windows = if self.query.node == Some(node) {
+            self.details.get_or_init(|| self.read_details(node)).clone()
+        } else {
+            self.read_details(node)
         };
         windows.into_iter()
     }

@@ -115,13 +115,13 @@ impl WindowStore {
                 (Some((open, _)), Some((compacted, _))) => *open < compacted,
                 (open, _) => open.is_some(),
             };
-            match is_open_next {
-                true => open
+            if is_open_next {
+                open.next()
+                    .map(|(key, it)| (key.clone(), WindowRef::Open(it)))
+            } else {
+                compacted
                     .next()
-                    .map(|(key, it)| (key.clone(), WindowRef::Open(it))),
-                false => compacted
-                    .next()
-                    .map(|(key, it)| (key, WindowRef::Compacted(it))),
+                    .map(|(key, it)| (key, WindowRef::Compacted(it)))
             }
         })
     }
@@ -362,9 +362,10 @@ fn lower_bound(tier: WindowTier, start_ms: Millis) -> SeriesKey {
 
 /// The bytes that a window counts towards [`MAX_OPEN_BYTES`].
 fn open_size(key: &SeriesKey, window: &PackedWindow) -> u64 {
-    match WindowTier::PER_NODE.contains(&key.tier) {
-        true => window.len() + WINDOW_OVERHEAD_BYTES,
-        false => 0,
+    if WindowTier::PER_NODE.contains(&key.tier) {
+        window.len() + WINDOW_OVERHEAD_BYTES
+    } else {
+        0
     }
 }
 

@@ -110,12 +110,13 @@ impl ApplyTransaction<'_> {
         let state = &*self.state;
         let (mut referenced, mut dropped) = (BTreeSet::new(), Vec::new());
         for ((fleet, number), files) in &state.bundles {
-            match state
+            if state
                 .version(fleet, *number)
                 .is_some_and(|it| it.has_document())
             {
-                true => referenced.extend(files.iter().map(|sha256| (fleet, sha256))),
-                false => dropped.push((fleet.clone(), *number)),
+                referenced.extend(files.iter().map(|sha256| (fleet, sha256)))
+            } else {
+                dropped.push((fleet.clone(), *number))
             }
         }
         let unreferenced = state.files.iter().filter(|((fleet, sha256), file)| {

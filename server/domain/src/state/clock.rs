@@ -69,9 +69,12 @@ impl ApplyTransaction<'_> {
         self.set_time(self.entry_time_ms.max(from_ms));
         // Shift the timestamps recorded during the hold too, so that their age stays the same.
         let shift_ms = self.now - from_ms;
-        self.adjust_node_timestamps(|at| match at >= hold.from_ms {
-            true => at.saturating_add(shift_ms),
-            false => at,
+        self.adjust_node_timestamps(|at| {
+            if at >= hold.from_ms {
+                at.saturating_add(shift_ms)
+            } else {
+                at
+            }
         });
         self.mark_changed(RecordKey::Clock);
         let text = format!(
@@ -95,9 +98,10 @@ impl ApplyTransaction<'_> {
         self.adjust_node_timestamps(|at| at.min(now));
         self.clamp_idempotency_timestamps();
         self.mark_changed(RecordKey::Clock);
-        let (direction, shift_ms) = match now >= from_ms {
-            true => ("ahead", now - from_ms),
-            false => ("back", from_ms - now),
+        let (direction, shift_ms) = if now >= from_ms {
+            ("ahead", now - from_ms)
+        } else {
+            ("back", from_ms - now)
         };
         let text = format!(
             "{by} reset the clock: the time went {direction} by {}",

@@ -18,9 +18,10 @@ impl ClusterState {
         self.ensure_fleet(&publication.fleet)?;
         let current = self.newest_version(&publication.fleet);
         let current = current.map(|version| (version.number, version.digest));
-        match current.map(|(_, digest)| digest) == publication.parent {
-            true => Ok(()),
-            false => Err(CommandError::StaleParent { current }),
+        if current.map(|(_, digest)| digest) == publication.parent {
+            Ok(())
+        } else {
+            Err(CommandError::StaleParent { current })
         }
     }
 

@@ -80,9 +80,10 @@ impl ClusterState {
     }
 
     pub(super) fn ensure_fleet(&self, fleet: &FleetName) -> Result<(), CommandError> {
-        match self.fleets.contains_key(fleet) {
-            true => Ok(()),
-            false => Err(CommandError::NoSuchFleet(fleet.clone())),
+        if self.fleets.contains_key(fleet) {
+            Ok(())
+        } else {
+            Err(CommandError::NoSuchFleet(fleet.clone()))
         }
     }
 
@@ -175,9 +176,10 @@ impl ApplyTransaction<'_> {
         if !self.state.nodes.contains_key(&node_id) {
             return Err(CommandError::NoSuchNode(node_id));
         }
-        let before = match labels.is_empty() {
-            true => self.state.labels.remove(&node_id),
-            false => self.state.labels.insert(node_id, labels.clone()),
+        let before = if labels.is_empty() {
+            self.state.labels.remove(&node_id)
+        } else {
+            self.state.labels.insert(node_id, labels.clone())
         };
         if before.unwrap_or_default() == *labels {
             return Ok(CommandOutput::Unchanged);

@@ -55,18 +55,19 @@ impl ApplyTransaction<'_> {
         self.state.drains.insert(node_id, order);
         self.mark_changed(RecordKey::Drain(node_id));
         let name = &node.name;
-        let (kind, text) = match draining {
-            true => (
+        let (kind, text) = if draining {
+            (
                 EventKind::NodeDrained,
                 format!("{by} drained {name}: it takes no new traffic and keeps its seat"),
-            ),
-            false => (
+            )
+        } else {
+            (
                 EventKind::NodeUndrained,
                 self.state.text_for_level(
                     format!("{by} undrained {name}"),
                     format!("{by} let {name} take traffic again"),
                 ),
-            ),
+            )
         };
         self.emit(kind, text).node(&node);
         Ok(CommandOutput::Done)

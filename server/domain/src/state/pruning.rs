@@ -150,9 +150,10 @@ impl ApplyTransaction<'_> {
         }
         let (Some(first), Some(last)) = (prunable.documents.first(), prunable.documents.last())
         else {
-            return Ok(match prunable.records.is_empty() {
-                true => CommandOutput::Unchanged,
-                false => CommandOutput::Done,
+            return Ok(if prunable.records.is_empty() {
+                CommandOutput::Unchanged
+            } else {
+                CommandOutput::Done
             });
         };
         let count = prunable.documents.len();
@@ -160,9 +161,10 @@ impl ApplyTransaction<'_> {
             1 => format!("the document of v{first} was dropped"),
             _ => format!("{count} documents were dropped, of v{first} to v{last}"),
         };
-        let different = match self.state.meta.feature_level < DISTINCT_LEVEL {
-            true => "",
-            false => " different ones",
+        let different = if self.state.meta.feature_level < DISTINCT_LEVEL {
+            ""
+        } else {
+            " different ones"
         };
         let text =
             format!("{text}: the newest {keep}{different} are kept, and those that nodes serve");

@@ -79,9 +79,10 @@ impl ClusterState {
             .filter(|version| version.digest == *digest);
         let newest = matching.next()?;
         // An older version with the same digest may still have its document after the newest one's was pruned.
-        match newest.has_document() {
-            true => Some(newest),
-            false => matching.find(|it| it.has_document()).or(Some(newest)),
+        if newest.has_document() {
+            Some(newest)
+        } else {
+            matching.find(|it| it.has_document()).or(Some(newest))
         }
     }
 

@@ -52,9 +52,10 @@ impl ClusterState {
     pub fn rollback_target(&self, fleet: &FleetName) -> Option<u64> {
         let latest = self.latest_rollout(fleet)?;
         let serving = self.serving_version(fleet);
-        match self.fleet(fleet)?.newest == serving {
-            true => (latest.change == RolloutChange::Version).then_some(latest.from),
-            false => Some(serving),
+        if self.fleet(fleet)?.newest == serving {
+            (latest.change == RolloutChange::Version).then_some(latest.from)
+        } else {
+            Some(serving)
         }
     }
 

@@ -312,10 +312,13 @@ fn summarize_node_command(state: &ClusterState, command: &Command) -> AuditSumma
         }
         Command::DrainNode {
             node_id, draining, ..
-        } => match draining {
-            true => node_summary(state, "drain-node", *node_id).with_after("takes no new traffic"),
-            false => node_summary(state, "undrain-node", *node_id).with_after("takes traffic"),
-        },
+        } => {
+            if *draining {
+                node_summary(state, "drain-node", *node_id).with_after("takes no new traffic")
+            } else {
+                node_summary(state, "undrain-node", *node_id).with_after("takes traffic")
+            }
+        }
         Command::ReportRestart {
             node_id, problem, ..
         } => {

@@ -8,9 +8,10 @@ impl ClusterState {
     /// Returns `text`, or the first release's `legacy_text` while the feature level still allows managers of that release in the
     /// group.
     pub(super) fn text_for_level<T>(&self, text: T, legacy_text: T) -> T {
-        match self.meta.feature_level >= REWORDED_LEVEL {
-            true => text,
-            false => legacy_text,
+        if self.meta.feature_level >= REWORDED_LEVEL {
+            text
+        } else {
+            legacy_text
         }
     }
 

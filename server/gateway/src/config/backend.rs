@@ -93,9 +93,10 @@ fn read_backend_allow_list(
         );
         linter.warn("no-wildcard", object.pointer_to(key), message);
     }
-    match names.is_empty() {
-        true => AllowList::Unset,
-        false => AllowList::Only(names),
+    if names.is_empty() {
+        AllowList::Unset
+    } else {
+        AllowList::Only(names)
     }
 }
 
@@ -194,9 +195,10 @@ fn read_own_hosts(
     is_websocket: bool,
 ) -> Vec<String> {
     if !object.array("host").is_empty() {
-        return match object.boolean("disable_host_sanitize") {
-            true => read_verbatim_hosts(linter, object, is_websocket),
-            false => read_hosts(linter, object),
+        return if object.boolean("disable_host_sanitize") {
+            read_verbatim_hosts(linter, object, is_websocket)
+        } else {
+            read_hosts(linter, object)
         };
     }
     if inherited.hosts.is_empty() {

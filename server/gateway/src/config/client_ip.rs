@@ -113,9 +113,10 @@ fn strings<'a>(router: &'a Map<String, Value>, key: &'static str) -> impl Iterat
 
 /// Parses a CIDR network, or a single address as a one-host network.
 fn network(text: &str) -> Option<IpNet> {
-    match text.contains('/') {
-        true => text.parse().ok(),
-        false => text.parse::<IpAddr>().ok().map(IpNet::from),
+    if text.contains('/') {
+        text.parse().ok()
+    } else {
+        text.parse::<IpAddr>().ok().map(IpNet::from)
     }
 }
 

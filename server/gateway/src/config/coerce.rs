@@ -134,9 +134,10 @@ impl TypeCoercer<'_> {
                     })
                 });
                 let coerced: Vec<_> = coerced.collect();
-                match coerced.iter().any(|item| matches!(item, Cow::Owned(_))) {
-                    true => Cow::Owned(coerced.into_iter().map(Cow::into_owned).collect()),
-                    false => Cow::Borrowed(value),
+                if coerced.iter().any(|item| matches!(item, Cow::Owned(_))) {
+                    Cow::Owned(coerced.into_iter().map(Cow::into_owned).collect())
+                } else {
+                    Cow::Borrowed(value)
                 }
             }
             Value::Object(map) if map.is_empty() => Cow::Owned(Value::Array(Vec::new())),
@@ -145,9 +146,10 @@ impl TypeCoercer<'_> {
                     ConfigValueType::Text | ConfigValueType::Number => !single.is_object(),
                     _ => single.is_object(),
                 };
-                match fits {
-                    true => Cow::Owned(vec![self.value(single, kind).into_owned()].into()),
-                    false => self.wrong_type("an array", single),
+                if fits {
+                    Cow::Owned(vec![self.value(single, kind).into_owned()].into())
+                } else {
+                    self.wrong_type("an array", single)
                 }
             }
         }

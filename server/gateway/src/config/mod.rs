@@ -164,9 +164,10 @@ fn read_source(linter: &mut ConfigLinter, source: &ParsedDocument<'_>) -> Option
 /// Reports the placeholders of redacted secrets and nothing else, because they may be the cause of other errors.
 fn check_secret_placeholders(document: &[u8]) -> Option<ConfigReport> {
     let text = std::str::from_utf8(document).ok()?;
-    let value = match text.contains(krakend_redact::PLACEHOLDER_PREFIX) {
-        true => serde_json::from_str(text).ok()?,
-        false => return None,
+    let value = if text.contains(krakend_redact::PLACEHOLDER_PREFIX) {
+        serde_json::from_str(text).ok()?
+    } else {
+        return None;
     };
     let mut linter = ConfigLinter::new(CheckStrictness::Strict);
     for pointer in krakend_redact::find_placeholders(&value) {

@@ -345,15 +345,16 @@ fn unknown_namespace_message(name: &str, intended: Option<&str>, level: &str) ->
         );
     }
     let names_in_family = names_in_family(name);
-    match names_in_family.is_empty() {
-        true => format!(
+    if names_in_family.is_empty() {
+        format!(
             "the namespace {name:?} of {level} is unknown: KrakenD ignores it, unless a plugin of yours reads it"
-        ),
-        false => format!(
+        )
+    } else {
+        format!(
             "KrakenD ignores the namespace {name:?} of {level}, so {}; known namespaces: {}",
             consequence_of_ignoring(name),
             names_in_family.join(", ")
-        ),
+        )
     }
 }
 

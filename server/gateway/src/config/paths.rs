@@ -9,9 +9,10 @@ pub fn parameters(path: &str, anywhere: bool) -> Vec<&str> {
     path.match_indices('{')
         .filter_map(|(open, _)| {
             let name = braced_name(&path[open..])?;
-            let is_valid_name = match anywhere {
-                true => name.chars().all(is_name_char),
-                false => path[..open].ends_with('/') && name.chars().all(is_plain_name_char),
+            let is_valid_name = if anywhere {
+                name.chars().all(is_name_char)
+            } else {
+                path[..open].ends_with('/') && name.chars().all(is_plain_name_char)
             };
             is_valid_name.then_some(name)
         })
@@ -111,14 +112,15 @@ fn segment_problem(segment: &str, names: &[&str], anywhere: bool) -> Option<Endp
     let name = braced_name(&segment[open..]).filter(|name| names.contains(name));
     let Some(name) = name else {
         let inside = open > 0 && !anywhere && segment.ends_with('}');
-        return Some(EndpointPathProblem::Suspicious(match inside {
-            true => format!(
+        return Some(EndpointPathProblem::Suspicious(if inside {
+            format!(
                 "has a parameter inside the segment {segment:?}, which KrakenD treats as text; add \"disable_rest\": true to the service"
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "has the parameter {:?}; name it with letters, digits, - and _",
                 &segment[open..]
-            ),
+            )
         }));
     };
     match &segment[open + name.len() + 2..] {

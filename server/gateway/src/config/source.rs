@@ -102,9 +102,10 @@ fn explain_syntax_error(text: &str, offset: usize, reason: &str) -> String {
         return variable.message();
     }
     let reason = reason.split(" at line ").next().unwrap_or(reason);
-    let advice = match after.starts_with('\'') {
-        true => "JSON uses double quotes",
-        false => "correct it here or just before",
+    let advice = if after.starts_with('\'') {
+        "JSON uses double quotes"
+    } else {
+        "correct it here or just before"
     };
     format!("the document is not valid JSON: {reason}; {advice}")
 }

@@ -49,10 +49,11 @@ pub fn variable_at(text: &str) -> Option<UnfilledPlaceholder<'_>> {
         return None;
     }
     let braced = inner.len() < rest.len();
-    let end = match braced {
-        false => 1 + length,
+    let end = if braced {
         // Include any default after the name, as in `${PORT:-8080}`.
-        true => text.find('}')? + 1,
+        text.find('}')? + 1
+    } else {
+        1 + length
     };
     Some(UnfilledPlaceholder::Variable(&text[..end]))
 }

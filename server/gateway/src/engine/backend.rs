@@ -190,9 +190,10 @@ fn path(
             },
         }
     }
-    match path.bytes().any(|byte| byte.is_ascii_control()) {
-        true => Err(BackendCallError::ControlCharacter),
-        false => Ok(escape::encode_target(path)),
+    if path.bytes().any(|byte| byte.is_ascii_control()) {
+        Err(BackendCallError::ControlCharacter)
+    } else {
+        Ok(escape::encode_target(path))
     }
 }
 

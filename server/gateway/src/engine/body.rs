@@ -251,9 +251,10 @@ pub enum ClientBody {
 
 impl From<IncomingBody> for ClientBody {
     fn from(body: IncomingBody) -> Self {
-        match hyper::body::Body::is_end_stream(&body) {
-            true => ClientBody::Empty,
-            false => ClientBody::Stream(body),
+        if hyper::body::Body::is_end_stream(&body) {
+            ClientBody::Empty
+        } else {
+            ClientBody::Stream(body)
         }
     }
 }

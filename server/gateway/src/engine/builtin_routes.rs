@@ -142,15 +142,16 @@ impl BuiltinHandler {
 /// The response of the health path: 200, or 503 while the gateway is draining.
 pub fn health(draining: bool) -> Response<GatewayBody> {
     let now = httpdate::fmt_http_date(std::time::SystemTime::now());
-    let (status, body) = match draining {
-        true => (
+    let (status, body) = if draining {
+        (
             StatusCode::SERVICE_UNAVAILABLE,
             json!({"status": "draining"}),
-        ),
-        false => (
+        )
+    } else {
+        (
             StatusCode::OK,
             json!({"status": "ok", "agents": {}, "now": now}),
-        ),
+        )
     };
     render::json(status, &LazyJson::from_serializable(&body)).map(GatewayBody::uncounted)
 }

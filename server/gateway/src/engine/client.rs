@@ -345,9 +345,10 @@ pub async fn exchange(
     headers: HeaderMap,
     body: ClientBody,
 ) -> Result<Response<BackendBody>, BackendCallError> {
-    let body_copy = match client.resends_body_on_redirect {
-        true => body.copy(),
-        false => ClientBody::Empty,
+    let body_copy = if client.resends_body_on_redirect {
+        body.copy()
+    } else {
+        ClientBody::Empty
     };
     let is_body_consumed = !body.is_none() && body_copy.is_none();
     let mut hop = RequestHop {

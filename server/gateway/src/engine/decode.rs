@@ -19,9 +19,10 @@ pub fn data(
         }
         BackendEncoding::Xml => {
             let document = xml::read(text)?;
-            return Ok(match is_collection {
-                true => wrap_in_object("collection", document),
-                false => document,
+            return Ok(if is_collection {
+                wrap_in_object("collection", document)
+            } else {
+                document
             });
         }
         BackendEncoding::Rss => return feed::parse(text),
@@ -36,14 +37,20 @@ pub fn data(
         BackendEncoding::SafeJson if json.is_object() => Ok(json),
         BackendEncoding::SafeJson if json.is_array() => Ok(wrap_in_object("collection", json)),
         BackendEncoding::SafeJson => Ok(wrap_in_object("content", json)),
-        _ if is_collection => match json.is_array() || json.is_null() {
-            true => Ok(wrap_in_object("collection", json)),
-            false => type_error("an array"),
-        },
-        _ => match json.is_object() || json.is_null() {
-            true => Ok(json),
-            false => type_error("an object"),
-        },
+        _ if is_collection => {
+            if json.is_array() || json.is_null() {
+                Ok(wrap_in_object("collection", json))
+            } else {
+                type_error("an array")
+            }
+        }
+        _ => {
+            if json.is_object() || json.is_null() {
+                Ok(json)
+            } else {
+                type_error("an object")
+            }
+        }
     }
 }
 

@@ -102,9 +102,12 @@ impl DiscoveredHosts {
 /// Refreshes the hosts at intervals, until the backend is dropped.
 async fn refresh_periodically(backend: Weak<DiscoveredHosts>) {
     loop {
-        let Some(interval) = backend.upgrade().map(|it| match it.current().is_empty() {
-            true => RETRY_INTERVAL.min(it.discovery.refresh_interval),
-            false => it.discovery.refresh_interval,
+        let Some(interval) = backend.upgrade().map(|it| {
+            if it.current().is_empty() {
+                RETRY_INTERVAL.min(it.discovery.refresh_interval)
+            } else {
+                it.discovery.refresh_interval
+            }
         }) else {
             return;
         };
@@ -129,9 +132,12 @@ fn expand_by_weight(mut records: Vec<SrvRecord>) -> Vec<String> {
         weights.iter().sum::<usize>(),
         MAX_TOTAL_WEIGHT.max(records.len()),
     );
-    let scale = |weight: usize| match sum > max_total {
-        true => weight * max_total / sum,
-        false => weight,
+    let scale = |weight: usize| {
+        if sum > max_total {
+            weight * max_total / sum
+        } else {
+            weight
+        }
     };
     let mut copies: Vec<usize> = weights.into_iter().map(scale).collect();
     let divisor = copies.iter().copied().fold(0, greatest_common_divisor);
@@ -142,9 +148,10 @@ fn expand_by_weight(mut records: Vec<SrvRecord>) -> Vec<String> {
     }
     let hosts = records.iter().zip(copies);
     let hosts = hosts.flat_map(|(it, copies)| {
-        let authority = match it.target.contains(':') {
-            true => format!("[{}]:{}", it.target, it.port),
-            false => format!("{}:{}", it.target, it.port),
+        let authority = if it.target.contains(':') {
+            format!("[{}]:{}", it.target, it.port)
+        } else {
+            format!("{}:{}", it.target, it.port)
         };
         std::iter::repeat_n(authority, copies)
     });

@@ -86,9 +86,10 @@ fn escape_xml(text: &str) -> String {
             '"' | '\'' | '\t' | '\n' | '\r' => {
                 let code = u32::from(char);
                 // Go writes decimal character references for quotes, and hexadecimal ones for whitespace.
-                let _ = match code < 0x20 {
-                    true => write!(out, "&#x{code:X};"),
-                    false => write!(out, "&#{code};"),
+                let _ = if code < 0x20 {
+                    write!(out, "&#x{code:X};")
+                } else {
+                    write!(out, "&#{code};")
                 };
             }
             '&' => out.push_str("&amp;"),

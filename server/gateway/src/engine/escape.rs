@@ -13,9 +13,10 @@ pub const EMPTY_SEGMENT: &str = "\u{10FEFF}";
 
 /// Percent-decodes a path. Returns `None` if an escape sequence is invalid.
 pub fn decode(path: &str) -> Option<Cow<'_, str>> {
-    match path.contains('%') {
-        true => unescape(path, false).map(Cow::Owned),
-        false => Some(Cow::Borrowed(path)),
+    if path.contains('%') {
+        unescape(path, false).map(Cow::Owned)
+    } else {
+        Some(Cow::Borrowed(path))
     }
 }
 
@@ -49,9 +50,10 @@ pub fn query_pairs(query: &str) -> impl Iterator<Item = (String, String)> {
 
 fn unescape(text: &str, plus_is_space: bool) -> Option<String> {
     // A filled-in URL pattern may contain client input that is already decoded, so restore its raw bytes first.
-    let input = match text.is_ascii() {
-        true => Cow::Borrowed(text.as_bytes()),
-        false => Cow::Owned(self::bytes(text)),
+    let input = if text.is_ascii() {
+        Cow::Borrowed(text.as_bytes())
+    } else {
+        Cow::Owned(self::bytes(text))
     };
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = &*input;
@@ -102,14 +104,15 @@ pub fn from_bytes(bytes: Vec<u8>) -> String {
     let mut text = String::with_capacity(bytes.len() * 2);
     for part in bytes.utf8_chunks() {
         for c in part.valid().chars() {
-            match RAW_BYTE_CHARS.contains(&c) {
-                true => text.extend(
+            if RAW_BYTE_CHARS.contains(&c) {
+                text.extend(
                     c.encode_utf8(&mut [0; 4])
                         .as_bytes()
                         .iter()
                         .filter_map(raw_byte_char),
-                ),
-                false => text.push(c),
+                )
+            } else {
+                text.push(c)
             }
         }
         text.extend(part.invalid().iter().filter_map(raw_byte_char));
@@ -131,12 +134,11 @@ fn char_bytes(c: char, buffer: &mut [u8; 4]) -> &[u8] {
 fn push_encoded(out: &mut String, text: &str, is_allowed: fn(u8) -> bool) {
     for c in text.chars() {
         for byte in char_bytes(c, &mut [0; 4]) {
-            match is_allowed(*byte) {
-                true => out.push(char::from(*byte)),
-                false => {
-                    // Writing to a String cannot fail.
-                    let _ = write!(out, "%{byte:02X}");
-                }
+            if is_allowed(*byte) {
+                out.push(char::from(*byte))
+            } else {
+                // Writing to a String cannot fail.
+                let _ = write!(out, "%{byte:02X}");
             }
         }
     }

@@ -95,16 +95,15 @@ impl Gateway {
         ));
         table.check_complete().map_err(ApplyError::RouteCollision)?;
         let statistics = &engine.statistics;
-        let (log, meters) = match engine.is_silent {
-            true => (
+        let (log, meters) = if engine.is_silent {
+            (
                 Arc::new(GatewayLog::disabled()),
                 ServiceTelemetry::default(),
-            ),
-            false => {
-                let log = Arc::new(GatewayLog::new(&config.extra));
-                let meters = ServiceTelemetry::new(&config, &log);
-                (log, meters)
-            }
+            )
+        } else {
+            let log = Arc::new(GatewayLog::new(&config.extra));
+            let meters = ServiceTelemetry::new(&config, &log);
+            (log, meters)
         };
         let client = HttpClient::new(&config.transport, previous.map(|it| &it.client));
         if previous.is_some_and(|it| !backend_hosts(&it.config).is_subset(&backend_hosts(&config)))
@@ -164,13 +163,12 @@ impl Gateway {
                 .as_ref()
                 .map(LazyJson::from_serializable),
         });
-        let service_layers = match layers::is_any_configured(layers::SERVICE, &config.extra) {
-            true => {
-                let service_layers =
-                    layers::wrap(layers::SERVICE, &config.extra, dispatcher.clone(), &context);
-                Some(service_layers.map_err(ApplyError::Service)?)
-            }
-            false => None,
+        let service_layers = if layers::is_any_configured(layers::SERVICE, &config.extra) {
+            let service_layers =
+                layers::wrap(layers::SERVICE, &config.extra, dispatcher.clone(), &context);
+            Some(service_layers.map_err(ApplyError::Service)?)
+        } else {
+            None
         };
         let router = Arc::new(RequestRouter {
             config: config.clone(),
@@ -225,13 +223,12 @@ impl Gateway {
             }
             None => render::rejection(StatusCode::BAD_REQUEST, "400 Bad Request"),
         };
-        let mut response = match response.body().is_counted() {
-            true => response,
+        let mut response = if response.body().is_counted() {
+            response
+        } else {
             // A layer before the router has responded.
-            false => {
-                let series = unhandled_series(&self.table, &self.statistics, &method, uri.path());
-                with_recorder(response, RequestRecorder::new(series, started))
-            }
+            let series = unhandled_series(&self.table, &self.statistics, &method, uri.path());
+            with_recorder(response, RequestRecorder::new(series, started))
         };
         let write_timeout = self.config.write_timeout;
         let is_event_stream = response.body().has_unknown_length()

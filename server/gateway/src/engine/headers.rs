@@ -99,9 +99,10 @@ pub fn prepend(headers: &mut HeaderMap, name: HeaderName, value: HeaderValue) {
 pub fn canonical_name(name: &str) -> String {
     let mut is_word_start = true;
     let letters = name.chars().map(|c| {
-        let converted = match is_word_start {
-            true => c.to_ascii_uppercase(),
-            false => c.to_ascii_lowercase(),
+        let converted = if is_word_start {
+            c.to_ascii_uppercase()
+        } else {
+            c.to_ascii_lowercase()
         };
         is_word_start = c == '-';
         converted

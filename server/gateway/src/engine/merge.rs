@@ -77,9 +77,10 @@ impl ResponseMerger {
         let data = std::mem::replace(&mut merged.data, LazyJson::null());
         let mut members = data.into_object().unwrap_or_default();
         let added = part.data.into_object().unwrap_or_default();
-        match members.is_empty() {
-            true => members = added,
-            false => members.extend(added),
+        if members.is_empty() {
+            members = added;
+        } else {
+            members.extend(added)
         }
         // This drops the headers: they belong to a single backend, so a merged response has none.
         *merged = ProxyResponse::from_data(LazyJson::JsonObject(members));

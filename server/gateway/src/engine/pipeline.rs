@@ -78,12 +78,11 @@ fn merge_backends(
         return Ok(layered.remove(0));
     }
     let options = proxy::ProxyOptions::for_endpoint(endpoint);
-    let merge = match options.is_sequential {
-        true => {
-            let steps = backends.iter().copied().zip(layered).collect();
-            proxy_sequential::wrap(steps, &options, endpoint.timeout)
-        }
-        false => ParallelMerge::wrap(layered, endpoint.timeout),
+    let merge = if options.is_sequential {
+        let steps = backends.iter().copied().zip(layered).collect();
+        proxy_sequential::wrap(steps, &options, endpoint.timeout)
+    } else {
+        ParallelMerge::wrap(layered, endpoint.timeout)
     };
     Ok(match options.flatmap {
         Some(flatmap) => proxy_flatmap::wrap(flatmap, merge),

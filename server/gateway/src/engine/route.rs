@@ -251,9 +251,10 @@ impl RouteTable {
     /// Routes a request. `raw_path` is the path as the client sent it, still percent-encoded.
     pub(crate) fn lookup(&self, method: &str, raw_path: &str) -> RouteLookup {
         let decoded = decode(raw_path).unwrap_or(Cow::Borrowed(raw_path));
-        let path = match self.removes_extra_slash {
-            true => clean_path(&decoded),
-            false => Cow::Borrowed(&*decoded),
+        let path = if self.removes_extra_slash {
+            clean_path(&decoded)
+        } else {
+            Cow::Borrowed(&*decoded)
         };
         // A parameter may be empty if another segment follows it (`/users//orders`). The trees do not match empty segments, so
         // fill in a placeholder.

@@ -160,9 +160,12 @@ mod tests {
             let (sender, receiver) = body_channel(Some(4));
             let reading = tokio::spawn(receiver.collect());
             for chunk in ["ab", "cd"] {
-                std::future::poll_fn(|cx| match sender.wants_data(cx) {
-                    true => Poll::Ready(()),
-                    false => Poll::Pending,
+                std::future::poll_fn(|cx| {
+                    if sender.wants_data(cx) {
+                        Poll::Ready(())
+                    } else {
+                        Poll::Pending
+                    }
                 })
                 .await;
                 sender.send(chunk.into());
@@ -172,9 +175,10 @@ mod tests {
             }
             drop(sender);
             let result = reading.await.expect("it ran");
-            match disconnects {
-                false => assert_eq!(result.expect("a body").to_bytes(), "abcd"),
-                true => drop(result.expect_err("it is not whole")),
+            if disconnects {
+                drop(result.expect_err("it is not whole"))
+            } else {
+                assert_eq!(result.expect("a body").to_bytes(), "abcd")
             }
         }
     }

@@ -135,9 +135,10 @@ impl ChunkedDecoder {
     /// Consumes a chunk-size line or a trailer line. Returns false if more input is needed.
     fn consume_line(&mut self, buffer: &mut BytesMut) -> io::Result<bool> {
         let Some(end) = memchr(b'\n', buffer) else {
-            return match buffer.len() > MAX_LINE_BYTES {
-                true => Err(invalid_data("a chunk's line has no end")),
-                false => Ok(false),
+            return if buffer.len() > MAX_LINE_BYTES {
+                Err(invalid_data("a chunk's line has no end"))
+            } else {
+                Ok(false)
             };
         };
         let Some(line) = buffer[..end].strip_suffix(b"\r") else {

@@ -108,11 +108,12 @@ where
             let Some(body) = &mut self.body else {
                 let is_complete = framing.end(out);
                 self.framing = None;
-                return match is_complete {
-                    true => Ok(BufferFillStatus::Complete),
-                    false => Err(io::Error::other(
+                return if is_complete {
+                    Ok(BufferFillStatus::Complete)
+                } else {
+                    Err(io::Error::other(
                         "the body is shorter than its declared length",
-                    )),
+                    ))
                 };
             };
             match Pin::new(&mut *body).poll_frame(cx) {

@@ -235,9 +235,10 @@ pub fn parse_request(head: &Bytes) -> Result<RequestHead, RequestParseError> {
     parts.uri = uri;
     parts.version = version;
     parts.headers = headers;
-    let body_decoder = match framing.is_chunked {
-        true => BodyDecoder::CHUNKED,
-        false => BodyDecoder::Length(framing.content_length.unwrap_or(0)),
+    let body_decoder = if framing.is_chunked {
+        BodyDecoder::CHUNKED
+    } else {
+        BodyDecoder::Length(framing.content_length.unwrap_or(0))
     };
     Ok(RequestHead {
         expects_continue: expects_continue
@@ -294,9 +295,10 @@ fn parse_target(head: &Bytes, target: &[u8]) -> Result<Uri, RequestParseError> {
     }
     let mut escaped = String::with_capacity(target.len() + 32);
     for byte in target {
-        match needs_escape(byte) {
-            true => escaped.push_str(&format!("%{byte:02X}")),
-            false => escaped.push(char::from(*byte)),
+        if needs_escape(byte) {
+            escaped.push_str(&format!("%{byte:02X}"))
+        } else {
+            escaped.push(char::from(*byte))
         }
     }
     parse(Bytes::from(escaped))

@@ -89,9 +89,10 @@ pub fn write_response_head(
     let connection = headers.remove(header::CONNECTION);
     *keep_alive &= !connection.is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"close"));
     let forbids_body = status.is_informational() || status == StatusCode::NO_CONTENT;
-    let length = match forbids_body {
-        true => headers.remove(header::CONTENT_LENGTH).and(None),
-        false => headers.get(header::CONTENT_LENGTH),
+    let length = if forbids_body {
+        headers.remove(header::CONTENT_LENGTH).and(None)
+    } else {
+        headers.get(header::CONTENT_LENGTH)
     };
     let declared_length = length.and_then(|it| it.to_str().ok()?.parse().ok());
     let framing = match (declared_length, size) {

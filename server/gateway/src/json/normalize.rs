@@ -283,9 +283,10 @@ impl JsonNormalizer<'_> {
         while self.text.get(self.offset).is_some_and(u8::is_ascii_digit) {
             self.offset += 1;
         }
-        match self.offset == start {
-            true => Err(JsonError::Unexpected(start)),
-            false => Ok(()),
+        if self.offset == start {
+            Err(JsonError::Unexpected(start))
+        } else {
+            Ok(())
         }
     }
 

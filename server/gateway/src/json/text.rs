@@ -123,9 +123,10 @@ fn decode_unicode_escape(text: &[u8]) -> Option<(char, usize)> {
 /// Writes a run of non-ASCII bytes, with `replacement` for each byte that is not valid UTF-8.
 fn push_utf8(out: &mut Vec<u8>, run: &[u8], replacement: &[u8]) {
     for chunk in run.utf8_chunks() {
-        match chunk.valid().contains(['\u{2028}', '\u{2029}']) {
-            true => chunk.valid().chars().for_each(|char| push_char(out, char)),
-            false => out.extend_from_slice(chunk.valid().as_bytes()),
+        if chunk.valid().contains(['\u{2028}', '\u{2029}']) {
+            chunk.valid().chars().for_each(|char| push_char(out, char))
+        } else {
+            out.extend_from_slice(chunk.valid().as_bytes())
         }
         for _ in chunk.invalid() {
             out.extend_from_slice(replacement);

@@ -234,21 +234,17 @@ impl TokenClient {
         let mut headers = HeaderMap::new();
         let content_type = HeaderValue::from_static("application/x-www-form-urlencoded");
         headers.insert(CONTENT_TYPE, content_type);
-        match credentials_in_body {
-            true => {
-                let credentials = [("client_id", &self.id), ("client_secret", &self.secret)];
-                let credentials = credentials
-                    .into_iter()
-                    .filter(|(_, value)| !value.is_empty());
-                parameters
-                    .extend(credentials.map(|(name, value)| (name.into(), vec![value.clone()])));
-            }
-            false => {
-                let pair = format!("{}:{}", escaped(&self.id), escaped(&self.secret));
-                let value = format!("Basic {}", BASE64_STANDARD.encode(pair));
-                let value = HeaderValue::from_str(&value).map_err(|error| error.to_string())?;
-                headers.insert(AUTHORIZATION, value);
-            }
+        if credentials_in_body {
+            let credentials = [("client_id", &self.id), ("client_secret", &self.secret)];
+            let credentials = credentials
+                .into_iter()
+                .filter(|(_, value)| !value.is_empty());
+            parameters.extend(credentials.map(|(name, value)| (name.into(), vec![value.clone()])));
+        } else {
+            let pair = format!("{}:{}", escaped(&self.id), escaped(&self.secret));
+            let value = format!("Basic {}", BASE64_STANDARD.encode(pair));
+            let value = HeaderValue::from_str(&value).map_err(|error| error.to_string())?;
+            headers.insert(AUTHORIZATION, value);
         }
         let pairs = parameters.iter().flat_map(|(name, values)| {
             let pair = move |value: &String| format!("{}={}", escaped(name), escaped(value));

@@ -193,11 +193,10 @@ impl JwtSigner {
         let payload = encode(claims.to_bytes());
         let signing_input = format!("{header}.{payload}");
         let signature = encode(key.sign(signing_input.as_bytes())?);
-        Ok(match self.options.full {
-            false => format!("{signing_input}.{signature}"),
-            true => format!(
-                r#"{{"payload":"{payload}","protected":"{header}","signature":"{signature}"}}"#
-            ),
+        Ok(if self.options.full {
+            format!(r#"{{"payload":"{payload}","protected":"{header}","signature":"{signature}"}}"#)
+        } else {
+            format!("{signing_input}.{signature}")
         })
     }
 }

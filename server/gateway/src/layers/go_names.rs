@@ -9,9 +9,10 @@ pub fn header(name: &str) -> String {
     }
     let mut is_word_start = true;
     let letters = name.chars().map(|letter| {
-        let letter = match is_word_start {
-            true => letter.to_ascii_uppercase(),
-            false => letter.to_ascii_lowercase(),
+        let letter = if is_word_start {
+            letter.to_ascii_uppercase()
+        } else {
+            letter.to_ascii_lowercase()
         };
         is_word_start = letter == '-';
         letter

@@ -165,21 +165,18 @@ impl LazyJsonNode {
     fn expand(&mut self) -> &mut Vec<(CompactString, LazyJsonNode)> {
         if self.children.is_empty() && (self.value.is_object() || self.value.is_array()) {
             let value = std::mem::replace(&mut self.value, LazyJson::null());
-            self.children = match self.is_list {
-                true => {
-                    let items = value.clone().into_array().unwrap_or_default();
-                    let items = items.into_iter().enumerate();
-                    items
-                        .map(|(index, it)| (index.to_compact_string(), it.into()))
-                        .collect()
-                }
-                false => {
-                    let members = value.clone().into_object().unwrap_or_default();
-                    members
-                        .into_iter()
-                        .map(|(name, it)| (name, it.into()))
-                        .collect()
-                }
+            self.children = if self.is_list {
+                let items = value.clone().into_array().unwrap_or_default();
+                let items = items.into_iter().enumerate();
+                items
+                    .map(|(index, it)| (index.to_compact_string(), it.into()))
+                    .collect()
+            } else {
+                let members = value.clone().into_object().unwrap_or_default();
+                members
+                    .into_iter()
+                    .map(|(name, it)| (name, it.into()))
+                    .collect()
             };
             if self.children.is_empty() {
                 self.value = value;
@@ -323,9 +320,10 @@ impl LazyJsonNode {
             return;
         };
         self.for_each_match(parents, &mut Vec::new(), &mut |parent, _| {
-            match name == "*" {
-                true => parent.expand().clear(),
-                false => drop(parent.take(name)),
+            if name == "*" {
+                parent.expand().clear()
+            } else {
+                drop(parent.take(name))
             };
         });
     }

@@ -178,9 +178,10 @@ fn format_like_go(value: &LazyJson) -> String {
             .collect();
         return format!("map[{}]", members.join(" "));
     }
-    match value.is_null() {
-        true => "<nil>".to_owned(),
-        false => String::from_utf8_lossy(&value.to_bytes()).into_owned(),
+    if value.is_null() {
+        "<nil>".to_owned()
+    } else {
+        String::from_utf8_lossy(&value.to_bytes()).into_owned()
     }
 }
 
@@ -214,14 +215,16 @@ impl SequentialProxy {
                     break;
                 }
             };
-            let text = match step.is_body_referenced {
-                true => take_body_text(&mut response).await,
-                false => None,
+            let text = if step.is_body_referenced {
+                take_body_text(&mut response).await
+            } else {
+                None
             };
             let is_complete = response.is_complete;
-            let data = match step.is_referenced {
-                true => response.data.clone(),
-                false => LazyJson::null(),
+            let data = if step.is_referenced {
+                response.data.clone()
+            } else {
+                LazyJson::null()
             };
             merged.add(Ok(response));
             if !is_complete {

@@ -135,11 +135,12 @@ pub fn with_go_floats(value: &Value) -> LazyJson {
         Value::Number(number) => {
             let number = number.as_f64().unwrap_or_default();
             let magnitude = number.abs();
-            let text = match magnitude == 0.0 || (1e-6..1e21).contains(&magnitude) {
-                true => number.to_string(),
-                false => format!("{number:e}")
+            let text = if magnitude == 0.0 || (1e-6..1e21).contains(&magnitude) {
+                number.to_string()
+            } else {
+                format!("{number:e}")
                     .replace('e', "e+")
-                    .replace("e+-", "e-"),
+                    .replace("e+-", "e-")
             };
             LazyJson::Float(text.into())
         }

@@ -63,9 +63,10 @@ impl TokenBucket {
         self.refilled_at = now
             .checked_sub(Duration::from_nanos(remainder))
             .unwrap_or(now);
-        self.tokens = match gained > rate.capacity {
-            true => rate.capacity,
-            false => gained - 1,
+        self.tokens = if gained > rate.capacity {
+            rate.capacity
+        } else {
+            gained - 1
         };
         true
     }

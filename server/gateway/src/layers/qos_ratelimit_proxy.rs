@@ -80,13 +80,12 @@ impl Proxy for BackendRateLimiter {
         let mut bucket = self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
         let is_allowed = bucket.try_take(&self.rate, Instant::now());
         drop(bucket);
-        match is_allowed {
-            true => self.next.call(request),
-            false => {
-                let rejection =
-                    RejectionError::new(StatusCode::INTERNAL_SERVER_ERROR, RATE_LIMIT_MESSAGE);
-                ready(Err(BackendCallError::Rejected(Box::new(rejection)))).boxed()
-            }
+        if is_allowed {
+            self.next.call(request)
+        } else {
+            let rejection =
+                RejectionError::new(StatusCode::INTERNAL_SERVER_ERROR, RATE_LIMIT_MESSAGE);
+            ready(Err(BackendCallError::Rejected(Box::new(rejection)))).boxed()
         }
     }
 }

@@ -131,9 +131,10 @@ impl Responder for BotDetector {
         let user_agent = user_agent
             .map(http::HeaderValue::as_bytes)
             .unwrap_or_default();
-        match self.rules.is_bot(user_agent) {
-            true => std::future::ready(render::empty(StatusCode::FORBIDDEN)).boxed(),
-            false => self.next.respond(request),
+        if self.rules.is_bot(user_agent) {
+            std::future::ready(render::empty(StatusCode::FORBIDDEN)).boxed()
+        } else {
+            self.next.respond(request)
         }
     }
 }

@@ -140,16 +140,18 @@ impl CorsPolicy {
         headers.sort_unstable();
         headers.dedup();
         let policy = CorsPolicy {
-            origins: match origins.is_empty() || origins.iter().any(|origin| origin == "*") {
-                true => vec![OriginPattern::Any],
-                false => origins
+            origins: if origins.is_empty() || origins.iter().any(|origin| origin == "*") {
+                vec![OriginPattern::Any]
+            } else {
+                origins
                     .iter()
                     .map(|origin| OriginPattern::parse(origin))
-                    .collect(),
+                    .collect()
             },
-            methods: match methods.is_empty() {
-                true => ["GET", "POST", "HEAD"].map(str::to_owned).into(),
-                false => methods,
+            methods: if methods.is_empty() {
+                ["GET", "POST", "HEAD"].map(str::to_owned).into()
+            } else {
+                methods
             },
             headers: (!any_header).then_some(headers),
             exposed: HeaderValue::from_str(&exposed.join(", "))
@@ -177,18 +179,20 @@ impl CorsPolicy {
             .filter(|origin| !origin.is_empty());
         let origin = origin.ok_or("the request has no origin")?;
         if self.origins.first() == Some(&OriginPattern::Any) {
-            return match self.allows_method(method) {
-                true => Ok(HeaderValue::from_static("*")),
-                false => Err("the method is not allowed"),
+            return if self.allows_method(method) {
+                Ok(HeaderValue::from_static("*"))
+            } else {
+                Err("the method is not allowed")
             };
         }
         let text = header_values::text(origin).to_lowercase();
         if !self.origins.iter().any(|pattern| pattern.matches(&text)) {
             return Err("the origin is not allowed");
         }
-        match self.allows_method(method) {
-            true => Ok(origin.clone()),
-            false => Err("the method is not allowed"),
+        if self.allows_method(method) {
+            Ok(origin.clone())
+        } else {
+            Err("the method is not allowed")
         }
     }
 
@@ -229,19 +233,21 @@ impl CorsPolicy {
     /// Returns the CORS headers for the response to a preflight request.
     fn preflight_headers(&self, request_headers: &HeaderMap, log: &PrefixedLog) -> HeaderMap {
         let mut cors_headers = HeaderMap::new();
-        let vary = match self.private_network {
-            true => {
-                "Origin, Access-Control-Request-Method, Access-Control-Request-Headers, Access-Control-Request-Private-Network"
-            }
-            false => "Origin, Access-Control-Request-Method, Access-Control-Request-Headers",
+        let vary = if self.private_network {
+            "Origin, Access-Control-Request-Method, Access-Control-Request-Headers, Access-Control-Request-Private-Network"
+        } else {
+            "Origin, Access-Control-Request-Method, Access-Control-Request-Headers"
         };
         cors_headers.insert(VARY, HeaderValue::from_static(vary));
         let method = request_headers.get(ACCESS_CONTROL_REQUEST_METHOD);
         let text = method.and_then(|method| method.to_str().ok());
         let origin = self.allowed_origin(request_headers, text.unwrap_or_default());
-        let origin = origin.and_then(|origin| match self.allows_headers(request_headers) {
-            true => Ok(origin),
-            false => Err("a header is not allowed"),
+        let origin = origin.and_then(|origin| {
+            if self.allows_headers(request_headers) {
+                Ok(origin)
+            } else {
+                Err("a header is not allowed")
+            }
         });
         let (Ok(origin), Some(method)) = (&origin, method) else {
             self.log_rejection(request_headers, origin.err(), log);
@@ -318,15 +324,16 @@ impl CorsLayer {
         let requested_method = parts.headers.get(ACCESS_CONTROL_REQUEST_METHOD);
         let is_preflight = parts.method == Method::OPTIONS
             && requested_method.is_some_and(|method| !method.is_empty());
-        let cors_headers = match is_preflight {
-            true => self.policy.preflight_headers(&parts.headers, &self.log),
-            false => self
-                .policy
-                .response_headers(&parts.headers, &parts.method, &self.log),
+        let cors_headers = if is_preflight {
+            self.policy.preflight_headers(&parts.headers, &self.log)
+        } else {
+            self.policy
+                .response_headers(&parts.headers, &parts.method, &self.log)
         };
-        let mut response = match is_preflight && !self.policy.options_passthrough {
-            true => render::empty(self.policy.status),
-            false => self.next.respond(request).await,
+        let mut response = if is_preflight && !self.policy.options_passthrough {
+            render::empty(self.policy.status)
+        } else {
+            self.next.respond(request).await
         };
         for (name, value) in &cors_headers {
             prepend(response.headers_mut(), name.clone(), value.clone());

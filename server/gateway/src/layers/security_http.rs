@@ -108,9 +108,8 @@ impl HttpSecurityRules {
             let message = "is_development switches allowed_hosts off, so every host is served; remove it in production";
             options.suspicious("is_development", message);
         } else if !hosts.is_empty() {
-            rules.hosts = match are_patterns {
-                false => AllowedHosts::Names(hosts),
-                true => match RegexSet::new(
+            rules.hosts = if are_patterns {
+                match RegexSet::new(
                     hosts
                         .iter()
                         .map(|host| format!("^{}$", translate_regex(host))),
@@ -120,7 +119,9 @@ impl HttpSecurityRules {
                         options.error("allowed_hosts", format!("a pattern is invalid: {error}"));
                         AllowedHosts::Names(Vec::new())
                     }
-                },
+                }
+            } else {
+                AllowedHosts::Names(hosts)
             };
         }
         rules.redirects_to_https = options.flag("ssl_redirect") && !is_development;
@@ -134,9 +135,10 @@ impl HttpSecurityRules {
 
     fn parse_headers(&mut self, options: &mut OptionReader<'_>, is_development: bool) {
         let seconds = options.integer("sts_seconds");
-        let subdomains = match options.flag("sts_include_subdomains") {
-            true => "; includeSubDomains",
-            false => "",
+        let subdomains = if options.flag("sts_include_subdomains") {
+            "; includeSubDomains"
+        } else {
+            ""
         };
         if seconds != 0 && !is_development {
             let value = format!("max-age={seconds}{subdomains}");

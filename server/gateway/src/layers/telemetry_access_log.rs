@@ -90,9 +90,10 @@ impl AccessLogLayer {
 
 impl Responder for AccessLogLayer {
     fn respond(&self, request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
-        match tracing::enabled!(target: LOG_TARGET, tracing::Level::INFO) {
-            true => self.respond_and_log(request).boxed(),
-            false => self.next.respond(request),
+        if tracing::enabled!(target: LOG_TARGET, tracing::Level::INFO) {
+            self.respond_and_log(request).boxed()
+        } else {
+            self.next.respond(request)
         }
     }
 }

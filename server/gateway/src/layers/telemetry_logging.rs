@@ -117,9 +117,10 @@ impl GatewayLog {
             }
         };
         let output = options.stdout.then(|| {
-            let prefix = match options.has_prefix {
-                true => options.prefix.clone(),
-                false => String::new(),
+            let prefix = if options.has_prefix {
+                options.prefix.clone()
+            } else {
+                String::new()
             };
             (prefix, options.pattern.clone())
         });

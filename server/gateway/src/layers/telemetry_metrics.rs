@@ -137,14 +137,12 @@ impl KrakendMetrics {
         let (series, metrics) = (calls.entry(name).or_default().clone(), self.clone());
         Box::new(move |call| {
             let [complete, partial] = &*series;
-            let [succeeded, failed] = match call.is_complete() {
-                true => complete,
-                false => partial,
+            let [succeeded, failed] = if call.is_complete() {
+                complete
+            } else {
+                partial
             };
-            let (count, latency) = match call.is_error() {
-                true => failed,
-                false => succeeded,
-            };
+            let (count, latency) = if call.is_error() { failed } else { succeeded };
             *count.lock().unwrap_or_else(PoisonError::into_inner) += 1;
             latency.add(metrics.clock.window(), call.duration.as_nanos() as f64);
         })

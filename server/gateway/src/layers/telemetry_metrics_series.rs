@@ -162,9 +162,10 @@ impl MetricsSnapshot {
                 String::from_utf8_lossy(&name)
             );
         }
-        match text.is_empty() {
-            true => "{}\n".to_owned(),
-            false => text + "\n}\n",
+        if text.is_empty() {
+            "{}\n".to_owned()
+        } else {
+            text + "\n}\n"
         }
     }
 }

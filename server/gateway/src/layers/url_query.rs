@@ -37,9 +37,10 @@ pub fn set(query: &mut Vec<(String, String)>, name: String, value: String) {
 /// Returns the URI with its query replaced, or `None` if the result is not a valid URI.
 pub fn replace_in(uri: &Uri, query: &str) -> Option<Uri> {
     let mut parts = uri.clone().into_parts();
-    let path = match query.is_empty() {
-        true => uri.path().to_owned(),
-        false => format!("{}?{query}", uri.path()),
+    let path = if query.is_empty() {
+        uri.path().to_owned()
+    } else {
+        format!("{}?{query}", uri.path())
     };
     parts.path_and_query = Some(path.parse().ok()?);
     Uri::from_parts(parts).ok()

@@ -87,9 +87,10 @@ pub(super) fn listen_overlapping(
 }
 
 fn bind_listener(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
-    let socket = match address.is_ipv4() {
-        true => TcpSocket::new_v4(),
-        false => TcpSocket::new_v6(),
+    let socket = if address.is_ipv4() {
+        TcpSocket::new_v4()
+    } else {
+        TcpSocket::new_v6()
     }?;
     if address.is_ipv6() {
         SockRef::from(&socket).set_only_v6(false)?;

@@ -262,9 +262,10 @@ async fn watch_certificates(settings: Arc<watch::Sender<Arc<PortSettings>>>) {
             continue;
         };
         let has_changed = tokio::task::spawn_blocking(move || tls.have_files_changed()).await;
-        let error = match has_changed.unwrap_or(false) {
-            true => reload_certificates(&settings).await.err(),
-            false => None,
+        let error = if has_changed.unwrap_or(false) {
+            reload_certificates(&settings).await.err()
+        } else {
+            None
         };
         // The certificate and the key are replaced one after the other, so log an error only if it persists at the next poll.
         if let (Some(error), true) = (&error, error == previous_error) {

@@ -222,11 +222,12 @@ impl<S: ClientStream> Http1Session<S> {
         let deadline = self
             .request_started
             .map(|request_started| request_started + timeout);
-        match self.has_expired(deadline, cx) {
-            true => Poll::Ready(Err(timeout_error(
+        if self.has_expired(deadline, cx) {
+            Poll::Ready(Err(timeout_error(
                 "the client took too long to send a request",
-            ))),
-            false => Poll::Pending,
+            )))
+        } else {
+            Poll::Pending
         }
     }
 

@@ -53,9 +53,10 @@ impl<R: StatisticsRow> SeriesTable<R> {
         let new = || {
             let has_slot = has_free_slot(*used_slots);
             *used_slots += usize::from(has_slot);
-            Arc::new(match has_slot {
-                true => MetricSeries::new(first_label, second_label),
-                false => MetricSeries::overflowing_into(&self.other),
+            Arc::new(if has_slot {
+                MetricSeries::new(first_label, second_label)
+            } else {
+                MetricSeries::overflowing_into(&self.other)
             })
         };
         series.entry(key).or_insert_with(new).clone()

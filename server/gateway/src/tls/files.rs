@@ -58,9 +58,10 @@ pub fn load_certificates(
     let pem = std::fs::read(path).map_err(|error| invalid(&error.to_string()))?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
     let found = found.map_err(|error| invalid(&error.to_string()))?;
-    match found.is_empty() {
-        true => Err(invalid("it contains no PEM certificate")),
-        false => Ok(found),
+    if found.is_empty() {
+        Err(invalid("it contains no PEM certificate"))
+    } else {
+        Ok(found)
     }
 }
 

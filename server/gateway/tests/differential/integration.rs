@@ -167,12 +167,13 @@ async fn the_cases_modelled_on_krakends_integration_suite_pass() {
             for (gateway_name, address) in gateways {
                 let Some(address) = address else { continue };
                 let actual = response(&wire::send(address, &request).await);
-                match matches_expected(&case["out"], &actual) {
-                    true => passed += usize::from(gateway_name == "the engine"),
-                    false => failures.push(format!(
+                if matches_expected(&case["out"], &actual) {
+                    passed += usize::from(gateway_name == "the engine");
+                } else {
+                    failures.push(format!(
                         "{topic}, {name}: {gateway_name} answers\n  {actual}\ninstead of\n  {}",
                         case["out"]
-                    )),
+                    ))
                 }
             }
         }

@@ -94,25 +94,27 @@ pub fn feed(rng: &mut StdRng) -> String {
         .collect();
     let (items, title) = (items.concat(), FEED_TEXTS.choose(rng).unwrap());
     let date = DATES.choose(rng).unwrap();
-    match is_atom {
-        true => format!(
+    if is_atom {
+        format!(
             "<?xml version=\"1.0\"?><feed xmlns=\"http://www.w3.org/2005/Atom\"><title>{title}</title><id>urn:1</id><updated>{date}</updated><link href=\"http://a.test/\"/><author><name>Ada</name></author>{items}</feed>"
-        ),
-        false => format!(
+        )
+    } else {
+        format!(
             "<?xml version=\"1.0\"?><rss version=\"2.0\"><channel><title>{title}</title><link>http://a.test/</link><description>{title}</description><language>en</language><pubDate>{date}</pubDate>{items}</channel></rss>"
-        ),
+        )
     }
 }
 
 fn item(rng: &mut StdRng, is_atom: bool) -> String {
     let text = |rng: &mut StdRng| *FEED_TEXTS.choose(rng).unwrap();
     let (title, body, date) = (text(rng), text(rng), DATES.choose(rng).unwrap());
-    match is_atom {
-        true => format!(
+    if is_atom {
+        format!(
             "<entry><title type=\"html\">{title}</title><id>urn:2</id><link rel=\"alternate\" href=\"/b\"/><published>{date}</published><summary>{body}</summary><category term=\"x\"/></entry>"
-        ),
-        false => format!(
+        )
+    } else {
+        format!(
             "<item><title>{title}</title><link>http://a.test/1</link><guid isPermaLink=\"false\">1</guid><description>{body}</description><pubDate>{date}</pubDate><category>x</category><category>y</category><author>ada@a.test (Ada)</author><enclosure url=\"http://a.test/s.mp3\" length=\"1\" type=\"audio/mpeg\"/></item>"
-        ),
+        )
     }
 }

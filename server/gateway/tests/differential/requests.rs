@@ -166,9 +166,10 @@ fn path(rng: &mut StdRng, pattern: &str) -> String {
         let mut filled = String::new();
         let mut rest = segment;
         while let Some((before, after)) = rest.split_once('{') {
-            let value = match rng.random_bool(0.6) {
-                true => "7",
-                false => SEGMENTS.choose(rng).unwrap(),
+            let value = if rng.random_bool(0.6) {
+                "7"
+            } else {
+                SEGMENTS.choose(rng).unwrap()
             };
             filled.push_str(before);
             filled.push_str(value);

@@ -86,9 +86,10 @@ fn most_real_world_configurations_are_accepted_in_full() {
             .map(ToString::to_string)
             .filter(|line| line.contains(": error: "))
             .collect();
-        match errors.is_empty() {
-            true => accepted += 1,
-            false => println!("{name} is refused:\n  {}", errors.join("\n  ")),
+        if errors.is_empty() {
+            accepted += 1;
+        } else {
+            println!("{name} is refused:\n  {}", errors.join("\n  "))
         }
     }
     assert!(accepted >= MIN_ACCEPTED, "{accepted} of 40");

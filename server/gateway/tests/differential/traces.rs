@@ -145,9 +145,12 @@ async fn assert_same_telemetry(use_http: bool, layers: Value) {
         return;
     };
     let backend = RecordingBackend::with_responder(Arc::new(respond)).await;
-    let collector = async || match use_http {
-        true => OtlpCollector::over_http().await,
-        false => OtlpCollector::over_grpc().await,
+    let collector = async || {
+        if use_http {
+            OtlpCollector::over_http().await
+        } else {
+            OtlpCollector::over_grpc().await
+        }
     };
     let (our_side, our_address) = collector().await;
     let (their_side, their_address) = collector().await;

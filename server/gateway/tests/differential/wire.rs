@@ -21,9 +21,10 @@ impl std::fmt::Display for RawRequest {
         for (name, value) in &self.headers {
             write!(out, " [{name}: {value}]")?;
         }
-        match self.body.is_empty() {
-            true => Ok(()),
-            false => write!(out, " {:?}", self.body),
+        if self.body.is_empty() {
+            Ok(())
+        } else {
+            write!(out, " {:?}", self.body)
         }
     }
 }
@@ -100,9 +101,10 @@ fn parse_response(response: &[u8]) -> Option<RawResponse> {
     let is_chunked = headers.iter().any(|(name, _)| name == "transfer-encoding");
     Some(RawResponse {
         status,
-        body: match is_chunked {
-            true => decode_chunked(body),
-            false => body.to_vec(),
+        body: if is_chunked {
+            decode_chunked(body)
+        } else {
+            body.to_vec()
         },
         headers,
     })

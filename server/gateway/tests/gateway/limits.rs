@@ -211,9 +211,10 @@ async fn a_slow_body_over_http2_ends_only_its_stream() {
     let mut sender = connect_http2(&gateway).await;
     let mut send_request = async |is_complete: bool| {
         let first = stream::once(async { Ok(Frame::data(Bytes::from_static(b"ab"))) });
-        let rest = match is_complete {
-            true => stream::empty().boxed(),
-            false => stream::pending().boxed(),
+        let rest = if is_complete {
+            stream::empty().boxed()
+        } else {
+            stream::pending().boxed()
         };
         let body = StreamBody::new(first.chain(rest).boxed());
         let request = Request::post("http://a.test/post").body(body).unwrap();

@@ -202,13 +202,12 @@ async fn probe(
         })
         .collect();
     backend_requests.sort();
-    let body = match probe.ignores_key_order {
-        true => {
-            let mut body = response.json();
-            body.sort_all_objects();
-            body.to_string()
-        }
-        false => String::from_utf8_lossy(&response.body).into_owned(),
+    let body = if probe.ignores_key_order {
+        let mut body = response.json();
+        body.sort_all_objects();
+        body.to_string()
+    } else {
+        String::from_utf8_lossy(&response.body).into_owned()
     };
     RequestOutcome {
         status: response.status,

@@ -131,9 +131,12 @@ impl LogCapture {
         let bytes = self.0.lock().expect("the lines").clone();
         let text = String::from_utf8(bytes).expect("text");
         let matching = text.lines().filter(|line| line.contains(marker));
-        let mask_digit = |character: char| match character.is_ascii_digit() {
-            true => '0',
-            false => character,
+        let mask_digit = |character: char| {
+            if character.is_ascii_digit() {
+                '0'
+            } else {
+                character
+            }
         };
         matching
             .map(|line| line.chars().map(mask_digit).collect())

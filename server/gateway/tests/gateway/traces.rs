@@ -44,9 +44,10 @@ fn span_of_stage<'s>(spans: &'s [CollectedSpan], stage: &str) -> &'s CollectedSp
 #[tokio::test]
 async fn a_request_is_one_trace_from_its_client_to_its_backend() {
     for use_http in [false, true] {
-        let (collector, address) = match use_http {
-            true => OtlpCollector::over_http().await,
-            false => OtlpCollector::over_grpc().await,
+        let (collector, address) = if use_http {
+            OtlpCollector::over_http().await
+        } else {
+            OtlpCollector::over_grpc().await
         };
         let backend = MockBackend::start().await;
         let gateway = TestGateway::unconfigured();

@@ -97,9 +97,10 @@ fn is_same_pair(one: &[MemberRecord; 2], other: &[MemberRecord; 2]) -> bool {
 impl GossipEngine {
     /// Returns the value that the peer's `previous_instance` has once `record` is applied.
     pub(super) fn previous_instance(&self, existing: &PeerEntry, record: &MemberRecord) -> u32 {
-        match existing.record.instance == record.instance {
-            true => existing.previous_instance,
-            false => existing.record.instance,
+        if existing.record.instance == record.instance {
+            existing.previous_instance
+        } else {
+            existing.record.instance
         }
     }
 

@@ -110,10 +110,11 @@ impl GossipEngine {
         self.timers.schedule(GossipTimer::Leave, RESEND_INTERVAL_MS);
         let active = |record: &MemberRecord| record.state().is_active();
         let active_peers = self.peers.sample(&mut self.rng, LEAVE_FAN_OUT, active);
-        let recipients = match active_peers.is_empty() {
+        let recipients = if active_peers.is_empty() {
             // Some seeds or down members may be running again, and no other member would notify them.
-            true => self.sample_absent_addresses(LEAVE_FAN_OUT),
-            false => active_peers.iter().map(|member| member.addr).collect(),
+            self.sample_absent_addresses(LEAVE_FAN_OUT)
+        } else {
+            active_peers.iter().map(|member| member.addr).collect()
         };
         for addr in recipients {
             self.send(addr, &GossipMessage::Leave { from }, None);

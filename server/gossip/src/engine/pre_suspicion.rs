@@ -36,9 +36,10 @@ impl GossipEngine {
         let is_eligible =
             |record: &MemberRecord| record.id != target.id && record.state().is_active();
         let count = self.config.confirmations * 3 + 1;
-        let helpers = match suspected {
-            true => Vec::new(),
-            false => self.peers.sample(&mut self.rng, count, is_eligible),
+        let helpers = if suspected {
+            Vec::new()
+        } else {
+            self.peers.sample(&mut self.rng, count, is_eligible)
         };
         if helpers.is_empty() {
             self.probes.own.remove(&seq);

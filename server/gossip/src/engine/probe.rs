@@ -179,9 +179,10 @@ impl GossipEngine {
             // The ping is for a member that had our address before. Introduce ourselves instead of acking.
             return self.send(from.addr, &GossipMessage::Hello { from: self.local }, None);
         }
-        let priority = match sender_is_stale {
-            true => Some(self.local),
-            false => self.buddy_record(from),
+        let priority = if sender_is_stale {
+            Some(self.local)
+        } else {
+            self.buddy_record(from)
         };
         self.send(from.addr, &GossipMessage::Ack { seq }, priority);
     }

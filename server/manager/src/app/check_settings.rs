@@ -13,9 +13,10 @@ use crate::{
 /// Returns the errors in the files that the settings refer to. Writes nothing and sends no requests.
 pub fn check_files(settings: &ManagerConfig) -> Vec<String> {
     let will_join = !settings.join.is_empty() && !settings.secret_file.exists();
-    let secret = match will_join {
-        true => join::join_token(&settings.join_token_file).map(drop),
-        false => secrets::check_secrets(settings),
+    let secret = if will_join {
+        join::join_token(&settings.join_token_file).map(drop)
+    } else {
+        secrets::check_secrets(settings)
     };
     let mut errors: Vec<String> = secret.err().iter().map(ToString::to_string).collect();
     if let Err(error) = LicenseVerifier::open(settings.license_key_file.clone()) {

@@ -21,12 +21,11 @@ pub fn open_trust(settings: &ManagerConfig) -> anyhow::Result<TrustStore> {
         format!("cannot create the data directory {dir}: check its permissions, or set another `data_dir`")
     })?;
     let path = &settings.secret_file;
-    let secrets = match should_generate_secret(settings) {
-        true => {
-            tracing::info!("created a group secret in {}", path.display());
-            vec![GroupSecret::create(path)?]
-        }
-        false => read_secrets(settings)?,
+    let secrets = if should_generate_secret(settings) {
+        tracing::info!("created a group secret in {}", path.display());
+        vec![GroupSecret::create(path)?]
+    } else {
+        read_secrets(settings)?
     };
     TrustStore::new(secrets, Some(path.clone()), lifetime)
 }

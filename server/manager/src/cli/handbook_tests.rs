@@ -52,9 +52,10 @@ fn split_arguments(command: &str) -> Vec<OsString> {
 /// too.
 fn parse_error(code: &str) -> Option<clap::Error> {
     let is_short = !code.starts_with(NAME);
-    let line = match is_short {
-        true => format!("{NAME}{code}"),
-        false => code.to_owned(),
+    let line = if is_short {
+        format!("{NAME}{code}")
+    } else {
+        code.to_owned()
     };
     let error = CliArguments::parse_args(split_arguments(&line)).err()?;
     let is_acceptable = match error.kind() {

@@ -85,9 +85,10 @@ pub async fn save(
 }
 
 async fn fetch(client: &ApiClient, stale: bool, writer: &mut impl Write) -> anyhow::Result<()> {
-    let path = match stale {
-        true => "/v1/snapshot?consistency=stale",
-        false => "/v1/snapshot",
+    let path = if stale {
+        "/v1/snapshot?consistency=stale"
+    } else {
+        "/v1/snapshot"
     };
     let request = ApiRequest {
         path: path.into(),

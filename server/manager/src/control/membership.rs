@@ -46,9 +46,10 @@ impl MembershipReconciler {
         let status = control.group.status();
         let observed = self.observe(control, &status, Instant::now(), busy);
         for (name, is_reachable) in self.reachability_changes(&observed.managers, &status.members) {
-            match is_reachable {
-                true => tracing::info!("{name} answers again"),
-                false => tracing::warn!("{name} does not answer this leader"),
+            if is_reachable {
+                tracing::info!("{name} answers again")
+            } else {
+                tracing::warn!("{name} does not answer this leader")
             }
         }
         if busy {
@@ -128,9 +129,10 @@ impl MembershipReconciler {
         if !(reachable && caught_up) {
             self.stable_since.remove(&member.id);
         }
-        let stable_ms = match reachable && caught_up {
-            true => millis(now - *self.stable_since.entry(member.id).or_insert(now)),
-            false => 0,
+        let stable_ms = if reachable && caught_up {
+            millis(now - *self.stable_since.entry(member.id).or_insert(now))
+        } else {
+            0
         };
         let last_reached = *self.last_reached.entry(member.id).or_insert(now);
         ManagerObservation {

@@ -169,9 +169,10 @@ impl LivenessHistory {
         if gossip == GossipLiveness::Withdrawn && self.outlived_goodbye {
             gossip = GossipLiveness::Unknown;
         }
-        self.blocked_since = match session && !gossip.is_alive() {
-            true => Some(self.blocked_since.unwrap_or(now)),
-            false => None,
+        self.blocked_since = if session && !gossip.is_alive() {
+            Some(self.blocked_since.unwrap_or(now))
+        } else {
+            None
         };
         let silent_ms = ms(self.last_alive.unwrap_or(since), now);
         let is_credible = self.last_alive.is_some() || silent_ms >= OLD_GOODBYE_GRACE_MS;

@@ -32,9 +32,10 @@ impl VersionPruner {
             return Vec::new();
         }
         let due_commands = state.plan_pruning(keep);
-        match due_commands.is_empty() {
-            true => self.last_checked = Some((modified, now)),
-            false => self.last_proposed = Some(now),
+        if due_commands.is_empty() {
+            self.last_checked = Some((modified, now));
+        } else {
+            self.last_proposed = Some(now);
         }
         due_commands
     }

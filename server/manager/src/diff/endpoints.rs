@@ -114,9 +114,10 @@ impl<'a> BackendDefinition<'a> {
     }
 
     fn name(&self) -> String {
-        let hosts_suffix = match self.hosts.is_empty() {
-            true => String::new(),
-            false => format!(" of {}", self.hosts.join(", ")),
+        let hosts_suffix = if self.hosts.is_empty() {
+            String::new()
+        } else {
+            format!(" of {}", self.hosts.join(", "))
         };
         format!("{}{hosts_suffix}", self.short_name())
     }

@@ -150,9 +150,10 @@ impl DnsResponse {
             counts.authorities = add(record).is_some().into();
         }
         for (offset, host, address) in hosts {
-            let record = match offset < POINTER_OFFSET_LIMIT {
-                true => self.encode_with_pointer(offset, address)?,
-                false => self.encode_record(host, address)?,
+            let record = if offset < POINTER_OFFSET_LIMIT {
+                self.encode_with_pointer(offset, address)?
+            } else {
+                self.encode_record(host, address)?
             };
             if add(record).is_none() {
                 break;

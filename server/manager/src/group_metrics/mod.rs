@@ -117,9 +117,10 @@ pub async fn current_metrics(collector: &MetricsCollector) -> Arc<GroupMetrics> 
         return current_metrics.clone();
     }
     let is_leader = collector.group.leadership().borrow().is_me;
-    let current_metrics = Arc::new(match is_leader {
-        true => collect_as_leader(collector).await,
-        false => collect_as_follower(collector).await,
+    let current_metrics = Arc::new(if is_leader {
+        collect_as_leader(collector).await
+    } else {
+        collect_as_follower(collector).await
     });
     *cached = Some((Instant::now(), current_metrics.clone()));
     current_metrics

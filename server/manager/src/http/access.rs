@@ -356,9 +356,10 @@ impl ApiCaller {
             name: self.name.clone(),
             role: Some(self.role),
             address: origin.address.map(|it| it.to_string()),
-            via: match origin.web {
-                true => AuditChannel::Web,
-                false => AuditChannel::Api,
+            via: if origin.web {
+                AuditChannel::Web
+            } else {
+                AuditChannel::Api
             },
             request: origin.request.clone(),
             action: origin.action.map(Into::into),

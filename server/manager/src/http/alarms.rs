@@ -73,9 +73,10 @@ fn with_manager_names(
             if manager.voter && alarm.kind == AlarmKind::DiskLow.as_str() {
                 low_disks.push((alarm.since_ms, manager.name.as_str()));
             }
-            let message = match alarm.kind == group_metrics::alarm::NO_SEAT {
-                true => alarm.message.clone(),
-                false => format!("{}: {}", manager.name, alarm.message),
+            let message = if alarm.kind == group_metrics::alarm::NO_SEAT {
+                alarm.message.clone()
+            } else {
+                format!("{}: {}", manager.name, alarm.message)
             };
             alarms.push(api::Alarm {
                 kind: alarm.kind.clone(),

@@ -32,9 +32,10 @@ pub async fn serve(State(api): State<Arc<ApiContext>>, uri: Uri, headers: Header
 /// The Content Security Policy of the dashboard's page. It allows connections to the other managers, so that the page can probe
 /// them and fail over when its own manager is down.
 fn dashboard_csp(api: &ApiContext) -> Option<HeaderValue> {
-    let scheme = match api.settings.https.is_enabled() {
-        true => "https",
-        false => "http",
+    let scheme = if api.settings.https.is_enabled() {
+        "https"
+    } else {
+        "http"
     };
     let members = api.group.status().members.into_iter();
     let sources = members.filter_map(|member| csp_source(scheme, &member.node.http_address));

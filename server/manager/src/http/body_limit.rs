@@ -34,10 +34,11 @@ async fn enforce_limit(request: Request, next: Next, max: usize) -> Response {
     let passes_through = response.status() != StatusCode::PAYLOAD_TOO_LARGE
         || response.headers().contains_key(header::CONTENT_TYPE)
             && response.headers()[header::CONTENT_TYPE] == krakend_api::PROBLEM_CONTENT_TYPE;
-    match passes_through {
-        true => response,
+    if passes_through {
+        response
+    } else {
         // A body without `Content-Length` exceeded the limit while it was being read.
-        false => too_large_response("more", max),
+        too_large_response("more", max)
     }
 }
 

@@ -113,9 +113,10 @@ pub async fn store(
     }) {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
-    let upload = match body.len() > UploadChunk::MAX_BYTES {
-        true => Some(upload::upload_chunks(&api, std::mem::take(&mut body)).await?),
-        false => None,
+    let upload = if body.len() > UploadChunk::MAX_BYTES {
+        Some(upload::upload_chunks(&api, std::mem::take(&mut body)).await?)
+    } else {
+        None
     };
     // Not audited: a stored file has no effect until a version uses it, and that publication is audited.
     let command = Command::StoreFile {

@@ -57,9 +57,10 @@ fn clock_status(api: &ApiContext, view: &StateView, peers: &PeerStatus) -> api::
         api::ManagerClock {
             id: id.to_string(),
             name: name.into(),
-            ahead_ms: match id == me {
-                true => Some(0),
-                false => reading.map(|reading| reading.ahead_ms),
+            ahead_ms: if id == me {
+                Some(0)
+            } else {
+                reading.map(|reading| reading.ahead_ms)
             },
             round_trip_ms: reading.map(|reading| reading.round_trip_ms),
             off: view.state.skewed_clocks().contains_key(&id),

@@ -40,9 +40,10 @@ pub async fn compress(request: Request, next: Next) -> Response {
     let vary = HeaderValue::from_static("accept-encoding");
     let entry = response.headers_mut().entry(header::VARY);
     entry.or_insert(vary);
-    match accepted {
-        true => compress_response(response).await,
-        false => response,
+    if accepted {
+        compress_response(response).await
+    } else {
+        response
     }
 }
 

@@ -75,13 +75,14 @@ pub async fn begin(
     let deadline = deadline::for_authentication(&headers);
     let now_s = api.group.inspect(clock::group_time_ms) / 1000;
     // Anything that is not a valid ticket is treated as a token, so an invalid ticket counts as a failed guess.
-    let redeemed = match ticket::is_ticket(&ring, text) {
-        false => None,
-        true => read::find(&api, deadline, |state| {
+    let redeemed = if ticket::is_ticket(&ring, text) {
+        read::find(&api, deadline, |state| {
             ticket::redeem(&ring, state, text, clock::group_time_ms(state))
         })
         .await
-        .map_err(|error| unverifiable_token_error(&error.0.detail))?,
+        .map_err(|error| unverifiable_token_error(&error.0.detail))?
+    } else {
+        None
     };
     let (sha256, expires_s) = redeemed.unwrap_or_else(|| {
         let sha256 = Digest(Sha256::digest(text.as_bytes()).into());
@@ -178,9 +179,10 @@ async fn audit_login(api: &ApiContext, caller: &ApiCaller, headers: &HeaderMap) 
 fn secure_attribute(api: &ApiContext, headers: &HeaderMap) -> &'static str {
     let proxied = headers.get("x-forwarded-proto");
     let proxied = proxied.is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"https"));
-    match api.settings.https.is_enabled() || proxied {
-        true => "; Secure",
-        false => "",
+    if api.settings.https.is_enabled() || proxied {
+        "; Secure"
+    } else {
+        ""
     }
 }
 

@@ -331,13 +331,11 @@ async fn prepare_rollback(
     }
     // Validate the old version again, because the fleet's gateways may have changed or the checks become stricter. The exception
     // is the version that a staged rollout started from: rolling back to it is always allowed.
-    let (warnings, digest) = match state.rollback_target(fleet) == Some(old.number) {
-        true => (api::Checked::default(), old.digest),
-        false => {
-            let (report, digest) =
-                validate_document(api, fleet, headers, &raw_document(old)?).await?;
-            (findings::to_api_report(&report), digest)
-        }
+    let (warnings, digest) = if state.rollback_target(fleet) == Some(old.number) {
+        (api::Checked::default(), old.digest)
+    } else {
+        let (report, digest) = validate_document(api, fleet, headers, &raw_document(old)?).await?;
+        (findings::to_api_report(&report), digest)
     };
     let publication = VersionPublication {
         fleet: fleet.clone(),
@@ -366,12 +364,13 @@ fn expected_parent(
     let body: Digest = text.parse().map_err(|error: krakend_domain::DigestError| {
         ApiError::bad_request("bad-parent", format!("parent {text:?}: {error}"))
     })?;
-    match header.is_some_and(|header| header != body) {
-        true => Err(ApiError::bad_request(
+    if header.is_some_and(|header| header != body) {
+        Err(ApiError::bad_request(
             "bad-precondition",
             "`If-Match` and `parent` name different versions: send one of them",
-        )),
-        false => Ok(Some(body)),
+        ))
+    } else {
+        Ok(Some(body))
     }
 }
 

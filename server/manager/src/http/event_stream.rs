@@ -162,9 +162,10 @@ async fn periodic_messages(
     after: (u64, u32),
     tick_count: u32,
 ) -> Option<Bytes> {
-    let mut text = match subscriber.live_fleet.is_some() && subscriber.filter.matches_all() {
-        true => String::new(),
-        false => resume_marker(after),
+    let mut text = if subscriber.live_fleet.is_some() && subscriber.filter.matches_all() {
+        String::new()
+    } else {
+        resume_marker(after)
     };
     if let Some(fleet) = &subscriber.live_fleet {
         text.push_str(&live_messages(api, fleet, tick_count).await?);

@@ -133,12 +133,13 @@ fn require_known_fleet(state: &ClusterState, fleet: Option<&FleetName>) -> Resul
             .events()
             .any(|event| event.fleet.as_ref() == Some(fleet))
     };
-    match state.fleet(fleet).is_some() || has_events() {
-        true => Ok(()),
-        false => Err(ApiError::bad_request(
+    if state.fleet(fleet).is_some() || has_events() {
+        Ok(())
+    } else {
+        Err(ApiError::bad_request(
             "no-such-fleet",
             format!("there is no fleet {fleet}, and no event mentions it"),
-        )),
+        ))
     }
 }
 
@@ -206,9 +207,10 @@ async fn start_position(
     {
         return Err(read::index_ahead_error(after.0, view.applied_index));
     }
-    match cannot_resume(&api.group.stale().state, after) {
-        true => Err(events_gone_error(&api.group.stale().state, after.0)),
-        false => Ok(after),
+    if cannot_resume(&api.group.stale().state, after) {
+        Err(events_gone_error(&api.group.stale().state, after.0))
+    } else {
+        Ok(after)
     }
 }
 

@@ -98,9 +98,10 @@ pub enum Answer {
 
 pub fn check_response(report: &ConfigReport, query: &CheckQuery) -> Response {
     let checked = to_api_report(report);
-    let body = match query.summary {
-        true => Answer::WithSummary(checked),
-        false => Answer::List(checked.findings),
+    let body = if query.summary {
+        Answer::WithSummary(checked)
+    } else {
+        Answer::List(checked.findings)
     };
     Json(body).into_response()
 }

@@ -133,9 +133,10 @@ fn write_family_header(page: &mut String, name: &str, kind: &str, help: &str) {
 }
 
 fn write_sample(page: &mut String, name: &str, labels: &str, value: impl std::fmt::Display) {
-    let labels = match labels.is_empty() {
-        true => String::new(),
-        false => format!("{{{labels}}}"),
+    let labels = if labels.is_empty() {
+        String::new()
+    } else {
+        format!("{{{labels}}}")
     };
     let _ = writeln!(page, "krakend_cluster_{name}{labels} {value}");
 }
@@ -276,9 +277,10 @@ fn write_backend_families(page: &mut String, fleets: &[FleetTotals]) {
         write_family_header(page, name, "counter", help);
         for (fleet, it) in all() {
             // If the gateway does not count timeouts, omit the sample rather than report zero.
-            let count = match id == PackedSeries::TIMEOUTS {
-                true => it.merged.timeouts(fleet.counts_timeouts),
-                false => Some(it.merged.counter(id)),
+            let count = if id == PackedSeries::TIMEOUTS {
+                it.merged.timeouts(fleet.counts_timeouts)
+            } else {
+                Some(it.merged.counter(id))
             };
             if let Some(count) = count {
                 write_sample(page, &format!("{name}_total"), &it.labels, count);

@@ -236,9 +236,10 @@ fn to_alarm(
 /// Names the version with which the problem began, and the rollback command if there is a version to roll back to.
 fn format_rollback_hint(fleet: &FleetName, version: u64, rollback_target: Option<&u64>) -> String {
     let message = format!("it began with v{version}");
-    let fleet_flag = match *fleet == FleetName::default_fleet() {
-        true => String::new(),
-        false => format!(" --fleet {fleet}"),
+    let fleet_flag = if *fleet == FleetName::default_fleet() {
+        String::new()
+    } else {
+        format!(" --fleet {fleet}")
     };
     rollback_target.map_or(message.clone(), |rollback_target| {
         format!("{message}; undo it with `krakend-cluster-manager config rollback {rollback_target}{fleet_flag}`")

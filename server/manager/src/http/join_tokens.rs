@@ -145,9 +145,10 @@ pub async fn issue(
     });
     let written = write::propose(api, caller, headers, fingerprint, command).await?;
     let (id, expires_ms) = created_token(&written)?;
-    let token = match token.id == id {
-        true => token,
-        false => rederive_token(api, headers, id).await?,
+    let token = if token.id == id {
+        token
+    } else {
+        rederive_token(api, headers, id).await?
     };
     Ok(IssuedJoinToken {
         token,

@@ -109,9 +109,10 @@ pub async fn install(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let params: Install = match body.is_empty() {
-        true => Install::default(),
-        false => super::tokens::parse_json(&body, "{\"encrypt\"?: true}")?,
+    let params: Install = if body.is_empty() {
+        Install::default()
+    } else {
+        super::tokens::parse_json(&body, "{\"encrypt\"?: true}")?
     };
     let salt: [u8; 32] = rand::random();
     let digest = Sha256::digest(salt);
@@ -129,17 +130,16 @@ pub async fn install(
     let fingerprint: [&[u8]; 2] = [b"POST keyring", &body];
     let command = Command::InstallGossipKey(record);
     let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
-    let installed = match written.replayed {
-        // Do not read the key from the local state, which may not have applied the entry yet.
-        false => Some(id.to_string()),
+    let installed = if written.replayed {
         // A replayed request did not install the key generated above. The audit trail names the key that the first attempt
         // installed.
-        true => {
-            let state = api.group.stale().state;
-            let mut trail = state.audit_from(written.index);
-            let first = trail.next().filter(|it| it.index == written.index);
-            first.map(|it| it.subject.clone())
-        }
+        let state = api.group.stale().state;
+        let mut trail = state.audit_from(written.index);
+        let first = trail.next().filter(|it| it.index == written.index);
+        first.map(|it| it.subject.clone())
+    } else {
+        // Do not read the key from the local state, which may not have applied the entry yet.
+        Some(id.to_string())
     };
     let body = api::GossipKeyInstalled { installed };
     Ok(written.with_headers((StatusCode::CREATED, Json(body)).into_response()))

@@ -165,9 +165,10 @@ pub async fn transfer(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let Transfer { to } = match body.is_empty() {
-        true => Transfer::default(),
-        false => parse_json(&body, "{\"to\"?: name or id of a manager}")?,
+    let Transfer { to } = if body.is_empty() {
+        Transfer::default()
+    } else {
+        parse_json(&body, "{\"to\"?: name or id of a manager}")?
     };
     let target = to.as_deref().unwrap_or_default();
     let change_request =
@@ -182,9 +183,10 @@ pub async fn transfer(
         leader_id: member.id.to_string(),
         leader_name: member.name.clone(),
     };
-    let written = match is_leader {
-        true => None,
-        false => apply_and_record(&api, change_request, member, ManagerChange::MadeLeader).await?,
+    let written = if is_leader {
+        None
+    } else {
+        apply_and_record(&api, change_request, member, ManagerChange::MadeLeader).await?
     };
     let response = Json(response).into_response();
     Ok(match written {

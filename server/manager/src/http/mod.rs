@@ -121,9 +121,10 @@ pub struct ApiContext {
 /// Serves the API and the dashboard until the manager stops.
 pub async fn serve(api: Arc<ApiContext>, listener: TcpListener) -> anyhow::Result<()> {
     let stop = api.stop.clone();
-    let certificates = match api.settings.https.is_enabled() {
-        false => None,
-        true => Some(https::load_tls_config(&api)?),
+    let certificates = if api.settings.https.is_enabled() {
+        Some(https::load_tls_config(&api)?)
+    } else {
+        None
     };
     let service = router(api.clone());
     let limiter = ConnectionLimiter::from_open_file_limit();

@@ -71,9 +71,10 @@ pub async fn normalize_error_response(response: Response) -> Response {
 fn rewrite_rejection_message(text: &str) -> String {
     let split = text.split_once("with value `");
     if let Some((value, cause)) = split.and_then(|(_, rest)| rest.split_once('`')) {
-        let expected = match cause.contains("UUID") {
-            true => "id: expected a UUID",
-            false => "whole number",
+        let expected = if cause.contains("UUID") {
+            "id: expected a UUID"
+        } else {
+            "whole number"
         };
         return format!("\"{value}\" in the path is not a valid {expected}");
     }

@@ -160,9 +160,10 @@ pub async fn read_state(
         () = tokio::time::sleep(wait) => {
             let deadline = Instant::now() + read.deadline.saturating_duration_since(Instant::now()).max(MIN_FINAL_READ_TIMEOUT);
             let view = view_with_consistency(api, read.consistency, deadline).await?;
-            match view.applied_index < after {
-                true => Err(manager_behind_error(after, view.applied_index)),
-                false => Ok(view),
+            if view.applied_index < after {
+                Err(manager_behind_error(after, view.applied_index))
+            } else {
+                Ok(view)
             }
         }
         () = api.stop.cancelled() => Err(stopping_error()),
@@ -194,9 +195,10 @@ pub async fn find<T>(
 
 /// Returns the local, possibly stale state. Fails if this manager is quarantined because its state is known to be wrong.
 pub fn local_view(api: &ApiContext) -> Result<StateView, ApiError> {
-    match api.group.is_quarantined() {
-        true => Err(krakend_raft::ReadError::Quarantined.into()),
-        false => Ok(api.group.stale()),
+    if api.group.is_quarantined() {
+        Err(krakend_raft::ReadError::Quarantined.into())
+    } else {
+        Ok(api.group.stale())
     }
 }
 

@@ -241,9 +241,10 @@ pub async fn rotate(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let params: Rotate = match body.is_empty() {
-        true => Rotate::default(),
-        false => super::tokens::parse_json(&body, "{\"to\"?: NAME}")?,
+    let params: Rotate = if body.is_empty() {
+        Rotate::default()
+    } else {
+        super::tokens::parse_json(&body, "{\"to\"?: NAME}")?
     };
     let ring = api.trust.ring();
     let id = match &params.to {

@@ -214,9 +214,10 @@ pub async fn create(
     let fingerprint: [&[u8]; 2] = [b"POST token", &body];
     let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
     let (created_id, expires_ms) = created_token(&written)?;
-    let text = match created_id == id {
-        true => text,
-        false => rederive_token_text(&api, &headers, created_id).await?,
+    let text = if created_id == id {
+        text
+    } else {
+        rederive_token_text(&api, &headers, created_id).await?
     };
     (record.id, record.expires_ms) = (created_id, expires_ms);
     let response = to_api_token(&record, scope.as_ref(), Some(text));

@@ -91,9 +91,10 @@ fn plan(state: &ClusterState) -> Option<ExportPlan> {
     let mut minutes: Vec<_> = starts.take_while(|start| *start < folded).collect();
     minutes.dedup();
     minutes.truncate(MAX_MINUTES_PER_BATCH);
-    let until_ms = match minutes.len() == MAX_MINUTES_PER_BATCH {
-        true => minutes.last().map_or(folded, |last| last + MINUTE_MS),
-        false => folded,
+    let until_ms = if minutes.len() == MAX_MINUTES_PER_BATCH {
+        minutes.last().map_or(folded, |last| last + MINUTE_MS)
+    } else {
+        folded
     };
     // Record the first export even if it is empty, because that makes the state start tracking late samples.
     let is_first_export = meta.exported_until_ms == 0 && folded > 0;

@@ -99,9 +99,10 @@ impl LicenseKey {
                 let bytes: &[u8; 32] = bytes.as_slice().try_into().map_err(|_| FORMAT_HELP)?;
                 let key = VerifyingKey::from_bytes(bytes);
                 let key = key.map_err(|_| "this is not an Ed25519 public key".to_owned())?;
-                match key.is_weak() {
-                    true => Err("this Ed25519 public key is weak: it accepts any signature".into()),
-                    false => Ok(Self::EdDsa(key)),
+                if key.is_weak() {
+                    Err("this Ed25519 public key is weak: it accepts any signature".into())
+                } else {
+                    Ok(Self::EdDsa(key))
                 }
             }
             "ed25519-private" => Err(

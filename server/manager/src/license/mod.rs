@@ -203,12 +203,13 @@ impl SignedLicense {
         let Some(named) = self.named_group() else {
             return Ok(());
         };
-        match self.groups.iter().any(|it| groups.includes(it)) {
-            true => Ok(()),
-            false => Err(LicenseError::OtherGroup {
+        if self.groups.iter().any(|it| groups.includes(it)) {
+            Ok(())
+        } else {
+            Err(LicenseError::OtherGroup {
                 found: named.chars().filter(|c| !c.is_control()).take(60).collect(),
                 is: groups.current,
-            }),
+            })
         }
     }
 

@@ -188,9 +188,10 @@ pub async fn renew(
         .map_err(|error| Status::invalid_argument(format!("the certificate request: {error}")))?;
     let node_id = identity.node_id;
     let fleet = |state: &ClusterState| state.node(node_id).map(|node| node.fleet.clone());
-    let stored_fleet = match identity.expired {
-        true => find_in_state(context, LOOKUP_TIMEOUT, fleet).await?,
-        false => context.group.inspect(fleet),
+    let stored_fleet = if identity.expired {
+        find_in_state(context, LOOKUP_TIMEOUT, fleet).await?
+    } else {
+        context.group.inspect(fleet)
     };
     if identity.expired && stored_fleet.is_none() {
         return Err(Status::permission_denied(

@@ -224,13 +224,14 @@ async fn make_idempotent(
         let is_usable = token.is_usable(now_ms) || state.idempotency_record(&key).is_some();
         token.secret_sha256 == secret_sha256 && is_usable
     });
-    Ok(match is_valid {
-        false => enroll,
-        true => Command::Idempotent {
+    Ok(if is_valid {
+        Command::Idempotent {
             key,
             request: secret_sha256,
             command: Box::new(enroll),
-        },
+        }
+    } else {
+        enroll
     })
 }
 

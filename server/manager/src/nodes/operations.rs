@@ -64,9 +64,10 @@ fn parse_drift(reported: &wire::FileState) -> Result<Option<FileDrift>, Status> 
     let digest = |field, bytes: &[u8]| -> Result<Digest, Status> {
         digest_from(field, bytes).map_err(|error| Status::invalid_argument(error.to_string()))
     };
-    let found = match reported.found.is_empty() {
-        true => None,
-        false => Some(digest("found", &reported.found)?),
+    let found = if reported.found.is_empty() {
+        None
+    } else {
+        Some(digest("found", &reported.found)?)
     };
     Ok(Some(FileDrift {
         found_ms: 0,

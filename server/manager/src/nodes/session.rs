@@ -118,9 +118,10 @@ async fn run_session(
     if let Ok(run_id) = uuid_from("run_id", &hello.run_id) {
         duplicate_id::wait_for_time_slice(context, node_id, run_id, &mut messages, out).await?;
     }
-    let admission = match hello.said_goodbye {
-        true => goodbye::resume_unacknowledged(context, node_id).await?,
-        false => register(context, leadership.term, (node_id, fleet), &hello).await?,
+    let admission = if hello.said_goodbye {
+        goodbye::resume_unacknowledged(context, node_id).await?
+    } else {
+        register(context, leadership.term, (node_id, fleet), &hello).await?
     };
     let (epoch, until_ms) = match admission {
         SessionAdmission::Admitted { epoch, until_ms } => (epoch, until_ms),
@@ -431,9 +432,10 @@ async fn acknowledge(
         generation: ack.generation,
         number: ack.number,
         digest: digest("digest", &ack.digest)?,
-        rendered: match refused {
-            true => Digest([0; 32]),
-            false => digest("rendered_digest", &ack.rendered_digest)?,
+        rendered: if refused {
+            Digest([0; 32])
+        } else {
+            digest("rendered_digest", &ack.rendered_digest)?
         },
         // Redact the gateway's message: it may quote a URL with a password, and every user can read it.
         refusal: refused.then(|| {

@@ -45,9 +45,12 @@ pub fn gossip_keys(ring: &SecretRing, keyring: &GossipKeyring) -> Vec<GossipKey>
 /// Returns the keys of `gossip_keys` as a key ring for this manager's own gossip.
 pub fn gossip_ring(ring: &SecretRing, keyring: &GossipKeyring) -> anyhow::Result<KeyRing> {
     let keys = gossip_keys(ring, keyring);
-    let keys = keys.iter().map(|key| match key.encrypts {
-        true => PacketKey::encrypting(*key.bytes),
-        false => PacketKey::new(*key.bytes),
+    let keys = keys.iter().map(|key| {
+        if key.encrypts {
+            PacketKey::encrypting(*key.bytes)
+        } else {
+            PacketKey::new(*key.bytes)
+        }
     });
     Ok(KeyRing::new(keys.collect())?)
 }

@@ -81,17 +81,18 @@ impl HttpsCa {
         let end_ms = not_after_ms.min(now_ms.saturating_add(HALF_VALIDITY_MS));
         set_validity(&mut params, now_ms.saturating_sub(HALF_VALIDITY_MS), end_ms);
         let (own_pem, group_pem) = (self.certificate.pem(), group_ca.certificate_pem());
-        let (signed, issuer_pem, ca_pem) = match trusted.contains(&group_pem) {
-            true => (
+        let (signed, issuer_pem, ca_pem) = if trusted.contains(&group_pem) {
+            (
                 group_ca.certify(&params, &key)?,
                 group_pem.clone(),
                 group_pem + &own_pem,
-            ),
-            false => (
+            )
+        } else {
+            (
                 params.signed_by(&key, &self.issuer)?,
                 self.cross_signed.pem(),
                 own_pem,
-            ),
+            )
         };
         Ok(HttpsCertificate {
             leaf: LeafCertificate {

@@ -60,9 +60,12 @@ impl GroupSecret {
 
     /// Reads one secret per line, newest first, from a file that must not be world-readable.
     pub fn read_all(path: &Path) -> Result<Vec<Self>, GroupSecretError> {
-        let secret = read_secret(path).map_err(|error| match error.is_missing() {
-            true => GroupSecretError::Missing { path: path.into() },
-            false => error.into(),
+        let secret = read_secret(path).map_err(|error| {
+            if error.is_missing() {
+                GroupSecretError::Missing { path: path.into() }
+            } else {
+                error.into()
+            }
         })?;
         Self::parse_all(&secret.text, &path.display().to_string())
     }

@@ -219,12 +219,13 @@ impl TrustStore {
             tracing::info!("the group secrets are now {}", joined_ids(&ids));
             self.set_ring(group, next);
         }
-        match is_missing {
-            true => Err(format!(
+        if is_missing {
+            Err(format!(
                 "the secret in use, {}, is not in the file: it is kept in memory until this manager stops; put it back, or `krakend-cluster-manager secret rotate` first",
                 in_use.id
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 

@@ -18,9 +18,10 @@ pub enum LeaseExpiryCause {
 impl LeaseExpiryCause {
     /// Determines why a lease of this duration has expired.
     pub fn of(meter: &LeaseMeter, duration_ms: Millis) -> Self {
-        match meter.charged_ms.saturating_sub(meter.by_wall_ms) < duration_ms {
-            true => Self::WallClock,
-            false => Self::Time,
+        if meter.charged_ms.saturating_sub(meter.by_wall_ms) < duration_ms {
+            Self::WallClock
+        } else {
+            Self::Time
         }
     }
 }
@@ -46,9 +47,10 @@ impl ClockVerdict {
         let ahead_ms = (now.wall_ms as i64 - group_ms as i64).saturating_sub(meter.moved_ms);
         let ahead_ms = ahead_ms.max(0) as u64;
         let overcharged_ms = ahead_ms.min(meter.by_wall_ms);
-        match meter.charged_ms.saturating_sub(overcharged_ms) < duration_ms {
-            true => Self::SetForward { ahead_ms },
-            false => Self::Correct,
+        if meter.charged_ms.saturating_sub(overcharged_ms) < duration_ms {
+            Self::SetForward { ahead_ms }
+        } else {
+            Self::Correct
         }
     }
 }

@@ -65,9 +65,10 @@ impl LeaseMeter {
             self.moved_ms = self.moved_ms.saturating_add(wall_ms - elapsed_ms as i64);
         } else {
             // After a reboot at least the uptime has elapsed, whatever the wall clock shows.
-            let certain_ms = match now.boot_id == self.last.boot_id {
-                true => 0,
-                false => now.boot_ms,
+            let certain_ms = if now.boot_id == self.last.boot_id {
+                0
+            } else {
+                now.boot_ms
             };
             let elapsed_ms = certain_ms.max(wall_ms.max(0) as u64);
             self.charged_ms = self.charged_ms.saturating_add(elapsed_ms);

@@ -132,9 +132,10 @@ impl LegacyStoredLease {
     fn migrate(self, now: &ClockReading) -> StoredLease {
         let issued_ms = serde_json::from_slice::<LeaseClaims>(&self.claims);
         let issued_ms = issued_ms.map_or(0, |claims| claims.issued_ms);
-        let age_ms = match self.boot_id == now.boot_id {
-            true => now.boot_ms.saturating_sub(self.received_boot_ms),
-            false => now.wall_ms.saturating_sub(issued_ms),
+        let age_ms = if self.boot_id == now.boot_id {
+            now.boot_ms.saturating_sub(self.received_boot_ms)
+        } else {
+            now.wall_ms.saturating_sub(issued_ms)
         };
         StoredLease::new(
             &self.claims,

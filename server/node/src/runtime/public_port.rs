@@ -139,11 +139,12 @@ impl<H: RequestHandler> PublicPort<H> {
         let target = self
             .rebind
             .address(state.address, listen_address(Some(document)));
-        let listener = match target == state.address {
-            true => None,
-            false => Some(listen_also(target).map_err(|error| ConfigRefusedError {
+        let listener = if target == state.address {
+            None
+        } else {
+            Some(listen_also(target).map_err(|error| ConfigRefusedError {
                 text: format!("{error}. Until then the gateway stays at {}", state.address),
-            })?),
+            })?)
         };
         Ok(PreparedPort {
             port,

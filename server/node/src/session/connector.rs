@@ -310,11 +310,10 @@ impl LeaderConnector {
             }
             SessionEndReason::Lost(reason) => {
                 // Connection errors already include the manager's address.
-                self.warn_throttled(match reason.contains(address) {
-                    true => reason,
-                    false => {
-                        format!("the session with the manager at {address} has ended: {reason}")
-                    }
+                self.warn_throttled(if reason.contains(address) {
+                    reason
+                } else {
+                    format!("the session with the manager at {address} has ended: {reason}")
                 });
                 self.delay(backoff.next_delay(rand::random())).await;
             }
@@ -428,9 +427,10 @@ impl LeaderConnector {
     /// Records an error in the status and logs it, throttling repeated warnings.
     pub(super) fn warn_throttled(&self, text: String) {
         self.status.set_error(&text);
-        match self.log_throttle().should_log(&text, Instant::now()) {
-            true => tracing::warn!("{text}"),
-            false => tracing::debug!("{text}"),
+        if self.log_throttle().should_log(&text, Instant::now()) {
+            tracing::warn!("{text}")
+        } else {
+            tracing::debug!("{text}")
         }
     }
 

@@ -306,9 +306,10 @@ impl ManagerSession<'_> {
         match self.node.lease.accept(&self.enrollment, lease, issued_ms) {
             Ok(valid) => {
                 let phase = *self.node.phase.borrow();
-                match should_join_gossip(valid, self.membership.is_some(), phase) {
-                    true => Err(SessionEndReason::LeaseGranted),
-                    false => Ok(()),
+                if should_join_gossip(valid, self.membership.is_some(), phase) {
+                    Err(SessionEndReason::LeaseGranted)
+                } else {
+                    Ok(())
                 }
             }
             Err(error) => {
@@ -442,9 +443,10 @@ impl ManagerSession<'_> {
             return Ok(());
         };
         if let Some(sent_at) = state.goodbye_at {
-            return match sent_at.elapsed() > FAREWELL_TIMEOUT {
-                true => Err(SessionEndReason::Lost("no farewell came".into())),
-                false => Ok(()),
+            return if sent_at.elapsed() > FAREWELL_TIMEOUT {
+                Err(SessionEndReason::Lost("no farewell came".into()))
+            } else {
+                Ok(())
             };
         }
         let since = *state.leaving_since.get_or_insert_with(Instant::now);

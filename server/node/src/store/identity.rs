@@ -91,9 +91,10 @@ pub(crate) fn new_key_file() -> String {
 impl NodeEnrollment {
     /// Returns the public keys whose signature on a lease is accepted.
     pub fn lease_keys(&self) -> Vec<[u8; 32]> {
-        match self.lease_verifying_keys.is_empty() {
-            true => vec![self.lease_verifying_key],
-            false => self.lease_verifying_keys.clone(),
+        if self.lease_verifying_keys.is_empty() {
+            vec![self.lease_verifying_key]
+        } else {
+            self.lease_verifying_keys.clone()
         }
     }
 }

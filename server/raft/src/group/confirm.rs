@@ -145,9 +145,10 @@ impl GroupInner {
             }
         }
         // The count is valid only if the term and membership have not changed in the meantime.
-        match self.leader_context().as_ref() == Some(context) {
-            true => LeadershipVerdict::Confirmed,
-            false => LeadershipVerdict::Unknown,
+        if self.leader_context().as_ref() == Some(context) {
+            LeadershipVerdict::Confirmed
+        } else {
+            LeadershipVerdict::Unknown
         }
     }
 
@@ -291,9 +292,10 @@ impl VoterConnections {
     }
 
     pub(super) fn count(&self, by_votes: bool) {
-        let counter = match by_votes {
-            true => &self.by_votes,
-            false => &self.by_heartbeats,
+        let counter = if by_votes {
+            &self.by_votes
+        } else {
+            &self.by_heartbeats
         };
         counter.fetch_add(1, Ordering::Relaxed);
     }

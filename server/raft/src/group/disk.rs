@@ -168,9 +168,10 @@ impl GroupInner {
             snapshot,
         });
         // Hysteresis, so that the alarm does not flap with each write.
-        let threshold = match self.alarms.is_raised(AlarmKind::DiskLow) {
-            true => reserve + reserve / 10,
-            false => reserve,
+        let threshold = if self.alarms.is_raised(AlarmKind::DiskLow) {
+            reserve + reserve / 10
+        } else {
+            reserve
         };
         let is_low = space.available < threshold;
         self.local.low_disks.set_own_low(is_low);

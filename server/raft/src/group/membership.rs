@@ -156,9 +156,10 @@ impl GroupInner {
     async fn check_promotable(&self, id: MemberId) -> Result<(), MembershipError> {
         let deadline = Instant::now() + self.reachability_timeout();
         loop {
-            let result = match self.is_reachable(id) {
-                true => self.check_caught_up(id),
-                false => Err(MembershipError::Silent(id.0)),
+            let result = if self.is_reachable(id) {
+                self.check_caught_up(id)
+            } else {
+                Err(MembershipError::Silent(id.0))
             };
             if result.is_ok() || Instant::now() >= deadline {
                 return result;

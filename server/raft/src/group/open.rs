@@ -238,9 +238,10 @@ async fn build_missing_snapshot(storage: &OpenedStorage) -> Result<(), OpenError
     let index = |it: Option<LogPosition>| it.map_or(0, |it| it.index);
     let state = storage.shared.read().clone();
     let applied = state.last_applied.map_or(0, |it| it.index);
-    let log_start = match index(summary.last) < applied {
-        true => applied,
-        false => index(summary.purged),
+    let log_start = if index(summary.last) < applied {
+        applied
+    } else {
+        index(summary.purged)
     };
     let newest = storage.files.newest()?.map(|it| it.position);
     if applied < log_start || log_start <= index(newest) {

@@ -55,9 +55,10 @@ impl<T> ProposalBatcher<T> {
     pub(super) fn finish_batch(&self) -> bool {
         let mut state = self.state();
         let starts_next = !state.has_open_batch && !state.waiting.is_empty();
-        match starts_next {
-            true => state.has_open_batch = true,
-            false => state.in_flight -= 1,
+        if starts_next {
+            state.has_open_batch = true;
+        } else {
+            state.in_flight -= 1;
         }
         starts_next
     }

@@ -397,11 +397,12 @@ impl LocalManager {
     fn group_mismatch(&self, ours: Uuid, theirs: Uuid) -> String {
         let current = self.shared.read();
         let is_former = current.state.lineage().any(|it| it.group_id == theirs);
-        match is_former {
-            true => format!(
+        if is_former {
+            format!(
                 "group {theirs} was replaced by group {ours}, this one: stop the caller, move its data directory away (keep the group secret) and start it again, and it joins as a new manager"
-            ),
-            false => format!("this manager belongs to group {ours}, the caller to group {theirs}"),
+            )
+        } else {
+            format!("this manager belongs to group {ours}, the caller to group {theirs}")
         }
     }
 

@@ -56,9 +56,12 @@ impl LowDiskTracker {
         me: MemberId,
     ) -> Option<Vec<MemberId>> {
         let low = self.low();
-        let is_low = |id: &&MemberId| match **id == me {
-            true => self.own_low(),
-            false => low.contains(id),
+        let is_low = |id: &&MemberId| {
+            if **id == me {
+                self.own_low()
+            } else {
+                low.contains(id)
+            }
         };
         let blocking_voters: Vec<_> = voters.iter().filter(is_low).copied().collect();
         let with_space = voters.len() - blocking_voters.len();

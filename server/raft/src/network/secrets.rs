@@ -58,9 +58,10 @@ impl PeerSecretTracker {
 
     /// Returns the latest report of manager `id`. `me` is this manager.
     pub(crate) fn get(&self, id: MemberId, me: MemberId) -> Option<ReportedSecrets> {
-        let report = match id == me {
-            true => self.own(),
-            false => self.peers().get(&id).cloned()?,
+        let report = if id == me {
+            self.own()
+        } else {
+            self.peers().get(&id).cloned()?
         };
         decode(&report)
     }

@@ -37,9 +37,10 @@ pub async fn recover(
         "recovered after the quorum was lost: group {group_id}, epoch {}, index {}; dropped {}",
         report.epoch,
         report.last_index,
-        match dropped.is_empty() {
-            true => "nobody".into(),
-            false => dropped.join(", "),
+        if dropped.is_empty() {
+            "nobody".into()
+        } else {
+            dropped.join(", ")
         }
     );
     let options = NewGroupOptions {

@@ -114,9 +114,10 @@ impl AsyncRuntime for Runtime {
     }
 
     fn thread_rng() -> SeededRng {
-        match is_running() {
-            true => SeededRng::new(world().random(SeededRng::next)),
-            false => SeededRng::new(uuid::Uuid::new_v4().as_u64_pair().0),
+        if is_running() {
+            SeededRng::new(world().random(SeededRng::next))
+        } else {
+            SeededRng::new(uuid::Uuid::new_v4().as_u64_pair().0)
         }
     }
 

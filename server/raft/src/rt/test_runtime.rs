@@ -28,9 +28,10 @@ super::raft::instant! {
 
 impl Instant {
     pub(crate) fn now() -> Self {
-        match is_running() {
-            true => Self(world().now()),
-            false => Self(std::time::Instant::now()),
+        if is_running() {
+            Self(world().now())
+        } else {
+            Self(std::time::Instant::now())
         }
     }
 
@@ -65,24 +66,27 @@ impl Future for Sleep {
 }
 
 pub(crate) fn sleep(duration: Duration) -> Sleep {
-    match is_running() {
-        true => Sleep::Simulated(world().sleep(duration)),
-        false => Sleep::Real(Box::pin(tokio::time::sleep(duration))),
+    if is_running() {
+        Sleep::Simulated(world().sleep(duration))
+    } else {
+        Sleep::Real(Box::pin(tokio::time::sleep(duration)))
     }
 }
 
 pub(crate) fn sleep_until(deadline: Instant) -> Sleep {
-    match is_running() {
-        true => Sleep::Simulated(world().sleep_until_instant(deadline.0)),
-        false => Sleep::Real(Box::pin(tokio::time::sleep_until(deadline.0.into()))),
+    if is_running() {
+        Sleep::Simulated(world().sleep_until_instant(deadline.0))
+    } else {
+        Sleep::Real(Box::pin(tokio::time::sleep_until(deadline.0.into())))
     }
 }
 
 /// Yields to other tasks.
 pub(crate) async fn yield_now() {
-    match is_running() {
-        true => sleep(Duration::ZERO).await,
-        false => tokio::task::yield_now().await,
+    if is_running() {
+        sleep(Duration::ZERO).await
+    } else {
+        tokio::task::yield_now().await
     }
 }
 
@@ -195,9 +199,10 @@ where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
-    match is_running() {
-        true => JoinHandle::Simulated(simulation::spawn(future)),
-        false => JoinHandle::Real(tokio::spawn(future)),
+    if is_running() {
+        JoinHandle::Simulated(simulation::spawn(future))
+    } else {
+        JoinHandle::Real(tokio::spawn(future))
     }
 }
 

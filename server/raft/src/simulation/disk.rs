@@ -92,9 +92,10 @@ impl SimulatedDisk {
 
     /// On a slow disk, an fsync takes a large fraction of an election timeout.
     pub(super) fn set_speed(&self, slow: bool) {
-        self.lock().sync_us = match slow {
-            true => (20_000, 400_000),
-            false => (100, 4_000),
+        self.lock().sync_us = if slow {
+            (20_000, 400_000)
+        } else {
+            (100, 4_000)
         };
     }
 
@@ -153,9 +154,10 @@ impl SimulatedDisk {
         let mut content = self.lock();
         let unsynced = std::mem::take(&mut content.unsynced);
         content.callbacks.clear();
-        let surviving = match is_power_loss {
-            true => random.in_range(0..unsynced.len() as u64 + 1) as usize,
-            false => unsynced.len(),
+        let surviving = if is_power_loss {
+            random.in_range(0..unsynced.len() as u64 + 1) as usize
+        } else {
+            unsynced.len()
         };
         for change in &unsynced[..surviving] {
             content.durable.apply(change);

@@ -73,9 +73,10 @@ async fn time_write_after_partition(dir: &Path) -> Result<Duration, &'static str
     let machine = world.random(|random| random.choose(&client.machines).clone());
     world.net().set_cut(cut);
     let started = world.elapsed();
-    match client.write(WRITE, machine).await {
-        true => Ok(world.elapsed() - started),
-        false => Err("the write is not acknowledged"),
+    if client.write(WRITE, machine).await {
+        Ok(world.elapsed() - started)
+    } else {
+        Err("the write is not acknowledged")
     }
 }
 
@@ -113,11 +114,12 @@ async fn check_leader_survives(dir: &Path, scenario: ElectionScenario) -> Result
     }
     world.sleep(ELECTION_WAIT).await;
     let after = leadership_views(&machines);
-    match before == after {
-        true => Ok(()),
-        false => Err(format!(
+    if before == after {
+        Ok(())
+    } else {
+        Err(format!(
             "elections: after {scenario:?} it is {after:?}, and was {before:?}"
-        )),
+        ))
     }
 }
 
@@ -135,9 +137,12 @@ async fn isolate_follower(
     }
     let machine_ids: Vec<_> = machines.iter().map(SimulatedMachine::machine_id).collect();
     let mut cut = nemesis::isolated(&machine_ids, follower.machine_id());
-    cut.retain(|(from, _)| match *from == follower.machine_id() {
-        true => !isolation.can_send,
-        false => !isolation.can_receive,
+    cut.retain(|(from, _)| {
+        if *from == follower.machine_id() {
+            !isolation.can_send
+        } else {
+            !isolation.can_receive
+        }
     });
     world.net().set_cut(cut);
     world.sleep(ISOLATION_DURATION).await;

@@ -55,9 +55,10 @@ impl MembershipReconciler {
     fn observe(&mut self, group: &GroupHandle) -> GroupObservation {
         let status = group.status();
         let now = Instant::now();
-        match status.joint {
-            true => drop(self.joint_since.get_or_insert(now)),
-            false => self.joint_since = None,
+        if status.joint {
+            self.joint_since.get_or_insert(now);
+        } else {
+            self.joint_since = None;
         }
         let last = status.last_log_index.unwrap_or(0);
         let managers = status.members.iter().map(|member| {
@@ -70,9 +71,10 @@ impl MembershipReconciler {
             if !is_stable {
                 self.stable_since.remove(&member.id);
             }
-            let stable_ms = match is_stable {
-                true => millis(now - *self.stable_since.entry(member.id).or_insert(now)),
-                false => 0,
+            let stable_ms = if is_stable {
+                millis(now - *self.stable_since.entry(member.id).or_insert(now))
+            } else {
+                0
             };
             let last_reached = *self.last_reached.entry(member.id).or_insert(now);
             ManagerObservation {

@@ -51,8 +51,9 @@ async fn scenario(dir: &Path, timers: RaftTimers) -> Result<(), String> {
     let mut others = machines
         .iter()
         .filter(|it| it.machine_id() != leader.machine_id());
-    match others.any(SimulatedMachine::is_leader) {
-        true => Ok(()),
-        false => Err("nobody succeeds a leader that is cut off".into()),
+    if others.any(SimulatedMachine::is_leader) {
+        Ok(())
+    } else {
+        Err("nobody succeeds a leader that is cut off".into())
     }
 }

@@ -103,9 +103,12 @@ impl SimulatedNetwork {
     }
 
     pub(super) fn set_powered_off(&self, machine: MachineId, powered_off: bool) {
-        self.change(|state| match powered_off {
-            true => drop(state.powered_off.insert(machine)),
-            false => drop(state.powered_off.remove(&machine)),
+        self.change(|state| {
+            if powered_off {
+                state.powered_off.insert(machine);
+            } else {
+                state.powered_off.remove(&machine);
+            }
         });
     }
 
@@ -181,9 +184,10 @@ impl NetworkLink {
                 if resets(&state) != initial_resets {
                     return;
                 }
-                match self.is_cut(&state) || self.reverse().is_cut(&state) {
-                    true => drop(cut_since.get_or_insert(world.elapsed())),
-                    false => cut_since = None,
+                if self.is_cut(&state) || self.reverse().is_cut(&state) {
+                    cut_since.get_or_insert(world.elapsed());
+                } else {
+                    cut_since = None;
                 }
             }
             let timeout = async {

@@ -53,9 +53,10 @@ pub(super) fn three_machines(dir: &Path) -> Vec<SimulatedMachine> {
 /// Creates a temporary directory, in memory if possible, because simulated files need no real durability.
 fn scratch_dir() -> tempfile::TempDir {
     let memory = PathBuf::from("/dev/shm");
-    let dir = match memory.is_dir() {
-        true => tempfile::tempdir_in(memory),
-        false => tempfile::tempdir(),
+    let dir = if memory.is_dir() {
+        tempfile::tempdir_in(memory)
+    } else {
+        tempfile::tempdir()
     };
     dir.expect("a directory")
 }

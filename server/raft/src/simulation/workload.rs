@@ -135,13 +135,14 @@ impl PublishRequest {
             author: self.operation.to_string(),
             message: String::new(),
         });
-        match self.is_idempotent {
-            false => publish,
-            true => Command::Idempotent {
+        if self.is_idempotent {
+            Command::Idempotent {
                 key: self.operation.to_string(),
                 request: self.digest(),
                 command: Box::new(publish),
-            },
+            }
+        } else {
+            publish
         }
     }
 }

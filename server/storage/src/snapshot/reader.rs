@@ -64,9 +64,10 @@ impl ChecksumReader {
     fn verify(&mut self) -> io::Result<()> {
         let mut stored = [0; 4];
         self.body.read_exact(&mut stored)?;
-        match u32::from_le_bytes(stored) == self.checksum.clone().finalize() {
-            true => Ok(()),
-            false => Err(io::Error::other("the content does not match its checksum")),
+        if u32::from_le_bytes(stored) == self.checksum.clone().finalize() {
+            Ok(())
+        } else {
+            Err(io::Error::other("the content does not match its checksum"))
         }
     }
 }

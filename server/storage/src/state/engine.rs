@@ -81,9 +81,10 @@ impl SledEngine {
     }
 
     pub(super) fn flush(&self) -> sled::Result<()> {
-        match self.failed {
-            true => Err(io::Error::other("an earlier write failed").into()),
-            false => self.flush_with_retry(),
+        if self.failed {
+            Err(io::Error::other("an earlier write failed").into())
+        } else {
+            self.flush_with_retry()
         }
     }
 

@@ -41,10 +41,11 @@ impl DraftCheckResult {
 
     /// Replaces the findings with those from another check of the same text.
     pub fn set_findings(&mut self, result: wire::Checked) {
-        self.summaries = match result.summary.is_empty() {
+        self.summaries = if result.summary.is_empty() {
             // Older managers return only the individual findings, without a summary.
-            true => result.findings.iter().map(single_summary).collect(),
-            false => result.summary,
+            result.findings.iter().map(single_summary).collect()
+        } else {
+            result.summary
         };
         self.findings = result.findings;
     }
@@ -127,9 +128,10 @@ pub fn FindingsPanel(store: AppStore, draft: EditorDraft) -> impl IntoView {
                 let counts = ["error", "warning"].map(|kind| (c.count(kind) as u64, kind));
                 let found = counts.iter().filter(|(n, _)| *n > 0);
                 let found: Vec<_> = found.map(|(n, kind)| format::count(*n, kind)).collect();
-                match found.is_empty() {
-                    true => "No problems found".to_owned(),
-                    false => found.join(", "),
+                if found.is_empty() {
+                    "No problems found".to_owned()
+                } else {
+                    found.join(", ")
                 }
             }
         })

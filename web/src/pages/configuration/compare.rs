@@ -81,9 +81,12 @@ pub fn removes_endpoints(diff: &ConfigurationDiff) -> bool {
 
 /// Polls the fleet's statistics for the last 24 hours while `enabled` is true.
 pub fn last_day_traffic(store: AppStore, enabled: Signal<bool>) -> RecentTraffic {
-    resource::polled(store, move || match enabled.get() {
-        true => last_day_url(&store.fleet_name.get()),
-        false => String::new(),
+    resource::polled(store, move || {
+        if enabled.get() {
+            last_day_url(&store.fleet_name.get())
+        } else {
+            String::new()
+        }
     })
 }
 

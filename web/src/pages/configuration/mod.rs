@@ -111,9 +111,12 @@ pub fn VersionsPage(store: AppStore) -> impl IntoView {
     };
     let rollout = staged_rollout::selected_rollout(store, page);
     let is_staged = Memo::new(move |_| rollout.with(Option::is_some));
-    let progress = move || match is_staged.get() {
-        true => staged_rollout::panel(store, rollout),
-        false => view! { <progress::PublishProgress store page /> }.into_any(),
+    let progress = move || {
+        if is_staged.get() {
+            staged_rollout::panel(store, rollout)
+        } else {
+            view! { <progress::PublishProgress store page /> }.into_any()
+        }
     };
     let (policy, dialog) = policy::dialog(store);
     let actions = view! {

@@ -105,13 +105,14 @@ impl PolicyForm {
 
     fn toggle_freeze(self, store: AppStore, is_frozen: bool) {
         let reason = json!({ "reason": self.reason.get_untracked().trim() });
-        let (method, body, success_message) = match is_frozen {
-            true => (Method::DELETE, None, "The fleet is unfrozen."),
-            false => (
+        let (method, body, success_message) = if is_frozen {
+            (Method::DELETE, None, "The fleet is unfrozen.")
+        } else {
+            (
                 Method::PUT,
                 Some(reason.to_string()),
                 "The fleet is frozen.",
-            ),
+            )
         };
         let path = untrack(|| store.fleet_path("freeze"));
         self.send(

@@ -55,9 +55,10 @@ pub fn RollBackButton(store: AppStore, page: VersionsPageState) -> impl IntoView
                 let response = api::write(Method::POST, &path, Some(&body), &[]).await?;
                 let published: Published = api::parse(&response)?;
                 navigation::navigate(store, "/configuration");
-                Ok(match published.unchanged {
-                    true => format!("v{} has the content of v{number}.", published.number),
-                    false => format!("Rolled back to v{number} as v{}.", published.number),
+                Ok(if published.unchanged {
+                    format!("v{} has the content of v{number}.", published.number)
+                } else {
+                    format!("Rolled back to v{number} as v{}.", published.number)
                 })
             })
         });

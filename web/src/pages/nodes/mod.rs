@@ -192,9 +192,10 @@ fn NodesToolbar(store: AppStore, page: NodesPageState) -> impl IntoView {
         choices.extend(keys.iter().map(|key| (key.clone(), key.clone())));
         let chosen = Signal::derive(move || page.filter.with(|f| f.group.clone()));
         let choose = move |key: String| set(&|f| f.group.clone_from(&key));
-        match keys.is_empty() {
-            true => ().into_any(),
-            false => view! { <Dropdown label="Group" choices=Signal::stored(choices) chosen choose testid="group" /> }.into_any(),
+        if keys.is_empty() {
+            ().into_any()
+        } else {
+            view! { <Dropdown label="Group" choices=Signal::stored(choices) chosen choose testid="group" /> }.into_any()
         }
     };
     view! {

@@ -85,9 +85,10 @@ pub fn AttentionCell(store: AppStore) -> impl IntoView {
     let is_expanded = RwSignal::new(false);
     let more = move || {
         let more = items.with(Vec::len).saturating_sub(MAX_COLLAPSED_ITEMS);
-        let label = match is_expanded.get() {
-            true => "Show less".to_owned(),
-            false => format!("Show {} more", format::integer(more as u64)),
+        let label = if is_expanded.get() {
+            "Show less".to_owned()
+        } else {
+            format!("Show {} more", format::integer(more as u64))
         };
         (more > 0).then(|| view! { <button type="button" class="link" data-testid="more-attention" on:click=move |_| is_expanded.update(|a| *a = !*a)>{label}</button> })
     };

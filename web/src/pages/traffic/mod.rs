@@ -112,11 +112,13 @@ pub fn TrafficPage(store: AppStore) -> impl IntoView {
         let calls = !backend.with(String::is_empty);
         statistics.with(|s| s.value.as_ref().map(|s| series::chart_statistics(s, calls)))
     });
-    let document =
-        resource::once::<Version>(store, move || match endpoint.with(String::is_empty) {
-            true => String::new(),
-            false => store.newest_version_url(),
-        });
+    let document = resource::once::<Version>(store, move || {
+        if endpoint.with(String::is_empty) {
+            String::new()
+        } else {
+            store.newest_version_url()
+        }
+    });
     let configured_endpoint = Memo::new(move |_| {
         let is_selected =
             |it: &ConfiguredEndpoint| it.path == endpoint.get() && it.method == method.get();

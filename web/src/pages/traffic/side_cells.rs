@@ -13,9 +13,10 @@ const COLLAPSED_ROWS: usize = 5;
 const COLLAPSED_ROWS_LONG_NAMES: usize = 4;
 
 fn collapsed_rows(s: &Statistics) -> usize {
-    match backend_names::names(&s.backends).long {
-        true => COLLAPSED_ROWS_LONG_NAMES,
-        false => COLLAPSED_ROWS,
+    if backend_names::names(&s.backends).long {
+        COLLAPSED_ROWS_LONG_NAMES
+    } else {
+        COLLAPSED_ROWS
     }
 }
 

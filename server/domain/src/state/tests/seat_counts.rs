@@ -64,9 +64,10 @@ fn apply_step(group: &mut TestCluster, step: SeatTestStep) {
         SeatTestStep::ClockJump(is_confirmed) => {
             group.now += 400 * DAY;
             drop(group.apply(Command::Tick));
-            drop(group.apply(match is_confirmed {
-                true => Command::ConfirmClock { by: "test".into() },
-                false => Command::Tick,
+            drop(group.apply(if is_confirmed {
+                Command::ConfirmClock { by: "test".into() }
+            } else {
+                Command::Tick
             }));
             if !is_confirmed {
                 group.now -= 400 * DAY;

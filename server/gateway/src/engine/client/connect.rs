@@ -81,9 +81,10 @@ impl BackendConnector {
                     socks = socks.with_auth(user.clone(), password.clone());
                 }
                 let stream = BackendStream::Tcp(socks.call(uri.clone()).await?);
-                match is_tls {
-                    true => self.start_tls(stream, &uri).await,
-                    false => Ok(stream),
+                if is_tls {
+                    self.start_tls(stream, &uri).await
+                } else {
+                    Ok(stream)
                 }
             }
             ProxyScheme::Http if is_tls => {
@@ -111,9 +112,10 @@ impl BackendConnector {
         // Ignore a failure: the connection also works without this socket option.
         let _ = crate::send_buffer::limit_unsent(stream.inner());
         let stream = BackendStream::Tcp(stream);
-        match uri.scheme() == Some(&Scheme::HTTPS) {
-            true => self.start_tls(stream, &uri).await,
-            false => Ok(stream),
+        if uri.scheme() == Some(&Scheme::HTTPS) {
+            self.start_tls(stream, &uri).await
+        } else {
+            Ok(stream)
         }
     }
 

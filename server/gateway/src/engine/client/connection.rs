@@ -87,9 +87,10 @@ impl<B: RequestBody> BackendConnection<B> {
         body: B,
     ) -> Result<Response<ResponseBody<B>>, SendRequestError<B>> {
         let framing = self.write_head(request, &body);
-        let (mut unsent, body_writer) = match body.is_end_stream() {
-            true => (Some(body), BodyWriter::empty(framing)),
-            false => (None, BodyWriter::new(body, framing)),
+        let (mut unsent, body_writer) = if body.is_end_stream() {
+            (Some(body), BodyWriter::empty(framing))
+        } else {
+            (None, BodyWriter::new(body, framing))
         };
         let (mut body_writer, mut write_error, mut scanned) = (Some(body_writer), None, 0);
         let connection = &mut *self;

@@ -28,9 +28,10 @@ impl HttpClient {
         body: ClientBody,
     ) -> BoxFuture<'h, Result<Response<BackendBody>, BackendCallError>> {
         // KrakenD reports a length of 0 for a chunked body.
-        let size = match hop.headers.contains_key(TRANSFER_ENCODING) {
-            true => Some(0),
-            false => hyper::body::Body::size_hint(&body).exact(),
+        let size = if hop.headers.contains_key(TRANSFER_ENCODING) {
+            Some(0)
+        } else {
+            hyper::body::Body::size_hint(&body).exact()
         };
         let exchange = telemetry.begin(&hop.method, &hop.uri, &mut hop.headers, size);
         let response = async move {

@@ -93,9 +93,10 @@ struct IdleConnection<B: RequestBody> {
 
 impl<B: RequestBody> ConnectionPool<B> {
     pub(super) fn new(transport: &TransportConfig, connector: BackendConnector) -> Self {
-        let max_idle_per_host = match transport.disable_keep_alives {
-            true => 0,
-            false => transport.max_idle_per_host.div_ceil(cores::count()),
+        let max_idle_per_host = if transport.disable_keep_alives {
+            0
+        } else {
+            transport.max_idle_per_host.div_ceil(cores::count())
         };
         let shard = || PoolShard {
             connections: Mutex::default(),

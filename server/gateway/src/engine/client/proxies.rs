@@ -106,9 +106,10 @@ impl ForwardProxies {
 
 impl ForwardProxy {
     fn parse(text: &str) -> Option<Self> {
-        let with_scheme = match text.contains("://") {
-            true => text.to_owned(),
-            false => format!("http://{text}"),
+        let with_scheme = if text.contains("://") {
+            text.to_owned()
+        } else {
+            format!("http://{text}")
         };
         let uri: Uri = with_scheme.parse().ok()?;
         let (kind, scheme, port) = match uri.scheme_str()? {

@@ -115,9 +115,10 @@ impl RequestHop {
 fn encode_non_ascii(location: &HeaderValue) -> String {
     let mut text = String::with_capacity(location.len());
     for byte in location.as_bytes() {
-        match byte.is_ascii() {
-            true => text.push(char::from(*byte)),
-            false => text.push_str(&format!("%{byte:02X}")),
+        if byte.is_ascii() {
+            text.push(char::from(*byte))
+        } else {
+            text.push_str(&format!("%{byte:02X}"))
         }
     }
     text

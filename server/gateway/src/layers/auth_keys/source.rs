@@ -59,13 +59,10 @@ impl KeySourceOptions {
     pub fn validate(&self, diagnostics: &mut Diagnostics) {
         let is_local = !self.jwk_local_path.is_empty();
         if !self.is_source_allowed() {
-            let message = match is_local {
-                true => {
-                    "with jwk_local_path alone KrakenD answers every request with 401; add \"disable_jwk_security\": true"
-                }
-                false => {
-                    "without an https:// address in jwk_url KrakenD answers every request with 401; use one, or add \"disable_jwk_security\": true"
-                }
+            let message = if is_local {
+                "with jwk_local_path alone KrakenD answers every request with 401; add \"disable_jwk_security\": true"
+            } else {
+                "without an https:// address in jwk_url KrakenD answers every request with 401; use one, or add \"disable_jwk_security\": true"
             };
             diagnostics.suspicious("/jwk_url", message);
         } else if !is_local && self.uri().is_err() {
@@ -126,9 +123,10 @@ impl KeySourceOptions {
             .parse()
             .map_err(|_| "jwk_url is not a valid URL")?;
         let is_http = matches!(uri.scheme_str(), Some("http" | "https"));
-        match is_http && uri.host().is_some_and(|host| !host.is_empty()) {
-            true => Ok(uri),
-            false => Err("jwk_url is not a valid URL".to_owned()),
+        if is_http && uri.host().is_some_and(|host| !host.is_empty()) {
+            Ok(uri)
+        } else {
+            Err("jwk_url is not a valid URL".to_owned())
         }
     }
 

@@ -195,9 +195,10 @@ impl RotatingBloomFilter {
         let previous = self
             .partitions
             .compare_and_swap(&partitions, rotated.clone());
-        match Arc::ptr_eq(&previous, &partitions) {
-            true => rotated,
-            false => self.partitions.load_full(),
+        if Arc::ptr_eq(&previous, &partitions) {
+            rotated
+        } else {
+            self.partitions.load_full()
         }
     }
 }

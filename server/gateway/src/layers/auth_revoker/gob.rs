@@ -37,9 +37,10 @@ pub fn decode_filter(
         [partition(), partition(), partition()].map(|partition| partition.ok_or(MALFORMED));
     let [previous, current, next] = partitions;
     let partitions = [previous?, current?, next?];
-    match partitions.iter().all(|partition| partition.matches(params)) {
-        true => Ok(partitions.map(|partition| partition.bits)),
-        false => Err(MISMATCH),
+    if partitions.iter().all(|partition| partition.matches(params)) {
+        Ok(partitions.map(|partition| partition.bits))
+    } else {
+        Err(MISMATCH)
     }
 }
 

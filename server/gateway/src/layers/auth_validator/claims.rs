@@ -134,9 +134,10 @@ impl ExpectedClaims {
         {
             return Err(TokenError::NotYetValid);
         }
-        match expiry.is_some_and(|until| now - leeway > until) {
-            true => Err(TokenError::Expired),
-            false => Ok(()),
+        if expiry.is_some_and(|until| now - leeway > until) {
+            Err(TokenError::Expired)
+        } else {
+            Ok(())
         }
     }
 }
@@ -156,9 +157,10 @@ fn date_claim(claims: &JwtClaims, name: &'static str) -> Result<Option<i128>, To
         Some(value) => value.as_f64().ok_or(TokenError::ClaimType(name))?,
     };
     // Larger values overflow Go's time type.
-    match number.abs() < 1e17 {
-        true => Ok(Some(i128::from(number as i64) * 1_000_000_000)),
-        false => Err(TokenError::ClaimType(name)),
+    if number.abs() < 1e17 {
+        Ok(Some(i128::from(number as i64) * 1_000_000_000))
+    } else {
+        Err(TokenError::ClaimType(name))
     }
 }
 
@@ -217,9 +219,10 @@ fn format_claim(value: &Value) -> String {
         Value::Number(number) if !number.is_f64() => number.to_string(),
         Value::Number(number) => {
             let number = number.as_f64().unwrap_or_default();
-            match (number - number.round()).abs() <= 1e-6 {
-                true => format!("{}", number.round() as i64),
-                false => format!("{number:.6}"),
+            if (number - number.round()).abs() <= 1e-6 {
+                format!("{}", number.round() as i64)
+            } else {
+                format!("{number:.6}")
             }
         }
         value => {
@@ -253,11 +256,10 @@ fn format_go_float(number: f64) -> String {
     let scientific = format!("{number:e}");
     let (digits, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
     let exponent: i32 = exponent.parse().unwrap_or_default();
-    match (-4..6).contains(&exponent) {
-        true => number.to_string(),
-        false => {
-            let sign = if exponent < 0 { '-' } else { '+' };
-            format!("{digits}e{sign}{:02}", exponent.abs())
-        }
+    if (-4..6).contains(&exponent) {
+        number.to_string()
+    } else {
+        let sign = if exponent < 0 { '-' } else { '+' };
+        format!("{digits}e{sign}{:02}", exponent.abs())
     }
 }

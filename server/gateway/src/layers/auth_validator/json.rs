@@ -49,9 +49,10 @@ impl<'de> Visitor<'de> for UniqueKeyVisitor {
 
     fn visit_f64<E>(self, value: f64) -> Result<UniqueKeyJson, E> {
         let is_integer = value.fract() == 0.0 && value.abs() < i64::MAX as f64;
-        Ok(UniqueKeyJson(match is_integer {
-            true => (value as i64).into(),
-            false => value.into(),
+        Ok(UniqueKeyJson(if is_integer {
+            (value as i64).into()
+        } else {
+            value.into()
         }))
     }
 

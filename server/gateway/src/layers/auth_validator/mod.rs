@@ -180,13 +180,17 @@ impl JwtValidator {
         {
             return Err(TokenError::Role);
         }
-        let has_scopes = |required: &claims::RequiredClaimValues| match settings.needs_all_scopes {
-            true => required.has_all(&claims),
-            false => required.has_any(&claims),
+        let has_scopes = |required: &claims::RequiredClaimValues| {
+            if settings.needs_all_scopes {
+                required.has_all(&claims)
+            } else {
+                required.has_any(&claims)
+            }
         };
-        match settings.scopes.as_ref().is_none_or(has_scopes) {
-            true => Ok(claims),
-            false => Err(TokenError::Scope),
+        if settings.scopes.as_ref().is_none_or(has_scopes) {
+            Ok(claims)
+        } else {
+            Err(TokenError::Scope)
         }
     }
 
@@ -201,9 +205,10 @@ impl JwtValidator {
         }
         for (path, header) in &self.settings.propagated_claims {
             headers.remove(header);
-            let values = match self.settings.preserves_arrays {
-                true => claims::header_values(claims, path),
-                false => vec![claims::claim_text(claims, path).unwrap_or_default()],
+            let values = if self.settings.preserves_arrays {
+                claims::header_values(claims, path)
+            } else {
+                vec![claims::claim_text(claims, path).unwrap_or_default()]
             };
             for value in values {
                 let value = HeaderValue::from_bytes(value.as_bytes());

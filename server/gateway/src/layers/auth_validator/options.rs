@@ -165,9 +165,10 @@ fn parse_roles(
         );
         diagnostics.warn("/roles_key", message);
     }
-    let path = match is_nested && raw.roles_key_is_nested {
-        true => ClaimPath::nested(key).with_syntax(diagnostics.syntax),
-        false => ClaimPath::flat(key),
+    let path = if is_nested && raw.roles_key_is_nested {
+        ClaimPath::nested(key).with_syntax(diagnostics.syntax)
+    } else {
+        ClaimPath::flat(key)
     };
     (!names.is_empty()).then_some(RequiredClaimValues { path, names })
 }
@@ -213,9 +214,10 @@ fn parse_propagated_claims(
             continue;
         };
         // A claim name that is a URL is kept whole. KrakenD 3.0 splits it at its dots, and then sends an empty header.
-        let path = match claim.starts_with("http") {
-            true => ClaimPath::flat(claim),
-            false => ClaimPath::nested(claim).with_syntax(diagnostics.syntax),
+        let path = if claim.starts_with("http") {
+            ClaimPath::flat(claim)
+        } else {
+            ClaimPath::nested(claim).with_syntax(diagnostics.syntax)
         };
         propagated_claims.push((path, header));
     }

@@ -98,9 +98,10 @@ impl ScriptResponse {
                 .map_or(0, |_| response.status.as_u16()),
             headers: std::mem::take(&mut response.headers),
             body: response.body.take(),
-            data: match data.is_object() {
-                true => data,
-                false => LazyJson::empty_object(),
+            data: if data.is_object() {
+                data
+            } else {
+                LazyJson::empty_object()
             },
             data_node: None,
             original: response,

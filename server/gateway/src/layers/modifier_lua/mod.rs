@@ -96,16 +96,15 @@ impl LuaProxyLayer {
             return Err(aborted_error());
         };
         context.request = self.needs_request.then(|| request.copy());
-        context.response = Some(match options.skips_next {
-            true => ScriptResponse::empty(),
-            false => {
-                let response = self.next.call(request).await?;
-                if !response.errors.is_empty() {
-                    // KrakenD does not run the `post` script on a partial response.
-                    return Ok(response);
-                }
-                ScriptResponse::new(response)
+        context.response = Some(if options.skips_next {
+            ScriptResponse::empty()
+        } else {
+            let response = self.next.call(request).await?;
+            if !response.errors.is_empty() {
+                // KrakenD does not run the `post` script on a partial response.
+                return Ok(response);
             }
+            ScriptResponse::new(response)
         });
         if options.has_post_phase() {
             (vm, context) = {

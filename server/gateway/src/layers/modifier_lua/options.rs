@@ -163,9 +163,12 @@ impl LuaScriptOptions {
 
     /// Concatenates all source files, because KrakenD runs them as one chunk.
     pub fn joined_sources(&self) -> Result<String, String> {
-        let texts = self.sources.iter().map(|(name, content)| match self.live {
-            true => read_file(name),
-            false => Ok(content.clone()),
+        let texts = self.sources.iter().map(|(name, content)| {
+            if self.live {
+                read_file(name)
+            } else {
+                Ok(content.clone())
+            }
         });
         Ok(texts.collect::<Result<Vec<_>, _>>()?.join("\n"))
     }

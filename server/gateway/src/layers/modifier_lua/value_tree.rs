@@ -54,12 +54,11 @@ impl ValueTree {
             let members = members.into_iter();
             return self.table(members.map(|(name, value)| (name, ValueNode::Leaf(value))));
         }
-        match json.is_array() {
-            true => {
-                let items = json.into_array().unwrap_or_default();
-                self.list(items.into_iter().map(ValueNode::Leaf).collect())
-            }
-            false => ValueNode::Leaf(json),
+        if json.is_array() {
+            let items = json.into_array().unwrap_or_default();
+            self.list(items.into_iter().map(ValueNode::Leaf).collect())
+        } else {
+            ValueNode::Leaf(json)
         }
     }
 
@@ -191,9 +190,10 @@ impl ValueTree {
 
     pub fn charge(&mut self, bytes: usize) -> Result<(), ValueTreeError> {
         self.added_bytes = self.added_bytes.saturating_add(bytes);
-        match self.added_bytes > MAX_ADDED_BYTES {
-            true => Err(ValueTreeError::TooLarge),
-            false => Ok(()),
+        if self.added_bytes > MAX_ADDED_BYTES {
+            Err(ValueTreeError::TooLarge)
+        } else {
+            Ok(())
         }
     }
 

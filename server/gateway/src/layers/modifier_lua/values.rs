@@ -181,9 +181,10 @@ fn to_node(
 
 /// KrakenD's functions reject surplus arguments. For example, `set("a", text:gsub("b", "c"))` passes one too many.
 fn require_arg_count(lua: &Lua, args: &[Value], count: usize) -> mlua::Result<()> {
-    match args.len() == count {
-        true => Ok(()),
-        false => Err(script_error(lua, "need arguments")),
+    if args.len() == count {
+        Ok(())
+    } else {
+        Err(script_error(lua, "need arguments"))
     }
 }
 
@@ -290,9 +291,10 @@ fn number_json(number: f64) -> LazyJson {
 /// Formats a number as KrakenD's Lua (gopher-lua) does.
 fn number_text(number: f64) -> String {
     let magnitude = number.abs();
-    match magnitude == 0.0 || (1e-4..1e21).contains(&magnitude) || !number.is_finite() {
-        true => format!("{number}"),
-        false => exponent(number, 2),
+    if magnitude == 0.0 || (1e-4..1e21).contains(&magnitude) || !number.is_finite() {
+        format!("{number}")
+    } else {
+        exponent(number, 2)
     }
 }
 

@@ -55,9 +55,10 @@ fn compile(lua: &Lua, code: &str) -> mlua::Result<Function> {
 impl LuaVm {
     /// Fails if a section of the script does not compile. The error names that section.
     pub fn new(options: &LuaScriptOptions, kind: ScriptKind) -> Result<Self, String> {
-        let libraries = match options.opens_libraries {
-            true => StdLib::ALL_SAFE,
-            false => StdLib::TABLE,
+        let libraries = if options.opens_libraries {
+            StdLib::ALL_SAFE
+        } else {
+            StdLib::TABLE
         };
         let create_vm = || {
             let lua = Lua::new_with(libraries, LuaOptions::default())?;
@@ -65,9 +66,12 @@ impl LuaVm {
             lua.set_memory_limit(MAX_MEMORY_BYTES)?;
             let triggers =
                 HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_DEADLINE_CHECK);
-            lua.set_global_hook(triggers, |lua, _| match is_past_deadline(lua) {
-                true => Err(timeout_error()),
-                false => Ok(VmState::Continue),
+            lua.set_global_hook(triggers, |lua, _| {
+                if is_past_deadline(lua) {
+                    Err(timeout_error())
+                } else {
+                    Ok(VmState::Continue)
+                }
             })?;
             Ok((lua, new_globals))
         };

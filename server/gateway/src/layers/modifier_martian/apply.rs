@@ -89,11 +89,12 @@ impl MartianModifier {
                 .iter()
                 .for_each(|it| it.apply_to_request(request_head, new_body)),
             ModifierAction::Filter(condition, then, otherwise) => {
-                match condition.matches(&request_head.headers, request_head) {
-                    true => then.apply_to_request(request_head, new_body),
-                    false => otherwise
+                if condition.matches(&request_head.headers, request_head) {
+                    then.apply_to_request(request_head, new_body)
+                } else {
+                    otherwise
                         .iter()
-                        .for_each(|it| it.apply_to_request(request_head, new_body)),
+                        .for_each(|it| it.apply_to_request(request_head, new_body))
                 }
             }
             action => action.modify_headers(&mut request_head.headers),
@@ -126,11 +127,12 @@ impl MartianModifier {
                 .iter()
                 .for_each(|it| it.modify_response(response, request_head)),
             ModifierAction::Filter(condition, then, otherwise) => {
-                match condition.matches(response.headers(), request_head) {
-                    true => then.modify_response(response, request_head),
-                    false => otherwise
+                if condition.matches(response.headers(), request_head) {
+                    then.modify_response(response, request_head)
+                } else {
+                    otherwise
                         .iter()
-                        .for_each(|it| it.modify_response(response, request_head)),
+                        .for_each(|it| it.modify_response(response, request_head))
                 }
             }
             action => action.modify_headers(response.headers_mut()),
@@ -208,17 +210,21 @@ impl FilterCondition {
 
 impl UrlParts {
     fn apply_to(&self, url: &Uri) -> Option<Uri> {
-        let or = |configured: &str, current: Option<&str>| match configured.is_empty() {
-            true => current.unwrap_or_default().to_owned(),
-            false => configured.to_owned(),
+        let or = |configured: &str, current: Option<&str>| {
+            if configured.is_empty() {
+                current.unwrap_or_default().to_owned()
+            } else {
+                configured.to_owned()
+            }
         };
         let mut parts = url.clone().into_parts();
         let authority = url.authority().map(Authority::as_str);
         parts.scheme = Some(or(&self.scheme, url.scheme_str()).parse().ok()?);
         parts.authority = Some(or(&self.host, authority).parse().ok()?);
-        let path = match self.path.is_empty() {
-            true => url.path().to_owned(),
-            false => encoded_path(&self.path),
+        let path = if self.path.is_empty() {
+            url.path().to_owned()
+        } else {
+            encoded_path(&self.path)
         };
         let path = match or(&self.query, url.query()) {
             query if query.is_empty() => path,

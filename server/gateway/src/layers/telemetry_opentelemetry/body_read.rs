@@ -134,9 +134,10 @@ impl HttpClientTracing {
         };
         let name = "http.client.response.read.tracker";
         let context = self.tracing.start_at(start_time, name, parent, attributes);
-        context.span().set_status(match is_complete {
-            true => Status::Ok,
-            false => Status::error("the response was cut short"),
+        context.span().set_status(if is_complete {
+            Status::Ok
+        } else {
+            Status::error("the response was cut short")
         });
         context.span().end();
     }

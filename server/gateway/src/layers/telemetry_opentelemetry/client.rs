@@ -224,9 +224,10 @@ impl Drop for InstrumentedRequest {
             return;
         }
         let is_past_deadline = self.call.as_ref().is_some_and(|it| it.is_past_deadline());
-        let (outcome, reason) = match is_past_deadline {
-            true => (RequestOutcome::TimedOut, "context deadline exceeded"),
-            false => (RequestOutcome::Canceled, "context canceled"),
+        let (outcome, reason) = if is_past_deadline {
+            (RequestOutcome::TimedOut, "context deadline exceeded")
+        } else {
+            (RequestOutcome::Canceled, "context canceled")
         };
         self.end(outcome);
         if let Some(context) = &self.context {

@@ -44,21 +44,22 @@ const SPANS: u8 = 2;
 /// common trait.
 macro_rules! exporter {
     ($kind:ident, $collector:ident, $path:literal) => {
-        match $collector.use_http {
-            true => $kind::builder()
+        if $collector.use_http {
+            $kind::builder()
                 .with_http()
                 .with_http_client(OtlpHttpClient::default())
                 .with_protocol(Protocol::HttpBinary)
                 .with_endpoint($collector.address() + $path)
                 .with_timeout(EXPORT_TIMEOUT)
                 .with_retry_policy(retry_policy())
-                .build(),
-            false => $kind::builder()
+                .build()
+        } else {
+            $kind::builder()
                 .with_tonic()
                 .with_endpoint($collector.address())
                 .with_timeout(EXPORT_TIMEOUT)
                 .with_retry_policy(retry_policy())
-                .build(),
+                .build()
         }
     };
 }

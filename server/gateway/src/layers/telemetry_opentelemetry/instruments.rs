@@ -108,12 +108,13 @@ impl OtelInstruments {
                 canceled: count("http.client.request.canceled.count"),
                 timed_out: count("http.client.request.timedout.count"),
                 duration: seconds(client_duration, unit("s")),
-                request_size: match uses_semconv {
-                    true => RequestSizeInstrument::Distribution(bytes(
+                request_size: if uses_semconv {
+                    RequestSizeInstrument::Distribution(bytes(
                         "http.client.request.body.size",
                         "By",
-                    )),
-                    false => RequestSizeInstrument::Sum(count("http.client.request.size")),
+                    ))
+                } else {
+                    RequestSizeInstrument::Sum(count("http.client.request.size"))
                 },
                 response_size: bytes(client_size, unit("By")),
                 unknown_size: count("http.client.response.no-content-length"),

@@ -151,17 +151,21 @@ fn prometheus_type_and_name(metric: &Metric) -> (MetricType, String) {
         metric.data(),
         AggregatedMetrics::F64(MetricData::Sum(_)) | AggregatedMetrics::U64(MetricData::Sum(_))
     );
-    let kind = match is_sum {
-        true => MetricType::Counter,
-        false => MetricType::Histogram,
+    let kind = if is_sum {
+        MetricType::Counter
+    } else {
+        MetricType::Histogram
     };
     (kind, format!("{}{unit}", sanitize_name(metric.name())))
 }
 
 fn sanitize_name(name: &str) -> String {
-    let letter = |letter: char| match letter.is_ascii_alphanumeric() {
-        true => letter,
-        false => '_',
+    let letter = |letter: char| {
+        if letter.is_ascii_alphanumeric() {
+            letter
+        } else {
+            '_'
+        }
     };
     name.chars().map(letter).collect()
 }

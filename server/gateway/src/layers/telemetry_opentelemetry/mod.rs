@@ -317,12 +317,13 @@ fn instrument_stage(
     spans: Option<StageSpans>,
     next: NextProxy,
 ) -> NextProxy {
-    match durations.is_none() && spans.is_none() {
-        true => next,
-        false => Arc::new(StageTelemetryLayer {
+    if durations.is_none() && spans.is_none() {
+        next
+    } else {
+        Arc::new(StageTelemetryLayer {
             durations,
             spans,
             next,
-        }),
+        })
     }
 }

@@ -165,9 +165,10 @@ impl OtelOptions {
     }
 
     pub fn skips(&self, path: &str) -> bool {
-        match self.skip_paths.is_empty() {
-            true => DEFAULT_SKIP_PATHS.contains(&path),
-            false => self.skip_paths.iter().any(|skipped| skipped == path),
+        if self.skip_paths.is_empty() {
+            DEFAULT_SKIP_PATHS.contains(&path)
+        } else {
+            self.skip_paths.iter().any(|skipped| skipped == path)
         }
     }
 }

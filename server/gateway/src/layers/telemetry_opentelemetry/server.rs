@@ -95,9 +95,10 @@ impl ServerTelemetryLayer {
     /// Extracts the client's trace context, and starts a server span in it unless traces are disabled.
     fn start_span(&self, request: &ClientRequest, path: &str) -> Option<Context> {
         let (tracing, options) = (self.tracing.as_ref()?, &self.options.layers.global);
-        let parent = match options.disable_propagation {
-            true => Context::new(),
-            false => tracing.extract(&request.parts.headers),
+        let parent = if options.disable_propagation {
+            Context::new()
+        } else {
+            tracing.extract(&request.parts.headers)
         };
         if options.disable_traces {
             return Some(parent);

@@ -97,16 +97,18 @@ async fn every_operation_that_changes_something_is_audited() {
         let path = path.replace("{manager}", &manager.api.settings.name);
         let path = path.replace("{id}", "3f20a44d-3d93-4bc9-829b-b76b22055142");
         let example = &operation["requestBody"]["content"]["application/json"]["example"];
-        let body = match example.is_null() {
-            true => String::new(),
-            false => example.to_string(),
+        let body = if example.is_null() {
+            String::new()
+        } else {
+            example.to_string()
         };
         let before = audit_count();
         let response = manager.send_json(&method.to_uppercase(), &path, body).await;
         if response.status().is_success() {
-            match audit_count() > before {
-                true => audited.push(id),
-                false => unaudited.push(id),
+            if audit_count() > before {
+                audited.push(id)
+            } else {
+                unaudited.push(id)
             }
         }
     }

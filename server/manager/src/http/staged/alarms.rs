@@ -27,9 +27,10 @@ fn rollout_alarm(state: &ClusterState, rollout: &Rollout, now: Millis) -> Option
     let (switched, nodes) = rollout_view::switched_counts(state, rollout);
     let progress = format!("{switched} of {}", plural(nodes, "node"));
     let (abort, resume) = (rollout.command("abort"), rollout.command("resume"));
-    let client_impact = match reason.affects_clients() && switched > 0 {
-        true => "Clients are affected",
-        false => "Clients are not known to be affected",
+    let client_impact = if reason.affects_clients() && switched > 0 {
+        "Clients are affected"
+    } else {
+        "Clients are not known to be affected"
     };
     let abort_hint = match rollout.change {
         RolloutChange::Restart => format!("`{abort}` ends it"),

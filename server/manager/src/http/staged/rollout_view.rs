@@ -253,9 +253,10 @@ fn member_step(state: &ClusterState, rollout: &Rollout, member: &BatchMember) ->
     } else if member.excluded {
         Step::LeftOut
     } else if member.ordered.is_none() {
-        match is_running && node.is_none_or(|it| it.state != NodeState::Active) {
-            true => Step::Held,
-            false => Step::Pending,
+        if is_running && node.is_none_or(|it| it.state != NodeState::Active) {
+            Step::Held
+        } else {
+            Step::Pending
         }
     } else if is_rollback {
         let has_change = |it: &NodeRecord| {
@@ -264,9 +265,10 @@ fn member_step(state: &ClusterState, rollout: &Rollout, member: &BatchMember) ->
                 && rollout.change == RolloutChange::Version
                 && it.serves(rollout.version, (0, 0))
         };
-        match (is_running && !node.is_some_and(has_order)) || node.is_some_and(has_change) {
-            true => Step::RollingBack,
-            false => Step::RolledBack,
+        if (is_running && !node.is_some_and(has_order)) || node.is_some_and(has_change) {
+            Step::RollingBack
+        } else {
+            Step::RolledBack
         }
     } else if has_switched {
         Step::Applied

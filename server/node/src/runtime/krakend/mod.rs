@@ -114,9 +114,10 @@ impl KrakendGateway {
     /// Runs KrakenD's own check, and verifies that the configured plugins load.
     pub(crate) async fn check(&self, document: &[u8]) -> Result<(), ApplyError> {
         let parsed = self.supervisor.check(document).await?;
-        match plugins::are_configured(&parsed) {
-            true => self.supervisor.launcher.dry_run(&parsed).await,
-            false => Ok(()),
+        if plugins::are_configured(&parsed) {
+            self.supervisor.launcher.dry_run(&parsed).await
+        } else {
+            Ok(())
         }
     }
 

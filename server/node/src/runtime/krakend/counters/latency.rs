@@ -41,9 +41,10 @@ impl LatencyDistribution {
         let mut cumulative = 0;
         for (index, &(_, calls)) in buckets.iter().enumerate().filter(|(_, it)| it.1 > 0) {
             let (low, high) = edges(index);
-            let (from, to) = match index == fullest {
-                true => centered_range((sum - others_sum) / calls as f64, low, high),
-                false => (low, high.unwrap_or(low)),
+            let (from, to) = if index == fullest {
+                centered_range((sum - others_sum) / calls as f64, low, high)
+            } else {
+                (low, high.unwrap_or(low))
             };
             points.push((cumulative as f64 / total as f64, from * NANOS_PER_SECOND));
             cumulative += calls;

@@ -31,9 +31,10 @@ pub(crate) fn backend_names(method: &str, endpoint: &str, pattern: &str) -> Vec<
         method.to_lowercase(),
         normalize_pattern(endpoint)
     );
-    match endpoint.is_empty() {
-        true => vec![backend_only],
-        false => vec![with_endpoint, backend_only],
+    if endpoint.is_empty() {
+        vec![backend_only]
+    } else {
+        vec![with_endpoint, backend_only]
     }
 }
 
@@ -64,9 +65,10 @@ impl MetricsSource {
     pub(crate) fn select(version: &str, backends: usize) -> Option<Self> {
         let mut numbers = version.split(['.', '-']).map_while(|it| it.parse().ok());
         let version: Option<(u32, u32)> = numbers.next().zip(numbers.next());
-        match version.is_some_and(|version| version < (2, 6)) {
-            true => (backends <= MAX_STATS_PAGE_BACKENDS).then_some(Self::StatsPage),
-            false => Some(Self::Exporter),
+        if version.is_some_and(|version| version < (2, 6)) {
+            (backends <= MAX_STATS_PAGE_BACKENDS).then_some(Self::StatsPage)
+        } else {
+            Some(Self::Exporter)
         }
     }
 
