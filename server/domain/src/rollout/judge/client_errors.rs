@@ -31,7 +31,7 @@ pub(super) fn check(
         floor: 0.0,
         is_touched: true,
         follows_clients: true,
-        starts_at_switch: true,
+        starts_at_switch: !are_mostly_abandoned(targets),
     };
     let (mut pooled, mut pooled_targets) = (ShareSeries::default(), 0);
     for target in targets.iter().filter(|it| it.impact.is_changed) {
@@ -53,6 +53,18 @@ pub(super) fn check(
         let is_expected = input.accepts(FindingKind::ClientErrors, Some(&subject));
         findings.add(reason(subject, found), found.certainty, is_expected);
     }
+}
+
+/// Clients also give up while a node stalls for a few seconds, so such 4xx must outlast a burst.
+fn are_mostly_abandoned(targets: &[JudgeTarget<'_>]) -> bool {
+    let abandoned = |series: &PackedSeries<'_>| RequestShare {
+        count: count_responses(series, |it| it == CLIENT_CLOSED_STATUS),
+        total: count_responses(series, |it| it / 100 == 4),
+    };
+    let shares = targets
+        .iter()
+        .map(|it| it.statistics.series(&abandoned).new_total());
+    shares.sum::<RequestShare>().fraction() > 0.5
 }
 
 fn reason(subject: FindingSubject, found: ShareIncrease) -> RolloutReason {

@@ -246,3 +246,20 @@ fn a_short_stall_of_the_backend_neither_hides_a_slow_tail_nor_counts_as_one() {
         assert_eq!(world.rollout().phase, phase, "{}", world.reason());
     }
 }
+
+#[test]
+fn clients_that_give_up_count_only_if_that_outlasts_a_stall() {
+    for (seconds, phase) in [(10, RolloutPhase::Complete), (50, RolloutPhase::RolledBack)] {
+        let traffic = |status| TestTraffic::new(&[("/orders", status, 200)]);
+        let mut fleet = TestFleet::new(3, Some(canary_of_one()));
+        fleet.run(180, |_| traffic(200));
+        fleet
+            .publish(2, RolloutOptions::default())
+            .expect("published");
+        fleet.run(seconds, |version| {
+            traffic(if version == 2 { 499 } else { 200 })
+        });
+        fleet.run(300, |_| traffic(200));
+        assert_eq!(fleet.rollout().phase, phase, "{}", fleet.reason());
+    }
+}
