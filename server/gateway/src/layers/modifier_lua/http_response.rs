@@ -46,7 +46,8 @@ fn send_request(lua: &Lua, args: LuaArgs) -> mlua::Result<LuaHttpResponse> {
             let method = method.map_err(|_| script_error(lua, "this is not an HTTP method"))?;
             if let Some(Value::Table(table)) = args.get(3) {
                 headers = headers_from_table(lua, table)?;
-                // Go takes the host from the URL.
+                // Go takes the host from the URL, and the length from the body.
+                headers.remove(http::header::CONTENT_LENGTH);
                 headers.remove(http::header::HOST);
             }
             (method, ClientBody::full(bytes_arg(lua, &args, 2)?.into()))
