@@ -6,7 +6,7 @@ use axum::{
 };
 use krakend_api::{PROBLEM_CONTENT_TYPE, Problem};
 use krakend_domain::CommandError;
-use krakend_raft::{ProposeError, ReadError};
+use krakend_raft::{MembershipError, ProposeError, ReadError};
 
 use super::problem_types;
 use crate::rate_limit::RateLimitError;
@@ -211,6 +211,29 @@ impl From<ProposeError> for ApiError {
                 ),
             ),
         }
+    }
+}
+
+impl From<MembershipError> for ApiError {
+    fn from(error: MembershipError) -> Self {
+        let (status, kind) = match &error {
+            MembershipError::NoLeader => (StatusCode::SERVICE_UNAVAILABLE, "no-leader"),
+            MembershipError::NoSuchManager(_) => (StatusCode::NOT_FOUND, "no-such-manager"),
+            MembershipError::LastVoter(_) => (StatusCode::CONFLICT, "last-voter"),
+            MembershipError::Wiped(_) => (StatusCode::CONFLICT, "wiped-manager"),
+            MembershipError::QuorumAtRisk { .. } => (StatusCode::CONFLICT, "quorum-at-risk"),
+            MembershipError::Removed(_) => (StatusCode::CONFLICT, "removed-manager"),
+            MembershipError::StillThere(_) => (StatusCode::CONFLICT, "still-there"),
+            MembershipError::CatchingUp { .. } => (StatusCode::CONFLICT, "catching-up"),
+            MembershipError::Silent(_) => (StatusCode::CONFLICT, "silent-manager"),
+            MembershipError::Refused(_) | MembershipError::WrongAddress { .. } => {
+                (StatusCode::CONFLICT, "refused")
+            }
+            MembershipError::Indeterminate(_) => (StatusCode::GATEWAY_TIMEOUT, "indeterminate"),
+        };
+        let mut api_error = Self::new(status, kind, error.to_string());
+        api_error.0.indeterminate = matches!(error, MembershipError::Indeterminate(_));
+        api_error
     }
 }
 
