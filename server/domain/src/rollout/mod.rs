@@ -15,6 +15,7 @@ mod membership;
 mod planner;
 mod policy;
 mod reason;
+mod step;
 #[cfg(test)]
 mod tests;
 
@@ -42,12 +43,13 @@ pub use judge_options::{
     EndpointPattern, ExpectedFinding, FindingKind, JUDGE_LEVEL, JudgeOptions, JudgeSettings,
 };
 pub use membership::MEMBERSHIP_LEVEL;
-pub use planner::{Observations, RolloutStep, next_step};
+pub use planner::{Observations, next_step};
 pub use policy::{
     BatchSizes, CanarySelector, FailureAction, LowTrafficAction, NodeAmount, PolicyError,
     RolloutPolicy, RolloutRules,
 };
 pub use reason::{FindingSubject, NodeRef, RequestShare, RolloutReason};
+pub use step::RolloutStep;
 
 /// The feature level that introduced staged rollouts and labels.
 pub const ROLLOUT_LEVEL: u32 = 11;

@@ -2,13 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
-
 use super::external_check::{CheckStatus, check_status};
 use super::{
-    BatchMember, CheckOutcome, CheckResult, ComparisonDetails, JUDGE_LEVEL, JudgeNote,
-    JudgeVerdict, LowTrafficAction, MEMBERSHIP_LEVEL, ROLLOUT_LEVEL, Rollout, RolloutJudgement,
-    RolloutPhase, RolloutReason, TrafficComparison,
+    BatchMember, CheckOutcome, CheckResult, JUDGE_LEVEL, JudgeNote, JudgeVerdict, LowTrafficAction,
+    Rollout, RolloutJudgement, RolloutPhase, RolloutReason, RolloutStep, TrafficComparison,
 };
 use crate::{ClusterState, Millis, NodeId, NodeRecord, NodeState};
 
@@ -36,56 +33,6 @@ pub struct Observations<'a> {
     pub leading_since_ms: Millis,
     /// An ephemeral node that has been unreachable for this long is removed, and then looks like one that stopped cleanly.
     pub grace_ms: u64,
-}
-
-/// A state transition of a rollout. Append new variants at the end: their index is the wire format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum RolloutStep {
-    /// Every node is prepared: the first batch may switch.
-    Begin,
-    Switch(Vec<NodeId>),
-    Exclude(Vec<NodeId>),
-    /// The batch has switched, so its verification window starts.
-    Verify,
-    Report(TrafficComparison),
-    /// The batch has passed. The rollout continues with approval, the next batch or completion.
-    Pass(Option<TrafficComparison>),
-    /// Restarts the comparison, and sets or clears the reason for a pause or an alarm.
-    Observe(Option<RolloutReason>, TrafficComparison),
-    /// Rolls back or halts, depending on the rules.
-    Fail(RolloutReason, Option<TrafficComparison>),
-    /// The nodes are back at the serving version.
-    FinishRollback,
-    EndWatch,
-    /// Nodes that joined the fleet, or came back, become members.
-    Join(Vec<NodeId>),
-    /// A step with a comparison, and that comparison's details.
-    WithDetails(Box<RolloutStep>, ComparisonDetails),
-}
-
-impl RolloutStep {
-    pub fn without_details(&self) -> &Self {
-        match self {
-            Self::WithDetails(step, _) => step.without_details(),
-            step => step,
-        }
-    }
-
-    pub(crate) fn needs_level(&self) -> u32 {
-        match self {
-            Self::Join(_) => MEMBERSHIP_LEVEL,
-            Self::WithDetails(..) => JUDGE_LEVEL,
-            Self::Fail(reason, _) | Self::Observe(Some(reason), _) => reason.needs_level(),
-            _ => ROLLOUT_LEVEL,
-        }
-    }
-
-    fn has_comparison(&self) -> bool {
-        matches!(
-            self,
-            Self::Report(_) | Self::Observe(..) | Self::Pass(Some(_)) | Self::Fail(_, Some(_))
-        )
-    }
 }
 
 /// Returns the rollout's next step, or `None` if it must wait.

@@ -1,6 +1,7 @@
 //! The test harness for rollouts: the real state machine, planner and judge, with simulated nodes.
 
 mod attribution;
+mod back_to_back;
 mod baselines;
 mod declarations;
 mod exemptions;
