@@ -8,9 +8,9 @@ use krakend_redact::{placeholder, redact_json};
 use sha2::Digest as _;
 
 use super::{
-    configuration::{LARGE_DOCUMENT_BYTES, MAX_BODY_BYTES},
+    handlers::configuration::{LARGE_DOCUMENT_BYTES, MAX_BODY_BYTES},
     problem::ApiError,
-    workers::run_blocking,
+    server::workers::run_blocking,
 };
 
 /// The zstd level for all but small documents.

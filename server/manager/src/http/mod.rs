@@ -1,66 +1,26 @@
 //! Web interface and HTTP API on port 9897.
+//!
+//! A request passes through `server`, `middleware` and the extractors of `auth` to one of the `handlers`, which reaches the
+//! state through `read` and `write`. `alarms` and `metrics` report on the group's health.
 
-mod access;
 mod alarms;
-mod assets;
-mod audit;
-mod body_limit;
-mod bundles;
-mod clock;
-mod compression;
-mod conditional;
-mod configuration;
-mod cookie;
-mod deadline;
-mod difference;
-mod discovery;
+mod auth;
 mod document;
-mod duplicate_ids;
-mod ejected_hosts;
 mod endpoints;
-mod event_filter;
-mod event_stream;
-mod events;
-mod feature_level;
-mod findings;
-mod fleet_metrics;
-mod fleets;
-mod forwarded;
-mod group;
-mod health;
-mod https;
-mod join_tokens;
-mod keyring;
-mod licensing;
-mod listener;
-mod live_statistics;
-mod managers;
-mod measurements;
+mod handlers;
 mod metrics;
-mod nodes;
+mod middleware;
 mod openapi;
-mod operations;
 mod peer_status;
 mod problem;
 mod problem_types;
-mod raft_metrics;
 mod read;
-mod restart;
-mod rollout;
-mod secret;
+mod server;
 mod shared;
-mod signed_out;
-mod snapshot;
-mod staged;
-mod statistics;
 #[cfg(test)]
 pub(crate) mod tests;
-mod ticket;
 mod to_api;
-mod tokens;
-mod transfer_intent;
 mod upload;
-mod workers;
 mod write;
 
 use std::{
@@ -71,10 +31,7 @@ use std::{
 use anyhow::Context;
 use axum::{
     Router,
-    extract::Request,
-    http::{HeaderName, HeaderValue, header},
-    middleware::{self, Next},
-    response::Response,
+    middleware::from_fn,
     routing::{MethodRouter, delete, get, post, put},
 };
 use krakend_gossip::GossipHandle;
@@ -88,15 +45,22 @@ use crate::{
     group_metrics::MetricsCollector, licensing::LicenseService, nodes::NodeServiceContext,
     settings::ManagerConfig, trust::TrustStore, watch::TopicWatch,
 };
+use handlers::{
+    assets, audit, bundles, clock, configuration, cookie, difference, discovery, events,
+    feature_level, fleets, group, join_tokens, keyring, licensing, managers, measurements, nodes,
+    operations, restart, rollout, secret, snapshot,
+    staged::{self, policy},
+    statistics, tokens,
+};
+use middleware::{body_limit, compression, conditional, deadline, security_headers};
+use server::{https, listener, workers};
 
-use staged::policy;
-
+pub use alarms::all_alarms;
 pub use endpoints::impact;
-pub use group::all_alarms;
 pub use listener::bind;
-pub use live_statistics::handle_request as handle_live_statistics_request;
 pub use peer_status::handle_request as handle_peer_status_request;
 pub use shared::SharedHttpState;
+pub use statistics::live_statistics::handle_request as handle_live_statistics_request;
 pub use to_api::license_from_claims;
 
 /// Largest request body, in bytes.
@@ -170,11 +134,11 @@ fn router(api: Arc<ApiContext>) -> Router {
         ))
         .fallback(assets::serve)
         .method_not_allowed_fallback(problem::method_not_allowed)
-        .layer(middleware::from_fn(conditional::handle_if_none_match))
-        .layer(middleware::from_fn(security_headers))
-        .layer(middleware::from_fn(compression::compress))
+        .layer(from_fn(conditional::handle_if_none_match))
+        .layer(from_fn(security_headers::add))
+        .layer(from_fn(compression::compress))
         .layer(RequestBodyTimeoutLayer::new(listener::STALL_TIMEOUT))
-        .layer(middleware::from_fn(listener::track_active_request))
+        .layer(from_fn(listener::track_active_request))
         .with_state(api)
 }
 
@@ -184,7 +148,7 @@ fn document_routes() -> Vec<ApiRoute> {
         (
             "/v1/fleets/{fleet}/versions",
             post(configuration::publish)
-                .layer(middleware::from_fn(deadline::share_across_steps))
+                .layer(from_fn(deadline::share_across_steps))
                 .get(configuration::list),
         ),
         (
@@ -195,7 +159,7 @@ fn document_routes() -> Vec<ApiRoute> {
         (
             "/v1/fleets/{fleet}/files/{sha256}",
             axum::routing::put(bundles::store)
-                .layer(middleware::from_fn(deadline::share_across_steps))
+                .layer(from_fn(deadline::share_across_steps))
                 .get(bundles::export),
         ),
         ("/v1/fleets/{fleet}/render", post(bundles::render)),
@@ -249,7 +213,7 @@ fn routes() -> Vec<ApiRoute> {
         ),
         (
             "/v1/fleets/{fleet}/rollback",
-            post(difference::rollback).layer(middleware::from_fn(deadline::share_across_steps)),
+            post(difference::rollback).layer(from_fn(deadline::share_across_steps)),
         ),
         ("/v1/fleets/{fleet}/rollout", get(rollout::show)),
         (
@@ -307,30 +271,6 @@ fn routes() -> Vec<ApiRoute> {
         ),
         ("/v1/snapshot", get(snapshot::save)),
     ]
-}
-
-/// The default `Content-Security-Policy` header. The dashboard's page extends `connect-src` with the other managers.
-const CONTENT_SECURITY_POLICY: &str = "default-src 'self'; script-src 'self' 'wasm-unsafe-eval'; style-src 'self'; img-src 'self' data:; connect-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'self'";
-
-async fn security_headers(request: Request, next: Next) -> Response {
-    let is_api = request.uri().path().starts_with("/v1");
-    let mut response = next.run(request).await;
-    if is_api {
-        response = problem::normalize_error_response(response).await;
-    }
-    let headers = response.headers_mut();
-    let mut set = |name: HeaderName, value| {
-        headers
-            .entry(name)
-            .or_insert(HeaderValue::from_static(value));
-    };
-    set(header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY);
-    set(header::X_CONTENT_TYPE_OPTIONS, "nosniff");
-    set(header::REFERRER_POLICY, "no-referrer");
-    if is_api {
-        set(header::CACHE_CONTROL, "no-store");
-    }
-    response
 }
 
 /// Whether `address` (`host:port`) is `localhost` or a loopback address.

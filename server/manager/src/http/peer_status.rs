@@ -10,7 +10,7 @@ use krakend_api as api;
 use krakend_domain::ManagerId;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::{ApiContext, secret};
+use super::{ApiContext, handlers::secret};
 use crate::{nodes::SeatWaiter, relay};
 
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);

@@ -16,7 +16,10 @@ use krakend_raft::StateView;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ApiContext, conditional, deadline::request_deadline, problem::ApiError, shared::increment,
+    ApiContext,
+    middleware::{conditional, deadline::request_deadline},
+    problem::ApiError,
+    shared::increment,
 };
 use crate::watch::last_modified;
 

@@ -7,7 +7,7 @@ use std::sync::{
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::{health, signed_out::SignedOutSessions};
+use super::{alarms::health, auth::signed_out::SignedOutSessions};
 use crate::rate_limit::RateLimiter;
 
 /// Maximum number of writes that wait for their result at the same time.

@@ -16,7 +16,10 @@ use sha2::{Digest as _, Sha256};
 use tower::ServiceExt;
 use uuid::Uuid;
 
-use super::{ApiContext, deadline::request_deadline, listener::PeerInfo, router, transfer_intent};
+use super::{
+    ApiContext, handlers::managers::transfer_intent, middleware::deadline::request_deadline,
+    router, server::listener::PeerInfo,
+};
 use crate::{
     app, clock, control,
     propose::propose,

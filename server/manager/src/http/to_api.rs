@@ -7,7 +7,7 @@ use krakend_domain::{
     VersionStatus,
 };
 
-use super::{ApiContext, access::ApiCaller};
+use super::{ApiContext, auth::access::ApiCaller};
 use crate::clock::rfc3339;
 
 pub fn session(caller: &ApiCaller) -> api::Session {
@@ -34,7 +34,7 @@ pub fn node(api: &ApiContext, state: &ClusterState, node: &NodeRecord) -> api::N
         .and_then(|recent| recent.back())
         .filter(|_| !is_inactive);
     let applied = node.applied.as_ref();
-    let duplicate = super::duplicate_ids::find(api, node.id);
+    let duplicate = super::alarms::duplicate_ids::find(api, node.id);
     let contact_age_ms = api.nodes.sessions.last_message_age_ms(node.id);
     let last_contact_ms = contact_age_ms.map(|ago| crate::clock::now_ms().saturating_sub(ago));
     api::Node {
@@ -59,7 +59,7 @@ pub fn node(api: &ApiContext, state: &ClusterState, node: &NodeRecord) -> api::N
             .node_profile(node.id)
             .map(|it| it.overrides.clone())
             .unwrap_or_default(),
-        ejected_hosts: super::ejected_hosts::for_node(state, node),
+        ejected_hosts: super::alarms::ejected_hosts::for_node(state, node),
         desired_version: desired,
         applied_version: applied.map(|applied| applied.number),
         applied_digest: applied.map(|applied| applied.digest.to_string()),
@@ -182,7 +182,7 @@ pub fn version(state: &ClusterState, version: &VersionRecord) -> api::VersionSum
         published_at: rfc3339(version.published_ms),
         size_bytes: version.size_bytes,
         pruned: !version.has_document(),
-        rollout_phase: rollout.map(|it| super::staged::rollout_view::phase(it)),
+        rollout_phase: rollout.map(|it| super::handlers::staged::rollout_view::phase(it)),
         status: Some(match state.version_status(&version.fleet, version.number) {
             VersionStatus::Staged => api::VersionStatus::Staged,
             VersionStatus::Ordered => api::VersionStatus::Ordered,

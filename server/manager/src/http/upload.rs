@@ -9,7 +9,7 @@ use krakend_domain::{
 };
 use uuid::Uuid;
 
-use super::{ApiContext, deadline, problem::ApiError};
+use super::{ApiContext, middleware::deadline, problem::ApiError};
 
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of chunks that are proposed concurrently.

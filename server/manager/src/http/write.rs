@@ -11,8 +11,8 @@ use krakend_raft::ProposeError;
 use sha2::{Digest as _, Sha256};
 
 use super::{
-    ApiContext, access::ApiCaller, deadline::request_deadline, problem::ApiError, read,
-    shared::increment,
+    ApiContext, auth::access::ApiCaller, middleware::deadline::request_deadline, problem::ApiError,
+    read, shared::increment,
 };
 
 const MAX_IDEMPOTENCY_KEY_LEN: usize = 255;
@@ -295,7 +295,7 @@ mod tests {
             name: "same".into(),
             role: krakend_domain::TokenRole::Admin,
             expires_ms: None,
-            origin: super::super::access::RequestOrigin::default(),
+            origin: crate::http::auth::access::RequestOrigin::default(),
             scope: None,
             audited: true,
             session: None,

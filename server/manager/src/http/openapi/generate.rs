@@ -3,13 +3,14 @@
 use serde_json::{Value, json};
 use utoipa::OpenApi;
 
-use super::{
-    super::{
+use super::{rules, schemas};
+use crate::http::{
+    handlers::{
         audit, bundles, clock, configuration, cookie, difference, discovery, events, feature_level,
-        fleets, group, join_tokens, keyring, licensing, managers, measurements, metrics, nodes,
-        openapi, operations, restart, rollout, secret, snapshot, staged, statistics, tokens,
+        fleets, group, join_tokens, keyring, licensing, managers, measurements, nodes, operations,
+        restart, rollout, secret, snapshot, staged, statistics, tokens,
     },
-    rules, schemas,
+    metrics, openapi,
 };
 
 /// Every handler, and what no handler names: the answer of all refusals.

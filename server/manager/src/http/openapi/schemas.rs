@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::super::problem_types;
+use crate::http::problem_types;
 
 /// String fields whose names equal or end in one of these are timestamps. Other timestamp fields declare their format explicitly.
 const TIMESTAMP_SUFFIXES: [&str; 7] =

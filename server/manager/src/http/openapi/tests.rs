@@ -3,10 +3,8 @@
 use axum::http::{StatusCode, header};
 use serde_json::Value;
 
-use super::{
-    super::{document_routes, routes, tests::TestManager},
-    DOCUMENT, generate,
-};
+use super::{DOCUMENT, generate};
+use crate::http::{document_routes, routes, tests::TestManager};
 
 fn document() -> Value {
     generate::document()

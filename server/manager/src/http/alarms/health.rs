@@ -1,0 +1,367 @@
+//! Alarms about unhealthy traffic. `krakend_domain::check_health` detects the problems, and this module formats the messages.
+
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    sync::{Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+
+use krakend_api as api;
+use krakend_domain::{
+    ClusterState, FleetName, HealthFinding, HealthSymptom, MINUTE_MS, NodeId, WindowTier,
+    check_health,
+};
+
+use crate::{
+    clock,
+    http::{ApiContext, endpoints::EndpointCache},
+};
+
+/// An alarm is raised when the export of statistics lags by this much.
+const MAX_EXPORT_LAG_MS: u64 = 5 * MINUTE_MS;
+
+/// The refresh interval is at least this multiple of the last evaluation's duration, because evaluating many versions with many
+/// endpoints is expensive.
+const REFRESH_INTERVAL_FACTOR: u32 = 20;
+
+/// Caches the latest health evaluation, because every open dashboard and every poll needs it.
+#[derive(Debug, Default)]
+pub struct HealthCache(Mutex<HealthSnapshot>);
+
+#[derive(Debug, Default)]
+struct HealthSnapshot {
+    /// When the snapshot must be recomputed.
+    refresh_at: Option<Instant>,
+    /// The state's generation when it was examined: a rollback right after a publication must not get the earlier target.
+    generation: u64,
+    alarms: Vec<api::Alarm>,
+    rollback_targets: BTreeMap<FleetName, u64>,
+    healthy_fleets: BTreeSet<FleetName>,
+    endpoints: EndpointCache,
+}
+
+/// Alarms for failing requests, drops in traffic, restarting gateways, nodes that send no statistics and a lagging export.
+pub fn alarms(api: &ApiContext, state: &ClusterState) -> Vec<api::Alarm> {
+    with_snapshot(api, state, |snapshot| snapshot.alarms.clone())
+}
+
+/// The version that each fleet would roll back to: its last healthy one.
+pub fn rollback_targets(api: &ApiContext, state: &ClusterState) -> BTreeMap<FleetName, u64> {
+    with_snapshot(api, state, |snapshot| snapshot.rollback_targets.clone())
+}
+
+/// The fleets whose newest version is healthy.
+pub fn healthy_fleets(api: &ApiContext, state: &ClusterState) -> BTreeSet<FleetName> {
+    with_snapshot(api, state, |snapshot| snapshot.healthy_fleets.clone())
+}
+
+fn with_snapshot<T>(api: &ApiContext, state: &ClusterState, select: fn(&HealthSnapshot) -> T) -> T {
+    let mut cached = (api.shared.health.0.lock()).unwrap_or_else(PoisonError::into_inner);
+    let started = Instant::now();
+    let generation = state.meta().generation;
+    if generation > cached.generation
+        || cached
+            .refresh_at
+            .is_none_or(|refresh_at| started >= refresh_at)
+    {
+        let now = clock::now_ms();
+        let endpoints = RefCell::new(std::mem::take(&mut cached.endpoints));
+        let endpoints_of = |version: &_| endpoints.borrow_mut().get(version);
+        let health = check_health(state, &api.settings.health, &endpoints_of, now);
+        let findings = health.findings.iter();
+        let mut alarms: Vec<_> = findings
+            .map(|it| to_alarm(state, it, health.rollback_targets.get(&it.fleet)))
+            .collect();
+        if api.settings.influx.is_some() {
+            alarms.extend(export_lag_alarm(state, now));
+        }
+        let interval = Duration::from_secs(1).max(started.elapsed() * REFRESH_INTERVAL_FACTOR);
+        *cached = HealthSnapshot {
+            refresh_at: Some(started + interval),
+            generation,
+            alarms,
+            rollback_targets: health.rollback_targets,
+            healthy_fleets: health.healthy_fleets,
+            endpoints: endpoints.into_inner(),
+        };
+    }
+    select(&cached)
+}
+
+fn to_alarm(
+    state: &ClusterState,
+    finding: &HealthFinding,
+    rollback_target: Option<&u64>,
+) -> api::Alarm {
+    let fleet = &finding.fleet;
+    // Each message starts with its subject, because narrow displays truncate it.
+    let (kind, message) = match &finding.symptom {
+        HealthSymptom::Fleet {
+            requests,
+            failed,
+            worst,
+        } => {
+            let worst = worst.as_ref().map_or(String::new(), |(path, method)| {
+                format!(", most at {method} {path}")
+            });
+            let share = format_failure_rate(*failed, *requests, "requests");
+            ("requests-failing", format!("fleet {fleet}: {share}{worst}"))
+        }
+        HealthSymptom::Endpoint {
+            name: (path, method),
+            requests,
+            failed,
+        } => {
+            let share = format_failure_rate(*failed, *requests, "requests");
+            (
+                "endpoint-failing",
+                format!("{method} {path}: {share}, in fleet {fleet}"),
+            )
+        }
+        HealthSymptom::Backend {
+            name: (host, path),
+            requests,
+            failed,
+        } => {
+            let share = format_failure_rate(*failed, *requests, "calls");
+            (
+                "backend-failing",
+                format!("{host}{path}: {share}, from fleet {fleet}"),
+            )
+        }
+        HealthSymptom::Node {
+            id,
+            requests,
+            failed,
+        } => {
+            let (name, share) = (
+                node_name(state, *id),
+                format_failure_rate(*failed, *requests, "requests"),
+            );
+            (
+                "node-failing",
+                format!(
+                    "{name}: {share}, unlike on other nodes of fleet {fleet}: `nodes log` shows why, `nodes drain` takes it out of traffic"
+                ),
+            )
+        }
+        HealthSymptom::Restarts { id, restarts } => (
+            "gateway-restarting",
+            format!(
+                "{}: its gateway restarted {restarts} times in ten minutes without being asked to; `nodes log` shows why",
+                node_name(state, *id)
+            ),
+        ),
+        HealthSymptom::Silent { nodes } => {
+            let names: Vec<_> = nodes
+                .iter()
+                .take(5)
+                .map(|id| node_name(state, *id))
+                .collect();
+            let more = if nodes.len() > 5 { " and others" } else { "" };
+            (
+                "statistics-silent",
+                format!(
+                    "{}{more}: active in fleet {fleet}, but sending no statistics, so this traffic is not counted; `nodes log` shows why",
+                    names.join(", ")
+                ),
+            )
+        }
+        HealthSymptom::RemovedEndpoints {
+            requests,
+            missed,
+            worst: (path, method),
+        } => {
+            let share = format_share(*missed, *requests);
+            (
+                "endpoints-gone",
+                format!(
+                    "fleet {fleet}: {share} requests are for endpoints that are gone, most for {method} {path}"
+                ),
+            )
+        }
+        HealthSymptom::Rejected {
+            fleet_wide: whole,
+            endpoint,
+            requests,
+            rejected: refused,
+        } => {
+            let share = format_share(*refused, *requests);
+            let names = endpoint.as_ref();
+            let names = names.map(|(path, method)| format!("{method} {path}"));
+            let names = names.unwrap_or_default();
+            match (*whole, names.as_str()) {
+                (false, _) => (
+                    "endpoint-refusing",
+                    format!("{names}: {share} requests are answered with 4xx, in fleet {fleet}"),
+                ),
+                (true, "") => (
+                    "requests-refused",
+                    format!("fleet {fleet}: {share} requests are answered with 4xx"),
+                ),
+                (true, _) => (
+                    "requests-refused",
+                    format!(
+                        "fleet {fleet}: {share} requests are answered with 4xx, most at {names}"
+                    ),
+                ),
+            }
+        }
+        HealthSymptom::TrafficDrop {
+            before,
+            current: at_present,
+        } => (
+            "traffic-fallen",
+            format!(
+                "fleet {fleet}: traffic fell to {} requests a minute, from {}",
+                format_thousands(*at_present),
+                format_thousands(*before)
+            ),
+        ),
+    };
+    let message = match finding.version {
+        Some(version) => format!(
+            "{message}; {}",
+            format_rollback_hint(fleet, version, rollback_target)
+        ),
+        None => message,
+    };
+    api::Alarm {
+        kind: kind.into(),
+        message,
+        since: clock::rfc3339(finding.since_ms),
+        fleet: Some(fleet.to_string()),
+    }
+}
+
+/// Names the version with which the problem began, and the rollback command if there is a version to roll back to.
+fn format_rollback_hint(fleet: &FleetName, version: u64, rollback_target: Option<&u64>) -> String {
+    let message = format!("it began with v{version}");
+    let fleet_flag = if *fleet == FleetName::default_fleet() {
+        String::new()
+    } else {
+        format!(" --fleet {fleet}")
+    };
+    rollback_target.map_or(message.clone(), |rollback_target| {
+        format!("{message}; undo it with `krakend-cluster-manager config rollback {rollback_target}{fleet_flag}`")
+    })
+}
+
+/// Formats a failure rate, such as `11.5 % of requests fail (230 of 2,000)`.
+fn format_failure_rate(failed: u64, total: u64, noun: &str) -> String {
+    let percent = percent(failed, total);
+    let (failed, total) = (format_thousands(failed), format_thousands(total));
+    format!("{percent} % of {noun} fail ({failed} of {total})")
+}
+
+/// Formats a share of a total, such as `11.5 % of 2,000`.
+fn format_share(count: u64, total: u64) -> String {
+    format!("{} % of {}", percent(count, total), format_thousands(total))
+}
+
+fn percent(count: u64, total: u64) -> String {
+    let percent = 100.0 * count as f64 / total.max(1) as f64;
+    let percent = format!("{percent:.1}");
+    percent.strip_suffix(".0").unwrap_or(&percent).to_owned()
+}
+
+/// Formats a number with thousands separators, such as `1,234,567`.
+fn format_thousands(number: u64) -> String {
+    let digits = number.to_string();
+    let mut out = String::new();
+    for (index, digit) in digits.chars().enumerate() {
+        if index > 0 && (digits.len() - index).is_multiple_of(3) {
+            out.push(',');
+        }
+        out.push(digit);
+    }
+    out
+}
+
+fn node_name(state: &ClusterState, id: NodeId) -> String {
+    let name = state.node_name(id);
+    name.map_or_else(|| id.to_prefixed_string(), Into::into)
+}
+
+/// Raises an alarm if the export of statistics to InfluxDB is overdue.
+fn export_lag_alarm(state: &ClusterState, now: u64) -> Option<api::Alarm> {
+    let meta = state.series_meta();
+    let since_ms = match meta.exported_until_ms {
+        0 => {
+            state
+                .windows_from(WindowTier::FleetMinute, 0)
+                .next()?
+                .0
+                .start_ms
+        }
+        until => until,
+    };
+    let lag_ms = meta.folded_until_ms.min(now).saturating_sub(since_ms);
+    (lag_ms >= MAX_EXPORT_LAG_MS).then(|| api::Alarm {
+        kind: "influx-behind".into(),
+        message: format!(
+            "statistics have not reached InfluxDB for {} minutes: the leader's log says why; nothing is lost while they are kept here",
+            lag_ms / MINUTE_MS
+        ),
+        since: clock::rfc3339(since_ms),
+        fleet: None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn alarm_for(fleet: &str, version: Option<u64>, symptom: HealthSymptom) -> (String, String) {
+        let finding = HealthFinding {
+            fleet: fleet.parse().expect("a name"),
+            since_ms: 0,
+            version,
+            symptom,
+        };
+        let alarm = to_alarm(&ClusterState::default(), &finding, Some(&7));
+        assert_eq!(alarm.fleet.as_deref(), Some(fleet));
+        (alarm.kind, alarm.message)
+    }
+
+    #[test]
+    fn an_alarm_begins_with_its_subject_and_tells_how_many_of_how_many() {
+        let symptom = HealthSymptom::Fleet {
+            requests: 2_000,
+            failed: 230,
+            worst: Some(("/a".into(), "GET".into())),
+        };
+        let (kind, message) = alarm_for("edge", None, symptom);
+        assert_eq!(kind, "requests-failing");
+        assert_eq!(
+            message,
+            "fleet edge: 11.5 % of requests fail (230 of 2,000), most at GET /a"
+        );
+        assert_eq!(
+            format_failure_rate(7, 7, "calls"),
+            "100 % of calls fail (7 of 7)"
+        );
+        assert_eq!(format_thousands(1_234_567), "1,234,567");
+    }
+
+    #[test]
+    fn what_began_with_a_version_names_it_and_the_command_that_goes_back() {
+        let gone = || HealthSymptom::RemovedEndpoints {
+            requests: 1_200,
+            missed: 1_200,
+            worst: ("/a".into(), "GET".into()),
+        };
+        let (kind, message) = alarm_for("default", Some(8), gone());
+        assert_eq!(kind, "endpoints-gone");
+        assert_eq!(
+            message,
+            "fleet default: 100 % of 1,200 requests are for endpoints that are gone, most for GET /a; it began with v8; undo it with `krakend-cluster-manager config rollback 7`"
+        );
+        let (_, message) = alarm_for("edge", Some(8), gone());
+        assert!(
+            message.ends_with("config rollback 7 --fleet edge`"),
+            "{message}"
+        );
+    }
+}

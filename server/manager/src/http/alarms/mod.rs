@@ -1,0 +1,360 @@
+//! Alarm rules. This module collects all alarms, and has the rules about managers and nodes.
+
+pub mod clock_problems;
+pub mod duplicate_ids;
+pub mod ejected_hosts;
+pub mod health;
+pub mod rollouts;
+
+use std::collections::BTreeMap;
+
+use krakend_api as api;
+use krakend_domain::{ClusterState, NodeId, NodeState, plural};
+use krakend_raft::{AlarmKind, StateView};
+use uuid::Uuid;
+
+use super::{ApiContext, handlers::secret};
+use crate::{backups, clock, control, epoch, group_metrics};
+
+/// A manager whose alarms are listed.
+struct ManagerInfo {
+    name: String,
+    id: Uuid,
+    voter: bool,
+}
+
+/// Evaluates every alarm rule.
+pub fn all_alarms(api: &ApiContext, view: &StateView) -> Vec<api::Alarm> {
+    let state: &ClusterState = &view.state;
+    let alarms = [
+        backups::alarm(&api.settings, state),
+        epoch::alarm(&api.group, &api.gossip, &api.nodes.newest_applied, state),
+        secret::certificate_alarm(api, state),
+    ];
+    let mut alarms: Vec<_> = alarms.into_iter().flatten().collect();
+    alarms.extend(rollouts::alarms(state, clock::group_time_ms(state)));
+    alarms.extend(health::alarms(api, state));
+    alarms.extend(clock_problems::alarms(api, view));
+    alarms.extend(crate::licensing::alarms(&api.licensing, view));
+    alarms.extend(gossip_blocked_alarm(&view.state));
+    alarms.extend(drift_alarm(&view.state));
+    alarms.extend(ejected_hosts::alarms(&view.state));
+    alarms.extend(not_serving_alarms(&view.state, |id| {
+        api.nodes.sessions.info(id).is_some_and(|it| !it.ready)
+    }));
+    alarms.extend(duplicate_ids::alarms(api, view));
+    alarms.extend(manager_alarms(api));
+    alarms.extend(wrong_address_alarms(api));
+    alarms.extend(control::left_out_alarm(&api.group, &api.gossip, view));
+    alarms
+}
+
+/// The alarms that each manager reports about itself. Any manager can list all of them.
+pub fn manager_alarms(api: &ApiContext) -> Vec<api::Alarm> {
+    let members = api.group.status().members.into_iter();
+    let mut managers: Vec<_> = members
+        .map(|it| ManagerInfo {
+            name: it.node.name,
+            id: it.id,
+            voter: it.voter,
+        })
+        .collect();
+    let me = api.group.identity().manager_id;
+    // A manager that is waiting to join is not a member yet, but must still show its own alarms.
+    if !managers.iter().any(|it| it.id == me) {
+        managers.push(ManagerInfo {
+            name: api.settings.name.clone(),
+            id: me,
+            voter: false,
+        });
+    }
+    managers.sort_by(|a, b| a.name.cmp(&b.name));
+    with_manager_names(&managers, &group_metrics::alarms(&api.metrics))
+}
+
+/// Alarms for managers that cannot be reached at their `advertise` address.
+pub fn wrong_address_alarms(api: &ApiContext) -> impl Iterator<Item = api::Alarm> {
+    let members = api.group.status().members.into_iter();
+    members.filter_map(|member| {
+        let wrong = member.wrong_address?;
+        let since_ms = clock::now_ms().saturating_sub(wrong.duration.as_millis() as u64);
+        let error = krakend_raft::MembershipError::WrongAddress {
+            name: member.node.name,
+            address: wrong.address,
+            error: wrong.error,
+        };
+        Some(api::Alarm {
+            kind: "wrong-address".into(),
+            message: error.to_string(),
+            since: clock::rfc3339(since_ms),
+            fleet: None,
+        })
+    })
+}
+
+/// Prefixes each reported alarm with its manager's name, unless the alarm is about nodes. Ignores reports from managers that are
+/// not in `managers`.
+fn with_manager_names(
+    managers: &[ManagerInfo],
+    reported: &group_metrics::alarm::AlarmsByManager,
+) -> Vec<api::Alarm> {
+    let mut alarms = Vec::new();
+    let mut low_disks = Vec::new();
+    for manager in managers {
+        for alarm in reported.get(&manager.id).into_iter().flatten() {
+            if manager.voter && alarm.kind == AlarmKind::DiskLow.as_str() {
+                low_disks.push((alarm.since_ms, manager.name.as_str()));
+            }
+            let message = if alarm.kind == group_metrics::alarm::NO_SEAT {
+                alarm.message.clone()
+            } else {
+                format!("{}: {}", manager.name, alarm.message)
+            };
+            alarms.push(api::Alarm {
+                kind: alarm.kind.clone(),
+                message,
+                since: clock::rfc3339(alarm.since_ms),
+                fleet: None,
+            });
+        }
+    }
+    let voters = managers.iter().filter(|it| it.voter).count();
+    alarms.extend(disk_low_majority_alarm(voters, low_disks));
+    alarms
+}
+
+/// Raises an alarm if the voters with enough disk space are not a majority. Any leader then rejects ordinary writes, even if its
+/// own disk has space. `low_disks` holds the alarm's start time and the name of each voter that is low on space.
+fn disk_low_majority_alarm(voters: usize, mut low_disks: Vec<(u64, &str)>) -> Option<api::Alarm> {
+    let threshold = voters - voters / 2;
+    // With a single voter, that manager's own disk alarm is enough.
+    if voters < 2 || low_disks.len() < threshold {
+        return None;
+    }
+    let names: Vec<_> = low_disks.iter().map(|(_, name)| *name).collect();
+    let message = format!(
+        "the group refuses ordinary writes: the disks of {} are nearly full, and the others are not a majority; free some space",
+        names.join(", ")
+    );
+    low_disks.sort_unstable();
+    Some(api::Alarm {
+        kind: "disk-low-majority".into(),
+        message,
+        since: clock::rfc3339(low_disks[threshold - 1].0),
+        fleet: None,
+    })
+}
+
+/// One alarm for all nodes that have a session but cannot be reached by gossip.
+pub fn gossip_blocked_alarm(state: &ClusterState) -> Option<api::Alarm> {
+    let blocked = state.nodes().filter_map(|node| {
+        let note = state.gossip_blockage(node.id)?;
+        Some((note.gossip_blocked_since_ms, node.name.as_str()))
+    });
+    let blocked: Vec<_> = blocked.collect();
+    let since_ms = blocked.iter().map(|(since_ms, _)| *since_ms).min()?;
+    let names: Vec<_> = blocked.iter().take(5).map(|(_, name)| *name).collect();
+    let more = if blocked.len() > 5 { " and others" } else { "" };
+    Some(api::Alarm {
+        kind: "gossip-blocked".into(),
+        message: format!(
+            "gossip does not reach {} with a working session ({}{more}): open UDP port 7000 between managers and nodes, in both directions",
+            plural(blocked.len(), "node"),
+            names.join(", ")
+        ),
+        since: clock::rfc3339(since_ms),
+        fleet: None,
+    })
+}
+
+/// One alarm for all running nodes whose gateway configuration file was modified externally.
+pub fn drift_alarm(state: &ClusterState) -> Option<api::Alarm> {
+    let running = state
+        .nodes()
+        .filter(|node| matches!(node.state, NodeState::Active | NodeState::Unreachable));
+    let drifted = running.filter_map(|node| {
+        let drift = state.drift(node.id)?;
+        Some((drift.found_ms, node))
+    });
+    let drifted: Vec<_> = drifted.collect();
+    let since_ms = drifted.iter().map(|(since_ms, _)| *since_ms).min()?;
+    let names = drifted.iter().take(5).map(|(_, node)| node.name.as_str());
+    let names: Vec<_> = names.collect();
+    // The alarm names a fleet only if all drifted nodes belong to it.
+    let fleet = &drifted[0].1.fleet;
+    let is_single_fleet = drifted.iter().all(|(_, node)| node.fleet == *fleet);
+    let more = if drifted.len() > 5 { " and others" } else { "" };
+    Some(api::Alarm {
+        kind: "drift".into(),
+        message: format!(
+            "the gateway's file was changed on {} ({}{more}): `nodes show NODE` names the file; `nodes restart NODE` restores it",
+            plural(drifted.len(), "node"),
+            names.join(", ")
+        ),
+        since: clock::rfc3339(since_ms),
+        fleet: is_single_fleet.then(|| fleet.to_string()),
+    })
+}
+
+/// Active nodes that refuse their version and have no other to serve, one alarm for each fleet.
+pub fn not_serving_alarms(
+    state: &ClusterState,
+    is_not_ready: impl Fn(NodeId) -> bool,
+) -> Vec<api::Alarm> {
+    let mut fleets = BTreeMap::<_, Vec<_>>::new();
+    for node in state.nodes().filter(|it| it.state == NodeState::Active) {
+        if node.refusal.is_some()
+            && let Some(refusal) = node.refusal_of(state.order(node).version)
+            && state.draining(node.id).is_none()
+            && is_not_ready(node.id)
+        {
+            let nodes = fleets.entry(&node.fleet).or_default();
+            nodes.push((node.name.as_str(), refusal));
+        }
+    }
+    let alarms = fleets.into_iter().filter_map(|(fleet, nodes)| {
+        let (name, refusal) = nodes.iter().min_by_key(|(_, refusal)| refusal.at_ms)?;
+        Some(api::Alarm {
+            kind: "node-not-serving".into(),
+            message: format!(
+                "fleet {fleet}: nothing is served by {}; {name} refuses v{}: {}",
+                plural(nodes.len(), "node"),
+                refusal.number,
+                refusal.text
+            ),
+            since: clock::rfc3339(refusal.at_ms),
+            fleet: Some(fleet.to_string()),
+        })
+    });
+    alarms.collect()
+}
+
+/// The message of an alarm that makes this manager unfit to serve requests, if there is one.
+pub fn not_ready_reason(api: &ApiContext) -> Option<String> {
+    let mut alarms = api.group.alarms().into_iter();
+    alarms
+        .find(|alarm| {
+            matches!(
+                alarm.kind,
+                AlarmKind::ReplacingOldId | AlarmKind::StateDiverged
+            )
+        })
+        .map(|alarm| alarm.message)
+}
+
+#[cfg(test)]
+mod tests {
+    use krakend_domain::{Command, Digest, FileDrift, GatewayKind, VersionPublication};
+
+    use super::*;
+    use crate::{
+        group_metrics::alarm::ManagerAlarm,
+        test_support::{NODE, TestGroup},
+    };
+
+    /// Returns each alarm's kind and message when the given managers, out of four, report low disk space. The fourth is a
+    /// learner.
+    fn alarms_for(low_disks: &[u128]) -> Vec<(String, String)> {
+        let managers = [1, 2, 3, 4].map(|n| ManagerInfo {
+            name: format!("m{n}"),
+            id: Uuid::from_u128(n),
+            voter: n < 4,
+        });
+        let disk_low = |n: u128| ManagerAlarm {
+            kind: "disk-low".into(),
+            message: "make room".into(),
+            since_ms: n as u64 * 1_000,
+        };
+        let reported = low_disks
+            .iter()
+            .map(|n| (Uuid::from_u128(*n), vec![disk_low(*n)]));
+        let alarms = with_manager_names(&managers, &reported.collect()).into_iter();
+        alarms.map(|it| (it.kind, it.message)).collect()
+    }
+
+    #[test]
+    fn alarms_are_listed_once_with_the_manager_name_and_only_for_current_members() {
+        let alarm = |name: &str| ("disk-low".to_owned(), format!("{name}: make room"));
+        assert_eq!(alarms_for(&[]), []);
+        assert_eq!(alarms_for(&[9, 3]), [alarm("m3")]);
+        assert_eq!(
+            alarms_for(&[4, 1]),
+            [alarm("m1"), alarm("m4")],
+            "one has no vote"
+        );
+    }
+
+    #[test]
+    fn lacking_a_majority_with_disk_space_raises_a_separate_alarm() {
+        let all = alarms_for(&[3, 2]);
+        assert_eq!(all.len(), 3, "{all:?}");
+        let (kind, message) = &all[2];
+        assert_eq!(kind, "disk-low-majority");
+        assert!(message.contains("the disks of m2, m3 are"), "{message}");
+        let since = disk_low_majority_alarm(3, vec![(9, "a"), (1, "b"), (5, "c")]);
+        assert_eq!(since.map(|it| it.since), Some(clock::rfc3339(5)));
+        assert_eq!(
+            disk_low_majority_alarm(1, vec![(1, "a")]),
+            None,
+            "it says so"
+        );
+        assert!(disk_low_majority_alarm(2, vec![(1, "a")]).is_some());
+    }
+
+    #[test]
+    fn a_node_that_was_stopped_has_no_drift_to_mend() {
+        let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
+        group.apply(Command::ReportDrift {
+            node_id: NODE,
+            drift: Some(FileDrift {
+                found_ms: 0,
+                file: "/x/gateway-1.json".into(),
+                expected: Digest([1; 32]),
+                found: None,
+                reason: "deleted by hand".into(),
+            }),
+        });
+        let alarm = drift_alarm(&group.state).expect("it is told");
+        assert_eq!(alarm.fleet.as_deref(), Some("default"));
+        group.apply(Command::LeaveNode {
+            node_id: NODE,
+            hold_seat: true,
+        });
+        assert_eq!(drift_alarm(&group.state), None);
+    }
+
+    #[test]
+    fn a_node_that_refuses_its_version_is_an_alarm_only_while_it_serves_no_other() {
+        let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
+        let digest = Digest([1; 32]);
+        group.apply(Command::Publish(VersionPublication {
+            fleet: "default".parse().expect("a name"),
+            parent: None,
+            digest,
+            body: "{}".into(),
+            size_bytes: 2,
+            author: "admin".into(),
+            message: String::new(),
+        }));
+        assert_eq!(not_serving_alarms(&group.state, |_| true), []);
+        let meta = group.state.meta();
+        group.apply(Command::AcknowledgeVersion {
+            node_id: NODE,
+            epoch: meta.epoch,
+            generation: meta.generation,
+            number: 1,
+            digest,
+            rendered: digest,
+            refusal: Some("a secret is missing".into()),
+        });
+        assert_eq!(not_serving_alarms(&group.state, |_| false), []);
+        let alarms = not_serving_alarms(&group.state, |_| true);
+        let messages: Vec<_> = alarms.iter().map(|it| &it.message).collect();
+        assert_eq!(
+            messages,
+            [
+                "fleet default: nothing is served by 1 node; node, one refuses v1: a secret is missing"
+            ]
+        );
+    }
+}

@@ -1,0 +1,130 @@
+//! Alarms and metrics for staged rollouts. Waiting for traffic or for approval raises no alarm.
+
+use krakend_api as api;
+use krakend_domain::{
+    ClusterState, Millis, Rollout, RolloutChange, RolloutPhase, RolloutReason, WATCH_MS, plural,
+};
+use prometheus_client::{
+    metrics::{family::Family, gauge::Gauge},
+    registry::Registry,
+};
+
+use crate::{clock::rfc3339, http::handlers::staged::rollout_view};
+
+/// Returns at most one alarm per fleet, for its latest rollout.
+pub fn alarms(state: &ClusterState, now: Millis) -> Vec<api::Alarm> {
+    let latest = state
+        .fleets()
+        .filter_map(|it| state.latest_rollout(&it.name));
+    latest
+        .filter_map(|it| rollout_alarm(state, it, now))
+        .collect()
+}
+
+fn rollout_alarm(state: &ClusterState, rollout: &Rollout, now: Millis) -> Option<api::Alarm> {
+    let reason = rollout.reason.as_ref()?;
+    let (switched, nodes) = rollout_view::switched_counts(state, rollout);
+    let progress = format!("{switched} of {}", plural(nodes, "node"));
+    let (abort, resume) = (rollout.command("abort"), rollout.command("resume"));
+    let client_impact = if reason.affects_clients() && switched > 0 {
+        "Clients are affected"
+    } else {
+        "Clients are not known to be affected"
+    };
+    let abort_hint = match rollout.change {
+        RolloutChange::Restart => format!("`{abort}` ends it"),
+        _ => format!("`{abort}` goes back"),
+    };
+    let unconfirmed = state.unconfirmed_rollbacks(rollout);
+    let (kind, status, advice) = match (rollout.phase, reason) {
+        (RolloutPhase::RolledBack, _) if !unconfirmed.is_empty() => (
+            "rollout-halted",
+            format!("failed, and {} did not confirm the way back", rollout_view::format_node_names(&unconfirmed)),
+            "Clients may still be affected: `krakend-cluster-manager nodes show` says why; drain or restart the node".into(),
+        ),
+        (_, RolloutReason::Paused { .. } | RolloutReason::Aborted { .. }) => return None,
+        (_, RolloutReason::Backend { .. }) => (
+            "rollout-paused",
+            format!("is paused on {progress}"),
+            format!("It goes on when the backend recovers, or with `{resume}`"),
+        ),
+        (_, RolloutReason::CheckUnreachable { .. }) => (
+            "rollout-paused",
+            format!("is paused on {progress}"),
+            format!("It goes on when the check responds, or with `{resume}`"),
+        ),
+        (RolloutPhase::Halted, _) => (
+            "rollout-halted",
+            format!("halted on {progress}"),
+            format!("{client_impact}; {abort_hint}"),
+        ),
+        (RolloutPhase::Complete, _) => (
+            "rollout-regressed",
+            format!("is on {progress} and serves worse than the fleet did before"),
+            format!("{client_impact}; unless a backend is to blame, {abort_hint}"),
+        ),
+        (RolloutPhase::RollingBack, _) => (
+            "rollout-rolled-back",
+            format!("failed and is going back, still on {progress}"),
+            client_impact.into(),
+        ),
+        (RolloutPhase::RolledBack, _) if now < rollout.since_ms + WATCH_MS => (
+            "rollout-rolled-back",
+            format!("failed, and the fleet serves v{}", state.serving_version(&rollout.fleet)),
+            format!(
+                "Clients are not affected any more; publish a fix, or use `{}`",
+                rollout.command("retry")
+            ),
+        ),
+        _ => return None,
+    };
+    let (subject, author, fleet) = (rollout.subject(), &rollout.author, &rollout.fleet);
+    let reason = reason.to_string();
+    let punctuation = if reason.ends_with(['?', '.']) {
+        ""
+    } else {
+        "."
+    };
+    Some(api::Alarm {
+        kind: kind.into(),
+        message: format!(
+            "fleet {fleet}: {subject} by {author} {status}: {reason}{punctuation} {advice}"
+        ),
+        since: rfc3339(rollout.since_ms),
+        fleet: Some(fleet.to_string()),
+    })
+}
+
+/// Registers the metrics of each fleet's latest rollout.
+pub fn register_metrics(state: &ClusterState, registry: &mut Registry) {
+    let [phases, nodes, switched, frozen, completed]: [Family<Vec<(&str, String)>, Gauge>; 5] =
+        Default::default();
+    for fleet in state.fleets().map(|it| &it.name) {
+        let mut labels = vec![("fleet", fleet.to_string())];
+        let is_frozen = state.freeze(fleet).is_some();
+        frozen.get_or_create(&labels).set(is_frozen.into());
+        (completed.get_or_create(&labels)).set(state.serving_version(fleet) as i64);
+        let Some(rollout) = state.latest_rollout(fleet) else {
+            continue;
+        };
+        let counts = rollout_view::switched_counts(state, rollout);
+        switched.get_or_create(&labels).set(counts.0.into());
+        nodes.get_or_create(&labels).set(counts.1.into());
+        let phase = serde_json::to_value(rollout_view::phase(rollout)).unwrap_or_default();
+        labels.push(("phase", phase.as_str().unwrap_or_default().into()));
+        phases.get_or_create(&labels).set(1);
+    }
+    registry.register(
+        "rollout_phase",
+        "1 for the phase of a fleet's latest staged rollout",
+        phases,
+    );
+    registry.register("rollout_nodes", "Nodes that take part in it", nodes);
+    registry.register(
+        "rollout_nodes_switched",
+        "Nodes that have its change",
+        switched,
+    );
+    registry.register("fleet_frozen", "1 while pipelines may not publish", frozen);
+    registry.register("fleet_completed_version", "The serving version", completed);
+}

@@ -1,0 +1,165 @@
+//! Serves the dashboard's files, which are embedded in the binary at build time.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use axum::{
+    extract::State,
+    http::{HeaderMap, HeaderValue, StatusCode, Uri, header},
+    response::{IntoResponse, Response},
+};
+use rust_embed::RustEmbed;
+
+use crate::http::{
+    ApiContext,
+    middleware::{compression::accepts_gzip, security_headers::CONTENT_SECURITY_POLICY},
+    problem::ApiError,
+};
+
+#[derive(RustEmbed)]
+#[folder = "$DASHBOARD_DIR"]
+#[allow_missing = true]
+struct DashboardAssets;
+
+const NOT_BUILT_MESSAGE: &str = "This manager was built without the dashboard (`--no-default-features`). The API is under /v1.\n";
+
+pub async fn serve(State(api): State<Arc<ApiContext>>, uri: Uri, headers: HeaderMap) -> Response {
+    let mut response = serve_file(&uri, &headers);
+    if !uri.path().contains('.')
+        && let Some(policy) = dashboard_csp(&api)
+    {
+        let headers = response.headers_mut();
+        headers.insert(header::CONTENT_SECURITY_POLICY, policy);
+    }
+    response
+}
+
+/// The Content Security Policy of the dashboard's page. It allows connections to the other managers, so that the page can probe
+/// them and fail over when its own manager is down.
+fn dashboard_csp(api: &ApiContext) -> Option<HeaderValue> {
+    let scheme = if api.settings.https.is_enabled() {
+        "https"
+    } else {
+        "http"
+    };
+    let members = api.group.status().members.into_iter();
+    let sources = members.filter_map(|member| csp_source(scheme, &member.node.http_address));
+    let sources: BTreeSet<_> = sources.collect();
+    let sources: String = sources.into_iter().collect();
+    let directive = "connect-src 'self'";
+    let policy = CONTENT_SECURITY_POLICY.replace(directive, &format!("{directive}{sources}"));
+    HeaderValue::from_str(&policy).ok()
+}
+
+/// Formats an address as a Content Security Policy source. CSP cannot express an IPv6 address, so in that case the source allows
+/// any host on that port.
+fn csp_source(scheme: &str, address: &str) -> Option<String> {
+    let host = match address.rsplit_once(':') {
+        Some((host, port)) if host.starts_with('[') => format!("*:{port}"),
+        _ => address.to_owned(),
+    };
+    is_safe_csp_source(address).then(|| format!(" {scheme}://{host}"))
+}
+
+/// Whether `address` (`host:port`) is free of characters that have a special meaning in a Content Security Policy.
+fn is_safe_csp_source(address: &str) -> bool {
+    let is_safe = |c: char| c.is_ascii_alphanumeric() || ".-:[]".contains(c);
+    !address.is_empty() && address.chars().all(is_safe)
+}
+
+fn serve_file(uri: &Uri, headers: &HeaderMap) -> Response {
+    let path = uri.path().trim_start_matches('/');
+    if path.starts_with("v1/") {
+        return ApiError::not_found("there is no such path: /v1/openapi.json lists them")
+            .into_response();
+    }
+    let is_asset = path.contains('.');
+    let name = if is_asset { path } else { "index.html" };
+    if accepts_gzip(headers)
+        && let Some(file) = DashboardAssets::get(&format!("{name}.gz"))
+    {
+        let mut response = file_response(name, file.data.into_owned());
+        let encoding = header::HeaderValue::from_static("gzip");
+        response
+            .headers_mut()
+            .insert(header::CONTENT_ENCODING, encoding);
+        return response;
+    }
+    match DashboardAssets::get(name) {
+        Some(file) => file_response(name, file.data.into_owned()),
+        None if is_asset => ApiError::not_found("there is no such file").into_response(),
+        None => (StatusCode::OK, NOT_BUILT_MESSAGE).into_response(),
+    }
+}
+
+fn file_response(name: &str, data: Vec<u8>) -> Response {
+    let content_type = match name.rsplit_once('.').map(|(_, extension)| extension) {
+        Some("html") => "text/html; charset=utf-8",
+        Some("js") => "text/javascript; charset=utf-8",
+        Some("css") => "text/css; charset=utf-8",
+        Some("wasm") => "application/wasm",
+        Some("woff2") => "font/woff2",
+        Some("svg") => "image/svg+xml",
+        Some("json") => "application/json",
+        _ => "application/octet-stream",
+    };
+    // Every file except `index.html` has a content hash in its name, so it can be cached indefinitely.
+    let cache = match name {
+        "index.html" => "no-cache",
+        _ => "public, max-age=31536000, immutable",
+    };
+    (
+        [
+            (header::CONTENT_TYPE, content_type),
+            (header::CACHE_CONTROL, cache),
+            (header::VARY, "Accept-Encoding"),
+        ],
+        data,
+    )
+        .into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_cannot_add_to_the_policy() {
+        assert!(is_safe_csp_source("manager-1.example.org:9897"));
+        assert!(is_safe_csp_source("[fd00::1]:9897"));
+        for address in [
+            "",
+            "a:1; script-src *",
+            "a:1 *",
+            "'unsafe-inline'",
+            "a:1,b:2",
+        ] {
+            assert!(!is_safe_csp_source(address), "{address:?}");
+        }
+    }
+
+    #[test]
+    fn a_manager_at_an_ipv6_address_may_be_asked() {
+        let source_for = |address| csp_source("http", address);
+        assert_eq!(source_for("a:1").as_deref(), Some(" http://a:1"));
+        assert_eq!(
+            source_for("[fd00::1]:9897").as_deref(),
+            Some(" http://*:9897")
+        );
+        assert_eq!(source_for("[fd00::1]:1 *"), None);
+    }
+
+    #[test]
+    fn the_policy_has_the_directive_that_manager_addresses_are_added_to() {
+        assert!(CONTENT_SECURITY_POLICY.contains("connect-src 'self';"));
+    }
+
+    #[test]
+    fn browsers_keep_what_has_a_hash_in_its_name_and_ask_for_the_page_each_time() {
+        let cached =
+            |name: &str| file_response(name, Vec::new()).headers()["cache-control"].clone();
+        assert_eq!(cached("index.html"), "no-cache");
+        for name in ["assets/app-02c425fe22.js", "assets/app-417f9e886a.css"] {
+            assert_eq!(cached(name), "public, max-age=31536000, immutable");
+        }
+    }
+}

@@ -1,0 +1,242 @@
+//! Handlers that store and export bundle files, and that render templates with a node's KrakenD.
+
+use std::{sync::Arc, time::Duration};
+
+use axum::{
+    Json,
+    body::Bytes,
+    extract::{Path, State},
+    http::{HeaderMap, StatusCode},
+    response::{IntoResponse, Response},
+};
+use krakend_api as api;
+use krakend_bundle::{BundleManifest, MAX_BUNDLE_BYTES};
+use krakend_domain::{
+    Command, CommandError, Digest, GatewayKind, NodeState, StoredBundleFile, UploadChunk,
+};
+use krakend_proto::node::{Render, question::Question};
+use sha2::Digest as _;
+
+use super::{
+    configuration::{parse_fleet_name, require_fleet},
+    tokens::parse_json,
+};
+use crate::{
+    clock,
+    http::{
+        ApiContext, auth::access::RequireOperator, document::compress,
+        middleware::deadline::request_deadline, openapi::common, problem::ApiError,
+        read::linearizable, server::workers::run_blocking, upload, write,
+    },
+    nodes::call_node,
+};
+
+/// A template must fit into one message of a node session, which is limited to 4 MiB.
+const MAX_TEMPLATE_BYTES: usize = 3 << 20;
+const RENDER_TIMEOUT: Duration = Duration::from_secs(25);
+const MAX_RENDER_ATTEMPTS: usize = 3;
+
+/// Parses a document's bundle manifest. Returns `None` if the document is not a bundle.
+pub fn parse_manifest(document: &[u8]) -> Result<Option<BundleManifest>, ApiError> {
+    let parsed = BundleManifest::from_document(document);
+    parsed.map_err(|reason| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "malformed", reason))
+}
+
+/// The digests of the files that a document refers to, or `None` if it is not a bundle.
+pub fn file_digests(document: &[u8]) -> Result<Option<Vec<Digest>>, ApiError> {
+    Ok(parse_manifest(document)?.map(|manifest| {
+        let all = manifest
+            .all_files()
+            .filter_map(|(_, it)| it.sha256.parse().ok());
+        let mut all: Vec<_> = all.collect();
+        all.sort_unstable();
+        all.dedup();
+        all
+    }))
+}
+
+fn parse_digest(text: &str) -> Result<Digest, ApiError> {
+    let parsed = text.parse::<Digest>();
+    parsed.map_err(|error| ApiError::bad_request("bad-id", format!("{text:?}: {error}")))
+}
+
+/// Store a file for a bundle
+///
+/// A version names its files by SHA-256 in the document's member `@bundle`, and they are stored first. A file that no version names
+/// is dropped after an hour. Needs feature level 11.
+#[utoipa::path(
+    put,
+    path = "/v1/fleets/{fleet}/files/{sha256}",
+    operation_id = "store_file",
+    params(common::Fleet, ("sha256" = String, Path, pattern = "^[0-9a-f]{64}$"), common::Timeout),
+    request_body(content = String, content_type = "application/octet-stream"),
+    responses((status = 204, description = "Stored"), (status = 404), (status = 409), (status = 500)),
+    security(("bearer" = ["operator"])),
+)]
+pub async fn store(
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
+    Path((fleet, sha256)): Path<(String, String)>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, ApiError> {
+    let (fleet, sha256) = (parse_fleet_name(&fleet)?, parse_digest(&sha256)?);
+    caller.authorize_fleet_change(&fleet)?;
+    if body.len() as u64 > MAX_BUNDLE_BYTES {
+        let text = format!(
+            "the file has {} bytes; the limit is {MAX_BUNDLE_BYTES}",
+            body.len()
+        );
+        return Err(ApiError::new(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            "too-large",
+            text,
+        ));
+    }
+    let state = linearizable(&api, request_deadline(&headers)?).await?.state;
+    require_fleet(&state, &fleet)?;
+    let stored_ms = state.file(&fleet, &sha256).map(|it| it.stored_ms);
+    let compressed = run_blocking(move || match Digest(sha2::Sha256::digest(&body).into()) {
+        found if found != sha256 => Err(ApiError::new(
+            StatusCode::UNPROCESSABLE_ENTITY,
+            "malformed",
+            format!("the body's SHA-256 is {found}, not {sha256}"),
+        )),
+        _ if stored_ms.is_some() => Ok(Vec::new()),
+        _ => compress(&body),
+    });
+    let mut body = Bytes::from(compressed.await??);
+    if stored_ms.is_some_and(|at| {
+        clock::group_time_ms(&state) < at + StoredBundleFile::UNREFERENCED_TTL_MS / 2
+    }) {
+        return Ok(StatusCode::NO_CONTENT.into_response());
+    }
+    let upload = if body.len() > UploadChunk::MAX_BYTES {
+        Some(upload::upload_chunks(&api, std::mem::take(&mut body)).await?)
+    } else {
+        None
+    };
+    // Not audited: a stored file has no effect until a version uses it, and that publication is audited.
+    let command = Command::StoreFile {
+        fleet,
+        sha256,
+        body,
+        upload,
+    };
+    if let Err(error) = api
+        .group
+        .propose(command, request_deadline(&headers)?)
+        .await
+    {
+        upload::discard(&api, upload).await;
+        return Err(error.into());
+    }
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+/// A file of a bundle, byte for byte
+#[utoipa::path(
+    get,
+    path = "/v1/fleets/{fleet}/files/{sha256}",
+    operation_id = "export_file",
+    params(common::Fleet, ("sha256" = String, Path, pattern = "^[0-9a-f]{64}$"), common::Timeout),
+    responses((status = 200, body = String, content_type = "application/octet-stream", description = "Its content"), (status = 500)),
+    security(("bearer" = ["operator"])),
+)]
+pub async fn export(
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(_): RequireOperator,
+    Path((fleet, sha256)): Path<(String, String)>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let (fleet, sha256) = (parse_fleet_name(&fleet)?, parse_digest(&sha256)?);
+    let state = linearizable(&api, request_deadline(&headers)?).await?.state;
+    require_fleet(&state, &fleet)?;
+    let file = state.file(&fleet, &sha256);
+    let file =
+        file.ok_or_else(|| ApiError::not_found(CommandError::NoSuchFile(sha256).to_string()))?;
+    let body = api
+        .nodes
+        .sessions
+        .rollouts
+        .documents
+        .file(sha256, file)
+        .await;
+    let damaged_error =
+        |reason| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "damaged-version", reason);
+    Ok(body.map_err(damaged_error)?.body.into_response())
+}
+
+/// Have a node's KrakenD render a template
+///
+/// Nothing is published. 409 `no-krakend` when no node of the fleet runs one, 422 with KrakenD's words when it fails.
+#[utoipa::path(
+    post,
+    path = "/v1/fleets/{fleet}/render",
+    operation_id = "render_template",
+    params(common::Fleet, common::Timeout),
+    request_body(content = api::Template),
+    responses((status = 200, body = api::Rendered), (status = 409)),
+    security(("bearer" = ["operator"])),
+)]
+pub async fn render(
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
+    Path(fleet): Path<String>,
+    mut headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    caller.authorize_fleet_change(&fleet)?;
+    if body.len() > MAX_TEMPLATE_BYTES {
+        let text = format!(
+            "a node renders templates of up to {MAX_TEMPLATE_BYTES} bytes: install KrakenD where you publish"
+        );
+        return Err(ApiError::new(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            "too-large",
+            text,
+        ));
+    }
+    let template: api::Template = parse_json(&body, "{\"main\", \"files\": {path: text}, …}")?;
+    let state = linearizable(&api, request_deadline(&headers)?).await?.state;
+    require_fleet(&state, &fleet)?;
+    let nodes = state.nodes_of(&fleet);
+    let nodes =
+        nodes.filter(|it| it.gateway == GatewayKind::Krakend && it.state == NodeState::Active);
+    let mut reason = "none runs one".to_owned();
+    headers.remove("idempotency-key");
+    for node in nodes.take(MAX_RENDER_ATTEMPTS) {
+        // Audited because the template runs on the node and can read everything that KrakenD can.
+        let audit_entry = (
+            "render-template",
+            node.name.clone(),
+            Some(template.main.clone()),
+        );
+        write::audit_action(&api, &caller, &headers, audit_entry).await?;
+        let request = Question::Render(Render {
+            template: body.clone(),
+        });
+        let by = format!("KrakenD {} on {}", node.gateway_version, node.name);
+        reason = match call_node(&api.nodes, node.id, request, RENDER_TIMEOUT).await {
+            Ok(response) if !response.refusal.is_empty() => {
+                let text = format!("{by} cannot render the template: {}", response.refusal);
+                return Err(ApiError::new(
+                    StatusCode::UNPROCESSABLE_ENTITY,
+                    "invalid-configuration",
+                    text,
+                ));
+            }
+            Ok(response) if response.problem.is_empty() => {
+                let text = String::from_utf8_lossy(&response.document).into_owned();
+                return Ok(Json(api::Rendered { text, by }).into_response());
+            }
+            Ok(response) => format!("{}: {}", node.name, response.problem),
+            Err(error) => format!("{}: {error}", node.name),
+        };
+    }
+    let text = format!(
+        "no node of fleet {fleet} can render a template with KrakenD ({reason}): install KrakenD where you publish"
+    );
+    Err(ApiError::new(StatusCode::CONFLICT, "no-krakend", text))
+}

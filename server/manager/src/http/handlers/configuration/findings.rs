@@ -1,0 +1,137 @@
+//! Converts validation findings to API types, and merges in the result of KrakenD's own check.
+
+use axum::{
+    Json,
+    body::Bytes,
+    http::StatusCode,
+    response::{IntoResponse, Response},
+};
+use krakend_api as api;
+use krakend_domain::{Digest, ExpectedFinding, FleetName};
+use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use super::LARGE_DOCUMENT_BYTES;
+use crate::{
+    http::{ApiContext, problem::ApiError, server::workers::run_blocking},
+    nodes,
+};
+
+/// Query of a check.
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct CheckQuery {
+    /// With `true` the answer is an object, which has the findings by kind as well.
+    #[serde(default)]
+    #[param(default = false)]
+    summary: bool,
+    /// The findings that the publication will declare, separated by commas; refused if one cannot be read
+    pub expect: Option<String>,
+}
+
+/// Runs KrakenD's own check on one of the fleet's nodes and merges the result into the report.
+pub async fn run_krakend_check(
+    api: &ApiContext,
+    fleet: &FleetName,
+    body: &[u8],
+    report: ConfigReport,
+) -> Result<ConfigReport, ApiError> {
+    let check_result = match nodes::check_with_krakend(&api.nodes, fleet, body).await {
+        Ok(check_result) => check_result,
+        Err(reason) => return Ok(report.warn_krakend_check_skipped(&reason)),
+    };
+    if check_result.rejection.is_none() || body.len() < LARGE_DOCUMENT_BYTES {
+        return Ok(report.merge_krakend_check(body, &check_result));
+    }
+    // Merging searches the large document for the text of KrakenD's error, so it runs on the blocking pool.
+    let body = Bytes::copy_from_slice(body);
+    run_blocking(move || report.merge_krakend_check(&body, &check_result)).await
+}
+
+/// Warns if this content has already failed a rollout. It is not an error, because the publication may come with options that
+/// allow the content.
+pub fn warn_of_failed_content(
+    api: &ApiContext,
+    fleet: &FleetName,
+    digest: Digest,
+    expected: &[ExpectedFinding],
+    report: &mut ConfigReport,
+) {
+    let rejection = api
+        .group
+        .inspect(|state| state.rejection_of_failed_content(fleet, digest, expected));
+    let Some(rejection) = rejection else { return };
+    let warning = ConfigReport::from_finding(Finding {
+        severity: FindingSeverity::Warning,
+        code: "failed-content",
+        pointer: String::new(),
+        line: 1,
+        column: 1,
+        message: format!("publishing it with the same options will be refused: {rejection}"),
+        drops_protection: false,
+        is_unknown_option: false,
+        subject: String::new(),
+    });
+    report.findings.splice(0..0, warning.findings);
+    report.summary.splice(0..0, warning.summary);
+}
+
+/// Converts a report to its API form: each individual finding, and a summary by kind.
+pub fn to_api_report(report: &ConfigReport) -> api::Checked {
+    let summary = report.summary.iter().map(|kind| api::FindingSummary {
+        first: finding(&kind.first),
+        count: kind.count as u64,
+    });
+    api::Checked {
+        findings: report.findings.iter().map(finding).collect(),
+        summary: summary.collect(),
+    }
+}
+
+/// The answer of a check that found no error.
+#[derive(Serialize, ToSchema)]
+#[serde(untagged)]
+pub enum Answer {
+    List(Vec<api::Finding>),
+    WithSummary(api::Checked),
+}
+
+pub fn check_response(report: &ConfigReport, query: &CheckQuery) -> Response {
+    let checked = to_api_report(report);
+    let body = if query.summary {
+        Answer::WithSummary(checked)
+    } else {
+        Answer::List(checked.findings)
+    };
+    Json(body).into_response()
+}
+
+/// The 422 error for an invalid document, with its findings.
+pub fn invalid_configuration_error(report: &ConfigReport) -> ApiError {
+    let checked = to_api_report(report);
+    let first = checked.findings.iter().find(|it| it.severity == "error");
+    let first = first.map(|f| format!("line {}, column {}: {}", f.line, f.column, f.message));
+    let mut error = ApiError::new(
+        StatusCode::UNPROCESSABLE_ENTITY,
+        "invalid-configuration",
+        first.unwrap_or_default(),
+    );
+    error.0.findings = checked.findings;
+    error.0.summary = checked.summary;
+    error
+}
+
+fn finding(finding: &Finding) -> api::Finding {
+    api::Finding {
+        severity: match finding.severity {
+            FindingSeverity::Error => "error".into(),
+            FindingSeverity::Warning => "warning".into(),
+        },
+        code: finding.code.into(),
+        pointer: finding.pointer.clone(),
+        line: finding.line as u64,
+        column: finding.column as u64,
+        message: finding.message.clone(),
+    }
+}

@@ -1,0 +1,422 @@
+//! Handlers that diff a version against another version or a document, roll back to an old version, and export a version's
+//! document.
+
+use std::sync::Arc;
+
+use axum::{
+    Json,
+    body::Bytes,
+    extract::{Path, Query, State},
+    http::{HeaderMap, HeaderValue, StatusCode, header},
+    response::{IntoResponse, Response},
+};
+use krakend_api as api;
+use krakend_bundle::FileRef;
+use krakend_domain::{
+    ClusterState, Digest, FleetName, JudgeOptions, RolloutOptions, TokenRole, VersionPublication,
+    VersionRecord, WatchTopic,
+};
+use serde::Deserialize;
+use serde_json::Value;
+use utoipa::{IntoParams, ToSchema};
+
+use super::{
+    configuration::{
+        self, MAX_MESSAGE_CHARS, check_document_size, findings, parse_fleet_name, require_fleet,
+        validate_document,
+    },
+    staged::AttendedQuery,
+    tokens::parse_json,
+};
+use crate::{
+    diff,
+    http::{
+        ApiContext,
+        auth::access::{RequireOperator, RequireViewer},
+        document::{parse_document, raw_document},
+        middleware::{conditional, deadline::request_deadline},
+        openapi::common,
+        problem::ApiError,
+        read::{ReadOptions, freshness_headers, json_response, linearizable, read_state},
+        server::workers::run_blocking,
+        write,
+    },
+};
+
+/// Which versions; 0 is the empty document before the first.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct DiffQuery {
+    /// Version; 0 is the empty document; by default the one that served when `to` was published
+    from: Option<u64>,
+    /// Version; the newest by default
+    to: Option<u64>,
+    /// `hidden`: one sees where secrets differ, and not what they are. Viewers never see them
+    #[serde(default)]
+    #[param(inline)]
+    secrets: Secrets,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+#[schema(default = "shown")]
+enum Secrets {
+    #[default]
+    Shown,
+    Hidden,
+}
+
+/// What is different between two versions
+///
+/// By endpoint and backend, then what is outside of endpoints by JSON pointer; and as a unified diff, whole up to 2 MiB
+/// of text, beyond that with three lines around each change.
+#[utoipa::path(
+    get,
+    path = "/v1/fleets/{fleet}/diff",
+    operation_id = "diff_versions",
+    params(common::Fleet, DiffQuery, common::Read),
+    responses((status = 200, body = api::ConfigurationDiff), (status = 410), (status = 500)),
+    security(("bearer" = ["viewer"])),
+)]
+pub async fn between(
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(caller): RequireViewer,
+    Path(fleet): Path<String>,
+    Query(query): Query<DiffQuery>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    let view = read_state(&api, &read, &[WatchTopic::Versions]).await?;
+    let newest = newest_version_number(&view.state, &fleet)?;
+    let to = query.to.unwrap_or(newest);
+    let from = query
+        .from
+        .unwrap_or_else(|| view.state.replaced_version(&fleet, to.min(newest)));
+    let old = load_document(&view.state, &fleet, from)?;
+    let new = load_document(&view.state, &fleet, to)?;
+    let request = DiffRequest {
+        state: view.state.clone(),
+        fleet,
+        from,
+        to: Some(to),
+        hides_secrets: caller.role == TokenRole::Viewer || query.secrets == Secrets::Hidden,
+        shows_files: caller.role != TokenRole::Viewer,
+    };
+    Ok(json_response(
+        &view,
+        run_blocking(move || request.compare(old, new)).await?,
+    ))
+}
+
+/// What publishing a document would change
+///
+/// The document is checked and not published. `to` in the answer is 0.
+#[utoipa::path(
+    post,
+    path = "/v1/fleets/{fleet}/diff",
+    operation_id = "diff_document",
+    params(
+        common::Fleet,
+        ("from" = Option<u64>, Query, description = "Version; the serving one by default"),
+        ("secrets" = inline(Option<Secrets>), Query, description = "`hidden`: one sees where secrets differ, and not what they are. Viewers never see them"),
+        common::Timeout,
+    ),
+    request_body(content = inline(common::ConfigurationSchema), description = "A KrakenD configuration, version 3 or 4"),
+    responses((status = 200, body = api::ConfigurationDiff), (status = 410), (status = 500)),
+    security(("bearer" = ["operator"])),
+)]
+pub async fn against(
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(_): RequireOperator,
+    Path(fleet): Path<String>,
+    Query(query): Query<DiffQuery>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    if query.to.is_some() {
+        return Err(ApiError::bad_request(
+            "bad-query",
+            "`to` is the document in the body here: leave it out",
+        ));
+    }
+    check_document_size(&api, &body)?;
+    validate_document(&api, &fleet, &headers, &body).await?;
+    let new: Value = serde_json::from_slice(&body)
+        .map_err(|error| ApiError::bad_request("malformed", error.to_string()))?;
+    let view = linearizable(&api, request_deadline(&headers)?).await?;
+    require_fleet(&view.state, &fleet)?;
+    let from = query
+        .from
+        .unwrap_or_else(|| view.state.serving_version(&fleet));
+    let old = load_document(&view.state, &fleet, from)?;
+    let request = DiffRequest {
+        state: view.state.clone(),
+        fleet,
+        from,
+        to: None,
+        hides_secrets: query.secrets == Secrets::Hidden,
+        shows_files: true,
+    };
+    let diff = run_blocking(move || request.compare(old, new)).await?;
+    Ok((freshness_headers(&view), Json(diff)).into_response())
+}
+
+/// Two documents to compare, and how much of them the caller may see.
+struct DiffRequest {
+    state: ClusterState,
+    fleet: FleetName,
+    from: u64,
+    /// `None` for a document that is not published.
+    to: Option<u64>,
+    hides_secrets: bool,
+    shows_files: bool,
+}
+
+impl DiffRequest {
+    /// Computes the diff. This is slow for large documents.
+    fn compare(&self, mut old: Value, mut new: Value) -> api::ConfigurationDiff {
+        let declarable = diff::declarable(&old, &new);
+        let files = diff::file_diffs(&old, &new, self.hides_secrets, &|file| self.file_text(file));
+        if self.hides_secrets {
+            diff::redact_secrets(&mut old, &mut new);
+        }
+        let mut difference = diff::structural(&old, &new);
+        diff::list_lines(&mut difference.changes, &files);
+        let new_name = self.to.map_or("the document".into(), |it| format!("v{it}"));
+        api::ConfigurationDiff {
+            fleet: self.fleet.to_string(),
+            from: self.from,
+            to: self.to.unwrap_or(0),
+            endpoints_added: difference.endpoints_added,
+            endpoints_changed: difference.endpoints_changed,
+            endpoints_removed: difference.endpoints_removed,
+            changes: difference.changes,
+            unified: diff::unified(&old, &new, (&format!("v{}", self.from), &new_name), None),
+            files,
+            declarable: if self.from == 0 {
+                Vec::new()
+            } else {
+                declarable
+            },
+        }
+    }
+
+    fn file_text(&self, file: &FileRef) -> Option<String> {
+        let stored = self.state.file(&self.fleet, &file.sha256.parse().ok()?);
+        let stored = stored.filter(|_| self.shows_files)?;
+        let bytes = zstd::bulk::decompress(&stored.body, file.bytes as usize).ok()?;
+        let text = String::from_utf8(bytes).ok()?;
+        Some(if self.hides_secrets {
+            krakend_redact::without_secrets(&text)
+        } else {
+            text
+        })
+    }
+}
+
+fn newest_version_number(state: &ClusterState, fleet: &FleetName) -> Result<u64, ApiError> {
+    require_fleet(state, fleet)?;
+    Ok(state.fleet(fleet).map_or(0, |fleet| fleet.newest))
+}
+
+fn load_document(state: &ClusterState, fleet: &FleetName, number: u64) -> Result<Value, ApiError> {
+    match number {
+        0 => Ok(Value::Object(serde_json::Map::new())),
+        number => parse_document(version(state, fleet, number)?),
+    }
+}
+
+fn version<'a>(
+    state: &'a ClusterState,
+    fleet: &FleetName,
+    number: u64,
+) -> Result<&'a VersionRecord, ApiError> {
+    require_fleet(state, fleet)?;
+    let version = state.version(fleet, number).map(AsRef::as_ref);
+    version.ok_or_else(|| ApiError::not_found(format!("fleet {fleet} has no version {number}")))
+}
+
+/// Publish an old version's content as the next version
+///
+/// 409 `already-newest` when there is nothing to roll back, 409 `stale-parent` when `If-Match` or `parent` is given and
+/// is not the newest, 422 when the content does not pass the checks of today. A version that was completed goes to all nodes at
+/// once, whatever policy, freeze or rollout there is.
+#[utoipa::path(
+    post,
+    path = "/v1/fleets/{fleet}/rollback",
+    operation_id = "rollback",
+    params(common::Fleet, AttendedQuery, common::IfMatch, common::Write),
+    request_body(content = api::RollbackRequest),
+    responses((status = 201, body = api::Published, description = "Published"), (status = 410), (status = 500)),
+    security(("bearer" = ["operator"])),
+)]
+pub async fn rollback(
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
+    Path(fleet): Path<String>,
+    Query(attended): Query<AttendedQuery>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    let params: api::RollbackRequest =
+        parse_json(&body, "{\"to\": number, \"message\"?, \"parent\"?}")?;
+    if params.message.chars().count() > MAX_MESSAGE_CHARS {
+        return Err(ApiError::bad_request(
+            "message-too-long",
+            format!("the message is longer than {MAX_MESSAGE_CHARS} characters"),
+        ));
+    }
+    let fingerprint: [&[u8]; 3] = [b"POST rollback", fleet.as_str().as_bytes(), &body];
+    let prepared = prepare_rollback(&api, &fleet, &headers, &caller.name, &params).await;
+    let (publication, warnings) = match prepared {
+        Ok(prepared) => prepared,
+        // This may be a retry of a rollback that succeeded and would no longer pass the checks.
+        Err(error) => match Box::pin(write::previous_result(
+            &api,
+            &caller,
+            &headers,
+            &fingerprint,
+        ))
+        .await
+        {
+            Some(replayed) => {
+                return configuration::published_response(
+                    &fleet,
+                    &replayed?,
+                    api::Checked::default(),
+                );
+            }
+            None => return Err(error),
+        },
+    };
+    let rollout_options = RolloutOptions {
+        rollback_to: Some(params.to),
+        attended: attended.is_attended(&caller),
+        ..RolloutOptions::default()
+    };
+    let (caller, to) = (caller.with_action("rollback"), params.to);
+    let params = (&caller, &headers, &fingerprint[..]);
+    let files = (api.group).inspect(|state| state.files_of(&fleet, to).map(<[_]>::to_vec));
+    let submission = configuration::ValidatedPublication {
+        publication,
+        rollout_options,
+        judge_options: JudgeOptions::default(),
+        files,
+        warnings,
+        even_if_unchanged: false,
+    };
+    configuration::submit(&api, params, submission).await
+}
+
+async fn prepare_rollback(
+    api: &ApiContext,
+    fleet: &FleetName,
+    headers: &HeaderMap,
+    author: &str,
+    params: &api::RollbackRequest,
+) -> Result<(VersionPublication, api::Checked), ApiError> {
+    let state = linearizable(api, request_deadline(headers)?).await?.state;
+    let old = version(&state, fleet, params.to)?;
+    let newest = state.newest_version(fleet).map(AsRef::as_ref);
+    let parent = expected_parent(headers, params)?.or(newest.map(|it| it.digest));
+    if newest.is_some_and(|it| it.number == old.number) {
+        return Err(ApiError::new(
+            StatusCode::CONFLICT,
+            "already-newest",
+            format!(
+                "version {} is the newest of fleet {fleet}: there is nothing to roll back",
+                old.number
+            ),
+        ));
+    }
+    // Validate the old version again, because the fleet's gateways may have changed or the checks become stricter. The exception
+    // is the version that a staged rollout started from: rolling back to it is always allowed.
+    let (warnings, digest) = if state.rollback_target(fleet) == Some(old.number) {
+        (api::Checked::default(), old.digest)
+    } else {
+        let (report, digest) = validate_document(api, fleet, headers, &raw_document(old)?).await?;
+        (findings::to_api_report(&report), digest)
+    };
+    let publication = VersionPublication {
+        fleet: fleet.clone(),
+        parent,
+        digest,
+        body: old.body.clone(),
+        size_bytes: old.size_bytes,
+        author: author.into(),
+        message: match params.message.as_str() {
+            "" => format!("Roll back to v{}", params.to),
+            message => message.into(),
+        },
+    };
+    Ok((publication, warnings))
+}
+
+/// The version that the caller believes to be the newest. It comes from `If-Match`, as in any publication, or from the body.
+fn expected_parent(
+    headers: &HeaderMap,
+    params: &api::RollbackRequest,
+) -> Result<Option<Digest>, ApiError> {
+    let header = configuration::parse_if_match(headers)?;
+    let Some(text) = &params.parent else {
+        return Ok(header);
+    };
+    let body: Digest = text.parse().map_err(|error: krakend_domain::DigestError| {
+        ApiError::bad_request("bad-parent", format!("parent {text:?}: {error}"))
+    })?;
+    if header.is_some_and(|header| header != body) {
+        Err(ApiError::bad_request(
+            "bad-precondition",
+            "`If-Match` and `parent` name different versions: send one of them",
+        ))
+    } else {
+        Ok(Some(body))
+    }
+}
+
+/// A version's document byte for byte
+///
+/// With its secrets.
+#[utoipa::path(
+    get,
+    path = "/v1/fleets/{fleet}/versions/{number}/document",
+    operation_id = "export_version",
+    params(common::Fleet, ("number" = u64, Path, example = 1), common::Read),
+    responses(
+        (
+            status = 200, body = inline(common::ConfigurationSchema),
+            description = "The document as it was published; the ETag is its digest",
+            headers(("ETag" = String, description = "The version's digest.")),
+        ),
+        (status = 410),
+        (status = 500),
+    ),
+    security(("bearer" = ["operator"])),
+)]
+pub async fn export(
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(_): RequireOperator,
+    Path((fleet, number)): Path<(String, u64)>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    let view = read_state(&api, &read, &[WatchTopic::Versions]).await?;
+    let version = version(&view.state, &fleet, number)?;
+    let mut response = raw_document(version)?.into_response();
+    let headers = response.headers_mut();
+    headers.insert(
+        header::CONTENT_TYPE,
+        HeaderValue::from_static("application/json"),
+    );
+    let name = format!("attachment; filename=\"krakend-{fleet}-v{number}.json\"");
+    if let Ok(value) = name.parse() {
+        headers.insert(header::CONTENT_DISPOSITION, value);
+    }
+    conditional::set_etag(
+        &mut response,
+        &conditional::etag_for_digest(&version.digest),
+    );
+    Ok(response)
+}

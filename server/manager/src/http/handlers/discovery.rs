@@ -1,0 +1,122 @@
+//! Service discovery for Prometheus (`http_sd_configs`): managers and nodes as they come and go.
+
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
+
+use axum::{
+    extract::{Query, State},
+    response::Response,
+};
+use krakend_domain::{ClusterState, NodeRecord, NodeState, WatchTopic};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema, openapi::Object};
+
+use crate::http::{
+    ApiContext,
+    auth::access::RequireViewer,
+    openapi::common,
+    problem::ApiError,
+    read::{ReadOptions, json_response, read_state},
+};
+
+/// Query of the discovery.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct DiscoveryQuery {
+    #[param(schema_with = role_schema)]
+    role: Option<String>,
+    /// Only nodes of this fleet
+    fleet: Option<String>,
+}
+
+fn role_schema() -> Object {
+    common::one_of(["manager", "node"], "Only these; both without it")
+}
+
+/// One target with its labels, as Prometheus reads it.
+#[derive(Debug, PartialEq, Eq, Serialize, ToSchema)]
+struct Target {
+    #[schema(value_type = Vec<String>)]
+    targets: [String; 1],
+    labels: BTreeMap<&'static str, String>,
+}
+
+/// Targets for Prometheus (http_sd_configs): managers and nodes
+// Managers and nodes can be requested separately, because only scraping a manager needs a token.
+#[utoipa::path(
+    get,
+    path = "/v1/discovery/prometheus",
+    operation_id = "discover_prometheus",
+    params(DiscoveryQuery, common::Read),
+    responses((status = 200, body = inline(Vec<Target>), description = "Targets with labels")),
+    security(("bearer" = ["viewer"])),
+)]
+pub async fn prometheus(
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(_): RequireViewer,
+    Query(query): Query<DiscoveryQuery>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let (managers, nodes) = match query.role.as_deref() {
+        None => (true, true),
+        Some("manager") => (true, false),
+        Some("node") => (false, true),
+        Some(other) => {
+            return Err(ApiError::bad_request(
+                "bad-role",
+                format!("`role` is {other:?}: use manager or node"),
+            ));
+        }
+    };
+    let view = read_state(&api, &read, &[WatchTopic::Nodes, WatchTopic::Managers]).await?;
+    let mut targets = Vec::new();
+    if managers {
+        let scheme = api.settings.https.scheme();
+        targets.extend(manager_targets(&view.state, scheme));
+    }
+    if nodes {
+        targets.extend(node_targets(&view.state, query.fleet.as_deref()));
+    }
+    Ok(json_response(&view, targets))
+}
+
+/// The managers' scrape targets. All are assumed to use this manager's scheme (`http` or `https`), because the others' schemes
+/// are unknown.
+fn manager_targets(state: &ClusterState, scheme: &'static str) -> impl Iterator<Item = Target> {
+    state.managers().map(move |manager| Target {
+        targets: [manager.http_address.clone()],
+        labels: BTreeMap::from([
+            ("__scheme__", scheme.into()),
+            ("role", "manager".into()),
+            ("manager", manager.name.clone()),
+            ("id", manager.id.to_string()),
+        ]),
+    })
+}
+
+fn node_targets(state: &ClusterState, fleet: Option<&str>) -> impl Iterator<Item = Target> {
+    let nodes = state.nodes();
+    let nodes = nodes.filter(|node| node.state != NodeState::Removed);
+    let nodes = nodes.filter(move |node| fleet.is_none_or(|fleet| fleet == node.fleet.as_str()));
+    nodes.filter_map(|node| {
+        let address = state.metrics_address(node.id)?;
+        can_be_scraped(address, node).then(|| Target {
+            targets: [address.to_owned()],
+            labels: BTreeMap::from([
+                ("role", "node".into()),
+                ("fleet", node.fleet.to_string()),
+                ("node", node.name.clone()),
+                ("id", node.id.to_prefixed_string().to_string()),
+            ]),
+        })
+    })
+}
+
+/// Prometheus cannot reach a loopback address on another machine, so such an address counts only if the node also gossips on
+/// loopback.
+fn can_be_scraped(address: &str, node: &NodeRecord) -> bool {
+    let loopback = |text: &str| {
+        let parsed: Result<SocketAddr, _> = text.parse();
+        parsed.is_ok_and(|address| address.ip().is_loopback())
+    };
+    !loopback(address) || loopback(&node.gossip_address)
+}

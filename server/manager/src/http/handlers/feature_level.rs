@@ -1,0 +1,98 @@
+//! Handlers that show and raise the feature level, which determines the commands and formats that the group may use.
+
+use std::sync::Arc;
+
+use axum::{
+    Json,
+    body::Bytes,
+    extract::State,
+    http::{HeaderMap, StatusCode},
+    response::{IntoResponse, Response},
+};
+use krakend_api as api;
+use krakend_domain::{Command, WatchTopic};
+use krakend_raft::supported_level;
+use serde::Deserialize;
+use utoipa::ToSchema;
+
+use super::tokens::parse_json;
+use crate::http::{
+    ApiContext,
+    auth::access::{RequireAdmin, RequireViewer},
+    openapi::common,
+    peer_status::fetch_peer_status,
+    problem::ApiError,
+    read::{ReadOptions, json_response, read_state},
+    write,
+};
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Raise {
+    level: u32,
+}
+
+/// Which commands and formats the group may use, and what each manager supports
+#[utoipa::path(
+    get,
+    path = "/v1/feature-level",
+    operation_id = "get_feature_level",
+    params(common::Read),
+    responses((status = 200, body = api::FeatureLevel)),
+    security(("bearer" = ["viewer"])),
+)]
+pub async fn show(
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(_): RequireViewer,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let view = read_state(&api, &read, &[WatchTopic::Managers]).await?;
+    let supported = fetch_peer_status(&api).await.levels;
+    let members = api.group.status().members;
+    let mut managers: Vec<_> = members
+        .iter()
+        .map(|member| api::ManagerFeatureLevel {
+            id: member.id.to_string(),
+            name: member.node.name.clone(),
+            supported: supported.get(&member.id).copied(),
+        })
+        .collect();
+    managers.sort_by(|a, b| a.name.cmp(&b.name));
+    let body = api::FeatureLevel {
+        level: view.state.meta().feature_level,
+        supported: supported_level(),
+        managers,
+    };
+    Ok(json_response(&view, body))
+}
+
+/// Raise the feature level; 409 while a voter does not support it. There is no way back
+// The leader also rejects the request while any voter has not reported its supported level.
+#[utoipa::path(
+    post,
+    path = "/v1/feature-level",
+    operation_id = "post_feature_level",
+    params(common::Write),
+    request_body(content = inline(Raise)),
+    responses((status = 200, body = api::FeatureLevelRaised)),
+    security(("bearer" = ["admin"])),
+)]
+pub async fn raise(
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, ApiError> {
+    let params: Raise = parse_json(&body, "{\"level\": NUMBER}")?;
+    let command = Command::RaiseFeatureLevel {
+        level: params.level,
+        by: caller.name.clone(),
+    };
+    let fingerprint: [&[u8]; 2] = [b"POST feature level", &body];
+    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
+    // Requesting a level that the group has already reached changes nothing.
+    let current = api.group.inspect(|state| state.meta().feature_level);
+    let level = params.level.max(current);
+    let body = api::FeatureLevelRaised { level };
+    Ok(written.with_headers((StatusCode::OK, Json(body)).into_response()))
+}

@@ -1,0 +1,218 @@
+//! Fleets: named sets of nodes that share one configuration.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use axum::{
+    extract::{Path, Query, State},
+    http::{HeaderMap, StatusCode},
+    response::{IntoResponse, Response},
+};
+use krakend_api as api;
+use krakend_domain::{
+    ClusterState, Command, CommandOutput, FleetName, FleetRecord, GatewayKind, NodeState,
+    WatchTopic,
+};
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use super::{configuration::parse_fleet_name, staged, tokens::IdCursorQuery};
+use crate::http::{
+    ApiContext,
+    alarms::health,
+    auth::access::{RequireAdmin, RequireOperator, RequireViewer},
+    openapi::common,
+    problem::ApiError,
+    read::{ReadOptions, json_response, read_state},
+    to_api, write,
+};
+
+/// Fleets
+#[utoipa::path(
+    get,
+    path = "/v1/fleets",
+    operation_id = "get_fleets",
+    params(
+        ("cursor" = Option<String>, Query, description = "`next_cursor` of the page before"),
+        common::LongLimit,
+        common::Read,
+    ),
+    responses((status = 200, body = api::FleetList)),
+    security(("bearer" = ["viewer"])),
+)]
+pub async fn list(
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(_): RequireViewer,
+    Query(query): Query<IdCursorQuery<String>>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let view = read_state(&api, &read, &[WatchTopic::Fleets, WatchTopic::Nodes]).await?;
+    let rollback_targets = health::rollback_targets(&api, &view.state);
+    let healthy_fleets = health::healthy_fleets(&api, &view.state);
+    Ok(json_response(
+        &view,
+        page(&view.state, (&rollback_targets, &healthy_fleets), &query),
+    ))
+}
+
+/// Builds one page of the fleet list. `rollback_targets` holds the version that each fleet would roll back to, and
+/// `healthy_fleets` the fleets that need no rollback.
+fn page(
+    state: &ClusterState,
+    (rollback_targets, healthy_fleets): (&BTreeMap<FleetName, u64>, &BTreeSet<FleetName>),
+    query: &IdCursorQuery<String>,
+) -> api::FleetList {
+    let (page, next_cursor) = query.page(state.fleets(), |fleet| fleet.name.to_string());
+    let fleets = page.into_iter().map(|fleet| api::Fleet {
+        // `rollback_targets` is cached and may be a second old.
+        roll_back_to: match state.serving_version(&fleet.name) {
+            serving if serving != fleet.newest => Some(serving),
+            _ => rollback_targets.get(&fleet.name).copied(),
+        },
+        serves_well: healthy_fleets.contains(&fleet.name),
+        ..to_api_fleet(state, fleet)
+    });
+    api::FleetList {
+        fleets: fleets.collect(),
+        next_cursor,
+    }
+}
+
+fn to_api_fleet(state: &ClusterState, fleet: &FleetRecord) -> api::Fleet {
+    let newest = state.newest_version(&fleet.name);
+    let nodes = state
+        .nodes_of(&fleet.name)
+        .filter(|node| node.state != NodeState::Removed);
+    api::Fleet {
+        name: fleet.name.to_string(),
+        nodes: nodes.count() as u32,
+        version: newest.map(|version| version.number),
+        digest: newest.map(|version| version.digest.to_string()),
+        generation: fleet.generation,
+        gateway: state.declared_gateway(&fleet.name).map(to_api::gateway),
+        roll_back_to: None,
+        serves_well: false,
+        completed_version: Some(state.serving_version(&fleet.name)).filter(|it| *it > 0),
+        has_policy: state.policy(&fleet.name).is_some(),
+        freeze: state.freeze(&fleet.name).map(staged::rollout_view::freeze),
+        rollout: (state.latest_rollout(&fleet.name))
+            .map(|it| staged::rollout_view::summary(state, it)),
+    }
+}
+
+/// Query of a fleet that is made.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct CreateFleetQuery {
+    /// What its nodes will run. Of a fleet that is there it changes this word alone
+    #[param(value_type = Option<api::GatewayKind>)]
+    gateway: Option<String>,
+}
+
+/// Make a fleet
+///
+/// With `gateway` configurations are judged by what that gateway can do until the fleet has nodes; without, they are
+/// warned of what the embedded gateway would refuse. `gateway` needs feature level 11.
+#[utoipa::path(
+    put,
+    path = "/v1/fleets/{fleet}",
+    operation_id = "put_fleets_fleet",
+    params(common::Fleet, CreateFleetQuery, common::Write),
+    responses(
+        (status = 200, description = "It was there, and so"),
+        (status = 201, description = "Made, or meant for another gateway than before"),
+    ),
+    security(("bearer" = ["operator"])),
+)]
+pub async fn create(
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
+    Path(fleet): Path<String>,
+    Query(query): Query<CreateFleetQuery>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let (name, by) = (parse_fleet_name(&fleet)?, caller.name.clone());
+    let gateway = match query.gateway.as_deref() {
+        None => None,
+        Some("krakend") => Some(GatewayKind::Krakend),
+        Some("embedded") => Some(GatewayKind::Embedded),
+        Some(other) => {
+            return Err(ApiError::bad_request(
+                "bad-query",
+                format!("`gateway` is {other:?}: use krakend or embedded"),
+            ));
+        }
+    };
+    let command = match gateway {
+        None => Command::CreateFleet { name, by },
+        Some(gateway) => Command::DeclareFleet { name, gateway, by },
+    };
+    let declared = query.gateway.unwrap_or_default();
+    let fingerprint: [&[u8]; 3] = [b"PUT fleet", fleet.as_bytes(), declared.as_bytes()];
+    let fingerprint = &fingerprint[..if declared.is_empty() { 2 } else { 3 }];
+    let written = write::propose(&api, &caller, &headers, fingerprint, command).await?;
+    let status = match written.output {
+        CommandOutput::Unchanged => StatusCode::OK,
+        _ => StatusCode::CREATED,
+    };
+    Ok(written.with_headers(status.into_response()))
+}
+
+/// Remove a fleet that has no nodes, with its versions and join tokens
+///
+/// What is removed comes back with a backup only.
+#[utoipa::path(
+    delete,
+    path = "/v1/fleets/{fleet}",
+    operation_id = "delete_fleets_fleet",
+    params(common::Fleet, common::Write),
+    responses((status = 204, description = "Removed")),
+    security(("bearer" = ["admin"])),
+)]
+pub async fn remove(
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
+    Path(fleet): Path<String>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let command = Command::RemoveFleet {
+        name: parse_fleet_name(&fleet)?,
+        by: caller.name.clone(),
+    };
+    let fingerprint: [&[u8]; 2] = [b"DELETE fleet", fleet.as_bytes()];
+    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
+    Ok(written.no_content())
+}
+
+#[cfg(test)]
+mod tests {
+    use krakend_domain::GatewayKind;
+
+    use super::*;
+    use crate::test_support::TestGroup;
+
+    #[test]
+    fn page_after_page_shows_every_fleet_once_and_the_last_names_no_next() {
+        let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
+        for name in ["edge", "a", "edge-2"] {
+            group.apply(Command::CreateFleet {
+                name: name.parse().expect("a name"),
+                by: "admin".into(),
+            });
+        }
+        let mut path = "/v1/fleets?limit=3".to_owned();
+        let mut pages = Vec::new();
+        loop {
+            let uri = path.parse().expect("a URI");
+            let query = Query::<IdCursorQuery<String>>::try_from_uri(&uri).expect("a query");
+            let page = page(&group.state, (&BTreeMap::new(), &BTreeSet::new()), &query);
+            let names = page.fleets.into_iter().map(|it| it.name);
+            pages.push(names.collect::<Vec<_>>());
+            let Some(next) = page.next_cursor else { break };
+            path = format!("/v1/fleets?limit=3&cursor={next}");
+        }
+        assert_eq!(pages, [vec!["a", "default", "edge"], vec!["edge-2"]]);
+    }
+}

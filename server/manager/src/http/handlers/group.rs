@@ -1,0 +1,314 @@
+//! Handlers for the liveness and readiness probes, the group's status and the list of managers.
+
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use axum::{extract::State, http::StatusCode, response::Response};
+use krakend_api as api;
+use krakend_domain::{NodeState, WatchTopic};
+use krakend_raft::{GroupStatus, MemberStatus, StateView};
+
+use super::measurements;
+use crate::{
+    backups, clock, control, group_metrics,
+    http::{
+        ApiContext, alarms,
+        auth::access::RequireViewer,
+        openapi::common,
+        problem::ApiError,
+        read::{ReadOptions, json_response, read_state},
+    },
+};
+
+/// How long to wait for the leader's view of the members before responding without it.
+const LEADER_STATUS_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How long a follower may be without its leader's heartbeat before it no longer counts as ready.
+const MAX_READY_STALENESS_MS: u64 = 5_000;
+
+/// The topics whose changes affect the status response.
+const STATUS_TOPICS: [WatchTopic; 5] = [
+    WatchTopic::Managers,
+    WatchTopic::Nodes,
+    WatchTopic::Fleets,
+    WatchTopic::License,
+    WatchTopic::Clock,
+];
+
+/// The process runs
+#[utoipa::path(
+    get,
+    path = "/livez",
+    operation_id = "get_livez",
+    responses((status = 200, body = String, description = "ok")),
+)]
+pub async fn livez() -> &'static str {
+    "ok\n"
+}
+
+/// This manager votes, and can answer reads and writes
+#[utoipa::path(
+    get,
+    path = "/readyz",
+    operation_id = "get_readyz",
+    responses(
+        (status = 200, description = "ready"),
+        (status = 503, description = "not ready, with the reason; also until the file `admin-token` is written"),
+    ),
+)]
+pub async fn readyz(State(api): State<Arc<ApiContext>>) -> (StatusCode, String) {
+    let view = api.group.stale();
+    let not_ready = |reason: &str| {
+        (
+            StatusCode::SERVICE_UNAVAILABLE,
+            format!("not ready: {reason}\n"),
+        )
+    };
+    if let Some(reason) = alarms::not_ready_reason(&api) {
+        return not_ready(&reason);
+    }
+    if view.state.meta().group_id.is_none() {
+        return not_ready(&match api.group.waiting_reason() {
+            Some(reason) => {
+                let advice = control::forming_advice()
+                    .map(|it| format!("; {it}"))
+                    .unwrap_or_default();
+                format!("waiting to become a member of the group: {reason}{advice}")
+            }
+            None => "the group has not formed yet".into(),
+        });
+    }
+    if !api.has_admin_token.load(Ordering::Relaxed) {
+        return not_ready("the admin token's file is not written yet");
+    }
+    if view.leader.is_none() {
+        let left_out = control::left_out_reason(&api.group, &api.gossip, &view);
+        return not_ready(
+            left_out
+                .as_deref()
+                .unwrap_or("there is no leader: a majority of the managers must be reachable"),
+        );
+    }
+    if view.staleness_ms > MAX_READY_STALENESS_MS {
+        return not_ready(&format!(
+            "the leader was last heard {} ms ago",
+            view.staleness_ms
+        ));
+    }
+    // A rolling update must not stop the next manager while this one would not count towards the quorum.
+    if !api.group.status().is_full_voter {
+        return not_ready("this manager does not vote yet");
+    }
+    (StatusCode::OK, "ok\n".into())
+}
+
+/// The group in one screen
+#[utoipa::path(
+    get,
+    path = "/v1/status",
+    operation_id = "get_status",
+    params(common::Read),
+    responses((status = 200, body = api::GroupStatus)),
+    security(("bearer" = ["viewer"])),
+)]
+pub async fn status(
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(_): RequireViewer,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let view = read_state(&api, &read, &STATUS_TOPICS).await?;
+    // Fetching the leader's metrics also refreshes the managers' alarms.
+    let (observed, _) = tokio::join!(
+        observed_status(&api),
+        group_metrics::current_metrics(&api.metrics)
+    );
+    let body = group_status(&api, &view, &observed);
+    Ok(json_response(&view, body))
+}
+
+/// Managers of the group
+#[utoipa::path(
+    get,
+    path = "/v1/managers",
+    operation_id = "get_managers",
+    params(common::Read),
+    responses((status = 200, body = api::ManagerList)),
+    security(("bearer" = ["viewer"])),
+)]
+pub async fn managers(
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(_): RequireViewer,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let view = read_state(&api, &read, &[WatchTopic::Managers]).await?;
+    let (observed, metrics) = tokio::join!(
+        observed_status(&api),
+        group_metrics::current_metrics(&api.metrics)
+    );
+    let body = api::ManagerList {
+        managers: manager_list(&view, &observed, &metrics),
+    };
+    Ok(json_response(&view, body))
+}
+
+/// The group's status, including the details about members that only the leader knows.
+pub async fn observed_status(api: &ApiContext) -> GroupStatus {
+    api.group.observed_status(LEADER_STATUS_TIMEOUT).await
+}
+
+pub fn manager_list(
+    view: &StateView,
+    status: &GroupStatus,
+    metrics: &group_metrics::GroupMetrics,
+) -> Vec<api::Manager> {
+    let last_log_index = status.last_log_index.unwrap_or(0);
+    let mut managers: Vec<_> = status
+        .members
+        .iter()
+        .map(|member| {
+            let member_metrics = metrics.members.iter().find(|it| it.id == member.id);
+            to_api_manager(
+                view,
+                member,
+                last_log_index,
+                member_metrics.copied().unwrap_or_default(),
+            )
+        })
+        .collect();
+    managers.sort_by(|a, b| a.name.cmp(&b.name));
+    managers
+}
+
+fn to_api_manager(
+    view: &StateView,
+    member: &MemberStatus,
+    last_log_index: u64,
+    metrics: group_metrics::MemberMetrics,
+) -> api::Manager {
+    let record = view.state.manager(member.id);
+    // Without a leader, infer reachability from this manager's own calls to the member.
+    let is_failing = view.leader.is_none() && member.last_error.is_some();
+    let role = if view.leader == Some(member.id) {
+        api::ManagerRole::Leader
+    } else if member.reachable.map_or(is_failing, |it| !it) {
+        api::ManagerRole::Unreachable
+    } else if member.voter {
+        api::ManagerRole::Follower
+    } else {
+        api::ManagerRole::Learner
+    };
+    api::Manager {
+        id: member.id.to_string(),
+        name: member.node.name.clone(),
+        role,
+        voter: member.voter,
+        raft_address: member.node.raft_address.clone(),
+        node_address: member.node.node_address.clone(),
+        http_address: member.node.http_address.clone(),
+        version: record
+            .map(|record| record.version.clone())
+            .unwrap_or_default(),
+        matched_index: member.matched,
+        behind: member
+            .matched
+            .map(|matched| last_log_index.saturating_sub(matched)),
+        lag_ms: metrics.lag_ms,
+        fsync_p99_ms: measurements::us_to_ms(metrics.fsync_p99_us),
+        heard_ms: metrics.heard_ms,
+        last_error: member.last_error.clone(),
+    }
+}
+
+pub fn group_status(api: &ApiContext, view: &StateView, status: &GroupStatus) -> api::GroupStatus {
+    let meta = view.state.meta();
+    let name = |id| {
+        let found = status.members.iter().find(|member| member.id == id);
+        found.map(|member| member.node.name.clone())
+    };
+    let me = api.group.identity().manager_id;
+    let voters = status.members.iter().filter(|member| member.voter);
+    let voters_total = voters.clone().count() as u32;
+    let reachable = voters
+        .filter(|member| member.reachable != Some(false))
+        .count() as u32;
+    let reachable = if view.leader.is_some() { reachable } else { 0 };
+    let count = |state| {
+        view.state
+            .nodes()
+            .filter(|node| node.state == state)
+            .count() as u32
+    };
+    let (active, unreachable, down) = (
+        count(NodeState::Active),
+        count(NodeState::Unreachable),
+        count(NodeState::Down),
+    );
+    api::GroupStatus {
+        group_id: meta.group_id.map(|id| id.to_string()).unwrap_or_default(),
+        answered_by: me.to_string(),
+        answered_by_name: api.settings.name.clone(),
+        leader_id: view.leader.map(|id| id.to_string()),
+        leader_name: view.leader.and_then(name),
+        term: view.term,
+        applied_index: view.applied_index,
+        committed_index: status.committed.unwrap_or(0),
+        voters: voters_total,
+        reachable_voters: reachable,
+        can_lose: reachable.saturating_sub(voters_total / 2 + 1),
+        epoch: meta.epoch,
+        generation: meta.generation,
+        nodes_active: active,
+        nodes_unreachable: unreachable,
+        nodes_down: down,
+        nodes_total: active + unreachable + down,
+        alarms: alarms::all_alarms(api, view),
+        last_backup: backups::last_backup(&view.state),
+        now: clock::rfc3339(clock::now_ms()),
+        version: env!("CARGO_PKG_VERSION").into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use krakend_domain::ClusterState;
+    use krakend_raft::ManagerNode;
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn without_a_leader_reachability_comes_from_this_managers_own_calls() {
+        let mut view = StateView {
+            state: ClusterState::default(),
+            applied_index: 0,
+            term: 3,
+            leader: None,
+            staleness_ms: 0,
+            membership_index: 0,
+        };
+        let render = |view: &StateView, last_error: Option<&str>| {
+            let member = MemberStatus {
+                id: Uuid::from_u128(2),
+                node: ManagerNode::default(),
+                voter: true,
+                matched: None,
+                reachable: None,
+                moved: None,
+                is_move_unverified: false,
+                wrong_address: None,
+                last_error: last_error.map(Into::into),
+            };
+            to_api_manager(view, &member, 0, group_metrics::MemberMetrics::default())
+        };
+        assert_eq!(render(&view, None).role, api::ManagerRole::Follower);
+        let lost = render(&view, Some("connection refused"));
+        assert_eq!(lost.role, api::ManagerRole::Unreachable);
+        assert_eq!(lost.last_error.as_deref(), Some("connection refused"));
+        // Once there is a leader, only its view determines reachability.
+        view.leader = Some(Uuid::from_u128(1));
+        let role = render(&view, Some("connection refused")).role;
+        assert_eq!(role, api::ManagerRole::Follower);
+    }
+}

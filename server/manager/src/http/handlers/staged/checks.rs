@@ -1,0 +1,110 @@
+//! Handlers for a fleet's external checks. Only admins may set them, because the leader sends requests to whatever URL a check
+//! names.
+
+use std::sync::Arc;
+
+use axum::{
+    body::Bytes,
+    extract::{Path, State},
+    http::{HeaderMap, Uri},
+    response::Response,
+};
+use krakend_api as api;
+use krakend_domain::{CheckKind, Command, ExternalCheck, is_label_key};
+
+use super::options::bad_policy;
+use crate::{
+    external_check,
+    http::{
+        ApiContext,
+        auth::access::RequireAdmin,
+        handlers::{configuration::parse_fleet_name, tokens::parse_json_object},
+        openapi::common,
+        problem::ApiError,
+        write,
+    },
+};
+
+pub fn to_api_check(name: &str, check: &ExternalCheck) -> api::ExternalCheck {
+    let origin = || {
+        let uri: Uri = check.url.parse().ok()?;
+        Some(format!("{}://{}", uri.scheme_str()?, uri.authority()?))
+    };
+    let (kind, query, min, max) = match &check.kind {
+        CheckKind::Prometheus { query, min, max } => {
+            ("prometheus", Some(query.clone()), *min, *max)
+        }
+        CheckKind::Webhook => ("webhook", None, None, None),
+    };
+    api::ExternalCheck {
+        name: name.into(),
+        kind: kind.into(),
+        url: origin().unwrap_or_default(),
+        query,
+        min,
+        max,
+        has_authorization: check.authorization.is_some(),
+    }
+}
+
+/// Add or replace an external check
+///
+/// The leader asks it during each window of the fleet's staged rollouts, also of one that is under way. Needs feature level 12.
+#[utoipa::path(
+    put,
+    path = "/v1/fleets/{fleet}/policy/checks/{name}",
+    operation_id = "set_external_check",
+    params(common::Fleet, ("name" = String, Path, example = "payments"), common::Write),
+    request_body(content = api::ExternalCheckRequest),
+    responses((status = 204, description = "Set")),
+    security(("bearer" = ["admin"])),
+)]
+pub async fn set(
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
+    Path((fleet, name)): Path<(String, String)>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, ApiError> {
+    if !is_label_key(&name) {
+        let text = "a check's name has 1 to 63 letters, digits, dots, hyphens or underscores";
+        return Err(bad_policy(text));
+    }
+    let expected_shape = "{\"prometheus\", \"query\", \"min\"?, \"max\"?} or {\"webhook\"}";
+    let check = external_check::validate(parse_json_object(&body, expected_shape)?);
+    let command = Command::SetExternalCheck {
+        fleet: parse_fleet_name(&fleet)?,
+        name: name.clone(),
+        check: Some(Box::new(check.map_err(|it| bad_policy(it.to_string()))?)),
+        by: caller.name.clone(),
+    };
+    let fingerprint: [&[u8]; 4] = [b"PUT check", fleet.as_bytes(), name.as_bytes(), &body];
+    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
+    Ok(written.no_content())
+}
+
+/// Remove an external check
+#[utoipa::path(
+    delete,
+    path = "/v1/fleets/{fleet}/policy/checks/{name}",
+    operation_id = "remove_external_check",
+    params(common::Fleet, ("name" = String, Path, example = "payments"), common::Write),
+    responses((status = 204, description = "The fleet has no such check")),
+    security(("bearer" = ["admin"])),
+)]
+pub async fn remove(
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
+    Path((fleet, name)): Path<(String, String)>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let command = Command::SetExternalCheck {
+        fleet: parse_fleet_name(&fleet)?,
+        name: name.clone(),
+        check: None,
+        by: caller.name.clone(),
+    };
+    let fingerprint: [&[u8]; 3] = [b"DELETE check", fleet.as_bytes(), name.as_bytes()];
+    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
+    Ok(written.no_content())
+}

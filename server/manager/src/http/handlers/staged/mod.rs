@@ -1,0 +1,269 @@
+//! Handlers that list, show, start and control staged rollouts.
+
+pub mod checks;
+pub mod judge;
+pub mod options;
+pub mod policy;
+pub mod rollout_view;
+
+use std::sync::Arc;
+
+use axum::{
+    Json,
+    body::Bytes,
+    extract::{Path, Query, State},
+    http::{HeaderMap, StatusCode},
+    response::{IntoResponse, Response},
+};
+use krakend_api as api;
+use krakend_domain::{
+    Command, CommandError, CommandOutput, FleetName, GatewayKind, RolloutAction, RolloutRetry,
+    WatchTopic,
+};
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use super::{
+    configuration::{NewestFirstQuery, parse_fleet_name, require_fleet},
+    tokens::parse_json,
+};
+use crate::http::{
+    ApiContext,
+    auth::access::{ApiCaller, RequireOperator, RequireViewer},
+    middleware::deadline::request_deadline,
+    openapi::common,
+    problem::ApiError,
+    read::{ReadOptions, json_response, linearizable, read_state},
+    write::{self, CommittedWrite},
+};
+use judge::JudgeOptionsQuery;
+use options::RolloutOptionsQuery;
+
+const TOPICS: [WatchTopic; 2] = [WatchTopic::Fleets, WatchTopic::Nodes];
+
+/// Staged rollouts, newest first
+///
+/// The newest 50 are kept.
+#[utoipa::path(
+    get,
+    path = "/v1/fleets/{fleet}/rollouts",
+    operation_id = "list_rollouts",
+    params(common::Fleet, NewestFirstQuery, common::Limit, common::Read),
+    responses((status = 200, body = api::RolloutList)),
+    security(("bearer" = ["viewer"])),
+)]
+pub async fn list(
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(_): RequireViewer,
+    Path(fleet): Path<String>,
+    Query(query): Query<NewestFirstQuery>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    let view = read_state(&api, &read, &TOPICS).await?;
+    require_fleet(&view.state, &fleet)?;
+    let (page, next_cursor) = query.page(view.state.rollouts(&fleet), |it| it.id);
+    let rollouts = page.iter().map(|it| rollout_view::summary(&view.state, it));
+    let body = api::RolloutList {
+        rollouts: rollouts.collect(),
+        next_cursor,
+    };
+    Ok(json_response(&view, body))
+}
+
+/// One staged rollout with its batches and comparisons
+#[utoipa::path(
+    get,
+    path = "/v1/fleets/{fleet}/rollouts/{rollout}",
+    operation_id = "show_staged_rollout",
+    params(common::Fleet, ("rollout" = u64, Path, example = 1), common::Read),
+    responses((status = 200, body = api::StagedRollout)),
+    security(("bearer" = ["viewer"])),
+)]
+pub async fn show(
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(_): RequireViewer,
+    Path((fleet, id)): Path<(String, u64)>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    let view = read_state(&api, &read, &TOPICS).await?;
+    require_fleet(&view.state, &fleet)?;
+    let rollout = view.state.rollout(&fleet, id);
+    let rollout = rollout.ok_or(CommandError::NoSuchRollout(id))?;
+    Ok(json_response(
+        &view,
+        rollout_view::full_view(&view.state, rollout),
+    ))
+}
+
+/// Restart all gateways of a fleet, or change them to the other engine
+///
+/// Follows the fleet's policy; without one, one node goes at a time. Needs feature level 11.
+#[utoipa::path(
+    post,
+    path = "/v1/fleets/{fleet}/rollouts",
+    operation_id = "begin_rollout",
+    params(common::Fleet, RolloutOptionsQuery, JudgeOptionsQuery, common::Write),
+    request_body(content = api::RolloutRequest),
+    responses((status = 201, body = api::RolloutSummary)),
+    security(("bearer" = ["operator"])),
+)]
+pub async fn begin(
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
+    Path(fleet): Path<String>,
+    Query(rollout_options): Query<RolloutOptionsQuery>,
+    Query(judge_options): Query<JudgeOptionsQuery>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, ApiError> {
+    let (fleet, rollout_options) = (
+        parse_fleet_name(&fleet)?,
+        rollout_options.into_options(&caller)?,
+    );
+    let params: api::RolloutRequest =
+        parse_json(&body, "{} or {\"gateway\": \"krakend\" | \"embedded\"}")?;
+    let judge_options = judge_options.into_options()?;
+    let options_fingerprint = options::fingerprint(&rollout_options, &judge_options);
+    let fingerprint: [&[u8]; 4] = [
+        b"POST rollout",
+        fleet.as_str().as_bytes(),
+        &body,
+        &options_fingerprint,
+    ];
+    let command = Command::BeginRollout {
+        fleet: fleet.clone(),
+        gateway: params.gateway.map(|kind| match kind {
+            api::GatewayKind::Krakend => GatewayKind::Krakend,
+            api::GatewayKind::Embedded => GatewayKind::Embedded,
+        }),
+        options: Box::new(rollout_options),
+        by: caller.name.clone(),
+    };
+    let command = command.with_judge_options(judge_options);
+    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
+    rollout_response(&api, &headers, &fleet, &written, StatusCode::CREATED).await
+}
+
+/// Who asks.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct AttendedQuery {
+    /// A person asks, whom a freeze does not stop. A browser's session always counts as one
+    attended: Option<bool>,
+}
+
+impl AttendedQuery {
+    pub fn is_attended(&self, caller: &ApiCaller) -> bool {
+        caller.origin.web || self.attended.unwrap_or(false)
+    }
+}
+
+/// Query of a retry.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct AcceptFindingQuery {
+    /// The finding that stopped the rollout does not stop its retry
+    accept: Option<bool>,
+}
+
+/// Pause, resume, approve, abort or retry a rollout
+///
+/// Its `actions` say what is possible; anything else gets 409 `rollout-state`. A retry that begins a new rollout answers with that one.
+/// Only a retry takes the parameters of a rollout, which override those of the failed one and need feature level 12.
+#[utoipa::path(
+    post,
+    path = "/v1/fleets/{fleet}/rollouts/{rollout}/{action}",
+    operation_id = "steer_rollout",
+    params(
+        common::Fleet,
+        ("rollout" = u64, Path, example = 1),
+        ("action" = inline(api::RolloutAction), Path, example = "pause"),
+        RolloutOptionsQuery,
+        JudgeOptionsQuery,
+        AcceptFindingQuery,
+        common::Write,
+    ),
+    responses((status = 200, body = api::RolloutSummary)),
+    security(("bearer" = ["operator"])),
+)]
+pub async fn steer(
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
+    Path((fleet, id, verb)): Path<(String, u64, String)>,
+    Query(rollout_options): Query<RolloutOptionsQuery>,
+    Query(judge_options): Query<JudgeOptionsQuery>,
+    Query(accept): Query<AcceptFindingQuery>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    let action = RolloutAction::ALL.into_iter().find(|it| it.verb() == verb);
+    let action = action.ok_or_else(|| {
+        ApiError::not_found("a rollout's actions are pause, resume, approve, abort and retry")
+    })?;
+    let (rollout_options, judge_options) = (
+        rollout_options.into_options(&caller)?,
+        judge_options.into_options()?,
+    );
+    let accept = accept.accept.unwrap_or(false);
+    let mut options_fingerprint = options::fingerprint(&rollout_options, &judge_options);
+    options_fingerprint.extend(accept.then_some(1));
+    let command = if options_fingerprint.is_empty() {
+        Command::SteerRollout {
+            fleet: fleet.clone(),
+            id,
+            action,
+            by: caller.name.clone(),
+            attended: rollout_options.attended,
+        }
+    } else if action == RolloutAction::Retry {
+        let retry = RolloutRetry {
+            fleet: fleet.clone(),
+            id,
+            options: rollout_options,
+            accept,
+            by: caller.name.clone(),
+        };
+        Command::RetryRollout(Box::new(retry)).with_judge_options(judge_options)
+    } else {
+        return Err(options::bad_policy(
+            "only a retry takes the parameters of a rollout",
+        ));
+    };
+    let id = id.to_be_bytes();
+    let mut fingerprint = vec![
+        &b"POST steer"[..],
+        fleet.as_str().as_bytes(),
+        &id,
+        verb.as_bytes(),
+    ];
+    fingerprint.extend((!options_fingerprint.is_empty()).then_some(&options_fingerprint[..]));
+    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
+    rollout_response(&api, &headers, &fleet, &written, StatusCode::OK).await
+}
+
+/// Responds with the summary of the rollout that a write affected, read after that write.
+async fn rollout_response(
+    api: &ApiContext,
+    headers: &HeaderMap,
+    fleet: &FleetName,
+    written: &CommittedWrite,
+    status: StatusCode,
+) -> Result<Response, ApiError> {
+    let CommandOutput::Rollout { id } = written.output else {
+        let text = "unexpected result of a rollout's command";
+        return Err(ApiError::new(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "unexpected",
+            text,
+        ));
+    };
+    let state = linearizable(api, request_deadline(headers)?).await?.state;
+    let rollout = state.rollout(fleet, id);
+    let rollout = rollout.ok_or(CommandError::NoSuchRollout(id))?;
+    Ok(
+        written
+            .with_headers((status, Json(rollout_view::summary(&state, rollout))).into_response()),
+    )
+}
