@@ -1,7 +1,6 @@
 //! Parses and validates one backend of an endpoint.
 
 use super::endpoint::warn_unknown_encoding;
-use super::extra;
 use super::linter::{ConfigLinter, ConfigObject};
 use super::model::{
     AllowList, BackendConfig, BackendEncoding, DnsDiscovery, EndpointConfig, OutputEncoding,
@@ -9,13 +8,12 @@ use super::model::{
 use super::paths::{
     UrlPattern, is_http_url, is_intended_host, is_sequential, parameters, sanitize_host,
 };
-use super::response_filters;
 use super::schema::BACKEND;
 use super::service::ServiceDefaults;
-use super::token_rules;
 use super::unfilled::variable_in;
-use super::websocket;
-use crate::layers::{ConfigLevel, proxy_sequential};
+use super::{extra, response_filters, token_rules, websocket};
+use crate::layers::ConfigLevel;
+use crate::layers::proxy::sequential;
 
 const ENCODINGS: [&str; 6] = ["json", "safejson", "string", "xml", "rss", "no-op"];
 const INVALID_ADDRESS_MESSAGE: &str =
@@ -157,7 +155,7 @@ fn read_url_pattern(
                 );
             }
         } else if is_sequential(name) {
-            if !proxy_sequential::provides_param(endpoint, name) {
+            if !sequential::provides_param(endpoint, name) {
                 let message = format!(
                     "nothing fills {{{name}}} in url_pattern {pattern}, so KrakenD sends the braces literally; name an earlier backend, and add \"proxy\": {{\"sequential\": true}} to the endpoint's extra_config"
                 );

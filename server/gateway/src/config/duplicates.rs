@@ -10,7 +10,7 @@ use super::duplicate_parser::DuplicateKeyTree;
 use super::linter::{ConfigLinter, ConfigObject, is_comment, is_zero_value};
 use super::namespaces::is_protection;
 use super::protections::FindingScope;
-use crate::layers::proxy_flatmap;
+use crate::layers::proxy::flatmap;
 
 const CODE: &str = "duplicate-key";
 
@@ -84,7 +84,7 @@ impl ConfigValueRole {
                 short if is_protection(short) => ConfigValueRole::Protection,
                 _ => ConfigValueRole::Other,
             },
-            ConfigValueRole::Proxy if name == proxy_flatmap::NAME => ConfigValueRole::Flatmap,
+            ConfigValueRole::Proxy if name == flatmap::NAME => ConfigValueRole::Flatmap,
             ConfigValueRole::Protection | ConfigValueRole::Schema
                 if !TUNING_OPTIONS.contains(&name) =>
             {
@@ -232,7 +232,7 @@ impl ProtectionComparison {
             ConfigValueRole::Deny => !item_set(earlier).is_subset(&item_set(winner)),
             ConfigValueRole::Flatmap => item_set(earlier)
                 .difference(&item_set(winner))
-                .any(|operation| proxy_flatmap::is_deletion(operation)),
+                .any(|operation| flatmap::is_deletion(operation)),
             ConfigValueRole::Protection if is_zero_value(earlier) => false,
             ConfigValueRole::Protection | ConfigValueRole::Schema
                 if earlier.is_object() && winner.is_object() =>

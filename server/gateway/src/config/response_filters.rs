@@ -6,7 +6,8 @@ use serde_json::Value;
 use super::linter::{ConfigLinter, ConfigObject};
 use super::model::{EndpointConfig, OutputEncoding};
 use super::namespaces::is_overridden;
-use crate::layers::{proxy, proxy_flatmap, validation_cel};
+use crate::layers::proxy::{self, flatmap};
+use crate::layers::validation::cel;
 
 const CODE: &str = "ignored-filter";
 const NO_OP_CAUSE: &str = "the no-op encoding passes the response through unchanged; set the endpoint's output_encoding and the backend's encoding to json";
@@ -29,7 +30,7 @@ pub fn check_no_op_backend(linter: &mut ConfigLinter, backend: &ConfigObject<'_>
 pub fn check_precedence(linter: &mut ConfigLinter, backend: &ConfigObject<'_>) {
     let (allowed, denied) = (backend.strings("allow"), backend.strings("deny"));
     let options = namespace(backend, proxy::NAMESPACE);
-    if options.is_some_and(|it| proxy_flatmap::FlatmapFilter::from_options(it.1).is_some()) {
+    if options.is_some_and(|it| flatmap::FlatmapFilter::from_options(it.1).is_some()) {
         for (filter, fields) in [("allow", allowed), ("deny", denied)] {
             if fields.iter().any(|field| !field.is_empty()) {
                 let message = format!(
@@ -86,7 +87,7 @@ fn check_merged_filters(walk: &mut ConfigLinter, object: &ConfigObject<'_>) {
             .is_some_and(|it| it.contains("resp_data"))
     };
     let flatmap = namespace(object, proxy::NAMESPACE)
-        .filter(|it| has_item(&it.1[proxy_flatmap::NAME], proxy_flatmap::is_deletion));
+        .filter(|it| has_item(&it.1[flatmap::NAME], flatmap::is_deletion));
     let rules = namespace(object, "validation/cel").filter(|it| has_item(it.1, reads_data));
     for (pointer, _) in flatmap.into_iter().chain(rules) {
         let message = "if one backend fails, the data of the others is sent without this filter; filter confidential data on its backend";
@@ -98,12 +99,9 @@ fn check_deletions(linter: &mut ConfigLinter, object: &ConfigObject<'_>, cause: 
     let Some((pointer, options)) = namespace(object, proxy::NAMESPACE) else {
         return;
     };
-    let mut operations = options[proxy_flatmap::NAME]
-        .as_array()
-        .into_iter()
-        .flatten();
-    if operations.any(proxy_flatmap::is_deletion) {
-        let pointer = format!("{pointer}/{}", proxy_flatmap::NAME);
+    let mut operations = options[flatmap::NAME].as_array().into_iter().flatten();
+    if operations.any(flatmap::is_deletion) {
+        let pointer = format!("{pointer}/{}", flatmap::NAME);
         linter.warn_dropped_protection(
             CODE,
             pointer,
@@ -119,7 +117,7 @@ fn check_expressions(linter: &mut ConfigLinter, object: &ConfigObject<'_>) {
     for (index, entry) in options.as_array().into_iter().flatten().enumerate() {
         let Some(passes) = entry["check_expr"]
             .as_str()
-            .and_then(validation_cel::passes_without_data)
+            .and_then(cel::passes_without_data)
         else {
             continue;
         };

@@ -2,7 +2,7 @@
 
 use super::linter::{ConfigLinter, ConfigObject};
 use super::response_filters::namespace;
-use crate::layers::validation_cel;
+use crate::layers::validation::cel;
 
 pub fn check_endpoint(linter: &mut ConfigLinter, endpoint: &ConfigObject<'_>) {
     if namespace(endpoint, "auth/validator").is_none() {
@@ -25,7 +25,7 @@ fn report(linter: &mut ConfigLinter, owner: &ConfigObject<'_>, cause: &str) {
     };
     for (index, entry) in options.as_array().into_iter().flatten().enumerate() {
         let source = entry["check_expr"].as_str();
-        if source.is_some_and(validation_cel::is_token_rule) {
+        if source.is_some_and(cel::is_token_rule) {
             let message = format!("this expression on JWT is never evaluated, because {cause}");
             linter.warn_dropped_protection(
                 "ignored-key",

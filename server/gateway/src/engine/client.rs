@@ -40,7 +40,7 @@ use super::exchange::RejectionError;
 use crate::config::TransportConfig;
 use crate::content_coding;
 use crate::layers::HttpClientTelemetry;
-use crate::layers::qos_http_cache::BackendCache;
+use crate::layers::qos::http_cache::BackendCache;
 use crate::memory_budget::{ExceededLimit, MemoryBudgetError};
 use crate::server::RequestBodyError;
 use crate::tls::FileChangeStamps;

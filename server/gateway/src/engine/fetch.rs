@@ -12,17 +12,16 @@ use super::client::{
     BackendBody, BackendCallError, HttpClient, ServedByCache, exchange, is_gzip,
     without_credentials,
 };
-use super::decode;
 use super::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse};
 use super::failover::AttemptStage;
 use super::manipulate::ResponseManipulation;
-use super::{headers, payload_limit, websocket};
+use super::{decode, headers, payload_limit, websocket};
 use crate::body_buffer::{ReadBodyError, read_body};
 use crate::config::{BackendConfig, BackendEncoding, EndpointConfig, UrlPattern};
 use crate::json::LazyJson;
-use crate::layers::backend_http::BackendErrorPolicy;
-use crate::layers::backend_http_client;
-use crate::layers::modifier_martian::{MartianModifier, ReplacementBody};
+use crate::layers::backend::http::BackendErrorPolicy;
+use crate::layers::backend::http_client;
+use crate::layers::modifier::martian::{MartianModifier, ReplacementBody};
 use crate::layers::websocket::WebSocketOptions;
 use crate::memory_budget::MemoryReservation;
 use crate::offload;
@@ -56,8 +55,8 @@ impl BackendFetcher {
     ) -> NextProxy {
         let pattern = UrlPattern::compile(&backend.url_pattern);
         let mut client = client.clone();
-        client.resends_body_on_redirect = backend_http_client::sends_body_on_redirect(backend);
-        client.follows_redirects = backend_http_client::follows_redirects(backend);
+        client.resends_body_on_redirect = http_client::sends_body_on_redirect(backend);
+        client.follows_redirects = http_client::follows_redirects(backend);
         Arc::new(BackendFetcher {
             client,
             encoding: backend.encoding,

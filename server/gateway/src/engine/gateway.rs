@@ -18,16 +18,16 @@ use super::builtin_routes::{self, BuiltinHandler};
 use super::client::HttpClient;
 use super::exchange::{ClientRequest, NextResponder, Responder, RouteDestination};
 use super::failover::HostPool;
-use super::headers::VersionHeaders;
+use super::headers::{self, VersionHeaders};
 use super::route::{RouteLookup, RouteTable};
 use super::wildcards::REST_PARAM;
-use super::{ApplyError, EngineState, escape, gzip, headers, pipeline, render, with_recorder};
+use super::{ApplyError, EngineState, escape, gzip, pipeline, render, with_recorder};
 use crate::config::{CATCH_ALL, ServiceConfig};
 use crate::header_values;
 use crate::json::LazyJson;
+use crate::layers::qos::http_cache::SharedCaches;
 use crate::layers::{
     self, BuildContext, GatewayLog, RetainedLayerStates, ServiceTelemetry, SkipAccessLog,
-    qos_http_cache::SharedCaches,
 };
 use crate::statistics::{EndpointSeries, GatewayStatistics, RequestRecorder};
 

@@ -7,7 +7,7 @@ use compact_str::CompactString;
 use crate::config::BackendConfig;
 use crate::json::{JsonObject, LazyJson};
 use crate::layers::proxy;
-use crate::layers::proxy_flatmap::FlatmapFilter;
+use crate::layers::proxy::flatmap::FlatmapFilter;
 
 /// The response manipulations of one backend, precompiled from its configuration.
 #[derive(Debug)]

@@ -10,10 +10,9 @@ use super::payload_limit;
 use super::responder::EndpointResponder;
 use crate::config::{self, EndpointConfig};
 use crate::layers::failing::RejectAllLayer;
-use crate::layers::{
-    self, BackendCallContext, BuildContext, proxy, proxy_concurrent, proxy_flatmap,
-    proxy_sequential, proxy_shadow, qos_http_cache,
-};
+use crate::layers::proxy::{self, concurrent, flatmap, sequential, shadow};
+use crate::layers::qos::http_cache;
+use crate::layers::{self, BackendCallContext, BuildContext};
 
 /// Builds an endpoint with all its layers. Fails with the reason if it cannot be served.
 pub fn endpoint(
@@ -63,7 +62,7 @@ fn backends(endpoint: &EndpointConfig, context: &BuildContext<'_>) -> Result<Nex
     let timeout = timeouts.max().unwrap_or(endpoint.timeout);
     let shadows = merge_backends(&shadows, endpoint, context)?;
     let log = context.layer_log("Shadow");
-    Ok(proxy_shadow::wrap(primary, shadows, timeout, log))
+    Ok(shadow::wrap(primary, shadows, timeout, log))
 }
 
 /// Builds the proxy that calls these backends and merges their responses.
@@ -80,12 +79,12 @@ fn merge_backends(
     let options = proxy::ProxyOptions::for_endpoint(endpoint);
     let merge = if options.is_sequential {
         let steps = backends.iter().copied().zip(layered).collect();
-        proxy_sequential::wrap(steps, &options, endpoint.timeout)
+        sequential::wrap(steps, &options, endpoint.timeout)
     } else {
         ParallelMerge::wrap(layered, endpoint.timeout)
     };
     Ok(match options.flatmap {
-        Some(flatmap) => proxy_flatmap::wrap(flatmap, merge),
+        Some(flatmap) => flatmap::wrap(flatmap, merge),
         None => merge,
     })
 }
@@ -105,7 +104,7 @@ fn backend(
     let fetch = BackendFetcher::layer(
         endpoint,
         backend,
-        &client.with_cache(qos_http_cache::backend_cache(context)),
+        &client.with_cache(http_cache::backend_cache(context)),
     );
     let fetch = match telemetry {
         Some(_) => BackendCallContext::wrap(fetch),
@@ -116,6 +115,6 @@ fn backend(
     let backend_proxy = meters.wrap_backend(endpoint, backend, backend_proxy);
     Ok(match endpoint.concurrent_calls {
         0 | 1 => backend_proxy,
-        calls => proxy_concurrent::wrap(backend_proxy, calls, endpoint.timeout),
+        calls => concurrent::wrap(backend_proxy, calls, endpoint.timeout),
     })
 }

@@ -1,70 +1,39 @@
-//! The features of `extra_config`, one file each, named after its namespace.
+//! The features of `extra_config`, one module each, at the path of its namespace: `security/cors` is `security::cors`.
 //!
-//! Each file has a parser for its options, which is the only part that configuration validation calls, and a layer that wraps the
+//! Each module has a parser for its options, which is the only part that configuration validation calls, and a layer that wraps the
 //! next one. To add a feature, copy the smallest file and add an entry to the table for its level. The tables are in KrakenD's
 //! order.
 
-mod auth_client_credentials;
-mod auth_keys;
-mod auth_refresh;
-mod auth_revoker;
-mod auth_signer;
-mod auth_validator;
-mod backend_graphql;
-pub mod backend_http;
-pub mod backend_http_client;
+mod auth;
+pub mod backend;
 mod diagnostics;
 pub mod failing;
 pub mod failover;
 mod go_names;
-mod modifier_lua;
-pub(crate) mod modifier_martian;
-mod modifier_response_headers;
+pub mod modifier;
 mod option_reader;
 pub mod proxy;
-pub mod proxy_concurrent;
-pub mod proxy_flatmap;
-pub mod proxy_sequential;
-pub mod proxy_shadow;
-mod proxy_static;
-mod qos_circuit_breaker;
-pub mod qos_http_cache;
-mod qos_ratelimit_bucket;
-mod qos_ratelimit_proxy;
-mod qos_ratelimit_router;
-mod qos_ratelimit_service;
+pub mod qos;
 mod retained;
-mod security_bot_detector;
-mod security_cors;
-mod security_http;
-mod telemetry_access_log;
-mod telemetry_listeners;
-mod telemetry_log_pattern;
-mod telemetry_logging;
-mod telemetry_measure;
-mod telemetry_metrics;
-mod telemetry_metrics_series;
-mod telemetry_opentelemetry;
-mod telemetry_process;
-mod telemetry_syslog;
+mod security;
+mod telemetry;
 mod url_query;
-pub(crate) mod validation_cel;
-mod validation_json_schema;
+pub mod validation;
 pub mod websocket;
 
-pub use auth_keys::RemoteKeySets;
-pub use auth_revoker::{RevocationStore, RevokeError};
+pub use auth::keys::RemoteKeySets;
+pub use auth::revoker::{RevocationStore, RevokeError};
 pub(crate) use diagnostics::{Diagnostic, DiagnosticSeverity};
 pub use diagnostics::{
     Diagnostics, OptionNames, ReadFileFn, enterprise_only, ignored_by_community_edition,
 };
 use option_reader::OptionReader;
 pub use retained::RetainedLayerStates;
-pub use telemetry_access_log::{AccessLogErrors, SkipAccessLog};
-pub use telemetry_listeners::TelemetryListeners;
-pub use telemetry_logging::{GatewayLog, LOG_TARGET, PrefixedLog};
-pub use telemetry_measure::{ServiceTelemetry, gin_route};
-pub use telemetry_opentelemetry::{BackendCallContext, HttpClientTelemetry};
+pub use telemetry::access_log::{AccessLogErrors, SkipAccessLog};
+pub use telemetry::listeners::TelemetryListeners;
+pub use telemetry::logging::{GatewayLog, LOG_TARGET, PrefixedLog};
+pub use telemetry::measure::{ServiceTelemetry, gin_route};
+pub use telemetry::opentelemetry::{BackendCallContext, HttpClientTelemetry};
 
 use std::sync::Arc;
 
@@ -89,7 +58,7 @@ pub struct BuildContext<'p> {
     pub log: &'p Arc<GatewayLog>,
     pub meters: &'p ServiceTelemetry,
     pub states: &'p RetainedLayerStates,
-    pub caches: &'p qos_http_cache::SharedCaches,
+    pub caches: &'p qos::http_cache::SharedCaches,
 }
 
 impl BuildContext<'_> {
@@ -107,7 +76,7 @@ impl BuildContext<'_> {
                 endpoint.method,
                 gin_route(&endpoint.endpoint),
                 backend.method,
-                telemetry_measure::go_template(&backend.url_pattern)
+                telemetry::measure::go_template(&backend.url_pattern)
             ),
             (Some(endpoint), _) => log_prefix(endpoint),
             (None, _) => "[SERVICE: Gin]".to_owned(),
@@ -143,23 +112,23 @@ pub static ENTRY: &[LayerFeature<WrapFn<NextResponder>>] = &[
     // The access log, which every service has.
     LayerFeature {
         namespace: "router",
-        check: telemetry_access_log::check,
-        wrap: telemetry_access_log::wrap,
+        check: telemetry::access_log::check,
+        wrap: telemetry::access_log::wrap,
     },
     LayerFeature {
-        namespace: telemetry_opentelemetry::NAMESPACE,
-        check: telemetry_opentelemetry::check,
-        wrap: telemetry_opentelemetry::wrap,
+        namespace: telemetry::opentelemetry::NAMESPACE,
+        check: telemetry::opentelemetry::check,
+        wrap: telemetry::opentelemetry::wrap,
     },
     LayerFeature {
         namespace: "security/cors",
-        check: security_cors::check,
-        wrap: security_cors::wrap,
+        check: security::cors::check,
+        wrap: security::cors::wrap,
     },
     LayerFeature {
-        namespace: modifier_response_headers::NAMESPACE,
-        check: modifier_response_headers::check,
-        wrap: modifier_response_headers::wrap,
+        namespace: modifier::response_headers::NAMESPACE,
+        check: modifier::response_headers::check,
+        wrap: modifier::response_headers::wrap,
     },
     // The remaining features add no layer here. They are listed so that their options are validated.
     LayerFeature {
@@ -169,13 +138,13 @@ pub static ENTRY: &[LayerFeature<WrapFn<NextResponder>>] = &[
     },
     LayerFeature {
         namespace: "telemetry/logging",
-        check: telemetry_logging::check,
-        wrap: telemetry_logging::wrap,
+        check: telemetry::logging::check,
+        wrap: telemetry::logging::wrap,
     },
     LayerFeature {
         namespace: "telemetry/metrics",
-        check: telemetry_metrics::check,
-        wrap: telemetry_metrics::wrap,
+        check: telemetry::metrics::check,
+        wrap: telemetry::metrics::wrap,
     },
 ];
 
@@ -185,33 +154,33 @@ pub static SERVICE: &[LayerFeature<WrapFn<NextResponder>>] = &[
     // Innermost, so that bots do not consume rate limit tokens and so that its rejections get the security headers.
     LayerFeature {
         namespace: "qos/ratelimit/service",
-        check: qos_ratelimit_service::check,
-        wrap: qos_ratelimit_service::wrap,
+        check: qos::ratelimit::service::check,
+        wrap: qos::ratelimit::service::wrap,
     },
     LayerFeature {
         namespace: "security/bot-detector",
-        check: security_bot_detector::check,
-        wrap: security_bot_detector::wrap,
+        check: security::bot_detector::check,
+        wrap: security::bot_detector::wrap,
     },
     LayerFeature {
         namespace: "modifier/lua-endpoint",
-        check: modifier_lua::check_endpoint,
-        wrap: modifier_lua::wrap_responder,
+        check: modifier::lua::check_endpoint,
+        wrap: modifier::lua::wrap_responder,
     },
     LayerFeature {
         namespace: "security/http",
-        check: security_http::check,
-        wrap: security_http::wrap,
+        check: security::http::check,
+        wrap: security::http::wrap,
     },
     LayerFeature {
         namespace: "auth/revoker",
-        check: auth_revoker::check,
-        wrap: auth_revoker::wrap,
+        check: auth::revoker::check,
+        wrap: auth::revoker::wrap,
     },
     LayerFeature {
         namespace: "auth/validator",
-        check: auth_validator::check_service,
-        wrap: auth_validator::wrap_service,
+        check: auth::validator::check_service,
+        wrap: auth::validator::wrap_service,
     },
 ];
 
@@ -223,34 +192,34 @@ pub static ENDPOINT: &[LayerFeature<WrapFn<NextResponder>>] = &[
         wrap: no_layer,
     },
     LayerFeature {
-        namespace: telemetry_opentelemetry::NAMESPACE,
-        check: telemetry_opentelemetry::check_overrides,
+        namespace: telemetry::opentelemetry::NAMESPACE,
+        check: telemetry::opentelemetry::check_overrides,
         wrap: no_layer,
     },
     LayerFeature {
         namespace: "auth/signer",
-        check: auth_signer::skip_check,
-        wrap: auth_signer::wrap_responder,
+        check: auth::signer::skip_check,
+        wrap: auth::signer::wrap_responder,
     },
     LayerFeature {
         namespace: "qos/ratelimit/router",
-        check: qos_ratelimit_router::check,
-        wrap: qos_ratelimit_router::wrap,
+        check: qos::ratelimit::router::check,
+        wrap: qos::ratelimit::router::wrap,
     },
     LayerFeature {
         namespace: "modifier/lua-endpoint",
-        check: modifier_lua::check_endpoint,
-        wrap: modifier_lua::wrap_responder,
+        check: modifier::lua::check_endpoint,
+        wrap: modifier::lua::wrap_responder,
     },
     LayerFeature {
         namespace: "auth/validator",
-        check: auth_validator::check,
-        wrap: auth_validator::wrap,
+        check: auth::validator::check,
+        wrap: auth::validator::wrap,
     },
     LayerFeature {
         namespace: "security/bot-detector",
-        check: security_bot_detector::check,
-        wrap: security_bot_detector::wrap,
+        check: security::bot_detector::check,
+        wrap: security::bot_detector::wrap,
     },
 ];
 
@@ -259,27 +228,27 @@ pub static PIPE: &[LayerFeature<WrapFn<NextProxy>>] = &[
     LayerFeature {
         namespace: proxy::NAMESPACE,
         check: proxy::check,
-        wrap: proxy_static::wrap,
+        wrap: proxy::static_response::wrap,
     },
     LayerFeature {
         namespace: "validation/json-schema",
-        check: validation_json_schema::check,
-        wrap: validation_json_schema::wrap,
+        check: validation::json_schema::check,
+        wrap: validation::json_schema::wrap,
     },
     LayerFeature {
         namespace: "validation/cel",
-        check: validation_cel::check,
-        wrap: validation_cel::wrap,
+        check: validation::cel::check,
+        wrap: validation::cel::wrap,
     },
     LayerFeature {
         namespace: "modifier/lua-proxy",
-        check: modifier_lua::check,
-        wrap: modifier_lua::wrap_proxy,
+        check: modifier::lua::check,
+        wrap: modifier::lua::wrap_proxy,
     },
     LayerFeature {
         namespace: "auth/signer",
-        check: auth_signer::check,
-        wrap: auth_signer::wrap,
+        check: auth::signer::check,
+        wrap: auth::signer::wrap,
     },
 ];
 
@@ -287,8 +256,8 @@ pub static PIPE: &[LayerFeature<WrapFn<NextProxy>>] = &[
 pub static BACKEND: &[LayerFeature<WrapFn<NextProxy>>] = &[
     LayerFeature {
         namespace: "auth/client-credentials",
-        check: auth_client_credentials::check,
-        wrap: auth_client_credentials::wrap,
+        check: auth::client_credentials::check,
+        wrap: auth::client_credentials::wrap,
     },
     LayerFeature {
         namespace: failover::NAMESPACE,
@@ -297,12 +266,12 @@ pub static BACKEND: &[LayerFeature<WrapFn<NextProxy>>] = &[
     },
     LayerFeature {
         namespace: "backend/http",
-        check: backend_http::check,
+        check: backend::http::check,
         wrap: no_layer,
     },
     LayerFeature {
         namespace: "backend/http/client",
-        check: backend_http_client::check,
+        check: backend::http_client::check,
         wrap: no_layer,
     },
     LayerFeature {
@@ -312,43 +281,43 @@ pub static BACKEND: &[LayerFeature<WrapFn<NextProxy>>] = &[
     },
     LayerFeature {
         namespace: "modifier/martian",
-        check: modifier_martian::check,
-        wrap: modifier_martian::wrap,
+        check: modifier::martian::check,
+        wrap: modifier::martian::wrap,
     },
     LayerFeature {
         namespace: "validation/cel",
-        check: validation_cel::check,
-        wrap: validation_cel::wrap,
+        check: validation::cel::check,
+        wrap: validation::cel::wrap,
     },
     LayerFeature {
         namespace: "modifier/lua-backend",
-        check: modifier_lua::check,
-        wrap: modifier_lua::wrap_proxy,
+        check: modifier::lua::check,
+        wrap: modifier::lua::wrap_proxy,
     },
     LayerFeature {
-        namespace: telemetry_opentelemetry::NAMESPACE,
-        check: telemetry_opentelemetry::check_overrides,
+        namespace: telemetry::opentelemetry::NAMESPACE,
+        check: telemetry::opentelemetry::check_overrides,
         wrap: no_layer,
     },
     LayerFeature {
-        namespace: qos_http_cache::NAMESPACE,
-        check: qos_http_cache::check,
+        namespace: qos::http_cache::NAMESPACE,
+        check: qos::http_cache::check,
         wrap: no_layer,
     },
     LayerFeature {
         namespace: "qos/ratelimit/proxy",
-        check: qos_ratelimit_proxy::check,
-        wrap: qos_ratelimit_proxy::wrap,
+        check: qos::ratelimit::proxy::check,
+        wrap: qos::ratelimit::proxy::wrap,
     },
     LayerFeature {
         namespace: "qos/circuit-breaker",
-        check: qos_circuit_breaker::check,
-        wrap: qos_circuit_breaker::wrap,
+        check: qos::circuit_breaker::check,
+        wrap: qos::circuit_breaker::wrap,
     },
     LayerFeature {
-        namespace: backend_graphql::NAMESPACE,
-        check: backend_graphql::check,
-        wrap: backend_graphql::wrap,
+        namespace: backend::graphql::NAMESPACE,
+        check: backend::graphql::check,
+        wrap: backend::graphql::wrap,
     },
 ];
 
@@ -409,11 +378,13 @@ pub fn check_files(
     diagnostics: &mut Diagnostics,
 ) {
     match namespace {
-        "auth/signer" => auth_signer::check_files(options, read_file, diagnostics),
-        "auth/validator" => auth_validator::check_files(options, read_file, diagnostics),
-        backend_graphql::NAMESPACE => backend_graphql::check_files(options, read_file, diagnostics),
+        "auth/signer" => auth::signer::check_files(options, read_file, diagnostics),
+        "auth/validator" => auth::validator::check_files(options, read_file, diagnostics),
+        backend::graphql::NAMESPACE => {
+            backend::graphql::check_files(options, read_file, diagnostics)
+        }
         "modifier/lua-backend" | "modifier/lua-endpoint" | "modifier/lua-proxy" => {
-            modifier_lua::check_files(options, read_file, diagnostics)
+            modifier::lua::check_files(options, read_file, diagnostics)
         }
         _ => {}
     }

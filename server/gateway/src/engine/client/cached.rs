@@ -12,7 +12,7 @@ use super::{BackendBody, BackendCallError, BodyObserver, HttpClient, is_gzip};
 use crate::body_buffer::BodyBuffer;
 use crate::content_coding;
 use crate::engine::body::ClientBody;
-use crate::layers::qos_http_cache::{
+use crate::layers::qos::http_cache::{
     BackendCache, CacheFreshness, CacheKey, CachedResponse, HttpCache, has_directive,
 };
 

@@ -1,0 +1,256 @@
+//! `auth/validator`: only requests with a valid JWT reach the backends.
+
+mod claims;
+mod error;
+mod json;
+mod options;
+mod token;
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use http::{HeaderMap, HeaderName, HeaderValue, Response};
+use serde_json::Value;
+
+use super::keys::KeySource;
+use super::revoker::RevocationChecker;
+use crate::config::{EndpointConfig, UrlPattern};
+use crate::engine::{ClientRequest, GatewayBody, NextResponder, PathParams, Responder};
+use crate::layers::validation::cel::CelTokenRules;
+use crate::layers::{BuildContext, Diagnostics, PrefixedLog, ReadFileFn};
+use claims::{ClaimPath, JwtClaims};
+use error::TokenError;
+use options::ValidatorSettings;
+use token::UnverifiedToken;
+
+/// The prefix of URL parameters that are filled from a token's claims.
+const CLAIM_PARAM_PREFIX: &str = "JWT.";
+
+struct JwtValidator {
+    settings: ValidatorSettings,
+    keys: KeySource,
+    revoker: Option<RevocationChecker>,
+    /// The `validation/cel` expressions that refer to the token.
+    expressions: Option<CelTokenRules>,
+    /// The claims that the backends' URL patterns use, each with its parameter name.
+    claim_params: Vec<(ClaimPath, String)>,
+    log: PrefixedLog,
+    next: NextResponder,
+}
+
+pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
+    ValidatorSettings::parse(options, diagnostics);
+}
+
+pub fn check_files(options: &Value, read_file: ReadFileFn<'_>, diagnostics: &mut Diagnostics) {
+    if let Some(settings) = ValidatorSettings::parse(options, &mut Diagnostics::default()) {
+        settings.keys.check_files(read_file, diagnostics);
+    }
+}
+
+pub fn wrap(
+    options: &Value,
+    next: NextResponder,
+    context: &BuildContext<'_>,
+) -> Result<NextResponder, String> {
+    let mut diagnostics = Diagnostics::for_syntax(context.service.syntax);
+    let settings = ValidatorSettings::parse(options, &mut diagnostics);
+    diagnostics.ensure_no_errors()?;
+    let settings = settings.ok_or("it has no algorithm")?;
+    let expressions = context
+        .endpoint
+        .and_then(|it| it.extra.get("validation/cel"));
+    Ok(Arc::new(JwtValidator {
+        revoker: RevocationChecker::for_service(context),
+        log: context.layer_log("JWTValidator"),
+        expressions: expressions
+            .map(|it| CelTokenRules::from_options(it, context.layer_log("CEL")))
+            .transpose()?
+            .flatten(),
+        keys: settings.keys.open(context)?,
+        claim_params: context.endpoint.map(claim_params).unwrap_or_default(),
+        settings,
+        next,
+    }))
+}
+
+/// At the service level, the options only tune a key cache that all endpoints share. The embedded gateway always shares that
+/// cache.
+pub fn check_service(options: &Value, diagnostics: &mut Diagnostics) {
+    let endpoint_options = ["alg", "jwk_url", "jwk_local_path", "roles", "scopes"];
+    if endpoint_options
+        .iter()
+        .any(|name| options.get(name).is_some())
+    {
+        let message = "in the service, \"auth/validator\" only configures the key cache and checks no token; move it to each endpoint";
+        diagnostics.unprotected("", message);
+    }
+}
+
+pub fn wrap_service(
+    _: &Value,
+    next: NextResponder,
+    _: &BuildContext<'_>,
+) -> Result<NextResponder, String> {
+    Ok(next)
+}
+
+/// The headers in which an endpoint's token, or its claims, can reach a backend.
+pub fn token_headers(endpoint: &EndpointConfig) -> Vec<HeaderName> {
+    let options = endpoint.extra.get("auth/validator");
+    let Some(settings) =
+        options.and_then(|it| ValidatorSettings::parse(it, &mut Diagnostics::default()))
+    else {
+        return Vec::new();
+    };
+    let propagated = settings
+        .propagated_claims
+        .into_iter()
+        .map(|(_, header)| header);
+    propagated.chain([settings.header]).collect()
+}
+
+/// Removes a header whether it is spelled with hyphens or underscores, because CGI, PHP and WSGI backends read `X_Role` as
+/// `X-Role`.
+fn remove_in_any_spelling(headers: &mut HeaderMap, name: &HeaderName) {
+    fn normalized(name: &HeaderName) -> impl Iterator<Item = u8> {
+        name.as_str()
+            .bytes()
+            .map(|it| if it == b'_' { b'-' } else { it })
+    }
+    let spellings = headers
+        .keys()
+        .filter(|it| normalized(it).eq(normalized(name)));
+    for spelling in spellings.cloned().collect::<Vec<_>>() {
+        headers.remove(spelling);
+    }
+}
+
+fn claim_params(endpoint: &EndpointConfig) -> Vec<(ClaimPath, String)> {
+    let patterns = endpoint.backends.iter();
+    let patterns = patterns.map(|backend| UrlPattern::compile(&backend.url_pattern));
+    let mut names: Vec<String> = patterns
+        .flat_map(|pattern| pattern.parameters().map(str::to_owned).collect::<Vec<_>>())
+        .collect();
+    names.sort();
+    names.dedup();
+    let claims = names.into_iter().filter_map(|name| {
+        let claim = ClaimPath::flat(name.strip_prefix(CLAIM_PARAM_PREFIX)?);
+        Some((claim, name))
+    });
+    claims.collect()
+}
+
+impl JwtValidator {
+    async fn authorize(&self, headers: &HeaderMap) -> Result<JwtClaims, TokenError> {
+        let settings = &self.settings;
+        let text = token::from_headers(headers, &settings.header, &settings.cookie)?;
+        let token = UnverifiedToken::parse(text, settings.algorithm)?;
+        let strategy = settings.key_id_strategy;
+        let key_id = strategy.id_in_header(&token.header);
+        let key = self.keys.verifying_key(strategy, &key_id).await;
+        let key = key.ok_or_else(|| TokenError::UnknownKey(key_id.into_owned()))?;
+        if !key.verify(settings.algorithm, token.signing_input, &token.signature) {
+            return Err(TokenError::Signature);
+        }
+        let claims = token.claims()?;
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        settings.expected.check(&claims, now)?;
+        if self
+            .revoker
+            .as_ref()
+            .is_some_and(|it| it.is_revoked(&claims))
+        {
+            return Err(TokenError::Revoked);
+        }
+        if let Some(expressions) = &self.expressions
+            && !Box::pin(expressions.accepts(&Value::Object(claims.clone()))).await
+        {
+            return Err(TokenError::Expression);
+        }
+        if settings
+            .roles
+            .as_ref()
+            .is_some_and(|it| !it.has_any(&claims))
+        {
+            return Err(TokenError::Role);
+        }
+        let has_scopes = |required: &claims::RequiredClaimValues| {
+            if settings.needs_all_scopes {
+                required.has_all(&claims)
+            } else {
+                required.has_any(&claims)
+            }
+        };
+        if settings.scopes.as_ref().is_none_or(has_scopes) {
+            Ok(claims)
+        } else {
+            Err(TokenError::Scope)
+        }
+    }
+
+    /// Copies claims into their configured headers, replacing any values that the client sent.
+    fn propagate_to_headers(
+        &self,
+        claims: &JwtClaims,
+        headers: &mut HeaderMap,
+    ) -> Result<(), TokenError> {
+        for (_, header) in &self.settings.propagated_claims {
+            remove_in_any_spelling(headers, header);
+        }
+        for (path, header) in &self.settings.propagated_claims {
+            headers.remove(header);
+            let values = if self.settings.preserves_arrays {
+                claims::header_values(claims, path)
+            } else {
+                vec![claims::claim_text(claims, path).unwrap_or_default()]
+            };
+            for value in values {
+                let value = HeaderValue::from_bytes(value.as_bytes());
+                let value =
+                    value.map_err(|_| TokenError::InvalidHeaderValue(header.to_string()))?;
+                headers.append(header.clone(), value);
+            }
+        }
+        Ok(())
+    }
+
+    fn propagate_to_params(&self, claims: &JwtClaims, params: &mut PathParams) {
+        let found = self.claim_params.iter();
+        params.extend(found.filter_map(|(claim, name)| {
+            let value = claims::claim_text(claims, claim)?;
+            Some((name.clone(), value))
+        }));
+    }
+
+    async fn handle(&self, mut request: Box<ClientRequest>) -> Response<GatewayBody> {
+        let result = match self.authorize(&request.parts.headers).await {
+            Ok(claims) => {
+                self.propagate_to_params(&claims, &mut request.params);
+                self.propagate_to_headers(&claims, &mut request.parts.headers)
+            }
+            Err(error) => Err(error),
+        };
+        match result {
+            Ok(()) => self.next.respond(request).await,
+            Err(error) => {
+                if self.settings.logs_rejections {
+                    self.log
+                        .error(format_args!("Unable to validate the token: {error}"));
+                }
+                error.response()
+            }
+        }
+    }
+}
+
+impl Responder for JwtValidator {
+    fn respond(&self, request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
+        self.handle(request).boxed()
+    }
+}

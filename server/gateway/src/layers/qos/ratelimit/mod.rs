@@ -1,0 +1,6 @@
+//! The `qos/ratelimit/*` namespaces, and the token bucket that they share.
+
+mod bucket;
+pub mod proxy;
+pub mod router;
+pub mod service;

@@ -1,0 +1,5 @@
+//! The `security/*` namespaces: CORS, security headers and bot detection.
+
+pub mod bot_detector;
+pub mod cors;
+pub mod http;

@@ -1,0 +1,329 @@
+//! `telemetry/opentelemetry`: the metrics and traces of krakend-otel, for Prometheus and for OTLP collectors.
+//!
+//! The SDK records every measurement once, and both the Prometheus page and the collectors read from it. Metrics and traces are
+//! recorded only if an exporter uses them. Without any exporter, no layer is added to the request path.
+
+mod attributes;
+mod body_read;
+mod call_context;
+mod client;
+mod collectors;
+mod export;
+mod instruments;
+mod metric_store;
+mod options;
+mod otlp_http;
+mod server;
+mod stages;
+mod trace;
+
+use std::sync::Arc;
+
+use opentelemetry::KeyValue;
+use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::trace::{Sampler, SdkTracerProvider};
+use serde_json::Value;
+use tokio::sync::watch;
+
+pub use self::call_context::BackendCallContext;
+pub use self::client::HttpClientTelemetry;
+
+use self::client::{HttpClientMetrics, HttpClientTracing};
+use self::instruments::{OtelInstruments, SeriesCache};
+use self::metric_store::{MetricStore, PrometheusPage};
+use self::options::{BackendSignalOptions, OtelOptions, StaticAttribute};
+use self::server::{RouteTag, ServerTelemetryLayer};
+use self::stages::{StageDurations, StageSpans, StageTelemetryLayer};
+use self::trace::RequestTracer;
+use super::listeners::{MetricsPage, MetricsPages};
+use super::measure::gin_route;
+use crate::config::{BackendConfig, EndpointConfig, ServiceConfig};
+use crate::engine::{NextProxy, NextResponder, gateway_version};
+use crate::layers::{BuildContext, Diagnostics, GatewayLog};
+
+pub const NAMESPACE: &str = "telemetry/opentelemetry";
+
+pub struct OpenTelemetry {
+    options: Arc<OtelOptions>,
+    instruments: Option<Arc<OtelInstruments>>,
+    tracing: Option<Arc<RequestTracer>>,
+    page: Option<Arc<dyn MetricsPage>>,
+    /// Signals shutdown to the export tasks. Each task holds a receiver until it has finished.
+    shutdown: Arc<watch::Sender<()>>,
+}
+
+pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
+    options::parse(options, diagnostics);
+}
+
+/// Validates the options with which an endpoint or backend overrides the service's.
+pub fn check_overrides(options: &Value, diagnostics: &mut Diagnostics) {
+    let _: Option<options::OtelOverrides> = options::decode(options, diagnostics);
+}
+
+/// Builds the layer that instruments all requests, except those that the CORS layer responds to itself.
+pub fn wrap(
+    _: &Value,
+    next: NextResponder,
+    context: &BuildContext<'_>,
+) -> Result<NextResponder, String> {
+    Ok(context.meters.wrap_router(next))
+}
+
+impl OpenTelemetry {
+    /// Returns `None` if neither metrics nor traces are exported.
+    pub fn new(service: &ServiceConfig, log: &Arc<GatewayLog>) -> Option<Arc<Self>> {
+        let options = options::parse(service.extra.get(NAMESPACE)?, &mut Diagnostics::default())?;
+        let resource = resource(&options, service);
+        let (shutdown, _) = watch::channel(());
+        let metric_store = create_metric_store(service, &options, &resource);
+        let queues = collectors::start(&options, metric_store.as_ref(), &resource, &shutdown, log);
+        let uses_semconv = options.layers.global.semantic_convention == "1.27";
+        let instruments = metric_store.as_ref();
+        let instruments = instruments.map(|it| OtelInstruments::new(&it.meter(), uses_semconv));
+        let tracing = (!queues.is_empty()).then(|| {
+            let sampler = match options.sample_rate() {
+                Some(rate) => Sampler::ParentBased(Box::new(Sampler::TraceIdRatioBased(rate))),
+                None => Sampler::AlwaysOn,
+            };
+            let provider = SdkTracerProvider::builder().with_sampler(sampler);
+            let provider = queues
+                .into_iter()
+                .fold(provider, |it, queue| it.with_span_processor(queue));
+            Arc::new(RequestTracer::new(&provider.build()))
+        });
+        if instruments.is_none() && tracing.is_none() {
+            return None;
+        }
+        let prometheus = || {
+            options
+                .exporters
+                .prometheus
+                .iter()
+                .filter(|it| !it.disable_metrics)
+        };
+        let has_process_metrics = prometheus().any(|it| it.process_metrics);
+        let page = metric_store.filter(|_| prometheus().next().is_some());
+        let page = page.map(|it| {
+            Arc::new(PrometheusPage::new(it, &resource, has_process_metrics))
+                as Arc<dyn MetricsPage>
+        });
+        Some(Arc::new(OpenTelemetry {
+            options: Arc::new(options),
+            instruments: instruments.map(Arc::new),
+            tracing,
+            page,
+            shutdown: Arc::new(shutdown),
+        }))
+    }
+
+    pub fn pages(&self) -> MetricsPages {
+        let prometheus = self.options.exporters.prometheus.iter();
+        let prometheus = prometheus.filter(|it| !it.disable_metrics);
+        let page = self.page.iter();
+        page.flat_map(|page| {
+            prometheus
+                .clone()
+                .map(move |it| (it.address(), page.clone()))
+        })
+        .collect()
+    }
+
+    /// Returns a future that completes after the final export to the collectors, once the configuration is dropped. It times out
+    /// after some seconds.
+    pub fn flush(&self) -> impl Future<Output = ()> + Send + use<> {
+        let shutdown = self.shutdown.clone();
+        async move {
+            shutdown.send_replace(());
+            let _ = tokio::time::timeout(collectors::SHUTDOWN_TIMEOUT * 2, shutdown.closed()).await;
+        }
+    }
+
+    /// Wraps the router in the layer that records server metrics and spans.
+    pub fn wrap_router(&self, next: NextResponder) -> NextResponder {
+        let global = &self.options.layers.global;
+        let instruments = self.instruments.clone();
+        let instruments = instruments.filter(|_| !global.disable_metrics);
+        let is_traced = !global.disable_traces || !global.disable_propagation;
+        let tracing = self.tracing.clone().filter(|_| is_traced);
+        if instruments.is_none() && tracing.is_none() {
+            return next;
+        }
+        Arc::new(ServerTelemetryLayer {
+            options: self.options.clone(),
+            instruments,
+            tracing,
+            unrouted: RouteTag::new(None, None),
+            next,
+        })
+    }
+
+    /// Wraps an endpoint, so that its responses are attributed to its route.
+    pub fn endpoint(&self, endpoint: &EndpointConfig, next: NextResponder) -> NextResponder {
+        if self.skips(endpoint) {
+            return next;
+        }
+        let overrides = options::overrides(endpoint.extra.get(NAMESPACE)).global;
+        RouteTag::new(Some(gin_route(&endpoint.endpoint)), overrides.as_ref()).wrap(next)
+    }
+
+    /// Instruments an endpoint's pipe (all of its backends together).
+    pub fn wrap_pipe(&self, endpoint: &EndpointConfig, next: NextProxy) -> NextProxy {
+        let overrides = options::overrides(endpoint.extra.get(NAMESPACE)).proxy;
+        let options = overrides.as_ref().unwrap_or(&self.options.layers.proxy);
+        let attributes = attributes::for_endpoint(endpoint);
+        let is_enabled = !self.skips(endpoint);
+        let instruments = self.instruments.as_ref();
+        let instruments = instruments.filter(|_| is_enabled && !options.disable_metrics);
+        let durations = instruments.map(|it| {
+            let all = with_static_attributes(&attributes, &options.metrics_static_attributes);
+            StageDurations::new(&it.proxy_duration, all)
+        });
+        let tracing = self.tracing.as_ref();
+        let tracing = tracing.filter(|_| is_enabled && !options.disable_traces);
+        let spans = tracing.map(|tracing| StageSpans {
+            tracing: tracing.clone(),
+            name: gin_route(&endpoint.endpoint),
+            stage: "proxy",
+            attributes: with_static_attributes(&attributes, &options.traces_static_attributes),
+            skipped_headers: skipped_headers(options.report_headers, &options.skip_headers),
+        });
+        instrument_stage(durations, spans, next)
+    }
+
+    /// Instruments a backend, including all its layers.
+    pub fn backend(
+        &self,
+        endpoint: &EndpointConfig,
+        backend: &BackendConfig,
+        next: NextProxy,
+    ) -> NextProxy {
+        let options = self.backend_options(backend);
+        let (metrics, traces) = (&options.metrics, &options.traces);
+        let attributes = attributes::for_backend(endpoint, backend);
+        let is_enabled = !self.skips(endpoint);
+        let instruments = self.instruments.as_ref();
+        let instruments = instruments.filter(|_| is_enabled && !metrics.disable_stage);
+        let durations = instruments.map(|it| {
+            let all = with_static_attributes(&attributes, &metrics.static_attributes);
+            StageDurations::new(&it.backend_duration, all)
+        });
+        let tracing = self.tracing.as_ref();
+        let tracing = tracing.filter(|_| is_enabled && !traces.disable_stage);
+        let spans = tracing.map(|tracing| StageSpans {
+            tracing: tracing.clone(),
+            name: attributes::backend_route(backend),
+            stage: "backend",
+            attributes: with_static_attributes(&attributes, &traces.static_attributes),
+            skipped_headers: skipped_headers(traces.report_headers, &traces.skip_headers),
+        });
+        instrument_stage(durations, spans, next)
+    }
+
+    /// Returns the instrumentation for HTTP requests to a backend, or `None` if they are neither measured nor traced.
+    pub fn client_telemetry(
+        &self,
+        endpoint: &EndpointConfig,
+        backend: &BackendConfig,
+    ) -> Option<Arc<HttpClientTelemetry>> {
+        let options = self.backend_options(backend);
+        let attributes = attributes::for_backend(endpoint, backend);
+        let is_enabled =
+            |detail: &BackendSignalOptions| detail.instruments_requests() && !self.skips(endpoint);
+        let instruments = self.instruments.as_ref();
+        let metrics = instruments.filter(|_| is_enabled(&options.metrics));
+        let metrics = metrics.map(|instruments| HttpClientMetrics {
+            instruments: instruments.clone(),
+            attributes: with_static_attributes(&attributes, &options.metrics.static_attributes),
+            options: options.metrics.clone(),
+            series_cache: SeriesCache::default(),
+            body_read_series: Default::default(),
+        });
+        let traces = self
+            .tracing
+            .as_ref()
+            .filter(|_| is_enabled(&options.traces));
+        let traces = traces.map(|tracing| HttpClientTracing {
+            tracing: tracing.clone(),
+            attributes: with_static_attributes(&attributes, &options.traces.static_attributes),
+            options: options.traces.clone(),
+        });
+        let is_instrumented = metrics.is_some() || traces.is_some();
+        is_instrumented.then(|| {
+            Arc::new(HttpClientTelemetry {
+                name: attributes::backend_route(backend),
+                metrics,
+                traces,
+            })
+        })
+    }
+
+    fn backend_options(&self, backend: &BackendConfig) -> options::OtelBackendOptions {
+        let overrides = options::overrides(backend.extra.get(NAMESPACE)).backend;
+        overrides.unwrap_or_else(|| self.options.layers.backend.clone())
+    }
+
+    /// Whether `skip_paths` lists the endpoint, either in the router's syntax (`:id`) or in the endpoint's (`{id}`).
+    fn skips(&self, endpoint: &EndpointConfig) -> bool {
+        let path = &endpoint.endpoint;
+        self.options.skips(path) || self.options.skips(&gin_route(path))
+    }
+}
+
+/// Builds the OpenTelemetry resource that identifies this service.
+fn resource(options: &OtelOptions, service: &ServiceConfig) -> Resource {
+    let names = [options.service_name.as_str(), &service.name, "KrakenD"];
+    let name = names.into_iter().find(|name| !name.is_empty());
+    let version = match options.service_version.as_str() {
+        "" => gateway_version(service.syntax),
+        version => version,
+    };
+    let environment = Some(&options.deploy_env).filter(|it| !it.is_empty());
+    let environment = environment.map(|it| KeyValue::new("deployment.environment", it.to_owned()));
+    let service_attributes = [
+        KeyValue::new("service.name", name.unwrap_or_default().to_owned()),
+        KeyValue::new("service.version", version.to_owned()),
+    ];
+    Resource::builder_empty()
+        .with_attributes(service_attributes.into_iter().chain(environment))
+        .build()
+}
+
+/// Returns `None` if no exporter has metrics enabled.
+fn create_metric_store(
+    service: &ServiceConfig,
+    options: &OtelOptions,
+    resource: &Resource,
+) -> Option<MetricStore> {
+    let exporters = &options.exporters;
+    let is_exported = exporters.otlp.iter().any(|it| !it.disable_metrics)
+        || exporters.prometheus.iter().any(|it| !it.disable_metrics);
+    let backends = service.endpoints.iter().map(|it| it.backends.len() + 1);
+    let max_series = 500 + 8 * backends.sum::<usize>();
+    is_exported.then(|| MetricStore::new(resource.clone(), max_series))
+}
+
+fn with_static_attributes(base: &[KeyValue], configured: &[StaticAttribute]) -> Vec<KeyValue> {
+    let base = base.iter().cloned();
+    base.chain(attributes::from_config(configured)).collect()
+}
+
+fn skipped_headers(are_reported: bool, skipped_headers: &[String]) -> Option<Vec<String>> {
+    are_reported.then(|| skipped_headers.to_vec())
+}
+
+fn instrument_stage(
+    durations: Option<StageDurations>,
+    spans: Option<StageSpans>,
+    next: NextProxy,
+) -> NextProxy {
+    if durations.is_none() && spans.is_none() {
+        next
+    } else {
+        Arc::new(StageTelemetryLayer {
+            durations,
+            spans,
+            next,
+        })
+    }
+}
