@@ -1,5 +1,7 @@
 //! The message loop of one session with a manager.
 
+mod credentials;
+
 use std::sync::LazyLock;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -12,7 +14,6 @@ use krakend_proto::node::question::Question as OperationRequest;
 use krakend_proto::node::{self as wire, ManagerMessage, NodeMessage};
 use krakend_proto::uuid_from;
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use uuid::Uuid;
@@ -25,8 +26,8 @@ use crate::cluster::{GossipMembership, ManagerSelector, has_newer_leader};
 use crate::orders::NodeOrder;
 use crate::runtime::ActiveEngine;
 use crate::status::ConnectionStatus as SessionStatus;
-use crate::store::{GossipKeys, NodeEnrollment};
-use crate::trust::{ManagerConnection, renew};
+use crate::store::NodeEnrollment;
+use crate::trust::ManagerConnection;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// The session is lost after this much silence. Managers send a heartbeat every second.
@@ -317,72 +318,6 @@ impl ManagerSession<'_> {
                 Ok(())
             }
         }
-    }
-
-    /// Replaces the trusted CAs and lease keys, so those no longer sent are distrusted.
-    fn on_trust(&mut self, trust: &wire::Trust, state: &mut SessionState) {
-        let first = self.node.time.set(trust.time_ms);
-        if first || !self.node.lease.is_valid() {
-            self.node.lease.check_clock(trust.time_ms);
-        }
-        let keys = trust.lease_verifying_keys.iter();
-        let keys: Option<Vec<_>> = keys.map(|key| key.as_ref().try_into().ok()).collect();
-        let Some(keys) = keys.filter(|keys| !keys.is_empty() && !trust.ca_pem.is_empty()) else {
-            tracing::error!("the manager at {} sent no usable authorities", self.address);
-            return;
-        };
-        let changed = self.node.store.update_enrollment(|enrollment| {
-            enrollment.ca_pem.clone_from(&trust.ca_pem);
-            enrollment.lease_verifying_key = keys[0];
-            enrollment.lease_verifying_keys = keys;
-        });
-        match changed {
-            Ok(Some(enrollment)) => self.enrollment = enrollment,
-            Ok(None) => {}
-            Err(error) => tracing::error!("cannot save the group's CA certificates: {error}"),
-        }
-        let busy = state.renewing.as_ref().is_some_and(|it| !it.is_finished());
-        if trust.renew && !busy {
-            state.renewing = Some(self.spawn_renewal(trust.spread_ms, state.out.clone()));
-        }
-    }
-
-    /// Renews the certificate over this connection. The manager then requests a new session, which uses it.
-    fn spawn_renewal(&self, spread_ms: u64, out: mpsc::Sender<NodeMessage>) -> JoinHandle<()> {
-        let (store, client) = (self.node.store.clone(), self.connection.client.clone());
-        let delay = Duration::from_millis(rand::random_range(0..=spread_ms));
-        tokio::spawn(async move {
-            tokio::time::sleep(delay).await;
-            match renew(&store, client).await {
-                Ok(certificate_pem) => {
-                    tracing::info!("the node's certificate is renewed");
-                    let stored = wire::CertificateKept { certificate_pem };
-                    let message = Some(Outbound::CertificateKept(stored));
-                    let _ = out.send(NodeMessage { message }).await;
-                }
-                Err(error) => tracing::warn!("cannot renew the node's certificate: {error}"),
-            }
-        })
-    }
-
-    /// Installs and persists the gossip keys before acknowledging them, so that other members can rely on them.
-    fn on_keys(&self, ring: &wire::KeyRing, state: &SessionState) -> Result<(), SessionEndReason> {
-        let Some(keys) = GossipKeys::from_wire(ring) else {
-            tracing::error!(
-                "the manager at {} sent an unusable gossip key ring",
-                self.address
-            );
-            return Ok(());
-        };
-        if let (Some(membership), Some(ring)) = (self.membership, keys.ring()) {
-            membership.gossip().set_keys(ring);
-        }
-        if let Err(error) = self.node.store.set_gossip_keys(&keys) {
-            tracing::error!("cannot save the gossip keys: {error}");
-            return Ok(());
-        }
-        let revision = ring.revision;
-        state.send(Outbound::KeyringHeld(wire::KeyringHeld { revision }))
     }
 
     fn heartbeat(&self, state: &SessionState) -> Result<(), SessionEndReason> {
