@@ -3,6 +3,7 @@
 pub mod download;
 mod local;
 mod prepare;
+mod restart;
 mod retry;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,6 +21,7 @@ use crate::keyed_digest;
 use crate::orders::{DesiredVersion, NodeOrder, OrderAction, OrderState, decide};
 use crate::runtime::{AppliedConfig, ApplyError, EngineKind, GatewayRuntime};
 use crate::store::{LastGoodVersion, NodeStore, StoreError};
+pub use prepare::PrepareError;
 use prepare::PreparedDocument;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -295,24 +297,6 @@ impl OrderApplier {
         order
     }
 
-    async fn restart_for(
-        &self,
-        order: &NodeOrder,
-        version: &DesiredVersion,
-    ) -> Result<(), OrderError> {
-        let _guard = WorkGuard::begin(&self.work_seq);
-        match self.restart().await {
-            Ok(applied) => {
-                tracing::info!("a rollout restarted the gateway");
-                self.state().restarted = Some(order.restart_id());
-                self.save_last_good(order, version, Digest(applied.rendered_digest))?;
-            }
-            Err(error @ ApplyError::Stopping) => return Err(OrderError::Gateway(error)),
-            Err(error) => self.refuse(order, version, format!("the restart failed: {error}")),
-        }
-        Ok(())
-    }
-
     /// Downloads and serves a version, on `new_engine` if given and otherwise on the current one.
     async fn apply(
         &self,
@@ -394,39 +378,6 @@ impl OrderApplier {
     pub fn served_document(&self) -> Option<ResolvedVersion> {
         self.applied()?;
         self.served().as_ref().map(|it| it.resolved.clone())
-    }
-
-    /// Restarts the gateway on the served version, with the current variables and secrets.
-    ///
-    /// # Errors
-    /// If the restart fails, the previous gateway keeps serving.
-    pub async fn restart(&self) -> Result<AppliedConfig, ApplyError> {
-        let _guard = self.change_lock.lock().await;
-        let served = self.served().clone();
-        let Some((
-            good,
-            ServedVersion {
-                published,
-                resolved: previous,
-            },
-        )) = self.applied().zip(served)
-        else {
-            return self.runtime.restart().await;
-        };
-        // Rewrite the stored document: it may have been edited, and the next boot starts from it.
-        if let Err(error) = self.store.set_document(&good.digest, &published) {
-            tracing::error!("cannot rewrite the stored configuration: {error}");
-        }
-        let resolved = self.bundles.resolved_version(&published)?;
-        if resolved.document() == previous.document() {
-            return self.runtime.restart().await;
-        }
-        let applied = self.runtime.apply(resolved.document()).await?;
-        *self.served() = Some(ServedVersion {
-            published,
-            resolved,
-        });
-        Ok(applied)
     }
 
     fn save_last_good(

@@ -3,6 +3,7 @@
 use std::sync::{Arc, MutexGuard, PoisonError};
 
 use krakend_domain::Digest;
+use krakend_proto::FieldLengthError;
 use krakend_proto::node::Desired;
 use krakend_proto::node::node_service_client::NodeServiceClient;
 use tonic::transport::Channel;
@@ -18,18 +19,29 @@ pub(super) struct PreparedDocument {
     document: Arc<Vec<u8>>,
 }
 
+/// A dry run ended before the gateway could accept or refuse the version.
+#[derive(Debug, thiserror::Error)]
+pub enum PrepareError {
+    #[error(transparent)]
+    InvalidOrder(#[from] FieldLengthError),
+    #[error(transparent)]
+    Download(#[from] DownloadError),
+    #[error(transparent)]
+    Gateway(#[from] ApplyError),
+}
+
 impl OrderApplier {
     /// Dry-runs an order without affecting the serving gateway. Returns the gateway's refusal message, or `None` if the order
     /// would succeed.
     ///
     /// # Errors
-    /// Returns the message of a transient failure, after which the caller should retry.
+    /// A transient failure, after which the caller should retry.
     pub async fn prepare(
         &self,
         desired: &Desired,
         manager: NodeServiceClient<Channel>,
-    ) -> Result<Option<String>, String> {
-        let order = NodeOrder::from_wire(desired).map_err(|error| error.to_string())?;
+    ) -> Result<Option<String>, PrepareError> {
+        let order = NodeOrder::from_wire(desired)?;
         if order.engine.is_none() && !desired.gateway_kind.is_empty() {
             let kind = &desired.gateway_kind;
             return Ok(Some(format!(
@@ -43,14 +55,12 @@ impl OrderApplier {
         let Some(version) = &order.version else {
             return Ok(None);
         };
-        let document = self.fetch(manager.clone(), version).await;
-        let document = document.map_err(|error| error.to_string())?;
+        let document = self.fetch(manager.clone(), version).await?;
         *self.prepared() = Some(PreparedDocument {
             body_sha256: version.body_sha256,
             document: document.clone(),
         });
-        let files = self.bundles.fetch(&manager, &document).await;
-        files.map_err(|error| error.to_string())?;
+        self.bundles.fetch(&manager, &document).await?;
         let number = version.number;
         let dry_run = async {
             let resolved = self.bundles.resolved_version(&document)?;
@@ -68,7 +78,7 @@ impl OrderApplier {
             }
             Err(ApplyError::Refused(refusal)) => refusal.text,
             Err(error @ ApplyError::NotHealthy { .. }) => error.to_string(),
-            Err(error) => return Err(error.to_string()),
+            Err(error) => return Err(error.into()),
         };
         tracing::warn!("version {number} would not serve: {refusal}");
         Ok(Some(refusal))

@@ -36,7 +36,8 @@ pub async fn prepare(
     let preparing = async {
         let _permit = acquire_permit()?;
         let order = request.order.as_ref().ok_or("no order is named")?;
-        applier.prepare(order, manager).await
+        let prepared = applier.prepare(order, manager).await;
+        prepared.map_err(|error| error.to_string())
     };
     build_response(id, preparing.await)
 }

@@ -76,7 +76,8 @@ impl TestNode {
     }
 
     async fn prepare(&self, desired: &Desired) -> Result<Option<String>, String> {
-        self.applier.prepare(desired, self.client.clone()).await
+        let prepared = self.applier.prepare(desired, self.client.clone()).await;
+        prepared.map_err(|error| error.to_string())
     }
 
     /// Returns the running engine and the persisted one.
