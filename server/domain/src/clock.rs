@@ -138,10 +138,13 @@ pub fn plan_clock_reports(
         let is_skewed = ahead_ms.unsigned_abs() > MAX_OFFSET_MS;
         // Hysteresis, so that a clock near the limit is not reported repeatedly.
         let is_in_sync = ahead_ms.unsigned_abs() <= MAX_OFFSET_MS / 2;
-        let ahead_ms = match known_skews.contains_key(id) {
-            false if is_skewed => Some(ahead_ms),
-            true if is_in_sync => None,
-            _ => return None,
+        let is_reported = known_skews.contains_key(id);
+        let ahead_ms = if !is_reported && is_skewed {
+            Some(ahead_ms)
+        } else if is_reported && is_in_sync {
+            None
+        } else {
+            return None;
         };
         Some(Command::ReportClock {
             manager_id: *id,

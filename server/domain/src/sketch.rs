@@ -37,7 +37,7 @@ impl EncodedSketch {
 
 impl std::fmt::Debug for LatencySketch {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Sketch({} values)", self.0.count())
+        write!(f, "LatencySketch({} values)", self.0.count())
     }
 }
 

@@ -66,12 +66,13 @@ enum ValueSensitivity {
 /// Replaces each secret with the result of `replace`. This covers values at known secret positions or under a name that indicates
 /// a secret, values that look like secrets, and secrets embedded in strings.
 pub fn redact_json(document: &mut Value, replace: SecretReplacer<'_>) {
-    redact_value(document, ("", ValueSensitivity::Unknown), replace);
+    redact_value(document, "", ValueSensitivity::Unknown, replace);
 }
 
 fn redact_value(
     value: &mut Value,
-    (name, sensitivity): (&str, ValueSensitivity),
+    name: &str,
+    sensitivity: ValueSensitivity,
     replace: SecretReplacer<'_>,
 ) {
     match value {
@@ -85,7 +86,7 @@ fn redact_value(
         }
         Value::Array(items) => {
             for item in items {
-                redact_value(item, (name, sensitivity), replace);
+                redact_value(item, name, sensitivity, replace);
             }
         }
         Value::Object(map) => {
@@ -107,7 +108,7 @@ fn redact_value(
                     _ if SECRET_MEMBERS.contains(&(name, key)) => ValueSensitivity::Secret,
                     _ => sensitivity_of(key),
                 };
-                redact_value(value, (key, sensitivity), replace);
+                redact_value(value, key, sensitivity, replace);
             }
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => {}

@@ -299,21 +299,26 @@ fn hint_after(word: &str, following: &str) -> NextWordHint {
     let value = following.trim_start_matches(['"', '\'', '\\', ']']);
     // Skip spaces, as in `token : x` and `token = x`.
     let value = value.trim_start_matches(' ');
-    match word.ends_with(':') || value.starts_with([':', '=']) {
-        true => hint,
-        false if hint == NextWordHint::Secret && following.starts_with(' ') => NextWordHint::Prose,
-        false => NextWordHint::Anything,
+    if word.ends_with(':') || value.starts_with([':', '=']) {
+        hint
+    } else if hint == NextWordHint::Secret && following.starts_with(' ') {
+        NextWordHint::Prose
+    } else {
+        NextWordHint::Anything
     }
 }
 
 /// The hint for a value that follows this name.
 fn hint_for_name(name: &str) -> NextWordHint {
     // A path is not the name of a value.
-    match name.contains('/') {
-        true => NextWordHint::Anything,
-        false if is_secret_name(name) => NextWordHint::Secret,
-        false if may_name_secret(name) => NextWordHint::MaybeSecret,
-        false => NextWordHint::Anything,
+    if name.contains('/') {
+        NextWordHint::Anything
+    } else if is_secret_name(name) {
+        NextWordHint::Secret
+    } else if may_name_secret(name) {
+        NextWordHint::MaybeSecret
+    } else {
+        NextWordHint::Anything
     }
 }
 

@@ -392,11 +392,12 @@ impl FleetHealthCheck<'_> {
             let bad = limit.is_some_and(|limit| {
                 count.failed > 0 && count.failed as f64 >= limit * count.total as f64
             });
-            match bad {
-                true => onset_ms = start,
-                // The current minute may still be empty, and so may the previous one if samples are late.
-                false if age < 2 && count.total == 0 => {}
-                false => break,
+            // The current minute may still be empty, and so may the previous one if samples are late.
+            let awaits_samples = age < 2 && count.total == 0;
+            if bad {
+                onset_ms = start;
+            } else if !awaits_samples {
+                break;
             }
         }
         onset_ms

@@ -40,7 +40,7 @@ pub fn plan_batches(
     let mut members = sorted_members(state, nodes.collect());
     let zones: BTreeSet<_> = members.iter().map(|it| state.label(it.id, ZONE)).collect();
     let total = members.len();
-    let policy = policy(state, (fleet, change), options).for_fleet(total, zones.len());
+    let policy = policy(state, fleet, change, options).for_fleet(total, zones.len());
     let size = match policy.canary_or_default() {
         CanarySelector::Size(size) => size.resolve(total),
         CanarySelector::Each(label) => {
@@ -83,7 +83,8 @@ pub fn plan_batches(
 
 pub(crate) fn policy(
     state: &ClusterState,
-    (fleet, change): (&FleetName, RolloutChange),
+    fleet: &FleetName,
+    change: RolloutChange,
     options: &RolloutOptions,
 ) -> RolloutPolicy {
     let fallback = state

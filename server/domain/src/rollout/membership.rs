@@ -136,7 +136,7 @@ impl Rollout {
         if !is_empty && (vacancy.is_none() || spares.len() < 2) {
             return None;
         }
-        let canary = policy(state, (&self.fleet, self.change), &self.options).canary;
+        let canary = policy(state, &self.fleet, self.change, &self.options).canary;
         let canary = canary.filter(|_| batch == 0);
         let best = spares.into_iter().max_by_key(|(slot, it)| {
             let is_same_zone = state.label(it.id, ZONE) == zone;

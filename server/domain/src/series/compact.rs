@@ -109,8 +109,13 @@ pub(super) fn restore(bytes: &[u8], shapes: &ShapeDictionary) -> PackedWindow {
     let (mut body, mut out) = (DecodedBody::default(), Vec::new());
     while let Some(shape) = reader.next_series(&mut body) {
         out.clear();
-        let sums = (body.sum_us, body.zeros);
-        write_body(&body.counters, sums, &body.bins, &mut out);
+        write_body(
+            &body.counters,
+            body.sum_us,
+            body.zeros,
+            &body.bins,
+            &mut out,
+        );
         writer.push_series((shape.kind, &shape.first, &shape.second), &out);
     }
     writer.finish()

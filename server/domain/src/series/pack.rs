@@ -100,8 +100,13 @@ fn finish(header: WindowHeader, series: SeriesByName<'_>) -> PackedWindow {
         .chain(series.iter().map(|(k, v)| (*k, v)));
     for (key, merged) in all {
         body.clear();
-        let sums = (merged.sum_us, merged.zeros);
-        write_body(&merged.counters, sums, &merged.bins(), &mut body);
+        write_body(
+            &merged.counters,
+            merged.sum_us,
+            merged.zeros,
+            &merged.bins(),
+            &mut body,
+        );
         writer.push_series(key, &body);
     }
     writer.finish()

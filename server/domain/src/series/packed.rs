@@ -425,7 +425,8 @@ pub(super) fn read_body(
 /// Encodes a series body. Counters must be sorted by id, and bins by key.
 pub(super) fn write_body(
     counters: &[(u64, u64)],
-    (sum_us, zeros): (u64, u64),
+    sum_us: u64,
+    zeros: u64,
     bins: &[(i64, u64)],
     out: &mut Vec<u8>,
 ) {
@@ -452,8 +453,8 @@ pub(super) fn merge_bodies(a: &[u8], b: &[u8], out: &mut Vec<u8>) {
     let (a, b) = (read_body(a), read_body(b));
     let counters = merge_pairs(a.counters, b.counters);
     let bins = merge_pairs(a.bins, b.bins);
-    let sums = (a.sum_us.saturating_add(b.sum_us), a.zeros + b.zeros);
-    write_body(&counters, sums, &bins, out);
+    let sum_us = a.sum_us.saturating_add(b.sum_us);
+    write_body(&counters, sum_us, a.zeros + b.zeros, &bins, out);
 }
 
 fn merge_pairs<K: Ord>(

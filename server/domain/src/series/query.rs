@@ -122,7 +122,7 @@ pub fn plan_step(
     if let Some(step) = step_ms.filter(|step| (1..MINUTE_MS).contains(step)) {
         let is_valid = step.is_multiple_of(LIVE_WINDOW_MS) && MINUTE_MS.is_multiple_of(step);
         return if is_valid && from + 11 * MINUTE_MS >= now {
-            aligned((from, to), step, MINUTE_MS)
+            aligned(from, to, step, MINUTE_MS)
         } else {
             Err(QueryError::Live)
         };
@@ -138,12 +138,13 @@ pub fn plan_step(
     if step == 0 || !step.is_multiple_of(finest) {
         return Err(QueryError::Step(finest));
     }
-    aligned((from, to), step, finest)
+    aligned(from, to, step, finest)
 }
 
 /// The range widened to whole windows.
 fn aligned(
-    (from, to): (Millis, Millis),
+    from: Millis,
+    to: Millis,
     step: u64,
     window_ms: u64,
 ) -> Result<(Millis, Millis, u64), QueryError> {
@@ -177,7 +178,7 @@ impl StatisticsQuery {
         }
         let step = self.step_ms.max(HOUR_MS);
         (self.from_ms, self.to_ms, self.step_ms) =
-            aligned((self.from_ms, self.to_ms), step, HOUR_MS)?;
+            aligned(self.from_ms, self.to_ms, step, HOUR_MS)?;
         Ok(())
     }
 

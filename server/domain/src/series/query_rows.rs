@@ -283,7 +283,7 @@ pub(super) fn node_rows(source: &WindowSource<'_>, max_detailed: usize) -> Vec<N
         None => {
             for (start, length) in &spans {
                 let tier = source.tier(*length, true);
-                for (id, window) in source.node_windows(tier, (*start, start + length)) {
+                for (id, window) in source.node_windows(tier, *start, start + length) {
                     add(id, *start, &window);
                 }
             }

@@ -181,7 +181,8 @@ impl<'a> WindowSource<'a> {
     pub fn node_windows(
         &self,
         tier: WindowTier,
-        (from, to): (Millis, Millis),
+        from: Millis,
+        to: Millis,
     ) -> impl Iterator<Item = (NodeId, WindowRef<'_>)> {
         let first = SeriesKey::for_fleet(tier, from, &FleetName::lowest());
         let windows: Box<dyn Iterator<Item = (SeriesKey, WindowRef<'_>)> + '_> = match self.live {

@@ -44,7 +44,8 @@ impl ApplyTransaction<'_> {
     /// only has its time to live renewed.
     pub(super) fn apply_store_file(
         &mut self,
-        (fleet, sha256): (&FleetName, Digest),
+        fleet: &FleetName,
+        sha256: Digest,
         body: &Bytes,
         upload: Option<Uuid>,
     ) -> Result<CommandOutput, CommandError> {

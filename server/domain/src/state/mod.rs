@@ -213,7 +213,7 @@ impl ApplyTransaction<'_> {
                 from_since_ms,
                 to,
                 reason,
-            } => self.apply_set_node_state(*node_id, (*from, *from_since_ms), *to, reason),
+            } => self.apply_set_node_state(*node_id, *from, *from_since_ms, *to, reason),
             Command::LeaveNode { node_id, hold_seat } => {
                 self.apply_leave_node(*node_id, *hold_seat)
             }
@@ -338,7 +338,7 @@ impl ApplyTransaction<'_> {
                 sha256,
                 body,
                 upload,
-            } => self.apply_store_file((fleet, *sha256), body, *upload),
+            } => self.apply_store_file(fleet, *sha256, body, *upload),
             Command::SetPolicy { fleet, policy, by } => {
                 self.apply_set_policy(fleet, policy.as_ref(), by)
             }
@@ -357,13 +357,13 @@ impl ApplyTransaction<'_> {
                 action,
                 by,
                 attended,
-            } => self.apply_steer_rollout((fleet, *id), *action, (by, *attended)),
+            } => self.apply_steer_rollout(fleet, *id, *action, by, *attended),
             Command::AdvanceRollout {
                 fleet,
                 id,
                 revision,
                 step,
-            } => self.apply_advance_rollout((fleet, *id, *revision), step),
+            } => self.apply_advance_rollout(fleet, *id, *revision, step),
             Command::WithJudgeOptions { options, command } => {
                 self.apply_with_judge_options(options, command)
             }

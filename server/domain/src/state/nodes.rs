@@ -156,7 +156,8 @@ impl ApplyTransaction<'_> {
     pub(super) fn apply_set_node_state(
         &mut self,
         node_id: NodeId,
-        (from, from_since_ms): (NodeState, Millis),
+        from: NodeState,
+        from_since_ms: Millis,
         to: NodeState,
         reason: &str,
     ) -> Result<CommandOutput, CommandError> {

@@ -1,5 +1,6 @@
 //! Applies a rollout's steps: those that the leader plans, and the actions that operators request.
 
+use super::rollouts::RolloutTarget;
 use super::{ApplyTransaction, plural};
 use crate::rollout::WATCH_MS;
 use crate::{
@@ -33,7 +34,9 @@ impl ApplyTransaction<'_> {
 
     pub(super) fn apply_advance_rollout(
         &mut self,
-        (fleet, id, revision): (&FleetName, u64, u64),
+        fleet: &FleetName,
+        id: u64,
+        revision: u64,
         step: &RolloutStep,
     ) -> Result<CommandOutput, CommandError> {
         let mut rollout = self.rollout(fleet, id)?;
@@ -93,9 +96,11 @@ impl ApplyTransaction<'_> {
 
     pub(super) fn apply_steer_rollout(
         &mut self,
-        (fleet, id): (&FleetName, u64),
+        fleet: &FleetName,
+        id: u64,
         action: RolloutAction,
-        (by, attended): (&str, bool),
+        by: &str,
+        attended: bool,
     ) -> Result<CommandOutput, CommandError> {
         let mut rollout = self.rollout(fleet, id)?;
         if !rollout.allows(action) {
@@ -337,8 +342,11 @@ impl ApplyTransaction<'_> {
         by: &str,
     ) -> Result<CommandOutput, CommandError> {
         let (fleet, mut id) = (failed.fleet.clone(), failed.id);
-        let retry_target =
-            (failed.is_latest).then_some((failed.change, failed.version, failed.digest));
+        let retry_target = failed.is_latest.then_some(RolloutTarget {
+            change: failed.change,
+            version: failed.version,
+            digest: failed.digest,
+        });
         match retry_target {
             Some(_) => {
                 self.state.ensure_unfrozen(&fleet, options)?;

@@ -23,6 +23,14 @@ fn failed_content_error(failed: &Rollout) -> CommandError {
     }
 }
 
+/// The change that a new rollout makes, and the version that nodes serve afterwards.
+#[derive(Clone, Copy)]
+pub(super) struct RolloutTarget {
+    pub change: RolloutChange,
+    pub version: u64,
+    pub digest: Digest,
+}
+
 impl ClusterState {
     /// A fleet's rollouts, newest first.
     pub fn rollouts(&self, fleet: &FleetName) -> impl Iterator<Item = &Arc<Rollout>> {
@@ -166,7 +174,7 @@ impl ClusterState {
         options: &RolloutOptions,
     ) -> Result<(), CommandError> {
         self.ensure_canary_label(fleet, &options.policy)?;
-        let canary = effective_policy(self, (fleet, change), options).canary;
+        let canary = effective_policy(self, fleet, change, options).canary;
         canary.map_or(Ok(()), |it| self.ensure_canary_matches(fleet, &it))
     }
 }
@@ -192,7 +200,11 @@ impl ApplyTransaction<'_> {
             self.change_orders(fleet, |_, _| {});
             let (number, _) = self.create_version(publication);
             self.store_history(fleet, number, history);
-            let target = (RolloutChange::Version, number, publication.digest);
+            let target = RolloutTarget {
+                change: RolloutChange::Version,
+                version: number,
+                digest: publication.digest,
+            };
             let options = &self.inherit_options(publication, options);
             self.lift_bars(fleet, publication.digest);
             return Ok(CommandOutput::RollingOut {
@@ -306,7 +318,12 @@ impl ApplyTransaction<'_> {
             let text = format!("fleet {fleet} has no version yet: publish one first");
             return Err(CommandError::RolloutState(text));
         };
-        let id = self.begin_rollout(fleet, (change, number, version.digest), options, by);
+        let target = RolloutTarget {
+            change,
+            version: number,
+            digest: version.digest,
+        };
+        let id = self.begin_rollout(fleet, target, options, by);
         Ok(CommandOutput::Rollout { id })
     }
 
@@ -315,10 +332,15 @@ impl ApplyTransaction<'_> {
     pub(super) fn begin_rollout(
         &mut self,
         fleet: &FleetName,
-        (change, version, digest): (RolloutChange, u64, Digest),
+        target: RolloutTarget,
         options: &RolloutOptions,
         author: &str,
     ) -> u64 {
+        let RolloutTarget {
+            change,
+            version,
+            digest,
+        } = target;
         let previous = self
             .state
             .rollouts(fleet)
