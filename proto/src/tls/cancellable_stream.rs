@@ -26,7 +26,7 @@ pub struct CancellableStream {
 
 impl fmt::Debug for CancellableStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Closing")
+        f.debug_struct("CancellableStream")
             .field("io", &self.io)
             .finish_non_exhaustive()
     }

@@ -53,7 +53,7 @@ struct TrackedConnection {
 
 impl fmt::Debug for ReloadableTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LiveTls").finish_non_exhaustive()
+        f.debug_struct("ReloadableTls").finish_non_exhaustive()
     }
 }
 
@@ -154,7 +154,7 @@ impl TlsConfigs {
         let roots = material.roots()?;
         let strict = client_auth == ClientAuthMode::Required;
         let issuer_verifier = TrustedTimeClientVerifier::new(&roots, TrustedTime::unknown(), true)?;
-        let client_auth = Arc::new(TrustedTimeClientVerifier::new(
+        let client_verifier = Arc::new(TrustedTimeClientVerifier::new(
             &roots,
             time.clone(),
             strict,
@@ -162,7 +162,7 @@ impl TlsConfigs {
         let mut server = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .map_err(unusable("TLS set-up"))?
-            .with_client_cert_verifier(client_auth.clone())
+            .with_client_cert_verifier(client_verifier.clone())
             .with_single_cert(material.chain()?, material.key()?)
             .map_err(unusable("certificate"))?;
         server.alpn_protocols = vec![b"h2".to_vec()];
@@ -173,7 +173,7 @@ impl TlsConfigs {
         Ok(Self {
             server: Arc::new(server),
             client: client_config(material, time.clone())?,
-            client_verifier: client_auth,
+            client_verifier,
             issuer_verifier,
         })
     }

@@ -137,7 +137,7 @@ pub(super) struct TrustedTimeClientVerifier {
 
 impl fmt::Debug for TrustedTimeClientVerifier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "TimedClient({} roots)", self.roots.len())
+        write!(f, "TrustedTimeClientVerifier({} roots)", self.roots.len())
     }
 }
 

@@ -80,7 +80,7 @@ impl From<[u8; 32]> for PacketKey {
 
 impl fmt::Debug for PacketKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Key(hidden)")
+        f.write_str("PacketKey(hidden)")
     }
 }
 

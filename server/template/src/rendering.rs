@@ -43,7 +43,7 @@ pub struct RenderOutput {
 /// Omits the text if it may contain a secret.
 impl fmt::Debug for RenderOutput {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut fields = formatter.debug_struct("Rendering");
+        let mut fields = formatter.debug_struct("RenderOutput");
         if self.secrets.is_empty() {
             fields.field("text", &self.text);
         }
