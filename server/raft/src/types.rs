@@ -76,7 +76,7 @@ pub(crate) struct CommandPayload(pub Bytes);
 impl fmt::Debug for CommandPayload {
     /// Commands may carry secrets, so only their size is shown.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Payload({} bytes)", self.0.len())
+        write!(f, "CommandPayload({} bytes)", self.0.len())
     }
 }
 

@@ -4,6 +4,17 @@
 const FORMAT_MARKER: u8 = 1;
 const HEADER_BYTES: usize = 5;
 
+/// Why a stored value's envelope is invalid.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum EnvelopeError {
+    #[error("{0} bytes are too few")]
+    TooShort(usize),
+    #[error("format {0} is unknown")]
+    UnknownFormat(u8),
+    #[error("its checksum is {found:08x} instead of {stored:08x}")]
+    ChecksumMismatch { found: u32, stored: u32 },
+}
+
 /// Wraps a value for storage.
 pub(crate) fn seal(key: &[u8], value: &[u8]) -> Vec<u8> {
     let mut sealed = Vec::with_capacity(HEADER_BYTES + value.len());
@@ -13,20 +24,18 @@ pub(crate) fn seal(key: &[u8], value: &[u8]) -> Vec<u8> {
     sealed
 }
 
-/// Verifies the envelope and returns the value. The error describes why it is invalid.
-pub(crate) fn open<'a>(key: &[u8], sealed: &'a [u8]) -> Result<&'a [u8], String> {
+/// Verifies the envelope and returns the value.
+pub(crate) fn open<'a>(key: &[u8], sealed: &'a [u8]) -> Result<&'a [u8], EnvelopeError> {
     let Some((header, value)) = sealed.split_at_checked(HEADER_BYTES) else {
-        return Err(format!("{} bytes are too few", sealed.len()));
+        return Err(EnvelopeError::TooShort(sealed.len()));
     };
     if header[0] != FORMAT_MARKER {
-        return Err(format!("format {} is unknown", header[0]));
+        return Err(EnvelopeError::UnknownFormat(header[0]));
     }
     let stored = u32::from_le_bytes([header[1], header[2], header[3], header[4]]);
     let found = checksum(key, value);
     if stored != found {
-        return Err(format!(
-            "its checksum is {found:08x} instead of {stored:08x}"
-        ));
+        return Err(EnvelopeError::ChecksumMismatch { found, stored });
     }
     Ok(value)
 }

@@ -19,6 +19,15 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(2500);
 /// Maximum number of addresses that one announcement is sent to.
 const MAX_ADDRESSES: usize = 64;
 
+/// Why a manager was not found at an address. The messages are meant for operators.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum AddressCheckError {
+    #[error("it leads to the manager {0}")]
+    OtherManager(String),
+    #[error(transparent)]
+    Request(PeerRequestError),
+}
+
 impl GroupInner {
     /// Announces this manager's address to `addresses`. Returns how many members responded.
     pub(super) async fn announce(&self, addresses: &[String]) -> usize {
@@ -84,7 +93,8 @@ impl GroupInner {
         let result = if *address == self.local.address_book.raft_address(id, &member) {
             Ok(())
         } else {
-            self.check_address(id.0, address).await
+            let checked = self.check_address(id.0, address).await;
+            checked.map_err(|error| error.to_string())
         };
         let is_verified = result.is_ok();
         let checks = &self.local.address_checks;
@@ -94,12 +104,16 @@ impl GroupInner {
         }
     }
 
-    /// Checks that manager `id`, and no other, responds at `address`. The error message is meant for operators.
-    pub(super) async fn check_address(&self, id: Uuid, address: &str) -> Result<(), String> {
+    /// Checks that manager `id`, and no other, responds at `address`.
+    pub(super) async fn check_address(
+        &self,
+        id: Uuid,
+        address: &str,
+    ) -> Result<(), AddressCheckError> {
         match self.probe_one(address).await {
             Ok(reply) if reply.manager_id == id => Ok(()),
-            Ok(reply) => Err(format!("it leads to the manager {}", reply.node.name)),
-            Err(error) => Err(error.to_string()),
+            Ok(reply) => Err(AddressCheckError::OtherManager(reply.node.name)),
+            Err(error) => Err(AddressCheckError::Request(error)),
         }
     }
 }

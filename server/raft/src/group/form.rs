@@ -376,11 +376,14 @@ impl GroupInner {
     }
 }
 
-pub(super) fn wrong_address_error(node: &ManagerNode, error: String) -> MembershipError {
+pub(super) fn wrong_address_error(
+    node: &ManagerNode,
+    error: impl std::fmt::Display,
+) -> MembershipError {
     MembershipError::WrongAddress {
         name: node.name.clone(),
         address: node.raft_address.clone(),
-        error,
+        error: error.to_string(),
     }
 }
 

@@ -75,7 +75,7 @@ pub(crate) struct GroupInner {
 
 impl fmt::Debug for GroupInner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Inner")
+        f.debug_struct("GroupInner")
             .field("id", &self.local.id())
             .finish_non_exhaustive()
     }

@@ -20,7 +20,7 @@ pub(super) struct RelayHandlerSlot(OnceLock<RelayHandler>);
 
 impl fmt::Debug for RelayHandlerSlot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Relay").finish_non_exhaustive()
+        f.debug_struct("RelayHandlerSlot").finish_non_exhaustive()
     }
 }
 

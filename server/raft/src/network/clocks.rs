@@ -50,7 +50,7 @@ pub(crate) struct RequestSendTime(Instant);
 
 impl std::fmt::Debug for PeerClocks {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Clocks").finish_non_exhaustive()
+        f.debug_struct("PeerClocks").finish_non_exhaustive()
     }
 }
 

@@ -123,7 +123,7 @@ pub(super) async fn create_group(
     let replacement = DataDirReplacement::begin(data_dir, &group_id.simple().to_string())?;
     let position = LogPosition { term, index };
     let dir = replacement.path();
-    write_snapshot(&dir, position, &base.state, (options.manager_id, member))?;
+    write_snapshot(&dir, position, &base.state, options.manager_id, member)?;
     write_log(&dir, position, options.manager_id).await?;
     identity.save(&dir)?;
     Ok(NewGroup {
@@ -140,7 +140,8 @@ fn write_snapshot(
     dir: &Path,
     position: LogPosition,
     state: &ClusterState,
-    (id, member): (Uuid, GroupMember),
+    id: Uuid,
+    member: GroupMember,
 ) -> Result<(), OfflineError> {
     let id = MemberId(id);
     let membership =

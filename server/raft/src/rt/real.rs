@@ -43,12 +43,12 @@ pub(crate) async fn spawn_background<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
-    let (tell, told) = tokio::sync::oneshot::channel();
+    let (sender, receiver) = tokio::sync::oneshot::channel();
     spawn_thread(name, move || {
         krakend_storage::lower_thread_priority();
-        drop(tell.send(work()));
+        drop(sender.send(work()));
     })?;
-    told.await.map_err(io::Error::other)
+    receiver.await.map_err(io::Error::other)
 }
 
 /// A tokio runtime dedicated to Raft.

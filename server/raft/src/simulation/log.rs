@@ -18,7 +18,7 @@ pub(crate) enum LogStore {
 
 impl std::fmt::Debug for SimulatedDisk {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Disk").finish_non_exhaustive()
+        f.debug_struct("SimulatedDisk").finish_non_exhaustive()
     }
 }
 

@@ -3,24 +3,33 @@
 
 use std::{fs, io, path::Path};
 
-use super::{ManagerIdentity, file};
+use super::{IdentityError, ManagerIdentity, file};
 use crate::{FileError, record, write_atomic};
 
 const LOG_DIR: &str = "log";
 const FILE: &str = "identity";
 
-/// Reads the copy, or returns `None` if there is none. The error describes why it is unreadable.
-pub(super) fn read(dir: &Path) -> Result<Option<ManagerIdentity>, String> {
+/// Why the copy of the identity is unreadable.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum IdentityCopyError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Envelope(#[from] record::EnvelopeError),
+    #[error(transparent)]
+    Decode(#[from] IdentityError),
+}
+
+/// Reads the copy, or returns `None` if there is none.
+pub(super) fn read(dir: &Path) -> Result<Option<ManagerIdentity>, IdentityCopyError> {
     let path = dir.join(LOG_DIR).join(FILE);
     let sealed = match fs::read(&path) {
         Ok(sealed) => sealed,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error.to_string()),
+        Err(error) => return Err(error.into()),
     };
     let content = record::open(FILE.as_bytes(), &sealed)?;
-    file::decode(&path, content)
-        .map(Some)
-        .map_err(|error| error.to_string())
+    Ok(Some(file::decode(&path, content)?))
 }
 
 /// Writes the copy. Does nothing if there is no log directory.

@@ -143,7 +143,8 @@ impl ManagerIdentity {
     pub fn log_owner(&self, dir: &Path) -> Result<LogOwnership, IdentityError> {
         let owner = match copy::read(dir) {
             Ok(owner) => owner,
-            Err(reason) => {
+            Err(error) => {
+                let reason = error.to_string();
                 tracing::warn!(reason, dir = %dir.display(), "the copy of the identity beside the log is damaged: rewriting it");
                 None
             }

@@ -25,7 +25,7 @@ pub(super) struct SharedRaftLog {
 
 impl std::fmt::Debug for SharedRaftLog {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Owner").finish_non_exhaustive()
+        f.debug_struct("SharedRaftLog").finish_non_exhaustive()
     }
 }
 

@@ -18,6 +18,7 @@ pub(super) fn read(dir: &Path) -> Result<Option<VoteRecord>, LogStoreError> {
         Err(error) => return Err(FileError::of("read", &path)(error).into()),
     };
     let vote = record::open(FILE.as_bytes(), &sealed)
+        .map_err(|error| error.to_string())
         .and_then(|mut value| VoteRecord::decode(&mut value).map_err(|error| error.to_string()));
     match vote {
         Ok(vote) => Ok(Some(vote)),

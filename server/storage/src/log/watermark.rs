@@ -22,7 +22,8 @@ pub(super) fn read(dir: &Path) -> Result<u64, LogStoreError> {
         offset: 0,
         reason,
     };
-    let value = record::open(FILE.as_bytes(), &sealed).map_err(damaged)?;
+    let value =
+        record::open(FILE.as_bytes(), &sealed).map_err(|error| damaged(error.to_string()))?;
     let bytes = value
         .try_into()
         .map_err(|_| damaged("it does not hold 8 bytes".into()))?;

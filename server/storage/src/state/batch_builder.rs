@@ -11,6 +11,19 @@ use crate::record;
 /// The compaction budget that every batch gets, however small it is.
 const MIN_COMPACTION_BYTES: usize = 64 * 1024;
 
+/// Why an old pack cannot be compacted.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CompactionError {
+    #[error(transparent)]
+    Read(#[from] sled::Error),
+    #[error("pack {0} is gone")]
+    MissingPack(u64),
+    #[error(transparent)]
+    Envelope(#[from] record::EnvelopeError),
+    #[error("pack {0} is incomplete")]
+    IncompletePack(u64),
+}
+
 /// Builds one sled batch, and updates the record index accordingly.
 pub(super) struct StateBatchBuilder<'a> {
     index: &'a mut RecordIndex,
@@ -73,17 +86,16 @@ impl<'a> StateBatchBuilder<'a> {
 
     /// Copies the live records of the oldest packs into new packs. Processes twice as many bytes as the batch writes, so that
     /// compaction keeps up.
-    pub(super) fn compact_packs(&mut self, db: &sled::Db) -> Result<(), String> {
+    pub(super) fn compact_packs(&mut self, db: &sled::Db) -> Result<(), CompactionError> {
         let mut budget = MIN_COMPACTION_BYTES + 2 * self.bytes;
         while let Some(oldest) = self.index.packs.next_to_compact()
             && oldest < self.first_new_pack
         {
             let key = pack_key(oldest);
-            let stored = db.get(key).map_err(|error| error.to_string())?;
-            let sealed = stored.ok_or_else(|| format!("pack {oldest} is gone"))?;
+            let stored = db.get(key)?;
+            let sealed = stored.ok_or(CompactionError::MissingPack(oldest))?;
             let content = record::open(&key, &sealed)?;
-            let entries =
-                parse_entries(content).ok_or_else(|| format!("pack {oldest} is incomplete"))?;
+            let entries = parse_entries(content).ok_or(CompactionError::IncompletePack(oldest))?;
             for (key, value) in entries {
                 let is_live = matches!(self.index.location(key), Some(RecordLocation::Packed(number, _)) if number == oldest);
                 if let (true, Some(value)) = (is_live, value) {

@@ -113,7 +113,7 @@ impl<'a> SledCursor<'a> {
 
 impl VerificationPass {
     fn add_entry(&mut self, key: &[u8], sealed: &[u8]) -> Result<(), String> {
-        let value = record::open(key, sealed)?;
+        let value = record::open(key, sealed).map_err(|error| error.to_string())?;
         match key.split_first() {
             Some((&RECORD_PREFIX, rest)) => {
                 self.index.put(rest, value, crc32fast::hash(sealed), None);
@@ -165,7 +165,8 @@ impl LiveRecordIterator<'_> {
         let Some((key, sealed)) = self.cursor.read_next()? else {
             return Ok(None);
         };
-        let value = record::open(&key, &sealed).map_err(|it| self.cursor.damage_error(it))?;
+        let value = record::open(&key, &sealed)
+            .map_err(|error| self.cursor.damage_error(error.to_string()))?;
         let records = match key.split_first() {
             Some((&RECORD_PREFIX, rest)) => vec![(rest.into(), value.into())],
             Some((&PACK_PREFIX, rest)) => {
