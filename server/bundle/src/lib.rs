@@ -21,6 +21,7 @@ mod preview_document;
 mod references;
 mod required_variables;
 mod resolve;
+mod resolve_error;
 mod spec;
 mod template_record;
 #[cfg(test)]
@@ -41,5 +42,6 @@ pub use references::{
     ReferenceKind, VariableReference, escape_values, has_reference, has_secret, replace_references,
 };
 pub use resolve::{NodeEnvironment, ResolvedDocument, VariableValue, resolve};
+pub use resolve_error::{ResolveError, RestoreReferencesError};
 pub use spec::{ActualResponse, TestSpec};
 pub use template_record::TemplateRecord;

@@ -12,7 +12,7 @@ use crate::resolve::{MAX_REPORTED_PROBLEMS, resolve_value};
 use crate::template_record::require_protections;
 use crate::{
     BundleManifest, FileRef, FlexibleConfig, MANIFEST_KEY, NodeEnvironment, ReferenceKind,
-    ResolvedDocument, TemplateLayout, VariableReference, is_secret_variable,
+    ResolveError, ResolvedDocument, TemplateLayout, VariableReference, is_secret_variable,
 };
 
 /// The part of a manifest that tells nodes to render the bundle's sources. Nodes of release 0.1 reject a manifest that has it.
@@ -52,11 +52,13 @@ impl NodeRendering {
         manifest: &BundleManifest,
         sources: &StoredSources,
         node: &dyn NodeEnvironment,
-    ) -> Result<ResolvedDocument, String> {
+    ) -> Result<ResolvedDocument, ResolveError> {
         let main = sources.read_text(&self.layout.main);
-        let main = main.map_err(|error| format!("cannot read {}: {error}", self.layout.main))?;
-        let flexible =
-            FlexibleConfig::load(&self.layout, &main, sources).map_err(|it| it.to_string())?;
+        let main = main.map_err(|error| ResolveError::UnreadableTemplate {
+            file: self.layout.main.clone(),
+            reason: error.to_string(),
+        })?;
+        let flexible = FlexibleConfig::load(&self.layout, &main, sources)?;
         let mut problems = BTreeSet::new();
         let mut values = BTreeSet::new();
         let mut variables = |name: &str| {
@@ -73,33 +75,30 @@ impl NodeRendering {
         };
         let rendered = flexible.render(sources, &mut variables, &RenderOptions::default());
         // Report missing variables first, because they are the likely cause of any other error.
-        reject_if_any(problems.into_iter().collect())?;
-        let rendered = rendered.map_err(|error| error.to_string())?;
+        reject_if_any(
+            problems.into_iter().collect(),
+            ResolveError::UnusableVariables,
+        )?;
+        let rendered = rendered?;
         let references = rendered.secrets.iter();
         let references =
             references.map(|(value, name)| (value.clone(), format!("${{secret:{name}}}")));
         let secrets: BTreeMap<String, String> = references.collect();
-        let redact = |text: String| redact_secrets(text, &secrets);
+        let redact = |error: ResolveError| error.redacted(&secrets);
         if !self.allows_gaps {
-            reject_if_any(
-                rendered
-                    .missing_inputs
-                    .iter()
-                    .map(ToString::to_string)
-                    .collect(),
-            )
-            .map_err(redact)?;
+            let missing = rendered.missing_inputs.iter().map(ToString::to_string);
+            reject_if_any(missing.collect(), ResolveError::MissingInputs).map_err(redact)?;
         }
         let mut document = self
             .layout
             .format()
             .parse(&rendered.text)
             .map_err(|error| {
-                redact(format!(
+                redact(ResolveError::InvalidRendering(format!(
                     "with this node's variables, the rendered template is {error}"
-                ))
+                )))
             })?;
-        let preview = serde_json::from_slice(preview).map_err(|error| error.to_string())?;
+        let preview = serde_json::from_slice(preview)?;
         require_protections(&preview, &document).map_err(redact)?;
         let mut manifest = manifest.clone();
         manifest.variables.take_if(|_| !self.fills_references);
@@ -152,12 +151,15 @@ impl NodeRendering {
     }
 }
 
-pub(crate) fn reject_if_any(mut reasons: Vec<String>) -> Result<(), String> {
+pub(crate) fn reject_if_any(
+    mut reasons: Vec<String>,
+    to_error: fn(String) -> ResolveError,
+) -> Result<(), ResolveError> {
     reasons.truncate(MAX_REPORTED_PROBLEMS);
     if reasons.is_empty() {
         Ok(())
     } else {
-        Err(reasons.join("\n"))
+        Err(to_error(reasons.join("\n")))
     }
 }
 

@@ -6,8 +6,8 @@ use serde_json::Value;
 
 use crate::references::{TextSegment, parse_segments};
 use crate::{
-    BundleManifest, FileRef, MANIFEST_KEY, ReferenceKind, VariableReference, bundle_relative_path,
-    for_each_file, is_trivial_value, redact_secrets,
+    BundleManifest, FileRef, MANIFEST_KEY, ReferenceKind, ResolveError, RestoreReferencesError,
+    VariableReference, bundle_relative_path, for_each_file, is_trivial_value, redact_secrets,
 };
 
 /// The maximum number of problems listed in one error message.
@@ -157,8 +157,8 @@ pub fn resolve(
     document: &[u8],
     manifest: &BundleManifest,
     node: &dyn NodeEnvironment,
-) -> Result<ResolvedDocument, String> {
-    let root = serde_json::from_slice(document).map_err(|error| error.to_string())?;
+) -> Result<ResolvedDocument, ResolveError> {
+    let root = serde_json::from_slice(document)?;
     resolve_value(root, manifest, node)
 }
 
@@ -166,7 +166,7 @@ pub(crate) fn resolve_value(
     mut root: Value,
     manifest: &BundleManifest,
     node: &dyn NodeEnvironment,
-) -> Result<ResolvedDocument, String> {
+) -> Result<ResolvedDocument, ResolveError> {
     if let Some(members) = root.as_object_mut() {
         members.shift_remove(MANIFEST_KEY);
     }
@@ -190,7 +190,7 @@ pub(crate) fn resolve_value(
                 .into_iter()
                 .take(MAX_REPORTED_PROBLEMS)
                 .collect();
-            return Err(problems.join("\n"));
+            return Err(ResolveError::UnusableVariables(problems.join("\n")));
         }
         (resolved.secrets, resolved.substitutions) = (resolver.secrets, resolver.substitutions);
     }
@@ -210,7 +210,7 @@ pub(crate) fn resolve_value(
                 .insert(local_path.clone(), std::mem::replace(path, local_path));
         }
     });
-    resolved.document = serde_json::to_vec_pretty(&root).map_err(|error| error.to_string())?;
+    resolved.document = serde_json::to_vec_pretty(&root)?;
     Ok(resolved)
 }
 
@@ -220,11 +220,11 @@ impl ResolvedDocument {
     ///
     /// # Errors
     /// The copy is not JSON, or was rendered from a template on this node.
-    pub fn restore_references(&self, edited: &[u8]) -> Result<Vec<u8>, String> {
+    pub fn restore_references(&self, edited: &[u8]) -> Result<Vec<u8>, RestoreReferencesError> {
         if self.is_rendered {
-            return Err("this node rendered its file from the version's template, so the edit cannot be adopted: make it in the template (`config export --dir DIR`), and publish that".into());
+            return Err(RestoreReferencesError::RenderedOnNode);
         }
-        let mut root: Value = serde_json::from_slice(edited).map_err(|error| error.to_string())?;
+        let mut root: Value = serde_json::from_slice(edited)?;
         for_each_file(&mut root, &mut |path, _| {
             if let Some(name) = self.paths.get(path) {
                 path.clone_from(name);
@@ -238,7 +238,7 @@ impl ResolvedDocument {
                 *value = original.as_str().into();
             }
         }
-        let text = serde_json::to_string_pretty(&root).map_err(|error| error.to_string())?;
+        let text = serde_json::to_string_pretty(&root)?;
         Ok(self.manifest.attach(&text).into_bytes())
     }
 
@@ -315,7 +315,8 @@ mod tests {
             manifest.attach(&document.to_string()).as_bytes(),
             manifest,
             &FakeNode,
-        )?;
+        )
+        .map_err(|error| error.to_string())?;
         let value = serde_json::from_slice(&resolved.document).expect("JSON");
         Ok((resolved, value))
     }

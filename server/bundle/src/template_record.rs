@@ -11,8 +11,8 @@ use crate::node_rendering::reject_if_any;
 use crate::references::{TextSegment, parse_segments};
 use crate::resolve::resolve_value;
 use crate::{
-    BundleManifest, FileRef, NodeEnvironment, ReferenceKind, ResolvedDocument, TemplateLayout,
-    VariableReference, VariableValue, redact_secrets, resolve,
+    BundleManifest, FileRef, NodeEnvironment, ReferenceKind, ResolveError, ResolvedDocument,
+    TemplateLayout, VariableReference, VariableValue, resolve,
 };
 
 /// Metadata about a bundle's template. It is stored as one of the bundle's sources, because nodes of release 0.1 reject a
@@ -47,7 +47,7 @@ impl TemplateRecord {
         document: &[u8],
         manifest: &BundleManifest,
         node: &dyn NodeEnvironment,
-    ) -> Result<ResolvedDocument, String> {
+    ) -> Result<ResolvedDocument, ResolveError> {
         let node = TemplateEnvironment { record: self, node };
         let resolved = match node.interpolate(document, manifest) {
             Some(interpolated) => {
@@ -58,27 +58,26 @@ impl TemplateRecord {
             }
             None => resolve(document, manifest, &node)?,
         };
-        let parse =
-            |text: &[u8]| serde_json::from_slice::<Value>(text).map_err(|it| it.to_string());
+        let parse = |text: &[u8]| serde_json::from_slice::<Value>(text);
         let no_defaults = BTreeMap::new();
         let defaults = PlaceholderEnvironment(manifest.variables.as_ref().unwrap_or(&no_defaults));
         // A default that is not valid JSON matters only on nodes that use it, and those have already returned an error above.
         if let Ok(preview) = resolve_value(parse(document)?, manifest, &defaults) {
             require_protections(&parse(&preview.document)?, &parse(&resolved.document)?)
-                .map_err(|reason| redact_secrets(reason, &resolved.secrets))?;
+                .map_err(|error| error.redacted(&resolved.secrets))?;
         }
         Ok(resolved)
     }
 }
 
 /// Rejects a node's document that lacks a protection of the version's preview.
-pub(crate) fn require_protections(preview: &Value, document: &Value) -> Result<(), String> {
+pub(crate) fn require_protections(preview: &Value, document: &Value) -> Result<(), ResolveError> {
     let lost = missing_protections(preview, document).into_iter().map(|protection| {
         format!(
             "this node's rendering lacks {protection}, which the version's preview has: set the template's variables on this node, or publish with the --var values that are meant"
         )
     });
-    reject_if_any(lost.collect())
+    reject_if_any(lost.collect(), ResolveError::MissingProtections)
 }
 
 /// Reads the environment as a template's `env` does.

@@ -99,9 +99,10 @@ impl PublishedTemplate {
     fn resolve_on(&self, node: EnvVars<'_>) -> Result<Value, String> {
         let (document, node) = (self.preview.document.as_bytes(), &FakeNode(node));
         let resolved = match &self.manifest.render {
-            Some(render) => render.render(document, &self.manifest, &self.sources, node)?,
-            None => self.record.resolve(document, &self.manifest, node)?,
+            Some(render) => render.render(document, &self.manifest, &self.sources, node),
+            None => self.record.resolve(document, &self.manifest, node),
         };
+        let resolved = resolved.map_err(|error| error.to_string())?;
         Ok(serde_json::from_slice(&resolved.document).expect("JSON"))
     }
 }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use krakend_bundle::files::StoredSources;
 use krakend_bundle::{
     BundleManifest, FileRef, NodeEnvironment, NodeRendering, ReferenceKind, ResolvedDocument,
-    TemplateLayout, TemplateRecord, TestSpec, VariableReference, VariableValue,
-    is_reserved_variable, is_secret_variable, is_trivial_value, resolve,
+    RestoreReferencesError, TemplateLayout, TemplateRecord, TestSpec, VariableReference,
+    VariableValue, is_reserved_variable, is_secret_variable, is_trivial_value, resolve,
 };
 use krakend_gateway::Finding;
 use krakend_proto::node::node_service_client::NodeServiceClient;
@@ -74,7 +74,7 @@ impl ResolvedVersion {
     ///
     /// # Errors
     /// Returns the reason why the edit cannot be made publishable.
-    pub fn restore(&self, mut edited: Vec<u8>) -> Result<Vec<u8>, String> {
+    pub fn restore(&self, mut edited: Vec<u8>) -> Result<Vec<u8>, RestoreEditError> {
         if let Some(resolved) = &self.resolved {
             edited = resolved.restore_references(&edited)?;
         }
@@ -82,12 +82,23 @@ impl ResolvedVersion {
             return Ok(edited);
         };
         let substitutions = output.substitutions(&String::from_utf8_lossy(&self.published));
-        substitutions.restore(&edited).map_err(|it| it.to_string())
+        Ok(substitutions.restore(&edited)?)
     }
 }
 
-fn refusal(text: String) -> ConfigRefusedError {
-    ConfigRefusedError { text }
+/// Why an edited document cannot be made publishable.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreEditError {
+    #[error(transparent)]
+    References(#[from] RestoreReferencesError),
+    #[error(transparent)]
+    Template(#[from] flexible::TemplateRestoreError),
+}
+
+fn refusal(reason: impl std::fmt::Display) -> ConfigRefusedError {
+    ConfigRefusedError {
+        text: reason.to_string(),
+    }
 }
 
 impl BundleResolver {

@@ -55,6 +55,7 @@ impl ComparisonService {
         let local = || Some(Arc::new(self.local.as_ref()?.current()?.document.clone()));
         let document = (self.served)().or_else(local);
         let document = document.ok_or("this node has no configuration yet")?;
-        self.runtime.compare(&document, percent).await
+        let results = self.runtime.compare(&document, percent).await;
+        results.map_err(|error| error.to_string())
     }
 }

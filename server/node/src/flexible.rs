@@ -14,6 +14,7 @@ use krakend_bundle::{
 
 use crate::keyed_digest;
 
+pub use substitutions::TemplateRestoreError;
 pub(crate) use substitutions::TemplateSubstitutions;
 
 /// The environment variables with the credentials of nodes and managers, which no configuration may read.

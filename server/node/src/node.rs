@@ -82,7 +82,7 @@ async fn run_with_notifier(
         overrides.open_debug_endpoint();
     }
     let bundles = BundleResolver::new(&settings, overrides);
-    let runtime = start_gateway(&settings, (&store, &bundles), local_document).await?;
+    let runtime = start_gateway(&settings, &store, &bundles, local_document).await?;
     let work_dir = store.path("gateway");
     let applier = Arc::new(OrderApplier::new(store.clone(), runtime.clone(), bundles)?);
     let totals = Arc::new(TrafficTotals::default());
@@ -351,7 +351,8 @@ async fn notify_systemd(notifier: Arc<SystemdNotifier>, board: Arc<StatusReporte
 
 async fn start_gateway(
     settings: &NodeSettings,
-    (store, bundles): (&NodeStore, &BundleResolver),
+    store: &NodeStore,
+    bundles: &BundleResolver,
     local: Option<&[u8]>,
 ) -> anyhow::Result<Arc<dyn GatewayRuntime>> {
     let last = store.last_good()?;

@@ -290,10 +290,12 @@ fn report_invalid_settings(reasons: &str) -> ExitCode {
 fn fail(error: &anyhow::Error) -> ExitCode {
     let text = error.chain().fold(String::new(), |message, cause| {
         let cause = cause.to_string();
-        match message.contains(&cause) {
-            true => message,
-            false if message.is_empty() => cause,
-            false => format!("{message}: {cause}"),
+        if message.contains(&cause) {
+            message
+        } else if message.is_empty() {
+            cause
+        } else {
+            format!("{message}: {cause}")
         }
     });
     print_stderr!("krakend-node: {}", krakend_log::redact(&text));

@@ -9,7 +9,7 @@ const MIN_DISTINCTIVE_BYTES: usize = 8;
 
 /// An edit cannot be separated from this node's values.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum TemplateRestoreError {
+pub enum TemplateRestoreError {
     #[error("the edited file is not JSON")]
     NotJson,
     #[error(

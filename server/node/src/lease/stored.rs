@@ -69,7 +69,7 @@ impl StoredLease {
             path: path.display().to_string(),
             reason,
         };
-        match decode_checksummed(&bytes).map_err(malformed)? {
+        match decode_checksummed(&bytes).map_err(|error| malformed(error.to_string()))? {
             DecodedJson::Verified(stored) => Ok(Some(stored)),
             DecodedJson::Unverified(value) => {
                 let legacy = serde_json::from_value::<LegacyStoredLease>(value);

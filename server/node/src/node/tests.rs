@@ -263,7 +263,7 @@ async fn a_node_starts_with_the_stored_engine_unless_its_settings_pin_the_other(
             ..PartialSettings::default()
         };
         let settings = NodeSettings::load(flags, [], None).expect("settings");
-        let runtime = start_gateway(&settings, (&store, &BundleResolver::default()), None).await;
+        let runtime = start_gateway(&settings, &store, &BundleResolver::default(), None).await;
         let started = runtime.expect("started").kind().engine();
         assert_eq!(started, expected, "{setting:?}, {engine:?}");
     }

@@ -212,10 +212,15 @@ impl NodeOperations {
                 match self.applier.served_document() {
                     // The embedded engine's file is the published version, whose references are not filled in.
                     Some(_) if self.runtime.krakend_binary().is_none() => content,
-                    Some(resolved) => resolved.restore(
-                        self.runtime
-                            .recover_source(content, Some(resolved.source()))?,
-                    )?,
+                    Some(resolved) => {
+                        let source = self
+                            .runtime
+                            .recover_source(content, Some(resolved.source()));
+                        let source = source.map_err(|error| error.to_string())?;
+                        resolved
+                            .restore(source)
+                            .map_err(|error| error.to_string())?
+                    }
                     None => self.local_document(Some(content))?,
                 }
             }
@@ -246,7 +251,8 @@ impl NodeOperations {
         let Some(edited) = edited else {
             return Ok(source);
         };
-        let merged = self.runtime.recover_source(edited, Some(&source))?;
+        let merged = self.runtime.recover_source(edited, Some(&source));
+        let merged = merged.map_err(|error| error.to_string())?;
         match &local.substitutions {
             Some(substitutions) => substitutions.restore(&merged).map_err(|it| it.to_string()),
             None => Ok(merged),

@@ -16,8 +16,9 @@ use super::krakend::{self, ExtraListener, KrakendBinary, KrakendGateway};
 use super::public_port::PublicPort;
 use super::switch::EngineSwitch;
 use super::{
-    ActiveEngine, AppliedConfig, ApplyError, ComparisonResult, ConfigOverrides, ConfigRefusedError,
-    EngineKind, EngineSelection, GatewayRuntime, RuntimeOptions, RuntimeStartError, preflight,
+    ActiveEngine, AppliedConfig, ApplyError, CompareError, ComparisonResult, ConfigOverrides,
+    ConfigRefusedError, EngineKind, EngineSelection, GatewayRuntime, RecoverSourceError,
+    RuntimeOptions, RuntimeStartError, preflight,
 };
 use crate::disk::run_blocking;
 
@@ -243,7 +244,11 @@ impl GatewayRuntime for EngineHost {
         self.active_krakend()?.rendered_file()
     }
 
-    fn recover_source(&self, edited: Vec<u8>, source: Option<&[u8]>) -> Result<Vec<u8>, String> {
+    fn recover_source(
+        &self,
+        edited: Vec<u8>,
+        source: Option<&[u8]>,
+    ) -> Result<Vec<u8>, RecoverSourceError> {
         match self.active_krakend() {
             Some(krakend) => krakend.recover_source(edited, source),
             None => Ok(edited),
@@ -276,10 +281,8 @@ impl GatewayRuntime for EngineHost {
         &self,
         document: &[u8],
         percent: u8,
-    ) -> Result<mpsc::Receiver<ComparisonResult>, String> {
-        let krakend = self.active_krakend().ok_or(
-            "this node runs the embedded gateway already: there is no KrakenD to compare it with",
-        )?;
+    ) -> Result<mpsc::Receiver<ComparisonResult>, CompareError> {
+        let krakend = self.active_krakend().ok_or(CompareError::NoKrakend)?;
         let document = &self.options.overrides.apply(document);
         krakend.compare(document, percent)
     }

@@ -227,7 +227,11 @@ pub trait GatewayRuntime: Send + Sync {
     ///
     /// # Errors
     /// Returns the reason why the file is not a usable configuration.
-    fn recover_source(&self, edited: Vec<u8>, source: Option<&[u8]>) -> Result<Vec<u8>, String>;
+    fn recover_source(
+        &self,
+        edited: Vec<u8>,
+        source: Option<&[u8]>,
+    ) -> Result<Vec<u8>, RecoverSourceError>;
 
     /// Returns the digest of the rendered configuration being served, if any. It changes when a crashed gateway is restarted on
     /// other ports.
@@ -248,7 +252,7 @@ pub trait GatewayRuntime: Send + Sync {
         &self,
         document: &[u8],
         percent: u8,
-    ) -> Result<mpsc::Receiver<ComparisonResult>, String>;
+    ) -> Result<mpsc::Receiver<ComparisonResult>, CompareError>;
 
     /// Returns the id of the serving KrakenD process; `None` if none is running, or with the embedded engine.
     fn process_id(&self) -> Option<u32>;
@@ -259,4 +263,22 @@ pub trait GatewayRuntime: Send + Sync {
     /// Stops accepting connections, finishes open requests (with `Connection: close`), then stops the gateway, all within `grace`
     /// plus the gateway's stop timeout. The final counters are collected first, so one more `take_statistics` returns them.
     async fn shutdown(&self, grace: Duration);
+}
+
+/// Why the gateway's file cannot be converted back into a source configuration.
+#[derive(Debug, Error)]
+pub enum RecoverSourceError {
+    #[error("the gateway's file is not a JSON object")]
+    NotAnObject,
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+}
+
+/// Why KrakenD cannot be compared with the embedded engine.
+#[derive(Debug, Error)]
+pub enum CompareError {
+    #[error("this node runs the embedded gateway already: there is no KrakenD to compare it with")]
+    NoKrakend,
+    #[error("{0}")]
+    ConfigRefused(String),
 }

@@ -22,7 +22,8 @@ mod switch;
 use std::sync::Arc;
 
 pub use interface::{
-    ActiveEngine, AppliedConfig, ApplyError, ConfigRefusedError, EngineKind, GatewayRuntime,
+    ActiveEngine, AppliedConfig, ApplyError, CompareError, ConfigRefusedError, EngineKind,
+    GatewayRuntime, RecoverSourceError,
 };
 pub use krakend::ComparisonResult;
 pub(crate) use krakend::{KrakendBinary, kill_gateways};

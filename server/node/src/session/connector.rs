@@ -84,12 +84,10 @@ impl LeaderConnector {
         let mut membership: Option<GossipMembership> = None;
         let mut was_lost = false;
         while !self.is_past_leave_deadline() {
-            match self.lease.check() {
-                true if membership.is_none() && *self.phase.borrow() == NodePhase::Running => {
-                    membership = self.join_gossip(&enrollment, selector.managers()).await;
-                }
-                true => {}
-                false => self.withdraw_from_gossip(membership.take()).await,
+            if !self.lease.check() {
+                self.withdraw_from_gossip(membership.take()).await;
+            } else if membership.is_none() && *self.phase.borrow() == NodePhase::Running {
+                membership = self.join_gossip(&enrollment, selector.managers()).await;
             }
             // Reload the enrolment, because the certificate and the trusted CAs change at run time.
             if let Ok(Some(newest)) = self.store.update_enrollment(|_| {}) {

@@ -12,7 +12,7 @@ const MAX_LABELS: usize = 32;
 const MAX_CHARACTERS: usize = 63;
 
 /// Deserializes a map, a list or a string into `key=value` strings, for `deserialize_with`.
-pub(super) fn written<'de, D: Deserializer<'de>>(
+pub(super) fn deserialize<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<Vec<String>>, D::Error> {
     deserializer.deserialize_any(LabelsVisitor)

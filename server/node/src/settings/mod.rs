@@ -95,11 +95,11 @@ pub struct PartialSettings {
     pub name: Option<String>,
     /// Labels by which rollouts choose their canaries and people find nodes, such as zone=ams,rack=r12 [default: none]
     #[arg(long, value_name = "KEY=VALUE")]
-    #[serde(deserialize_with = "labels::written")]
+    #[serde(deserialize_with = "labels::deserialize")]
     pub labels: Option<Vec<String>>,
     /// Value for ${NAME} in versions that were published with variables; can be repeated [default: none]
     #[arg(long, value_name = "NAME=VALUE")]
-    #[serde(deserialize_with = "variables::written")]
+    #[serde(deserialize_with = "variables::deserialize")]
     pub variables: Option<Vec<String>>,
     /// Directory with one file for each ${secret:NAME} [default: systemd's credentials directory]
     #[arg(long, value_name = "DIR")]

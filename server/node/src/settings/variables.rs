@@ -7,7 +7,7 @@ use krakend_settings::{SettingsDiagnostics, SettingsError};
 use serde::de::{self, Deserializer, MapAccess, Visitor};
 
 /// Deserializes a map or a single `NAME=value` string, for `deserialize_with`. A value may contain commas.
-pub(super) fn written<'de, D: Deserializer<'de>>(
+pub(super) fn deserialize<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<Vec<String>>, D::Error> {
     deserializer.deserialize_any(VariablesVisitor)

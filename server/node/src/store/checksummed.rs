@@ -21,18 +21,33 @@ pub enum DecodedJson<T> {
     Unverified(Value),
 }
 
+/// Why a checksummed JSON file is unusable.
+#[derive(Debug, thiserror::Error)]
+pub enum JsonFileError {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("it is not a JSON object")]
+    NotAnObject,
+    #[error("its checksum is missing")]
+    ChecksumMissing,
+    #[error("its checksum does not match")]
+    ChecksumMismatch,
+}
+
 /// Parses a file and verifies its checksum, or returns the reason why it is unusable.
-pub fn decode_checksummed<T: DeserializeOwned>(bytes: &[u8]) -> Result<DecodedJson<T>, String> {
+pub fn decode_checksummed<T: DeserializeOwned>(
+    bytes: &[u8],
+) -> Result<DecodedJson<T>, JsonFileError> {
     let value = serde_json::from_slice::<Value>(bytes);
-    let mut value = value.map_err(|error| error.to_string())?;
-    let map = value.as_object_mut().ok_or("it is not a JSON object")?;
+    let mut value = value?;
+    let map = value.as_object_mut().ok_or(JsonFileError::NotAnObject)?;
     let Some(checksum) = map.shift_remove(CHECKSUM_KEY) else {
         return Ok(DecodedJson::Unverified(value));
     };
-    let serialized = serde_json::to_vec(&value).map_err(|error| error.to_string())?;
+    let serialized = serde_json::to_vec(&value)?;
     if checksum != crc32fast::hash(&serialized) {
-        return Err("its checksum does not match".into());
+        return Err(JsonFileError::ChecksumMismatch);
     }
-    let content = serde_json::from_value(value).map_err(|error| error.to_string())?;
+    let content = serde_json::from_value(value)?;
     Ok(DecodedJson::Verified(content))
 }

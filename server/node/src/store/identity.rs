@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 use zeroize::Zeroizing;
 
-use super::checksummed::{DecodedJson, decode_checksummed, encode_checksummed};
+use super::checksummed::{DecodedJson, JsonFileError, decode_checksummed, encode_checksummed};
 use super::{MachineFingerprint, NodeStore, StoreError};
 use crate::disk;
 
@@ -36,15 +36,13 @@ pub struct NodeIdentity {
 }
 
 /// Parses an identity file, or returns the reason why it is unusable. Files of earlier releases have no checksum.
-pub(super) fn read_identity(bytes: &[u8]) -> Result<NodeIdentity, String> {
+pub(super) fn read_identity(bytes: &[u8]) -> Result<NodeIdentity, JsonFileError> {
     match decode_checksummed(bytes)? {
         DecodedJson::Verified(identity) => Ok(identity),
         DecodedJson::Unverified(value) if value.get("machine").is_some() => {
-            Err("its checksum is missing".into())
+            Err(JsonFileError::ChecksumMissing)
         }
-        DecodedJson::Unverified(value) => {
-            serde_json::from_value(value).map_err(|error| error.to_string())
-        }
+        DecodedJson::Unverified(value) => Ok(serde_json::from_value(value)?),
     }
 }
 
@@ -165,9 +163,9 @@ impl NodeStore {
     pub fn identity(&self) -> Result<NodeIdentity, StoreError> {
         let path = self.path(IDENTITY_FILE);
         if let Some(bytes) = disk::read(&path)? {
-            return read_identity(&bytes).map_err(|reason| StoreError::Malformed {
+            return read_identity(&bytes).map_err(|error| StoreError::Malformed {
                 path: path.display().to_string(),
-                reason,
+                reason: error.to_string(),
             });
         }
         let identity = NodeIdentity {

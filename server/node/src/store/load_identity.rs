@@ -44,7 +44,7 @@ impl NodeStore {
         let path = self.path(IDENTITY_FILE);
         let reason = match disk::read(&path)?.map(|bytes| read_identity(&bytes)) {
             Some(Ok(identity)) => return Ok(identity),
-            Some(Err(reason)) => reason,
+            Some(Err(error)) => error.to_string(),
             None => "it is missing".into(),
         };
         let copy = disk::read(&self.path(IDENTITY_BACKUP_FILE))?;

@@ -189,7 +189,7 @@ impl KrakendLauncher {
             expects_health_200: document.expects_health_200(),
             listeners: rendered.listeners,
             counters: (rendered.counters)
-                .map(|it| MetricsScraper::new(it, document.backend_names())),
+                .map(|(source, port)| MetricsScraper::new(source, port, document.backend_names())),
         });
         match self.wait_until_healthy(&instance).await {
             Ok(()) => Ok(Arc::new(instance)),

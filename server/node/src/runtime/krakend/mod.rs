@@ -44,7 +44,10 @@ pub(crate) use orphans::{clear as clear_leftovers, kill_gateways};
 pub(crate) use relay::EmbeddedRevokerListener;
 use supervisor::KrakendSupervisor;
 
-use super::{ActiveEngine, AppliedConfig, ApplyError, RuntimeOptions, RuntimeStartError};
+use super::{
+    ActiveEngine, AppliedConfig, ApplyError, CompareError, RecoverSourceError, RuntimeOptions,
+    RuntimeStartError,
+};
 use crate::disk::run_blocking;
 
 /// How often KrakenD's counters are scraped, as long as they are few. A killed gateway loses at most this interval's counts.
@@ -182,13 +185,12 @@ impl KrakendGateway {
         &self,
         edited: Vec<u8>,
         source: Option<&[u8]>,
-    ) -> Result<Vec<u8>, String> {
+    ) -> Result<Vec<u8>, RecoverSourceError> {
         let instance = self.supervisor.proxy.current();
         let (Some(instance), Some(source)) = (instance, source) else {
             return Ok(edited);
         };
-        let mut source: serde_json::Value =
-            serde_json::from_slice(source).map_err(|error| error.to_string())?;
+        let mut source: serde_json::Value = serde_json::from_slice(source)?;
         // Shorten the source's namespaces too. Otherwise an edit under a short name would be added next to the long name that it
         // was translated from.
         let syntaxes = [
@@ -222,12 +224,13 @@ impl KrakendGateway {
         &self,
         document: &[u8],
         percent: u8,
-    ) -> Result<mpsc::Receiver<ComparisonResult>, String> {
+    ) -> Result<mpsc::Receiver<ComparisonResult>, CompareError> {
         let config = parse(document, CheckStrictness::Strict);
-        let (config, _) = config.map_err(|report| report.to_string())?;
+        let (config, _) =
+            config.map_err(|report| CompareError::ConfigRefused(report.to_string()))?;
         let engine = Engine::without_telemetry(GatewayStatistics::new());
         let applied = engine.apply(Arc::new(config));
-        applied.map_err(|error| error.to_string())?;
+        applied.map_err(|error| CompareError::ConfigRefused(error.to_string()))?;
         let (sender, receiver) = mpsc::channel(COMPARISON_QUEUE_CAPACITY);
         let comparison = ShadowComparison::new(engine, percent, sender);
         self.supervisor.proxy.set_comparison(Some(comparison));

@@ -6,6 +6,7 @@ use super::counters::MetricsSource;
 use super::document::{KrakendDocument, ROUTER_NAMESPACES};
 use super::front_proxy::tls_termination;
 use super::listeners::{self, ExtraListener, METRICS, OPEN_TELEMETRY};
+use crate::runtime::RecoverSourceError;
 
 /// KrakenD's idle timeout must exceed that of the front proxy's pool. Otherwise KrakenD could close a connection just as a
 /// request is sent on it.
@@ -172,13 +173,12 @@ pub(super) fn recover_source(
     current: &[u8],
     rendered: &[u8],
     source: &[u8],
-) -> Result<Vec<u8>, String> {
+) -> Result<Vec<u8>, RecoverSourceError> {
     let value = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).ok();
     let current = value(current).filter(Value::is_object);
-    let current = current.ok_or("the gateway's file is not a JSON object")?;
+    let current = current.ok_or(RecoverSourceError::NotAnObject)?;
     let merged = merge(value(source), value(rendered).as_ref(), Some(&current));
-    let mut bytes =
-        serde_json::to_vec_pretty(&merged.unwrap_or_default()).map_err(|e| e.to_string())?;
+    let mut bytes = serde_json::to_vec_pretty(&merged.unwrap_or_default())?;
     bytes.push(b'\n');
     Ok(bytes)
 }

@@ -42,7 +42,8 @@ struct ScrapeState {
 
 impl MetricsScraper {
     pub(crate) fn new(
-        (source, port): (MetricsSource, u16),
+        source: MetricsSource,
+        port: u16,
         names: HashMap<String, BackendName>,
     ) -> Self {
         let state = ScrapeState {

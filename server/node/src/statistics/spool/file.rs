@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 
 use krakend_domain::StatisticsSample;
-use krakend_proto::{decode_sample, encode_served_sample};
+use krakend_proto::{SampleError, decode_sample, encode_served_sample};
 use uuid::Uuid;
 
 use crate::disk::{self, DiskError};
@@ -14,6 +14,19 @@ const CHECKSUM_BYTES: usize = 4;
 
 /// Maps each sample's sequence number to the size of its file.
 pub type SampleFileSizes = BTreeMap<u64, u64>;
+
+/// Why a sample's file is unusable.
+#[derive(Debug, thiserror::Error)]
+pub enum SampleFileError {
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    #[error("it is cut off")]
+    Truncated,
+    #[error("its checksum does not match")]
+    ChecksumMismatch,
+    #[error(transparent)]
+    Decode(#[from] SampleError),
+}
 
 pub fn name(seq: u64) -> String {
     format!("{seq}.{EXTENSION}")
@@ -33,15 +46,15 @@ pub fn write(
 }
 
 /// Returns the sample in its wire encoding, or the reason why the file is unusable.
-pub fn read(path: &Path) -> Result<Vec<u8>, String> {
-    let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
+pub fn read(path: &Path) -> Result<Vec<u8>, SampleFileError> {
+    let bytes = std::fs::read(path)?;
     let (checksum, body) = bytes
         .split_at_checked(CHECKSUM_BYTES)
-        .ok_or("it is cut off")?;
+        .ok_or(SampleFileError::Truncated)?;
     if crc32fast::hash(body).to_le_bytes() != checksum {
-        return Err("its checksum does not match".into());
+        return Err(SampleFileError::ChecksumMismatch);
     }
-    decode_sample(body).map_err(|error| error.to_string())?;
+    decode_sample(body)?;
     Ok(body.to_vec())
 }
 

@@ -86,7 +86,7 @@ fn a_torn_file_is_skipped_and_the_others_are_sent() {
         .join("2.sample");
     let bytes = std::fs::read(&torn).expect("read");
     std::fs::write(&torn, &bytes[..bytes.len() - 2]).expect("torn");
-    assert!(file::read(&torn).is_err_and(|reason| reason.contains("checksum")));
+    assert!(file::read(&torn).is_err_and(|error| error.to_string().contains("checksum")));
     drop(spool);
     let spool = open(dir.path());
     assert_eq!(summary(spool.next_batch()), Some((1, 2, 3)));
