@@ -7,12 +7,11 @@ use clap::Subcommand;
 use krakend_api as api;
 
 use super::{
-    OutputFormat,
+    api_path::percent_encode,
     client::{ApiClient, ApiRequest},
-    commands::percent_encode,
     filter_validation,
     follow::{POLL_INTERVAL, PollRetrier},
-    output::write_to,
+    output::{OutputFormat, write_to},
     table::TextTable,
     watch::WatchArgs,
 };

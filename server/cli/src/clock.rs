@@ -5,9 +5,8 @@ use http::Method;
 use krakend_api as api;
 
 use super::{
-    OutputFormat,
     client::{ApiClient, ApiRequest},
-    commands::print,
+    output::OutputFormat,
     watch::WatchArgs,
 };
 
@@ -44,7 +43,7 @@ async fn set_time(client: &ApiClient, output: OutputFormat, path: &str) -> anyho
         ..ApiRequest::default()
     };
     let response: serde_json::Value = serde_json::from_slice(&client.request(request).await?)?;
-    print(&response, output, |response| {
+    output.print(&response, |response| {
         let text = |key: &str| response[key].as_str().unwrap_or_default().to_owned();
         format!(
             "the group's time changed from {} to {}",

@@ -1,19 +1,19 @@
-//! The top-level commands, their dispatch, and helpers that they share.
+//! The top-level commands and their dispatch.
 
-use std::path::Path;
-
-use anyhow::Context;
-use http::Method;
 use serde::Serialize;
 
+pub use super::input::read_text;
 use super::{
-    ClientOptions, OutputFormat, audit,
-    client::{ApiClient, ApiRequest},
-    clock, configuration, debug_archive, feature_level,
+    audit,
+    client::ApiClient,
+    clock, configuration, debug_archive, events, feature_level,
     fleets::FleetsCommand,
     keyring, logs,
     members::{self, ManagersCommand},
-    nodes, rollout, secret, stats_and_events, status, tokens, watch,
+    nodes,
+    options::ClientOptions,
+    output::OutputFormat,
+    rollout, secret, stats, status, tokens, watch,
 };
 
 #[derive(clap::Subcommand)]
@@ -54,9 +54,9 @@ pub enum OperatorCommand {
         of: rollout::RolloutProgressArgs,
     },
     /// List events, newest last
-    Events(stats_and_events::EventsArgs),
+    Events(events::EventsArgs),
     /// Show requests, errors, latency and bytes by endpoint, and calls by backend, for the last hour or another range
-    Stats(stats_and_events::StatsArgs),
+    Stats(stats::StatsArgs),
     /// Tokens for people and programs: create, list, revoke; for nodes that join: create-join, list-join
     #[command(subcommand)]
     Token(tokens::TokenCommand),
@@ -131,33 +131,4 @@ pub fn print<T: Serialize>(
     format_table: fn(&T) -> String,
 ) -> anyhow::Result<()> {
     output.print(value, format_table)
-}
-
-pub(super) async fn delete(client: &ApiClient, path: &str) -> anyhow::Result<()> {
-    let request = ApiRequest {
-        method: Method::DELETE,
-        path: path.into(),
-        ..ApiRequest::default()
-    };
-    client.request(request).await.map(drop)
-}
-
-pub fn read_text(file: &Path) -> anyhow::Result<String> {
-    String::from_utf8(read_file(file)?).with_context(|| format!("{} is no text", file.display()))
-}
-
-pub(super) fn read_file(path: &Path) -> anyhow::Result<Vec<u8>> {
-    krakend_settings::read(path).with_context(|| format!("reading {}", path.display()))
-}
-
-/// Percent-encodes a query value.
-pub(super) fn percent_encode(text: &str) -> String {
-    text.bytes()
-        .map(|byte| match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' => {
-                char::from(byte).to_string()
-            }
-            other => format!("%{other:02X}"),
-        })
-        .collect()
 }

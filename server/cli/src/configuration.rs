@@ -5,6 +5,7 @@ mod condition;
 mod default_version;
 mod expectations;
 mod export;
+mod files;
 mod lua_modules;
 mod migrate;
 mod publish;
@@ -16,7 +17,6 @@ mod wait;
 
 use std::path::PathBuf;
 
-use anyhow::bail;
 use clap::Subcommand;
 use http::Method;
 use krakend_api as api;
@@ -25,16 +25,15 @@ use krakend_redact::find_placeholders;
 use krakend_settings::parse_duration;
 
 use super::{
-    OutputFormat,
+    api_path::percent_encode,
     client::{ApiClient, ApiRequest},
-    commands::percent_encode,
-    hint::hint,
-    members::{STALE_READ, all_fleets},
-    response_error::ApiResponseError,
+    fleet_lookup::with_fleet_hint,
+    output::OutputFormat,
     rollout::{self, WaitDeadline},
     tables,
     watch::WatchArgs,
 };
+use default_version::number_or_newest;
 use publish::{PostPublishArgs, format_diff, print_report, secrets_parameter};
 use publish_command::{AdoptArgs, PublishArgs};
 pub use source::BundleFileValidator;
@@ -336,58 +335,6 @@ impl ConfigCommand {
     }
 }
 
-/// If `error` was caused by an unknown fleet, adds a hint that names the existing fleets.
-pub async fn with_fleet_hint(
-    client: &ApiClient,
-    error: anyhow::Error,
-    fleet: &str,
-) -> anyhow::Error {
-    let is_not_found = error
-        .downcast_ref::<ApiResponseError>()
-        .is_some_and(|api_error| api_error.kind() == "no-such-fleet" || api_error.status == 404);
-    if !is_not_found {
-        return error;
-    }
-    let fleets = all_fleets(client, STALE_READ).await;
-    let fleets = fleets.map(|list| list.fleets).unwrap_or_default();
-    let names: Vec<_> = fleets.iter().map(|it| it.name.as_str()).collect();
-    if names.is_empty() || names.contains(&fleet) {
-        return error;
-    }
-    match error.downcast::<ApiResponseError>() {
-        Ok(mut api_error) => {
-            api_error.problem.detail = format!("there is no fleet {fleet}{}", hint(fleet, names));
-            api_error.into()
-        }
-        Err(error) => error,
-    }
-}
-
-async fn newest_version(
-    client: &ApiClient,
-    fleet: &str,
-) -> anyhow::Result<Option<api::VersionSummary>> {
-    let path = format!("/v1/fleets/{}/versions?limit=1", percent_encode(fleet));
-    let list: api::VersionList = client.get(&path).await?;
-    Ok(list.versions.into_iter().next())
-}
-
-async fn number_or_newest(
-    client: &ApiClient,
-    fleet: &str,
-    number: Option<u64>,
-) -> anyhow::Result<u64> {
-    if let Some(number) = number {
-        return Ok(number);
-    }
-    match newest_version(client, fleet).await? {
-        Some(newest) => Ok(newest.number),
-        None => {
-            bail!("fleet {fleet} has no version yet; publish one with `config publish FILE`")
-        }
-    }
-}
-
 /// Fetches the diff between two versions, or between a version and a document. The API chooses the default for an omitted version
 /// number.
 async fn fetch_diff(
@@ -417,18 +364,4 @@ async fn fetch_diff(
         ..ApiRequest::default()
     };
     Ok(serde_json::from_slice(&client.request(request).await?)?)
-}
-
-/// Adds a hint to a "forbidden" error: a user who may not read secrets can still see the rest with `config show`.
-fn with_show_hint(error: anyhow::Error) -> anyhow::Error {
-    match error.downcast::<ApiResponseError>() {
-        Ok(mut api_error) => {
-            if api_error.kind() == "forbidden" {
-                let advice = ", because it contains secrets; `config show` prints it without them";
-                api_error.problem.detail.push_str(advice);
-            }
-            api_error.into()
-        }
-        Err(error) => error,
-    }
 }

@@ -7,7 +7,9 @@ use krakend_log::print_stderr;
 use serde_json::{Value, json};
 
 use super::{
-    OutputFormat, client::UnreachableError, output::ExitCodeError, response_error::ApiResponseError,
+    client::UnreachableError,
+    output::{ExitCodeError, OutputFormat},
+    response_error::ApiResponseError,
 };
 
 /// The problem type for unreachable managers. Only the CLI produces it, never the API.

@@ -5,8 +5,8 @@ use http::Method;
 use krakend_api as api;
 
 use super::{
-    OutputFormat,
     client::{ApiClient, ApiRequest},
+    output::OutputFormat,
     watch::WatchArgs,
 };
 

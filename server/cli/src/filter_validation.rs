@@ -5,7 +5,7 @@ use krakend_api as api;
 use krakend_redact::without_secrets;
 use serde_json::Value;
 
-use super::{client::ApiClient, commands::percent_encode, hint::hint, members};
+use super::{api_path::percent_encode, client::ApiClient, fleet_lookup, hint::hint};
 
 /// The actions of the audit trail, as the group's state machine names them.
 const AUDIT_ACTIONS: [&str; 46] = [
@@ -68,7 +68,7 @@ pub async fn validate_audit_filter(
     if let Some(fleet) = fleet
         && !has_records(client, "fleet", fleet).await?
     {
-        members::ensure_fleet_exists(client, fleet).await?;
+        fleet_lookup::ensure_fleet_exists(client, fleet).await?;
     }
     if let Some(action) = action
         && !AUDIT_ACTIONS.contains(&action)
@@ -125,7 +125,7 @@ impl StatisticsFilter {
     /// returned nothing.
     pub async fn validate(&self, client: &ApiClient) -> anyhow::Result<()> {
         if let Some(fleet) = &self.fleet {
-            members::ensure_fleet_exists(client, fleet).await?;
+            fleet_lookup::ensure_fleet_exists(client, fleet).await?;
         }
         if self.endpoint.is_none() && self.method.is_none() && self.backend.is_none() {
             return Ok(());

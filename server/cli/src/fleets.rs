@@ -5,14 +5,15 @@ use http::Method;
 use krakend_api as api;
 
 use super::{
-    OutputFormat,
-    client::{ApiClient, ApiRequest},
-    commands::{delete, percent_encode},
-    members::all_fleets,
+    api_path::fleet_path,
+    client::{ApiClient, ApiRequest, delete},
+    fleet_lookup::all_fleets,
+    hint::fleet_flag,
+    output::OutputFormat,
     policy::{ExternalCheckCommand, FleetPolicyArgs},
-    rollout::{self, StartRolloutArgs, WaitArgs, describe, explain_error},
+    rollout::{self, StartRolloutArgs, WaitArgs, describe, lookup::explain_error},
     table::TextTable,
-    tables::or_dash,
+    tables::{self, or_dash},
     watch::WatchArgs,
 };
 
@@ -98,12 +99,7 @@ impl FleetsCommand {
                 output.print_confirmation("remove-fleet", &name, &text)
             }
             Self::Check(checks) => {
-                crate::rollout::explain_error(
-                    client,
-                    checks.fleet(),
-                    checks.run(client, output).await,
-                )
-                .await
+                explain_error(client, checks.fleet(), checks.run(client, output).await).await
             }
             Self::Policy(policy) => {
                 let fleet = policy.fleet.clone();
@@ -175,25 +171,6 @@ async fn freeze(
     output.print_confirmation("freeze-fleet", fleet, &text)
 }
 
-pub fn fleet_path(fleet: &str, suffix: &str) -> String {
-    format!("/v1/fleets/{}{suffix}", percent_encode(fleet))
-}
-
-/// Returns the ` --fleet NAME` suffix for a suggested command. It is empty for the default fleet.
-pub fn fleet_flag(fleet: &str) -> String {
-    match fleet {
-        "default" => String::new(),
-        fleet => format!(" --fleet {fleet}"),
-    }
-}
-
-/// Formats a freeze as `by maria since TIME: REASON`.
-pub fn format_freeze(freeze: &api::Freeze) -> String {
-    let colon = if freeze.reason.is_empty() { "" } else { ": " };
-    let api::Freeze { by, reason, since } = freeze;
-    format!("by {by} since {since}{colon}{reason}")
-}
-
 fn table(list: &api::FleetList) -> String {
     let mut table = TextTable::new(&[
         "fleet", "nodes", "version", "policy", "frozen", "rollout", "digest",
@@ -206,7 +183,7 @@ fn table(list: &api::FleetList) -> String {
             (newest, _) => or_dash(newest),
         };
         let rollout = fleet.rollout.as_ref().map(|it| {
-            let (change, phase) = (describe::change(it), describe::phase(it.phase));
+            let (change, phase) = (describe::change(it), tables::phase_name(it.phase));
             format!("{change} {phase}")
         });
         table.add_row([

@@ -1,15 +1,14 @@
 //! Support for `--follow`: prints each new item exactly once, even across manager failures.
 
-mod events;
-mod sse;
-
 use std::time::Duration;
 
 use http::StatusCode;
 
-use super::{OutputFormat, error_report, output::ExitCodeError, response_error::ApiResponseError};
-
-pub use events::events;
+use super::{
+    error_report,
+    output::{ExitCodeError, OutputFormat},
+    response_error::ApiResponseError,
+};
 
 /// The polling interval for sources that do not push updates.
 pub const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -2,7 +2,7 @@
 
 use krakend_api as api;
 
-use super::{client::ApiClient, nodes};
+use super::{client::ApiClient, node_lookup};
 
 /// Fetches the nodes that were removed more than a day ago and still have statistics. Each parameter in `extra_query` must begin
 /// with `&`.
@@ -15,9 +15,9 @@ pub async fn fetch_all(
     Ok(list.former)
 }
 
-/// Resolves a node's name or id like [`nodes::find`], but also finds removed nodes that still have statistics.
+/// Resolves a node's name or id like [`node_lookup::find`], but also finds removed nodes that still have statistics.
 pub async fn find_id(client: &ApiClient, name_or_id: &str) -> anyhow::Result<String> {
-    let lookup_error = match nodes::find(client, name_or_id).await {
+    let lookup_error = match node_lookup::find(client, name_or_id).await {
         Ok(node) => return Ok(node.id),
         Err(error) => error,
     };
@@ -37,6 +37,7 @@ fn last_removed(former: Vec<api::FormerNode>, name_or_id: &str) -> Option<String
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::nodes;
 
     #[test]
     fn a_node_that_was_removed_long_ago_is_listed_and_found_for_its_statistics() {

@@ -1,4 +1,4 @@
-//! "Did you mean" suggestions for mistyped names.
+//! Builds the advice in messages: "did you mean" suggestions, and arguments of suggested commands.
 
 pub use krakend_settings::nearest;
 
@@ -14,6 +14,19 @@ pub fn hint<'a>(input: &str, known: impl IntoIterator<Item = &'a str> + Clone) -
         2..=10 => format!("; there are {}", names.join(", ")),
         _ => String::new(),
     }
+}
+
+/// Returns the ` --fleet NAME` suffix for a suggested command. It is empty for the default fleet.
+pub fn fleet_flag(fleet: &str) -> String {
+    match fleet {
+        "default" => String::new(),
+        fleet => format!(" --fleet {fleet}"),
+    }
+}
+
+/// Quotes `text` so that users can paste it into a shell.
+pub fn shell_quote(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 #[cfg(test)]

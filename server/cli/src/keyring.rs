@@ -7,9 +7,9 @@ use http::Method;
 use krakend_api as api;
 
 use super::{
-    OutputFormat,
+    api_path::percent_encode,
     client::{ApiClient, ApiRequest},
-    commands::{percent_encode, print},
+    output::OutputFormat,
     watch::WatchArgs,
 };
 
@@ -53,7 +53,7 @@ impl KeyringCommand {
             Self::Install { encrypt } => {
                 let body = serde_json::to_vec(&serde_json::json!({ "encrypt": encrypt }))?;
                 let response = send_with_retry(client, Method::POST, PATH.into(), body, 0).await?;
-                print(&response, output, |response| {
+                output.print(&response, |response| {
                     let id = response["installed"].as_str().unwrap_or_default();
                     format!("installed the gossip key {id}; run `keyring use {id}` to sign with it")
                 })
@@ -62,7 +62,7 @@ impl KeyringCommand {
                 let path = format!("{PATH}/{}/use", percent_encode(&key));
                 let response =
                     send_with_retry(client, Method::POST, path, Vec::new(), wait).await?;
-                print(&response, output, |response| {
+                output.print(&response, |response| {
                     let key = response["in_use"].as_str().unwrap_or_default();
                     format!("gossip is signed with {key}; remove the old key with `keyring remove`")
                 })
@@ -71,7 +71,7 @@ impl KeyringCommand {
                 let path = format!("{PATH}/{}", percent_encode(&key));
                 let response =
                     send_with_retry(client, Method::DELETE, path, Vec::new(), wait).await?;
-                print(&response, output, |response| {
+                output.print(&response, |response| {
                     let key = response["removed"].as_str().unwrap_or_default();
                     format!("removed the gossip key {key}")
                 })

@@ -3,6 +3,7 @@
 // `println!` and `eprintln!` panic on a closed pipe or a full disk. Print through `krakend_log::console` instead.
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
+mod api_path;
 mod audit;
 pub mod client;
 mod clock;
@@ -10,16 +11,20 @@ pub mod commands;
 mod configuration;
 mod debug_archive;
 mod error_report;
+mod events;
 mod feature_level;
 mod filter_validation;
+mod fleet_lookup;
 mod fleets;
 mod follow;
 mod former_nodes;
 mod hint;
+mod input;
 mod keyring;
 pub mod license;
 mod logs;
 mod members;
+mod node_lookup;
 mod nodes;
 mod options;
 pub mod output;
@@ -28,7 +33,7 @@ mod profile;
 mod response_error;
 mod rollout;
 mod secret;
-mod stats_and_events;
+mod stats;
 mod status;
 pub mod stdio;
 mod table;

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use http::Method;
 use krakend_api as api;
 
-use crate::{
-    OutputFormat,
-    client::{ApiClient, ApiRequest},
-    commands::{delete, read_text},
+use super::{
+    client::{ApiClient, ApiRequest, delete},
+    input::read_text,
+    output::OutputFormat,
     tables, watch,
 };
 

@@ -6,11 +6,12 @@ use krakend_api as api;
 use serde::Deserialize;
 
 use super::{
-    OutputFormat,
+    api_path::node_path,
     client::{ApiClient, ApiRequest},
     error_report,
     follow::{POLL_INTERVAL, PollRetrier},
-    nodes,
+    node_lookup,
+    output::OutputFormat,
 };
 
 const PATH: &str = "/v1/log";
@@ -68,7 +69,7 @@ impl LogArgs {
             .await;
         }
         let log: api::ManagerLog = client.get(&format!("{PATH}?lines={}", self.lines)).await?;
-        output.print(&log, |log| nodes::format_log_lines(&log.lines))
+        output.print(&log, |log| format_log_lines(&log.lines))
     }
 
     /// Runs `nodes log`, which prints a node's log.
@@ -78,12 +79,12 @@ impl LogArgs {
         node: &str,
         output: OutputFormat,
     ) -> anyhow::Result<()> {
-        let path = nodes::node_path(&nodes::find(client, node).await?, "/log");
+        let path = node_path(&node_lookup::find(client, node).await?, "/log");
         if self.follow {
             return follow(client, &path, self.lines, output).await;
         }
         let log: api::NodeLog = client.get(&format!("{path}?lines={}", self.lines)).await?;
-        output.print(&log, |log| nodes::format_log_lines(&log.lines))
+        output.print(&log, |log| format_log_lines(&log.lines))
     }
 }
 
@@ -127,7 +128,7 @@ fn print_page(page: &LogPage, output: OutputFormat) -> anyhow::Result<()> {
     }
     let mut lines = page.lines.iter();
     lines.try_for_each(|line| {
-        output.print_item(line, |it| nodes::format_log_lines(std::slice::from_ref(it)))
+        output.print_item(line, |it| format_log_lines(std::slice::from_ref(it)))
     })
 }
 
@@ -136,8 +137,8 @@ impl LogLevelArgs {
         let (name, path) = match &self.node {
             None => (None, "/v1/log-level".to_owned()),
             Some(node) => {
-                let node = nodes::find(client, node).await?;
-                let path = nodes::node_path(&node, "/log-level");
+                let node = node_lookup::find(client, node).await?;
+                let path = node_path(&node, "/log-level");
                 (Some(node.name), path)
             }
         };
@@ -161,4 +162,14 @@ impl LogLevelArgs {
             format!("{name} logs at {level}, {until}")
         })
     }
+}
+
+pub fn format_log_lines(lines: &[api::NodeLogLine]) -> String {
+    let lines = lines.iter().map(|line| {
+        format!(
+            "{} {:<5} {} {}",
+            line.time, line.level, line.source, line.message
+        )
+    });
+    lines.collect::<Vec<_>>().join("\n")
 }

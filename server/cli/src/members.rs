@@ -1,15 +1,13 @@
-//! `managers …`: changes the group's membership. Also has the fleet lookups that other commands share.
+//! `managers …`: changes the group's membership.
 
-use anyhow::bail;
 use clap::Subcommand;
 use krakend_api as api;
 use krakend_settings::parse_duration;
 
 use super::{
-    OutputFormat,
-    client::{ApiClient, ApiRequest},
-    commands::{delete, percent_encode, print},
-    hint::hint,
+    api_path::percent_encode,
+    client::{ApiClient, ApiRequest, delete},
+    output::OutputFormat,
     tables,
     watch::WatchArgs,
 };
@@ -60,7 +58,7 @@ pub async fn run_managers(
                 .request(ApiRequest::post("/v1/managers", &body))
                 .await?;
             let response: api::ManagerInvitation = serde_json::from_slice(&response)?;
-            print(&response, output, format_invitation)
+            output.print(&response, format_invitation)
         }
         ManagersCommand::Remove { manager } => {
             delete(
@@ -89,56 +87,10 @@ pub async fn run_managers(
                 .request(ApiRequest::post("/v1/leadership", &body))
                 .await?;
             let transfer: api::LeadershipTransfer = serde_json::from_slice(&transfer)?;
-            print(&transfer, output, |transfer| {
+            output.print(&transfer, |transfer| {
                 format!("{} leads", transfer.leader_name)
             })
         }
-    }
-}
-
-/// The query parameter for reading a manager's local state, which works without a leader.
-pub const STALE_READ: &str = "&consistency=stale";
-
-/// Fetches all pages of fleets. `extra_query` is appended to the query string, so it must begin with `&`.
-pub async fn all_fleets(client: &ApiClient, extra_query: &str) -> anyhow::Result<api::FleetList> {
-    let mut all = api::FleetList {
-        fleets: Vec::new(),
-        next_cursor: None,
-    };
-    loop {
-        let cursor = all.next_cursor.take();
-        let cursor = cursor.map_or(String::new(), |it| {
-            format!("&cursor={}", percent_encode(&it))
-        });
-        let path = format!("/v1/fleets?limit=1000{extra_query}{cursor}");
-        let page: api::FleetList = client.get(&path).await?;
-        all.fleets.extend(page.fleets);
-        all.next_cursor = page.next_cursor;
-        if all.next_cursor.is_none() {
-            return Ok(all);
-        }
-    }
-}
-
-/// Fetches a fleet by name.
-pub async fn find_fleet(client: &ApiClient, name: &str) -> anyhow::Result<api::Fleet> {
-    let all = all_fleets(client, "").await?;
-    ensure_fleet_listed(&all, name)?;
-    let found = all.fleets.into_iter().find(|it| it.name == name);
-    Ok(found.unwrap_or_default())
-}
-
-/// Rejects an unknown fleet name, because an empty result would suggest that the fleet exists.
-pub async fn ensure_fleet_exists(client: &ApiClient, fleet: &str) -> anyhow::Result<()> {
-    ensure_fleet_listed(&all_fleets(client, STALE_READ).await?, fleet)
-}
-
-pub fn ensure_fleet_listed(list: &api::FleetList, fleet: &str) -> anyhow::Result<()> {
-    let names: Vec<_> = list.fleets.iter().map(|it| it.name.as_str()).collect();
-    if names.contains(&fleet) {
-        Ok(())
-    } else {
-        bail!("there is no fleet {fleet}{}", hint(fleet, names))
     }
 }
 
@@ -149,38 +101,4 @@ fn format_invitation(invitation: &api::ManagerInvitation) -> String {
         invitation.token,
         invitation.join.join(", ")
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn page(name: &str, next: Option<&str>) -> String {
-        let fleet = api::Fleet {
-            name: name.into(),
-            ..api::Fleet::default()
-        };
-        let page = api::FleetList {
-            fleets: vec![fleet],
-            next_cursor: next.map(Into::into),
-        };
-        serde_json::to_string(&page).expect("JSON")
-    }
-
-    #[tokio::test]
-    async fn fleets_are_read_to_the_last_page() {
-        let pages = [page("a", Some("a")), page("b", None)];
-        let (client, requests) =
-            crate::test_support::mock_manager(pages.map(|it| ("200 OK", it)).into()).await;
-        let all = all_fleets(&client, "").await;
-        let all = all.expect("read").fleets.into_iter().map(|it| it.name);
-        assert_eq!(all.collect::<Vec<_>>(), ["a", "b"]);
-        assert_eq!(
-            requests.try_iter().collect::<Vec<_>>(),
-            [
-                "GET /v1/fleets?limit=1000 HTTP/1.1",
-                "GET /v1/fleets?limit=1000&cursor=a HTTP/1.1"
-            ]
-        );
-    }
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{ArgMatches, Args, parser::ValueSource};
 
-use crate::{OutputFormat, profile::ExplicitFlags};
+use super::output::OutputFormat;
 
 /// Which manager a command asks, and as whom.
 #[derive(Args, Clone, Default)]
@@ -65,4 +65,13 @@ impl ClientOptions {
         let token = std::env::var("KRAKEND_CM_TOKEN").ok();
         self.token = token.filter(|it| !it.trim().is_empty());
     }
+}
+
+/// Records which [`ClientOptions`] were given on the command line. Any others that are set came from the environment.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ExplicitFlags {
+    pub server: bool,
+    pub token_file: bool,
+    pub ca_file: bool,
+    pub profile: bool,
 }

@@ -10,7 +10,7 @@ use anyhow::{Context, bail};
 use krakend_settings::{parse_list, read_text, texts};
 use serde::Deserialize;
 
-use super::{ClientOptions, hint::hint};
+use super::{hint::hint, options::ClientOptions};
 
 const DEFAULT_SERVER: &str = "http://127.0.0.1:9897";
 
@@ -46,15 +46,6 @@ pub struct ConnectionSettings {
 pub enum TokenSource {
     Text(String),
     File(PathBuf),
-}
-
-/// Records which [`ClientOptions`] were given on the command line. Any others that are set came from the environment.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct ExplicitFlags {
-    pub server: bool,
-    pub token_file: bool,
-    pub ca_file: bool,
-    pub profile: bool,
 }
 
 impl ConnectionSettings {

@@ -4,27 +4,29 @@ mod by_node;
 pub mod describe;
 mod details;
 pub mod follow;
+pub mod lookup;
+pub mod progress;
 mod start;
 
-use anyhow::{Context, bail};
 use clap::Subcommand;
 use krakend_api::{self as api, RolloutAction as Action};
 use krakend_log::print_stderr;
 use krakend_settings::parse_duration;
 
 use super::{
-    OutputFormat,
+    api_path::fleet_path,
     client::{ApiClient, ApiRequest},
-    configuration::with_fleet_hint,
-    fleets::{fleet_flag, fleet_path},
-    members,
-    response_error::ApiResponseError,
+    fleet_lookup,
+    hint::fleet_flag,
+    output::OutputFormat,
+    policy::{self, lookup::require_judge_support},
     tables::variant_name,
     watch::WatchArgs,
 };
 pub use by_node::RolloutProgressArgs;
 pub use follow::{WaitArgs, WaitDeadline};
 use follow::{follow, print_verdict, verdict};
+use lookup::{explain_error, fetch_newest, find, id_or_newest};
 pub use start::{StartRolloutArgs, format_plan, is_attended, start_without_version};
 
 /// Equals the number of rollouts that a fleet retains.
@@ -143,9 +145,7 @@ impl RetryRolloutArgs {
     async fn run(&self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         let RolloutActionArgs { which, wait } = &self.act;
         if self.accept || self.start.has_flags() {
-            crate::policy::require_judge_support(
-                &crate::policy::fetch(client, &which.fleet).await?,
-            )?;
+            require_judge_support(&policy::lookup::fetch(client, &which.fleet).await?)?;
         }
         let mut parameters = self.start.prepare(client, &which.fleet).await?;
         parameters.extend(self.accept.then(|| "accept=true".to_owned()));
@@ -186,7 +186,7 @@ impl RolloutSelector {
         if self.id.is_none()
             && output == OutputFormat::Table
             && last.summary.phase != api::RolloutPhase::Superseded
-            && let Ok(fleet) = members::find_fleet(client, &self.fleet).await
+            && let Ok(fleet) = fleet_lookup::find_fleet(client, &self.fleet).await
             && let (None, Some(newest)) = (&fleet.rollout, fleet.version)
         {
             let flag = fleet_flag(&self.fleet);
@@ -281,58 +281,6 @@ fn format_action_result(
             describe::suggested_command("watch", updated)
         )
     }
-}
-
-async fn fetch_newest(
-    client: &ApiClient,
-    fleet: &str,
-    limit: u32,
-) -> anyhow::Result<api::RolloutList> {
-    let path = fleet_path(fleet, &format!("/rollouts?limit={limit}"));
-    client.get(&path).await
-}
-
-async fn id_or_newest(client: &ApiClient, fleet: &str, id: Option<u64>) -> anyhow::Result<u64> {
-    if let Some(id) = id {
-        return Ok(id);
-    }
-    let list = fetch_newest(client, fleet, 1).await?;
-    let id = list.rollouts.first().map(|it| it.id);
-    id.with_context(|| details::no_rollouts_message(fleet))
-}
-
-/// Fetches a staged rollout by id, or the fleet's newest if `id` is `None`.
-pub async fn find(
-    client: &ApiClient,
-    fleet: &str,
-    id: Option<u64>,
-) -> anyhow::Result<api::StagedRollout> {
-    let id = id_or_newest(client, fleet, id).await?;
-    client
-        .get(&fleet_path(fleet, &format!("/rollouts/{id}")))
-        .await
-}
-
-/// Replaces the error with a clearer one if the manager is too old for staged rollouts, or the fleet does not exist.
-pub async fn explain_error<T>(
-    client: &ApiClient,
-    fleet: &str,
-    result: anyhow::Result<T>,
-) -> anyhow::Result<T> {
-    match result {
-        Err(error) if is_unknown_route(&error) => bail!(
-            "this manager is too old for staged rollouts, so nothing was changed: upgrade every manager, then run `feature-level raise`"
-        ),
-        Err(error) => Err(with_fleet_hint(client, error, fleet).await),
-        result => result,
-    }
-}
-
-/// Whether the manager does not know the API path. A missing rollout has the same problem type, so only the message distinguishes
-/// the two.
-fn is_unknown_route(error: &anyhow::Error) -> bool {
-    let api_error = error.downcast_ref::<ApiResponseError>();
-    api_error.is_some_and(|it| it.problem.detail.starts_with("there is no such path"))
 }
 
 #[cfg(test)]

@@ -5,9 +5,8 @@ use http::Method;
 use krakend_api as api;
 
 use super::{
-    OutputFormat,
     client::{ApiClient, ApiRequest},
-    commands::print,
+    output::OutputFormat,
     tables::plural,
     watch::WatchArgs,
 };
@@ -42,7 +41,7 @@ impl GroupSecretCommand {
             ..ApiRequest::default()
         };
         let response: serde_json::Value = serde_json::from_slice(&client.request(request).await?)?;
-        print(&response, output, |response| {
+        output.print(&response, |response| {
             format!(
                 "the group uses the secret {}; `secret status` says when the old one can go",
                 response["in_use"].as_str().unwrap_or_default()

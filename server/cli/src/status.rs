@@ -6,12 +6,14 @@ use krakend_api as api;
 use serde::Serialize;
 
 use super::{
-    OutputFormat,
     client::{ApiClient, ApiRequest},
-    members::{STALE_READ, all_fleets},
-    nodes,
-    output::{EXIT_DEGRADED, ExitCodeError},
-    rollout::describe,
+    fleet_lookup::{STALE_READ, all_fleets},
+    node_lookup,
+    output::{EXIT_DEGRADED, ExitCodeError, OutputFormat},
+    rollout::{
+        describe,
+        progress::{VersionProgress, is_live, progress_line, version_progress},
+    },
     table::{HighlightColour, has_colours, highlighted},
     tables::{plural, variant_name},
     watch::WatchArgs,
@@ -20,16 +22,6 @@ use super::{
 const STATUS_PATH: &str = "/v1/status?consistency=stale";
 /// The timeout for querying each manager after the first one reported no leader.
 const LEADER_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The progress of a fleet's live nodes in applying its newest version.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct VersionProgress {
-    pub fleet: String,
-    pub version: Option<u64>,
-    pub nodes: u32,
-    pub applied: u32,
-    pub refused: u32,
-}
 
 /// A fleet's version progress, together with its staged rollout.
 #[derive(Serialize)]
@@ -103,7 +95,7 @@ async fn build_summary(
 ) -> anyhow::Result<StatusSummary> {
     let license: api::License = client.get("/v1/license?consistency=stale").await?;
     let fleets = all_fleets(client, STALE_READ).await?;
-    let nodes = nodes::fetch_all_stale(client).await?;
+    let nodes = node_lookup::fetch_all_stale(client).await?;
     let managers: api::ManagerList = client.get("/v1/managers?consistency=stale").await?;
     // Older managers do not have the measurements endpoint.
     let measurements = client.get("/v1/measurements?consistency=stale").await;
@@ -162,41 +154,6 @@ fn furthest_behind(managers: &[api::Manager]) -> Option<ReplicationLag> {
         })
     });
     lags.max_by_key(|it| (it.entries, it.ms))
-}
-
-fn is_live(node: &api::Node) -> bool {
-    matches!(
-        node.state,
-        api::NodeState::Active | api::NodeState::Unreachable
-    )
-}
-
-pub fn version_progress(fleet: &api::Fleet, nodes: &[api::Node]) -> VersionProgress {
-    // After a restart of the fleet, its newest version may still be one that failed.
-    let is_settled =
-        (fleet.rollout.as_ref()).is_some_and(|it| it.phase == api::RolloutPhase::Complete);
-    let version = fleet
-        .completed_version
-        .filter(|_| is_settled)
-        .or(fleet.version);
-    let mut progress = VersionProgress {
-        fleet: fleet.name.clone(),
-        version,
-        ..VersionProgress::default()
-    };
-    for node in nodes
-        .iter()
-        .filter(|it| it.fleet == fleet.name && is_live(it))
-    {
-        progress.nodes += 1;
-        // An applied version above the fleet's newest comes from another group, whose data was lost, and does not count.
-        if version.is_some() && (version..=fleet.version).contains(&node.applied_version) {
-            progress.applied += 1;
-        } else if node.refusal.is_some() && node.desired_version == version {
-            progress.refused += 1;
-        }
-    }
-    progress
 }
 
 /// Describes the nodes' refusals by fleet and version. Each node is compared with its own desired version, which during and after
@@ -386,29 +343,6 @@ fn fleet_status_line(status: &FleetRolloutStatus) -> String {
         }
         None => progress_line(&status.rollout),
     }
-}
-
-pub fn progress_line(progress: &VersionProgress) -> String {
-    let fleet = &progress.fleet;
-    let Some(version) = progress.version else {
-        return format!(
-            "{fleet}: no version yet, {}",
-            plural(progress.nodes, "node")
-        );
-    };
-    let pending = progress.nodes - progress.applied - progress.refused;
-    let mut line = format!(
-        "{fleet}: v{version} on {} of {}",
-        progress.applied,
-        plural(progress.nodes, "node")
-    );
-    if pending > 0 {
-        line.push_str(&format!(", {pending} pending"));
-    }
-    if progress.refused > 0 {
-        line.push_str(&format!(", {} refuse it", progress.refused));
-    }
-    line
 }
 
 fn lag_line(lag: &ReplicationLag) -> String {

@@ -1,8 +1,8 @@
 //! Formats API responses and common values as human-readable tables and text.
 
-use krakend_api as api;
+use krakend_api::{self as api, RolloutPhase as Phase};
 
-use super::{rollout::describe::phase, table::TextTable};
+use super::table::TextTable;
 
 pub fn table(header: &[&str]) -> TextTable {
     TextTable::new(header)
@@ -167,7 +167,10 @@ pub fn versions(list: &api::VersionList) -> String {
             version.digest.clone(),
         ];
         if is_staged {
-            row.insert(1, version.rollout_phase.map_or("at once".into(), phase));
+            row.insert(
+                1,
+                version.rollout_phase.map_or("at once".into(), phase_name),
+            );
         }
         table.add_row(row);
     }
@@ -334,6 +337,18 @@ fn time_series_table(points: &[api::BackendPoint]) -> TextTable {
 
 fn format_timeouts(timeouts: Option<u64>) -> String {
     timeouts.map_or_else(|| "no data".into(), |count| count.to_string())
+}
+
+/// Formats a rollout phase, such as `rolled back`.
+pub fn phase_name(phase: Phase) -> String {
+    variant_name(phase).replace('_', " ")
+}
+
+/// Formats a freeze as `by maria since TIME: REASON`.
+pub fn format_freeze(freeze: &api::Freeze) -> String {
+    let colon = if freeze.reason.is_empty() { "" } else { ": " };
+    let api::Freeze { by, reason, since } = freeze;
+    format!("by {by} since {since}{colon}{reason}")
 }
 
 #[cfg(test)]

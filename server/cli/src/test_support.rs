@@ -9,7 +9,7 @@ use tokio::{
     net::TcpListener,
 };
 
-use crate::{ClientOptions, client::ApiClient};
+use super::{client::ApiClient, options::ClientOptions};
 
 /// Parses a whitespace-separated command line into `T`.
 pub fn parse_args<T: clap::Args>(line: &str) -> Result<T, clap::Error> {

@@ -7,10 +7,10 @@ use krakend_settings::parse_duration;
 use serde_json::{Value, json};
 
 use super::{
-    OutputFormat,
-    client::{ApiClient, ApiRequest},
-    commands::{delete, percent_encode},
+    api_path::percent_encode,
+    client::{ApiClient, ApiRequest, delete},
     hint::hint,
+    output::OutputFormat,
     table::{HighlightColour, TableCell, TextTable},
     tables::{or_dash, variant_name},
     watch::WatchArgs,

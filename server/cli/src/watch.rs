@@ -4,7 +4,12 @@ use std::{future::Future, time::Duration};
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{OutputFormat, client::ApiClient, error_report, output::print_line, table};
+use super::{
+    client::ApiClient,
+    error_report,
+    output::{OutputFormat, print_line},
+    table,
+};
 
 /// `--watch`, alone or with seconds.
 #[derive(Clone, Copy, clap::Args)]

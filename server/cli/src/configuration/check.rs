@@ -6,9 +6,9 @@ use http::Method;
 use krakend_api as api;
 
 use crate::{
-    OutputFormat,
+    api_path::percent_encode,
     client::{ApiClient, ApiRequest},
-    commands::percent_encode,
+    output::OutputFormat,
     tables,
 };
 

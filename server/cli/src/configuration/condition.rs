@@ -6,10 +6,11 @@ use krakend_api as api;
 use krakend_log::print_stderr;
 use serde_json::Value;
 
+use super::default_version::newest_version;
 use crate::{
-    OutputFormat,
+    api_path::percent_encode,
     client::{ApiClient, ApiRequest},
-    commands::percent_encode,
+    output::OutputFormat,
 };
 
 /// How long to wait for the fleet. A publishing job starts together with the managers, which still have to form their group and
@@ -46,7 +47,7 @@ impl PublishCondition {
             return Ok(());
         }
         let (started, mut reported) = (Instant::now(), String::new());
-        while let Err(error) = super::newest_version(client, fleet).await {
+        while let Err(error) = newest_version(client, fleet).await {
             if started.elapsed() >= STARTUP_TIMEOUT {
                 return Err(error);
             }

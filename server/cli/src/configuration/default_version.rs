@@ -1,15 +1,14 @@
-//! The versions that commands choose when none is named: the serving one, and the one that `config rollback` goes to.
+//! The versions that commands choose when none is named: the newest, the serving one, and the one that `config rollback` goes to.
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use krakend_api as api;
 use krakend_log::print_stderr;
 
-use super::number_or_newest;
 use crate::{
+    api_path::percent_encode,
     client::ApiClient,
-    commands::percent_encode,
-    fleets::fleet_flag,
-    members,
+    fleet_lookup,
+    hint::fleet_flag,
     output::{EXIT_USAGE, ExitCodeError},
     tables,
 };
@@ -24,7 +23,7 @@ pub async fn last_good(
     fleet: &str,
     is_interactive: bool,
 ) -> anyhow::Result<u64> {
-    let details = members::find_fleet(client, fleet).await?;
+    let details = fleet_lookup::find_fleet(client, fleet).await?;
     let to = details.roll_back_to.with_context(|| {
         format!("no other version of fleet {fleet} is known to have served well: pick one from `config list --fleet {fleet}`")
     })?;
@@ -94,6 +93,31 @@ pub async fn note_unserved_newest(client: &ApiClient, fleet: &str, chose_default
         print_stderr!(
             "note: v{number}, the newest version, {outcome}, and fleet {fleet} serves v{served}: see `config diff {served} {number}{fleet_flag}`"
         );
+    }
+}
+
+pub async fn newest_version(
+    client: &ApiClient,
+    fleet: &str,
+) -> anyhow::Result<Option<api::VersionSummary>> {
+    let path = format!("/v1/fleets/{}/versions?limit=1", percent_encode(fleet));
+    let list: api::VersionList = client.get(&path).await?;
+    Ok(list.versions.into_iter().next())
+}
+
+pub async fn number_or_newest(
+    client: &ApiClient,
+    fleet: &str,
+    number: Option<u64>,
+) -> anyhow::Result<u64> {
+    if let Some(number) = number {
+        return Ok(number);
+    }
+    match newest_version(client, fleet).await? {
+        Some(newest) => Ok(newest.number),
+        None => {
+            bail!("fleet {fleet} has no version yet; publish one with `config publish FILE`")
+        }
     }
 }
 

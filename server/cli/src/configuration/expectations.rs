@@ -5,8 +5,8 @@ use std::path::Path;
 
 use krakend_api as api;
 
-use super::source::read_limited_text;
-use crate::policy::judge_flags::shell_quote;
+use super::files::read_limited_text;
+use crate::hint::shell_quote;
 
 const FILES: [&str; 2] = ["expect", "expect.txt"];
 /// The maximum number of undeclared changes that are listed.

@@ -10,11 +10,16 @@ use krakend_document::ConfigFormat;
 use krakend_log::print_stderr;
 use serde_json::Value;
 
-use super::default_version::number_or_serving;
-use super::source::MAIN_FILE_NAMES;
-use super::{number_or_newest, with_show_hint};
-use crate::client::{ApiClient, ApiRequest};
-use crate::{commands::percent_encode, output::write_to};
+use super::{
+    default_version::{number_or_newest, number_or_serving},
+    source::MAIN_FILE_NAMES,
+};
+use crate::{
+    api_path::percent_encode,
+    client::{ApiClient, ApiRequest},
+    output::write_to,
+    response_error::ApiResponseError,
+};
 
 pub async fn run(
     client: &ApiClient,
@@ -145,4 +150,18 @@ async fn write_directory(
         none if none.is_empty() && variables.is_some() => " --variables".into(),
         flags => flags,
     })
+}
+
+/// Adds a hint to a "forbidden" error: a user who may not read secrets can still see the rest with `config show`.
+fn with_show_hint(error: anyhow::Error) -> anyhow::Error {
+    match error.downcast::<ApiResponseError>() {
+        Ok(mut api_error) => {
+            if api_error.kind() == "forbidden" {
+                let advice = ", because it contains secrets; `config show` prints it without them";
+                api_error.problem.detail.push_str(advice);
+            }
+            api_error.into()
+        }
+        Err(error) => error,
+    }
 }

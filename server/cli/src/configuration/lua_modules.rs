@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::source::locate;
+use super::files::locate;
 
 /// The files in `dir` that a script, or the code in `document`, loads with `require`, `dofile` or `loadfile`.
 pub(super) fn loaded_files(dir: &Path, document: &str) -> BTreeSet<String> {

@@ -8,7 +8,7 @@ use krakend_document::{ConfigFormat, MigrateError, TranslationNote, migrate, mig
 use krakend_log::{console, print_stderr};
 use serde::Serialize;
 
-use crate::{OutputFormat, commands::read_file};
+use crate::{input::read_file, output::OutputFormat};
 
 #[derive(clap::Args)]
 pub struct MigrateArgs {

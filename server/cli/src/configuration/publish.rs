@@ -4,12 +4,11 @@ use anyhow::bail;
 use http::Method;
 use krakend_api as api;
 
-use super::{newest_version, wait};
+use super::{default_version::newest_version, wait};
 use crate::{
-    OutputFormat,
+    api_path::percent_encode,
     client::{ApiClient, ApiRequest},
-    commands::percent_encode,
-    output::{EXIT_REFUSED, EXIT_TIMEOUT, ExitCodeError},
+    output::{EXIT_REFUSED, EXIT_TIMEOUT, ExitCodeError, OutputFormat},
     response_error::ApiResponseError,
     rollout::{self, WaitArgs},
     tables::{self, plural},
@@ -190,7 +189,9 @@ pub async fn print_report(
     let mut report = PublishReport::default();
     if output == OutputFormat::Table && !published.unchanged {
         if published.rollout.is_some() {
-            report.staged = rollout::find(client, fleet, published.rollout).await.ok();
+            report.staged = rollout::lookup::find(client, fleet, published.rollout)
+                .await
+                .ok();
         }
         report.diff =
             diff_against_replaced(client, fleet, published.number, after.show_secrets).await;

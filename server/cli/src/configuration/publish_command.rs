@@ -12,11 +12,11 @@ use super::{
     source::{BundleFileValidator, ConfigSourceArgs},
 };
 use crate::{
-    OutputFormat,
+    api_path::node_path,
     client::{ApiClient, ApiRequest},
-    nodes,
-    output::{EXIT_SUPERSEDED, ExitCodeError},
-    rollout::StartRolloutArgs,
+    node_lookup,
+    output::{EXIT_SUPERSEDED, ExitCodeError, OutputFormat},
+    rollout::{self, StartRolloutArgs},
 };
 
 const CONFIRM_REMOVALS: &str = "confirm_removals=true";
@@ -182,7 +182,7 @@ impl PublishArgs {
 
 impl AdoptArgs {
     pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
-        let node = nodes::find(client, &self.node).await?;
+        let node = node_lookup::find(client, &self.node).await?;
         let fleet = node.fleet.as_str();
         let mut parameters = self.start.prepare(client, fleet).await?;
         parameters.extend(self.yes.then(|| CONFIRM_REMOVALS.to_owned()));
@@ -190,7 +190,7 @@ impl AdoptArgs {
         let is_served = node.applied_version.is_none() && node.drift.is_none();
         parameters.extend((self.allow_warnings || is_served).then(|| ALLOW_WARNINGS.to_owned()));
         let request = ApiRequest {
-            path: nodes::node_path(&node, "/document"),
+            path: node_path(&node, "/document"),
             ..ApiRequest::default()
         };
         let body = client.request(request).await?;
@@ -268,7 +268,7 @@ async fn declares_more(
     if !has_failed || declared.is_empty() {
         return false;
     }
-    let Ok(latest) = crate::rollout::find(client, fleet, None).await else {
+    let Ok(latest) = rollout::lookup::find(client, fleet, None).await else {
         return false;
     };
     let is_aborted = (latest.summary.reason.as_ref()).is_some_and(|it| it.kind == "aborted");

@@ -7,11 +7,11 @@ use http::Method;
 use krakend_api as api;
 use krakend_log::print_stderr;
 
-use super::newest_version;
+use super::default_version::newest_version;
 use crate::{
+    api_path::percent_encode,
     client::{ApiClient, ApiRequest},
-    commands::percent_encode,
-    members,
+    fleet_lookup,
     output::{ExitCodeError, OutputFormat},
     tables::plural,
 };
@@ -77,7 +77,7 @@ pub(super) async fn diff_against_served(
     fleet: &str,
 ) -> anyhow::Result<api::ConfigurationDiff> {
     // Compare with the last completed version: the newest may have been rolled back, or be running only on a canary.
-    let served = members::find_fleet(client, fleet).await.ok();
+    let served = fleet_lookup::find_fleet(client, fleet).await.ok();
     let served = served.and_then(|it| it.completed_version);
     let from = served.map_or(String::new(), |it| format!("?from={it}"));
     let request = ApiRequest {

@@ -1,24 +1,30 @@
 //! Reads the configuration to publish: a single file, or a directory with the files that its configuration references.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use http::Method;
 use krakend_bundle::{
-    BundleManifest, FileRef, MANIFEST_KEY, MAX_BUNDLE_BYTES, TestSpec, bundle_relative_path,
-    for_each_file, has_reference, has_secret,
+    BundleManifest, FileRef, MANIFEST_KEY, TestSpec, bundle_relative_path, for_each_file,
+    has_reference, has_secret,
 };
 use krakend_document::ConfigFormat;
 use krakend_log::print_stderr;
 use serde_json::Value;
 
-use super::lua_modules;
-use super::template::{self, TemplateRenderRequest};
+use super::{
+    files::{list_files, locate, read_limited, read_limited_text},
+    lua_modules,
+    template::{self, TemplateRenderRequest},
+};
 use crate::{
-    OutputFormat,
+    api_path::percent_encode,
     client::{ApiClient, ApiRequest},
-    commands::{percent_encode, read_file},
+    input::read_file,
+    output::OutputFormat,
     response_error::ApiResponseError,
 };
 
@@ -356,13 +362,6 @@ fn split_template_path(file: &Path) -> anyhow::Result<(PathBuf, String)> {
     Ok((dir.into(), main.into()))
 }
 
-/// Returns the file in `dir` that a configuration references as `path`, if it exists.
-pub(super) fn locate(dir: &Path, path: &str) -> Option<PathBuf> {
-    bundle_relative_path(path)
-        .map(|it| dir.join(it))
-        .filter(|it| it.is_file())
-}
-
 /// Fails if the manager is of the first release, which would pass references to its nodes unresolved.
 async fn require_bundle_support(client: &ApiClient, fleet: &str) -> anyhow::Result<()> {
     let response = client
@@ -378,49 +377,6 @@ async fn require_bundle_support(client: &ApiClient, fleet: &str) -> anyhow::Resu
         }
         response => response.map(drop),
     }
-}
-
-fn read_limited(path: &Path) -> anyhow::Result<Vec<u8>> {
-    let bytes = std::fs::metadata(path).map_or(0, |it| it.len());
-    ensure!(
-        bytes <= MAX_BUNDLE_BYTES,
-        "{} has {bytes} bytes; a bundle may have {MAX_BUNDLE_BYTES} in all",
-        path.display()
-    );
-    read_file(path)
-}
-
-/// Reads a text file and decodes it to UTF-8 without a byte order mark.
-pub(super) fn read_limited_text(path: &Path) -> anyhow::Result<String> {
-    krakend_settings::decode(&read_limited(path)?)
-        .with_context(|| format!("reading {}", path.display()))
-}
-
-/// Lists the files under `subdir` recursively, sorted and relative to `dir`. Skips hidden files, which belong to editors or Git.
-pub(super) fn list_files(dir: &Path, subdir: &str) -> anyhow::Result<Vec<String>> {
-    /// Bounds the recursion, because symlinks may form a cycle.
-    const MAX_DEPTH: usize = 16;
-    ensure!(
-        subdir.matches('/').count() < MAX_DEPTH,
-        "{subdir} is nested too deeply"
-    );
-    let context = || format!("reading {}", dir.join(subdir).display());
-    let mut names = Vec::new();
-    for entry in std::fs::read_dir(dir.join(subdir)).with_context(context)? {
-        let name = entry
-            .with_context(context)?
-            .file_name()
-            .to_string_lossy()
-            .into_owned();
-        let path = format!("{subdir}/{name}");
-        match dir.join(&path).is_dir() {
-            _ if name.starts_with('.') => {}
-            true => names.extend(list_files(dir, &path)?),
-            false => names.push(path),
-        }
-    }
-    names.sort();
-    Ok(names)
 }
 
 /// Collects the files that the document references and the directory contains. Errors in the document are left to the manager's

@@ -4,46 +4,31 @@ mod detection;
 mod gaps;
 mod includes;
 mod layout;
+mod request;
 mod scripts;
 mod with_krakend;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 
 use anyhow::Context;
 use krakend_api as api;
-use krakend_bundle::files::{FileSource, PublishedDirectory, join, stored_name};
 use krakend_bundle::{
     FlexibleConfig, FlexibleConfigError, NodeRendering, PreviewError, TemplatePreview,
-    TemplatePreviewer, TemplateRecord, has_secret, preview_digest,
+    TemplatePreviewer, TemplateRecord,
+    files::{FileSource, PublishedDirectory, join, stored_name},
+    has_secret, preview_digest,
 };
 
-use super::source::list_files;
-use crate::{client::ApiClient, nodes};
-
+use super::files::list_files;
+use crate::node_lookup;
 use detection::{has_commented_actions, is_certainly_template, reads_variables};
 pub use detection::{is_single_template, may_be_template};
 pub use layout::recorded_layout;
+pub use request::TemplateRenderRequest;
 pub use scripts::{possible_paths, selectable_paths};
 
 /// The lowest feature level at which nodes can render templates themselves.
 const NODE_RENDERING_LEVEL: u32 = 12;
-
-/// A template that is to be published.
-pub struct TemplateRenderRequest<'r> {
-    pub client: &'r ApiClient,
-    pub fleet: &'r str,
-    pub dir: &'r Path,
-    pub main: &'r str,
-    pub text: &'r str,
-    /// The variable values given with `--var`.
-    pub values: &'r BTreeMap<String, String>,
-    /// The preview-only values given with `--example`.
-    pub examples: &'r BTreeMap<String, String>,
-    /// Whether a `${NAME}` in the template's text is a reference.
-    pub has_references: bool,
-    pub allows_gaps: bool,
-}
 
 /// The result of rendering a template, with the data for its manifest.
 pub struct RenderedTemplate {
@@ -173,7 +158,7 @@ impl TemplateRenderRequest<'_> {
         if level.is_ok_and(|it| it.level < NODE_RENDERING_LEVEL) {
             return false;
         }
-        let nodes = nodes::fetch_all_stale(self.client)
+        let nodes = node_lookup::fetch_all_stale(self.client)
             .await
             .unwrap_or_default();
         let is_running = |node: &&api::Node| {

@@ -6,10 +6,9 @@ use krakend_api as api;
 
 use super::condition::was_rolled_back_by_hand;
 use crate::{
-    OutputFormat,
+    api_path::percent_encode,
     client::ApiClient,
-    commands::percent_encode,
-    output::{EXIT_REFUSED, EXIT_SUPERSEDED, EXIT_TIMEOUT, ExitCodeError},
+    output::{EXIT_REFUSED, EXIT_SUPERSEDED, EXIT_TIMEOUT, ExitCodeError, OutputFormat},
     response_error::ApiResponseError,
     rollout::{
         WaitDeadline, abort_and_wait,

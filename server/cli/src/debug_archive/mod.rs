@@ -19,8 +19,11 @@ use krakend_log::print_stderr;
 use serde_json::{Value, json};
 
 use super::{
+    api_path::percent_encode,
     client::{ApiClient, ApiRequest},
-    members::{STALE_READ, all_fleets},
+    fleet_lookup::{STALE_READ, all_fleets},
+    logs::format_log_lines,
+    node_lookup,
     output::print_line,
     stdio::StdioTempFile,
 };
@@ -237,7 +240,7 @@ async fn collect(client: &ApiClient, archive: &mut DebugArchive) -> anyhow::Resu
             .await
         {
             Ok(log) => {
-                let text = super::nodes::format_log_lines(&log.lines);
+                let text = format_log_lines(&log.lines);
                 archive.add(&format!("managers/{name}/log.txt"), text.as_bytes())?;
             }
             Err(error) => archive.record_missing(&format!("{server}/v1/log"), &error.to_string()),
@@ -256,14 +259,14 @@ async fn collect(client: &ApiClient, archive: &mut DebugArchive) -> anyhow::Resu
 async fn collect_group_wide(client: &ApiClient, archive: &mut DebugArchive) -> anyhow::Result<()> {
     let fleets = all_fleets(client, STALE_READ).await;
     for fleet in fleets.map(|list| list.fleets).unwrap_or_default() {
-        let name = super::commands::percent_encode(&fleet.name);
+        let name = percent_encode(&fleet.name);
         let path = format!("/v1/fleets/{name}/versions?consistency=stale");
         match get(client, &path).await {
             Ok(body) => archive.add(&format!("fleets/{name}-versions.json"), &body)?,
             Err(error) => archive.record_missing(&path, &error.to_string()),
         }
     }
-    let mut nodes = super::nodes::fetch_all_stale(client)
+    let mut nodes = node_lookup::fetch_all_stale(client)
         .await
         .unwrap_or_default();
     nodes.retain(|node| node.state == api::NodeState::Active);
@@ -275,7 +278,7 @@ async fn collect_group_wide(client: &ApiClient, archive: &mut DebugArchive) -> a
         let path = format!("/v1/nodes/{}/log?lines={LOG_LINES}", node.id);
         match client.get::<api::NodeLog>(&path).await {
             Ok(log) => {
-                let text = super::nodes::format_log_lines(&log.lines);
+                let text = format_log_lines(&log.lines);
                 let name = sanitize_file_name(&node.name);
                 archive.add(
                     &format!("nodes/{name}-{}.log", &node.id[..8]),

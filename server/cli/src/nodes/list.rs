@@ -2,15 +2,13 @@
 
 use krakend_api as api;
 
-use super::{
-    fetch_pages,
-    labels::{self, LabelSelector},
-};
+use super::labels::{self, LabelSelector};
 use crate::{
-    OutputFormat,
+    api_path::percent_encode,
     client::ApiClient,
-    commands::percent_encode,
-    former_nodes, members,
+    fleet_lookup, former_nodes,
+    node_lookup::fetch_pages,
+    output::OutputFormat,
     table::{HighlightColour, TableCell, TextTable},
     tables::{one_decimal, or_dash, plural, variant_name},
     watch::WatchArgs,
@@ -71,7 +69,7 @@ impl NodeListArgs {
         };
         former.retain(|node| in_fleet(&node.fleet));
         if let Some(fleet) = self.fleet.as_ref().filter(|_| nodes.is_empty()) {
-            members::ensure_fleet_exists(client, fleet).await?;
+            fleet_lookup::ensure_fleet_exists(client, fleet).await?;
         }
         Ok(api::NodeList {
             nodes,

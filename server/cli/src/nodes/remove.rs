@@ -4,8 +4,14 @@ use std::collections::BTreeSet;
 
 use krakend_api as api;
 
-use super::{details::removal_message, fetch_all, node_path, resolve};
-use crate::{OutputFormat, client::ApiClient, commands::delete, tables::variant_name};
+use super::details::removal_message;
+use crate::{
+    api_path::node_path,
+    client::{ApiClient, delete},
+    node_lookup::{fetch_all, resolve},
+    output::OutputFormat,
+    tables::variant_name,
+};
 
 #[derive(clap::Args)]
 pub struct RemoveNodesArgs {

@@ -6,11 +6,15 @@ use anyhow::{Context, ensure};
 use http::Method;
 use krakend_api as api;
 
+use super::{
+    format::format_policy,
+    lookup::{self, require_judge_support},
+};
 use crate::{
-    OutputFormat,
-    client::{ApiClient, ApiRequest},
-    commands::{delete, percent_encode, read_file},
-    fleets::fleet_path,
+    api_path::{fleet_path, percent_encode},
+    client::{ApiClient, ApiRequest, delete},
+    input::read_file,
+    output::OutputFormat,
 };
 
 #[derive(clap::Subcommand)]
@@ -84,8 +88,8 @@ impl ExternalCheckCommand {
 
     pub async fn run(&self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         let fleet = self.fleet();
-        let before = super::fetch(client, fleet).await?;
-        super::require_judge_support(&before)?;
+        let before = lookup::fetch(client, fleet).await?;
+        require_judge_support(&before)?;
         let path =
             |name: &str| fleet_path(fleet, &format!("/policy/checks/{}", percent_encode(name)));
         match self {
@@ -105,7 +109,7 @@ impl ExternalCheckCommand {
                 delete(client, &path(name)).await?;
             }
         }
-        output.print(&super::fetch(client, fleet).await?, super::format_policy)
+        output.print(&lookup::fetch(client, fleet).await?, format_policy)
     }
 }
 
@@ -125,22 +129,4 @@ impl SetExternalCheckArgs {
             ca_pem: self.check_ca_file.as_ref().map(text).transpose()?,
         })
     }
-}
-
-/// Formats an external check, such as `payments: sum(…) at most 0.1, from http://prometheus:9090`.
-pub fn describe(check: &api::ExternalCheck) -> String {
-    let (name, url) = (&check.name, &check.url);
-    let Some(query) = &check.query else {
-        return format!("{name}: webhook {url}");
-    };
-    let bounds = [
-        check.min.map(|it| format!("at least {it}")),
-        check.max.map(|it| format!("at most {it}")),
-    ];
-    let bounds = bounds
-        .into_iter()
-        .flatten()
-        .collect::<Vec<_>>()
-        .join(" and ");
-    format!("{name}: {query} {bounds}, from {url}")
 }

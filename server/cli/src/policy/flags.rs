@@ -4,7 +4,7 @@ use krakend_api as api;
 use krakend_settings::parse_duration;
 
 use crate::{
-    commands::percent_encode,
+    api_path::percent_encode,
     tables::{format_duration, variant_name},
 };
 

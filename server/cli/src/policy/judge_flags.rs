@@ -3,7 +3,7 @@
 use krakend_api as api;
 use krakend_settings::parse_duration;
 
-use crate::{commands::percent_encode, tables::format_duration};
+use crate::{api_path::percent_encode, hint::shell_quote, tables::format_duration};
 
 const HEADING: &str = "Judge";
 
@@ -126,11 +126,6 @@ pub fn format_as_flags(settings: &api::JudgeSettings) -> Option<String> {
         .iter()
         .map(|it| format!("--exclude {}", shell_quote(it)));
     Some(values.chain(excluded).collect::<Vec<_>>().join(" ")).filter(|it| !it.is_empty())
-}
-
-/// Quotes `text` so that users can paste it into a shell.
-pub fn shell_quote(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 #[cfg(test)]

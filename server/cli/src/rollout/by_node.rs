@@ -2,13 +2,16 @@
 
 use krakend_api as api;
 
-use super::{describe, details, find};
+use super::{
+    describe, details,
+    lookup::find,
+    progress::{VersionProgress, progress_line, version_progress},
+};
 use crate::{
-    OutputFormat,
     client::ApiClient,
-    members::{all_fleets, ensure_fleet_listed},
-    nodes,
-    status::{VersionProgress, progress_line, version_progress},
+    fleet_lookup::{all_fleets, ensure_fleet_listed},
+    node_lookup,
+    output::OutputFormat,
     table::{HighlightColour, TableCell, TextTable},
     tables,
     watch::WatchArgs,
@@ -50,7 +53,7 @@ impl RolloutProgressArgs {
                 if let Some(fleet_filter) = &fleet_filter {
                     ensure_fleet_listed(&fleets, fleet_filter)?;
                 }
-                let nodes = nodes::fetch_all(client).await?;
+                let nodes = node_lookup::fetch_all(client).await?;
                 let fleets = fleets.fleets.iter();
                 let chosen =
                     fleets.filter(|it| fleet_filter.as_ref().is_none_or(|name| *name == it.name));

@@ -3,16 +3,10 @@
 use krakend_api::{self as api, RolloutAction as Action, RolloutPhase as Phase};
 
 use crate::{
-    fleets::fleet_flag,
-    policy::judge_flags::shell_quote,
+    hint::{fleet_flag, shell_quote},
     table::HighlightColour,
-    tables::{format_duration, plural, variant_name},
+    tables::variant_name,
 };
-
-/// Formats a rollout phase, such as `rolled back`.
-pub fn phase(phase: Phase) -> String {
-    variant_name(phase).replace('_', " ")
-}
 
 pub fn phase_highlight(phase: Phase) -> Option<HighlightColour> {
     match phase {
@@ -156,70 +150,10 @@ pub fn with_advice(text: String, rollout: &api::RolloutSummary) -> String {
     }
 }
 
-/// Describes the batch sizes, such as `a canary of 1 node, then 2 batches of 1 node`.
-pub fn batches(sizes: &[u32], rules: &api::RolloutRules) -> String {
-    let steps = steps(sizes, rules.has_canary);
-    if sizes.iter().any(|it| *it > rules.max_unavailable) {
-        format!("{steps}, {} at a time", rules.max_unavailable)
-    } else {
-        steps
-    }
-}
-
-fn steps(sizes: &[u32], has_canary: bool) -> String {
-    let (canary, rest) = match (sizes, has_canary) {
-        ([], _) => return "no node takes part".into(),
-        ([all], false) => return format!("{} in one batch", plural(*all, "node")),
-        ([canary, rest @ ..], true) => (Some(*canary), rest),
-        (rest, false) => (None, rest),
-    };
-    let canary = canary.map(|size| format!("a canary of {}", plural(size, "node")));
-    let runs = rest.chunk_by(|a, b| a == b).map(|run| match run.len() {
-        1 => plural(run[0], "node"),
-        count => format!("{count} batches of {}", plural(run[0], "node")),
-    });
-    let steps: Vec<_> = canary.into_iter().chain(runs).collect();
-    steps.join(", then ")
-}
-
-/// Describes the rules of a rollout as (label, text) rows.
-pub fn rules(rules: &api::RolloutRules) -> Vec<(&'static str, String)> {
-    let quiet = match rules.when_quiet {
-        api::WhenQuiet::Wait => "waits for more",
-        api::WhenQuiet::Proceed => "goes on",
-    };
-    let verify = match rules.verify_s {
-        0 => "no comparison between batches".into(),
-        seconds => format!(
-            "new against old and against before, for {} between batches; with too few requests it {quiet}",
-            format_duration(seconds)
-        ),
-    };
-    let approval = if rules.approval {
-        "waits for `rollout approve` after the canary"
-    } else {
-        "not needed"
-    };
-    let failure = match rules.on_failure {
-        api::OnFailure::RollBack => "rolls back",
-        api::OnFailure::Halt => "halts until somebody resumes or aborts",
-    };
-    let nodes = format!(
-        "at most {} switching or unreachable at once; each has {} to prepare, and to switch",
-        rules.max_unavailable,
-        format_duration(rules.node_deadline_s)
-    );
-    vec![
-        ("Verify", verify),
-        ("Approval", approval.into()),
-        ("On failure", failure.into()),
-        ("Nodes", nodes),
-    ]
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::policy::format::{batches, steps};
     use crate::test_support::summary;
 
     #[test]

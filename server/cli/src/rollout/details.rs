@@ -4,9 +4,10 @@ use krakend_api::{self as api, RolloutPhase as Phase, RolloutStep as Step};
 
 use super::describe;
 use crate::{
-    fleets::fleet_flag,
+    hint::fleet_flag,
+    policy::format,
     table::{HighlightColour, TableCell, TextTable},
-    tables::{format_labelled, or_dash, variant_name},
+    tables::{self, format_labelled, or_dash, variant_name},
 };
 
 /// The maximum number of node names in a batch's row.
@@ -29,7 +30,7 @@ pub fn format_rollout(staged: &api::StagedRollout) -> String {
             "Rollout",
             Some(format!("{id} of fleet {fleet}: {change}{before}")),
         ),
-        ("Phase", Some(describe::phase(rollout.phase))),
+        ("Phase", Some(tables::phase_name(rollout.phase))),
         ("Says", Some(describe::status_message(rollout))),
         ("Next", describe::advice(rollout)),
         ("Started", Some(format!("{started_at} by {author}"))),
@@ -48,7 +49,7 @@ pub fn format_rollout(staged: &api::StagedRollout) -> String {
     let rows = rows
         .into_iter()
         .filter_map(|(name, text)| Some((name, text?)));
-    let head = format_labelled(rows.chain(describe::rules(&staged.rules)));
+    let head = format_labelled(rows.chain(format::rules(&staged.rules)));
     let parts = [
         Some(head),
         batch_table(staged),
@@ -70,7 +71,7 @@ pub fn list(fleet: &str, list: &api::RolloutList) -> String {
             rollout.id.to_string().into(),
             describe::change(rollout).into(),
             TableCell::highlighted(
-                describe::phase(rollout.phase),
+                tables::phase_name(rollout.phase),
                 describe::phase_highlight(rollout.phase),
             ),
             format!("{} of {}", rollout.nodes_switched, rollout.nodes).into(),
@@ -113,7 +114,7 @@ fn batch_state(staged: &api::StagedRollout, index: usize) -> TableCell {
         (Phase::Complete, _) if is_current && index > 0 => "complete".into(),
         (Phase::Complete, _) => passed_cell(staged, index),
         _ if is_current => {
-            TableCell::highlighted(describe::phase(phase), describe::phase_highlight(phase))
+            TableCell::highlighted(tables::phase_name(phase), describe::phase_highlight(phase))
         }
         _ if staged.batches[index].passed => passed_cell(staged, index),
         _ if phase.is_over() || phase == Phase::RollingBack => "not begun".into(),

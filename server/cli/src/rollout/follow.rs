@@ -7,13 +7,14 @@ use krakend_api::{self as api, RolloutPhase as Phase};
 use krakend_log::print_stderr;
 use krakend_settings::parse_duration;
 
-use super::{describe, find};
+use super::{describe, lookup::find};
 use crate::{
-    OutputFormat,
     client::ApiClient,
-    fleets::fleet_flag,
     follow::is_permanent,
-    output::{EXIT_REFUSED, EXIT_SUPERSEDED, EXIT_TIMEOUT, ExitCodeError, print_line},
+    hint::fleet_flag,
+    output::{
+        EXIT_REFUSED, EXIT_SUPERSEDED, EXIT_TIMEOUT, ExitCodeError, OutputFormat, print_line,
+    },
     tables::format_duration,
 };
 

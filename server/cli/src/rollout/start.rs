@@ -6,13 +6,21 @@ use anyhow::bail;
 use krakend_api as api;
 use krakend_log::print_stderr;
 
-use super::{WaitArgs, describe, explain_error, find};
+use super::{
+    describe,
+    follow::WaitArgs,
+    lookup::{explain_error, find},
+};
 use crate::{
-    OutputFormat,
+    api_path::{fleet_path, percent_encode},
     client::{ApiClient, ApiRequest},
-    commands::percent_encode,
-    fleets::{fleet_path, format_freeze},
-    policy::{self, HEADING, PolicyFlags, RolloutJudgeFlags},
+    output::OutputFormat,
+    policy::{
+        self, HEADING, PolicyFlags, RolloutJudgeFlags,
+        format::{self, format_estimate},
+        lookup::require_judge_support,
+    },
+    tables::format_freeze,
 };
 
 /// From this feature level on, every manager of the group supports staged rollouts.
@@ -63,11 +71,11 @@ impl StartRolloutArgs {
         let attended = is_attended();
         let fleet_policy = match (self.has_flags(), attended) {
             (true, _) => Some(require_staged_support(client, fleet).await?),
-            (false, true) => policy::fetch(client, fleet).await.ok(),
+            (false, true) => policy::lookup::fetch(client, fleet).await.ok(),
             (false, false) => None,
         };
         if let Some(fleet_policy) = fleet_policy.as_ref().filter(|_| self.has_judge_flags()) {
-            policy::require_judge_support(fleet_policy)?;
+            require_judge_support(fleet_policy)?;
         }
         if let Some(freeze) = fleet_policy.and_then(|it| it.freeze).filter(|_| attended) {
             let frozen = format_freeze(&freeze);
@@ -110,7 +118,8 @@ async fn require_staged_support(
     client: &ApiClient,
     fleet: &str,
 ) -> anyhow::Result<api::FleetPolicy> {
-    let fleet_policy = explain_error(client, fleet, policy::fetch(client, fleet).await).await?;
+    let fleet_policy =
+        explain_error(client, fleet, policy::lookup::fetch(client, fleet).await).await?;
     // Check the feature level too, because during an upgrade the next request may reach another manager. Errors are ignored,
     // since a fleet-scoped token may not read the level.
     let level = client.get::<api::FeatureLevel>("/v1/feature-level").await;
@@ -163,8 +172,8 @@ pub fn format_plan(staged: &api::StagedRollout, wait: WaitArgs) -> String {
     let text = format!(
         "{} begins: {}; it takes {}",
         describe::name(&staged.summary),
-        describe::batches(&sizes, &staged.rules),
-        policy::format_estimate(windows * window_s, &staged.rules)
+        format::batches(&sizes, &staged.rules),
+        format_estimate(windows * window_s, &staged.rules)
     );
     if wait.is_enabled() {
         text

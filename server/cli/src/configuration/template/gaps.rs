@@ -7,8 +7,8 @@ use anyhow::bail;
 use krakend_bundle::files::join;
 use krakend_bundle::{MissingInputKind, TemplatePreview, TemplatePreviewer, is_secret_variable};
 
-use super::TemplateRenderRequest;
-use crate::configuration::source::list_files;
+use super::request::TemplateRenderRequest;
+use crate::configuration::files::list_files;
 
 /// The maximum number of gaps (missing template inputs) that are listed.
 const MAX_LISTED: usize = 10;

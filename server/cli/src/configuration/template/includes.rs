@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use krakend_bundle::files::{FileSource, PublishedDirectory, join};
 
-use crate::configuration::source::list_files;
+use crate::configuration::files::list_files;
 
 /// Returns the contents of the files that match `patterns`, by path. A `*` matches within one path segment.
 pub fn matching_files(

@@ -7,6 +7,8 @@ use krakend_bundle::files::{FileSource, PublishedDirectory, join};
 use krakend_bundle::{FlexibleConfig, FlexibleConfigError, TemplateLayout, TemplateRecord};
 use krakend_document::ConfigFormat;
 
+use crate::configuration::files::read_limited_text;
+
 const SETTINGS: &str = "settings";
 const PARTIALS: &str = "partials";
 const TEMPLATES: &str = "templates";
@@ -22,7 +24,7 @@ pub fn recorded_layout(dir: &Path) -> anyhow::Result<Option<TemplateLayout>> {
     if !path.exists() {
         return Ok(None);
     }
-    let layout = serde_json::from_str(&super::super::source::read_limited_text(&path)?);
+    let layout = serde_json::from_str(&read_limited_text(&path)?);
     layout.with_context(|| format!("reading {}", path.display()))
 }
 

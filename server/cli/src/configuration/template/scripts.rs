@@ -6,7 +6,7 @@ use std::path::Path;
 use krakend_bundle::{bundle_relative_path, for_each_file, has_reference, replace_references};
 use serde_json::Value;
 
-use crate::configuration::source::{list_files, locate};
+use crate::configuration::files::{list_files, locate};
 
 const SCRIPT_SUFFIXES: [&str; 3] = [".lua", ".graphql", ".gql"];
 const KEY_SET_OPTION: &str = "jwk_local_path";

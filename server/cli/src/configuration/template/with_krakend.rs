@@ -10,8 +10,8 @@ use krakend_bundle::files::stored_name;
 use krakend_bundle::krakend::{SelfContainedTemplate, find_krakend};
 use krakend_bundle::{FlexibleConfig, TemplatePreview, TemplatePreviewer};
 
-use super::TemplateRenderRequest;
-use crate::{client::ApiRequest, commands::percent_encode};
+use super::request::TemplateRenderRequest;
+use crate::{api_path::percent_encode, client::ApiRequest};
 
 /// Long enough for the manager to try rendering on three nodes, one after another.
 const NODE_RENDER_TIMEOUT: Duration = Duration::from_secs(90);

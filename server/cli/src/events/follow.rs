@@ -6,14 +6,12 @@ use http::StatusCode;
 use http_body_util::BodyExt;
 use krakend_api as api;
 
-use super::{
-    POLL_INTERVAL, PollRetrier,
-    sse::{SseMessage, SseParser},
-};
+use super::sse::{SseMessage, SseParser};
 use crate::{
-    OutputFormat,
     client::{ApiClient, ApiRequest},
     error_report,
+    follow::{POLL_INTERVAL, PollRetrier},
+    output::OutputFormat,
     response_error::ApiResponseError,
 };
 
@@ -22,7 +20,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Runs `events --follow`: prints the newest `limit` events from `history_path`, then streams new ones from whichever manager
 /// responds.
-pub async fn events(
+pub async fn run(
     client: &ApiClient,
     (history_path, stream_path): (&str, &str),
     limit: usize,

@@ -1,0 +1,21 @@
+//! The inputs for rendering a template.
+
+use std::{collections::BTreeMap, path::Path};
+
+use crate::client::ApiClient;
+
+/// A template that is to be published.
+pub struct TemplateRenderRequest<'r> {
+    pub client: &'r ApiClient,
+    pub fleet: &'r str,
+    pub dir: &'r Path,
+    pub main: &'r str,
+    pub text: &'r str,
+    /// The variable values given with `--var`.
+    pub values: &'r BTreeMap<String, String>,
+    /// The preview-only values given with `--example`.
+    pub examples: &'r BTreeMap<String, String>,
+    /// Whether a `${NAME}` in the template's text is a reference.
+    pub has_references: bool,
+    pub allows_gaps: bool,
+}

@@ -1,0 +1,62 @@
+//! Fetches staged rollouts, and explains why a request about one failed.
+
+use anyhow::{Context, bail};
+use krakend_api as api;
+
+use super::details;
+use crate::{
+    api_path::fleet_path, client::ApiClient, fleet_lookup::with_fleet_hint,
+    response_error::ApiResponseError,
+};
+
+pub async fn fetch_newest(
+    client: &ApiClient,
+    fleet: &str,
+    limit: u32,
+) -> anyhow::Result<api::RolloutList> {
+    let path = fleet_path(fleet, &format!("/rollouts?limit={limit}"));
+    client.get(&path).await
+}
+
+pub async fn id_or_newest(client: &ApiClient, fleet: &str, id: Option<u64>) -> anyhow::Result<u64> {
+    if let Some(id) = id {
+        return Ok(id);
+    }
+    let list = fetch_newest(client, fleet, 1).await?;
+    let id = list.rollouts.first().map(|it| it.id);
+    id.with_context(|| details::no_rollouts_message(fleet))
+}
+
+/// Fetches a staged rollout by id, or the fleet's newest if `id` is `None`.
+pub async fn find(
+    client: &ApiClient,
+    fleet: &str,
+    id: Option<u64>,
+) -> anyhow::Result<api::StagedRollout> {
+    let id = id_or_newest(client, fleet, id).await?;
+    client
+        .get(&fleet_path(fleet, &format!("/rollouts/{id}")))
+        .await
+}
+
+/// Replaces the error with a clearer one if the manager is too old for staged rollouts, or the fleet does not exist.
+pub async fn explain_error<T>(
+    client: &ApiClient,
+    fleet: &str,
+    result: anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    match result {
+        Err(error) if is_unknown_route(&error) => bail!(
+            "this manager is too old for staged rollouts, so nothing was changed: upgrade every manager, then run `feature-level raise`"
+        ),
+        Err(error) => Err(with_fleet_hint(client, error, fleet).await),
+        result => result,
+    }
+}
+
+/// Whether the manager does not know the API path. A missing rollout has the same problem type, so only the message distinguishes
+/// the two.
+fn is_unknown_route(error: &anyhow::Error) -> bool {
+    let api_error = error.downcast_ref::<ApiResponseError>();
+    api_error.is_some_and(|it| it.problem.detail.starts_with("there is no such path"))
+}
