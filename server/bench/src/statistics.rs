@@ -2,30 +2,31 @@
 //! resulting windows to fill a month. It measures the state's size, query latency, and how much remains after some minutes under
 //! the default size limit. Only the state machine runs, without network or disk.
 
+mod samples;
+
 use std::collections::BTreeMap;
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use krakend_domain::{
-    BackendSample, ClusterState, Command, DEFAULT_STATISTICS_BYTES, Digest, EndpointSample,
-    FleetName, GatewayKind, LatencySketch, LiveSample, LiveSeries, LogEntry, MINUTE_MS, NodeId,
-    NodeRegistration, RecordKey, RowSortOrder, SampleStreamId, StatisticsQuery, StatisticsSample,
-    TokenRecord, TokenRole, WindowTier, plan_step, query_statistics,
+    ClusterState, Command, DEFAULT_STATISTICS_BYTES, Digest, FleetName, GatewayKind, LiveSample,
+    LiveSeries, LogEntry, MINUTE_MS, NodeId, NodeRegistration, RecordKey, RowSortOrder,
+    SampleStreamId, StatisticsQuery, StatisticsSample, TokenRecord, TokenRole, WindowTier,
+    plan_step, query_statistics,
 };
+use rand::SeedableRng;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
 use serde::Serialize;
 use uuid::Uuid;
 
 use crate::args::StatisticsArguments;
 use crate::process::own_memory_mb;
+use samples::{endpoint_name, sample_variants};
 
 const HOUR_MS: u64 = 60 * MINUTE_MS;
 const DAY_MS: u64 = 24 * HOUR_MS;
 /// Requests to each endpoint of each node in a minute.
 const REQUESTS_PER_MINUTE: u64 = 20;
-/// The number of distinct samples that are generated. Nodes and minutes cycle through them.
-const SAMPLE_VARIANTS: usize = 32;
 const QUERY_RUNS: usize = 15;
 /// A tick evicts a few thousand windows, so a month of data needs several ticks to fit within the size limit.
 const SETTLE_MINUTES: usize = 20;
@@ -362,57 +363,6 @@ fn measure_live_series(
 
 fn id(number: u128) -> NodeId {
     NodeId(Uuid::from_u128(number))
-}
-
-fn endpoint_name(index: u32) -> String {
-    format!("/v1/resource-{index:03}/{{id}}/items")
-}
-
-/// Generates log-normal latencies around `median_ms`, which differs for each endpoint.
-fn latency(median_ms: f64, requests: u64, rng: &mut StdRng) -> LatencySketch {
-    let mut sketch = LatencySketch::default();
-    for _ in 0..requests {
-        // The sum of twelve uniform numbers approximates a normal distribution well enough.
-        let normal = (0..12).map(|_| rng.random::<f64>()).sum::<f64>() - 6.0;
-        sketch.add(median_ms * (0.5 * normal).exp());
-    }
-    sketch
-}
-
-fn sample_variants(
-    arguments: &StatisticsArguments,
-    requests: u64,
-    rng: &mut StdRng,
-) -> Vec<StatisticsSample> {
-    (0..SAMPLE_VARIANTS)
-        .map(|_| StatisticsSample {
-            seq: 0,
-            start_ms: 0,
-            end_ms: 0,
-            endpoints: (0..arguments.endpoints)
-                .map(|index| EndpointSample {
-                    endpoint: endpoint_name(index),
-                    method: "GET".into(),
-                    status: vec![(200, requests - 2), (404, 1), (500, 1)],
-                    latency: latency(2.0 + f64::from(index), requests, rng),
-                })
-                .collect(),
-            backends: (0..arguments.endpoints)
-                .map(|index| BackendSample {
-                    host: "http://backend.example.org:8000".into(),
-                    url_pattern: endpoint_name(index),
-                    calls: requests,
-                    errors: 1,
-                    timeouts: 0,
-                    latency: latency(1.5 + f64::from(index), requests, rng),
-                })
-                .collect(),
-            connections: 40,
-            memory_bytes: 90 << 20,
-            cpu_ms: 9_000,
-            restarts: 0,
-        })
-        .collect()
 }
 
 impl StateSimulation {

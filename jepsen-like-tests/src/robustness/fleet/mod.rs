@@ -6,29 +6,29 @@ mod leases;
 mod machine;
 mod plan;
 mod rollouts;
+mod setup;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
-use serde_json::json;
+use anyhow::Result;
 use tokio_util::sync::CancellationToken;
 
 use super::FaultRunOptions;
 use super::checker::{LeaseObservations, SeatCountSample};
 use super::history::RunClock;
 use super::host::{LabNetwork, LinkCut, NetworkLab};
-use super::workload::{ClientContext, SendOutcome, WorkloadClient, WorkloadKind, seeded_rng};
+use super::workload::{ClientContext, SendOutcome, WorkloadKind, seeded_rng};
 use crate::http::HttpRequest;
 use crate::managers::write_private;
-use crate::wait;
 use plan::{NodeFault, NodePlanScope, ScheduledNodeFault, plan, plan_packet_loss};
 
 pub use machine::{NodeMachine, NodeMachineOptions};
 pub use plan::has_early_clock_jump;
 pub use rollouts::RolloutWorkload;
+pub use setup::{create_join_token, install_license};
 
 /// The number of nodes in a run.
 const NODE_COUNT: usize = 10;
@@ -436,69 +436,6 @@ fn parse_seat_sample(manager: usize, reply: &SendOutcome) -> Option<SeatCountSam
         index,
         seats: seats.count() as u64,
     })
-}
-
-/// Issues a licence with the manager binary, and installs it.
-///
-/// # Errors
-/// The licence is not accepted.
-pub async fn install_license(
-    options: &FaultRunOptions,
-    clients: &ClientContext,
-    secret: &Path,
-    seats: u64,
-) -> Result<()> {
-    let issued = tokio::process::Command::new(&options.program)
-        .args([
-            "license",
-            "issue",
-            "--subscriber",
-            "Jepsen",
-            "--secret-file",
-        ])
-        .arg(secret)
-        .args(["--max-nodes", &seats.to_string()])
-        .output()
-        .await
-        .context("run `license issue`")?;
-    let token = String::from_utf8_lossy(&issued.stdout).trim().to_owned();
-    let request = HttpRequest::json("PUT", "/v1/license", &json!({ "token": token }));
-    send_until_accepted(clients, request, "the licence is installed")
-        .await
-        .map(drop)
-}
-
-/// Creates a join token that all nodes share.
-///
-/// # Errors
-/// The request is not accepted in time.
-pub async fn create_join_token(clients: &ClientContext, fleet: &str) -> Result<String> {
-    let body = json!({"fleet": fleet, "ttl_s": 86_400, "max_uses": 1_000});
-    let request = HttpRequest::json("POST", "/v1/join-tokens", &body);
-    let response = send_until_accepted(clients, request, "a join token is made").await?;
-    let token = response["token"]
-        .as_str()
-        .context("no token in the answer")?;
-    Ok(token.to_owned())
-}
-
-async fn send_until_accepted(
-    clients: &ClientContext,
-    request: HttpRequest,
-    description: &str,
-) -> Result<serde_json::Value> {
-    let client: WorkloadClient = clients.new_client();
-    wait::until(description, SETUP_TIMEOUT, async || {
-        let reply = client
-            .context
-            .send(0, request.clone(), REQUEST_TIMEOUT)
-            .await;
-        Ok(match reply.json() {
-            Some(json) => wait::PollResult::Ready(json),
-            None => wait::PollResult::Pending(format!("{:?}", reply.outcome())),
-        })
-    })
-    .await
 }
 
 /// The random number stream for node faults.

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     ClientContext, NODE_COUNT, POLL_INTERVAL, REQUEST_TIMEOUT, TestFleet, node_rng,
-    send_until_accepted,
+    setup::send_until_accepted,
 };
 use crate::http::HttpRequest;
 use crate::robustness::checker::{AppliedOrder, CheckResult};

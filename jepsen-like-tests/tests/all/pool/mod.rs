@@ -1,6 +1,7 @@
 //! Starts and controls real node processes that join a manager group, each with its own directory.
 #![allow(dead_code)]
 
+mod data_dir;
 mod per_node;
 mod wrappers;
 
@@ -226,32 +227,12 @@ impl NodePool {
         self.nodes[index].machine_id = Some(name.into());
     }
 
-    /// Returns the node's data directory.
-    pub fn data_dir(&self, index: usize) -> PathBuf {
-        self.nodes[index].dir.join("data")
-    }
-
-    /// Copies the data directory of the running node `from` to the node `to`.
-    pub fn clone_data(&self, from: usize, to: usize) -> Result<()> {
-        copy_dir(&self.data_dir(from), &self.data_dir(to))
-    }
-
     pub fn id(&self, index: usize) -> &str {
         &self.nodes[index].id
     }
 
     pub fn public(&self, index: usize) -> SocketAddr {
         self.nodes[index].public
-    }
-
-    /// Returns the path of the node's stored version. Fails unless there is exactly one.
-    pub fn stored_version(&self, index: usize) -> Result<PathBuf> {
-        let versions = std::fs::read_dir(self.nodes[index].dir.join("data/versions"))?;
-        let files: std::io::Result<Vec<_>> = versions.map(|it| it.map(|it| it.path())).collect();
-        match files?.as_slice() {
-            [one] => Ok(one.clone()),
-            files => bail!("{} versions", files.len()),
-        }
     }
 
     /// Changes the address at which the node serves, from its next start.
@@ -472,15 +453,6 @@ impl NodePool {
         .await
     }
 
-    /// Flips a bit in the middle of one of the node's data files. The node must be stopped.
-    pub fn corrupt_file(&self, index: usize, file: &str) -> Result<()> {
-        let path = self.nodes[index].dir.join("data").join(file);
-        let mut bytes = std::fs::read(&path)?;
-        let middle = bytes.len() / 2;
-        bytes[middle] ^= 1;
-        std::fs::write(path, bytes).context("damage a file")
-    }
-
     /// Shifts the node's wall clock. The offset file is replaced by a rename, so that the node never reads a partial write.
     pub fn set_clock(&self, index: usize, offset: &str) -> Result<()> {
         let file = self.nodes[index].dir.join("clock");
@@ -488,24 +460,4 @@ impl NodePool {
         std::fs::write(&temporary, format!("{offset}\n"))?;
         std::fs::rename(temporary, file).context("set the clock")
     }
-}
-
-fn copy_dir(from: &Path, to: &Path) -> Result<()> {
-    std::fs::create_dir_all(to)?;
-    for entry in std::fs::read_dir(from)? {
-        let entry = entry?;
-        let target = to.join(entry.file_name());
-        match entry.file_type()? {
-            kind if kind.is_dir() => copy_dir(&entry.path(), &target)?,
-            // The source node is running, so a file that it is rewriting may have disappeared.
-            kind if kind.is_file() => match std::fs::copy(entry.path(), target) {
-                Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                    return Err(error.into());
-                }
-                _ => {}
-            },
-            _ => {}
-        }
-    }
-    Ok(())
 }
