@@ -8,11 +8,14 @@
 const MAX_HEADERS: usize = 1_024;
 
 mod body_buffer;
+mod client;
 mod config;
 mod content_coding;
 mod cores;
+mod encoding;
 mod engine;
 mod error_chain;
+mod exchange;
 mod header_values;
 mod http1;
 mod interrupt;
@@ -26,6 +29,7 @@ mod server;
 mod statistics;
 mod tls;
 
+pub use client::{ConnectionPool, HttpExchangeError, RequestBody, ResponseBody};
 pub use config::{
     AllowList, BackendConfig, BackendEncoding, CATCH_ALL, CheckStrictness, ClientIpRules,
     ConfigReport, EndpointConfig, Finding, FindingGroup, FindingSeverity, KrakendCheckResult,
@@ -33,11 +37,9 @@ pub use config::{
     check_new_before_krakend, coerce_like_krakend, dropped_protections, health_route, is_root_key,
     may_have_wildcards, parse, parse_duration, parse_routes,
 };
-pub use engine::{
-    ApplyError, BodyError, ConnectionPool, EjectedHost, Engine, GATEWAY_VERSION, GatewayBody,
-    HttpExchangeError, RequestBody, ResponseBody, RouteTable, gateway_version, open_websockets,
-    remove_connection_options,
-};
+pub use engine::{ApplyError, EjectedHost, Engine, RouteTable, open_websockets};
+pub use exchange::headers::{GATEWAY_VERSION, gateway_version, remove_connection_options};
+pub use exchange::{BodyError, GatewayBody};
 pub use header_values::is_event_stream;
 pub use krakend_document::SyntaxVersion;
 pub use layers::{LOG_TARGET, RevokeError};

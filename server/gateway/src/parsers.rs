@@ -5,7 +5,8 @@ use bytes::Bytes;
 pub use crate::http1::{BodyDecoder, end_of_head, parse_request, parse_response};
 
 use crate::config::{BackendEncoding, OutputEncoding};
-use crate::engine::{GatewayBody, decode_body, render};
+use crate::encoding::{decode, render};
+use crate::exchange::GatewayBody;
 use crate::json::{JsonShape, LazyJson};
 
 /// Parses JSON, and serialises it as a client would receive it. `None` if it is invalid.
@@ -15,7 +16,7 @@ pub fn rewrite_json(text: &Bytes) -> Option<Bytes> {
 
 /// A backend's body, decoded and written for a client; `None` if it is invalid or too deep.
 pub fn convert(text: &Bytes, from: BackendEncoding, to: OutputEncoding) -> Option<GatewayBody> {
-    let data = decode_body(from, false, text).ok()?;
+    let data = decode::data(from, false, text).ok()?;
     let fits = JsonShape::measure(&data.to_bytes()).depth <= render::MAX_MARKUP_DEPTH;
     fits.then(|| render::data(to, data, None).into_body())
 }

@@ -6,7 +6,7 @@ use super::client_ip::{ClientIpRules, first_invalid_proxy};
 use super::linter::{ConfigLinter, ConfigObject, is_zero_value, type_name};
 use super::model::{GzipProfile, RouterOptions};
 use super::schema::{ConfigValueType, ERROR_BODY, ROUTER};
-use crate::engine::escape::clean_path;
+use crate::exchange::escape::clean_path;
 use crate::layers::ignored_by_community_edition;
 
 /// KrakenD decodes this option on its own, so its type affects no other option.

@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use super::linter::{ConfigLinter, ConfigObject};
 use super::model::EndpointConfig;
 use super::paths::{parameters, to_gin_path};
-use crate::engine::escape::clean_path;
+use crate::exchange::escape::clean_path;
 
 /// The route table's library panics on a route with more parameters.
 pub const MAX_PARAMETERS: usize = 25;

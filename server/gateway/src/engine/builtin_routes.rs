@@ -7,11 +7,10 @@ use http::header::{ALLOW, HeaderValue};
 use http::{Response, StatusCode};
 use serde_json::json;
 
-use super::body::GatewayBody;
-use super::exchange::ClientRequest;
-use super::headers::VersionHeaders;
-use super::{escape, headers, render};
 use crate::config::ServiceConfig;
+use crate::encoding::render;
+use crate::exchange::headers::{self, VersionHeaders};
+use crate::exchange::{ClientRequest, GatewayBody, escape};
 use crate::json::LazyJson;
 
 /// The methods that gin's `Any` registers, in the same order.

@@ -7,17 +7,19 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::{HeaderValue, Response, StatusCode, Uri, header};
 
-use super::body::GatewayBody;
-use super::client::{
+use super::manipulate::ResponseManipulation;
+use super::websocket;
+use crate::body_buffer::{ReadBodyError, read_body};
+use crate::client::{
     BackendBody, BackendCallError, HttpClient, ServedByCache, exchange, is_gzip,
     without_credentials,
 };
-use super::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse};
-use super::failover::AttemptStage;
-use super::manipulate::ResponseManipulation;
-use super::{decode, headers, payload_limit, websocket};
-use crate::body_buffer::{ReadBodyError, read_body};
 use crate::config::{BackendConfig, BackendEncoding, EndpointConfig, UrlPattern};
+use crate::encoding::decode;
+use crate::exchange::attempt::AttemptStage;
+use crate::exchange::{
+    GatewayBody, NextProxy, Proxy, ProxyRequest, ProxyResponse, headers, payload_limit,
+};
 use crate::json::LazyJson;
 use crate::layers::backend::http::BackendErrorPolicy;
 use crate::layers::backend::http_client;

@@ -13,16 +13,18 @@ use futures::future::{BoxFuture, ready};
 use http::header::{ALLOW, HeaderMap, HeaderValue};
 use http::{Method, Response, StatusCode};
 
-use super::body::GatewayBody;
 use super::builtin_routes::{self, BuiltinHandler};
-use super::client::HttpClient;
-use super::exchange::{ClientRequest, NextResponder, Responder, RouteDestination};
 use super::failover::HostPool;
-use super::headers::{self, VersionHeaders};
 use super::route::{RouteLookup, RouteTable};
 use super::wildcards::REST_PARAM;
-use super::{ApplyError, EngineState, escape, gzip, pipeline, render, with_recorder};
+use super::{ApplyError, EngineState, pipeline, with_recorder};
+use crate::client::HttpClient;
 use crate::config::{CATCH_ALL, ServiceConfig};
+use crate::encoding::render;
+use crate::exchange::headers::{self, VersionHeaders};
+use crate::exchange::{
+    ClientRequest, GatewayBody, NextResponder, Responder, RouteDestination, escape, gzip,
+};
 use crate::header_values;
 use crate::json::LazyJson;
 use crate::layers::qos::http_cache::SharedCaches;

@@ -9,14 +9,10 @@ use http::{Uri, uri::InvalidUri};
 use krakend_redact::without_secrets;
 use tokio::time::{Instant, timeout_at};
 
-use super::{
-    client::BackendCallError,
-    discovery::{DiscoveredHosts, system_srv_lookup},
-};
-use crate::{
-    config,
-    statistics::{BackendSeries, GatewayStatistics},
-};
+use super::discovery::{DiscoveredHosts, system_srv_lookup};
+use crate::client::BackendCallError;
+use crate::config;
+use crate::statistics::{BackendSeries, GatewayStatistics};
 
 /// One host with its statistics.
 pub struct BackendHost {

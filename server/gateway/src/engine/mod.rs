@@ -1,54 +1,23 @@
 //! The engine handles requests with the routes of the current configuration, which can be swapped atomically.
 
 mod backend;
-mod body;
 mod builtin_routes;
-mod client;
-mod decode;
 mod discovery;
-pub(crate) mod error_details;
-pub(crate) mod escape;
-mod exchange;
 mod failover;
-mod feed;
 mod fetch;
 mod gateway;
-mod gzip;
-pub(crate) mod headers;
 mod hosts;
 mod manipulate;
-mod merge;
-mod payload_limit;
 mod pipeline;
-pub(crate) mod render;
 mod responder;
 mod route;
 mod websocket;
 mod wildcards;
-mod xml;
-mod xml_tree;
-mod yaml;
 
 #[cfg(test)]
 mod tests;
 
-pub(crate) use body::ClientBody;
-pub use body::{BodyError, GatewayBody};
-pub(crate) use client::{
-    BackendBody, BackendCallError, BodyObserver, HttpClient, exchange, without_credentials,
-};
-pub use client::{ConnectionPool, HttpExchangeError, RequestBody, ResponseBody};
-pub(crate) use decode::data as decode_body;
-pub(crate) use escape::decode;
-pub(crate) use exchange::{
-    ClientRequest, NextProxy, NextResponder, PathParams, Proxy, ProxyRequest, ProxyResponse,
-    RejectionError, Responder,
-};
-pub(crate) use failover::AttemptProgress;
 pub use failover::EjectedHost;
-pub use headers::{GATEWAY_VERSION, gateway_version, remove_connection_options};
-pub(crate) use merge::ResponseMerger;
-pub(crate) use responder::error_message;
 pub(crate) use route::RouteLookup;
 pub use route::RouteTable;
 pub use websocket::open_websockets;
@@ -63,6 +32,8 @@ use http::{Response, StatusCode};
 use serde_json::json;
 
 use crate::config::ServiceConfig;
+use crate::encoding::render;
+use crate::exchange::{ClientBody, ClientRequest, GatewayBody};
 use crate::json::LazyJson;
 use crate::layers::{RemoteKeySets, RevocationStore, RevokeError, TelemetryListeners};
 use crate::server::IncomingBody;

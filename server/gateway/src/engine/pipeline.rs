@@ -3,12 +3,11 @@
 use http::StatusCode;
 
 use super::backend::BackendProxy;
-use super::exchange::{NextProxy, NextResponder};
 use super::fetch::BackendFetcher;
-use super::merge::ParallelMerge;
-use super::payload_limit;
 use super::responder::EndpointResponder;
 use crate::config::{self, EndpointConfig};
+use crate::exchange::merge::ParallelMerge;
+use crate::exchange::{NextProxy, NextResponder, payload_limit};
 use crate::layers::failing::RejectAllLayer;
 use crate::layers::proxy::{self, concurrent, flatmap, sequential, shadow};
 use crate::layers::qos::http_cache;

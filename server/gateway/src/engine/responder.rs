@@ -8,15 +8,15 @@ use futures::future::BoxFuture;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use http::{Response, StatusCode};
 
-use super::body::GatewayBody;
-use super::client::BackendCallError;
-use super::exchange::{
-    ClientRequest, NextProxy, NextResponder, ProxyRequest, ProxyResponse, Responder,
-};
-use super::headers::{HeaderAllowList, VersionHeaders};
 use super::websocket::{self, WebSocketHandshake};
-use super::{escape, headers, render};
+use crate::client::{BackendCallError, error_message};
 use crate::config::{AllowList, EndpointConfig, OutputEncoding, ServiceConfig};
+use crate::encoding::render;
+use crate::exchange::headers::{self, HeaderAllowList, VersionHeaders};
+use crate::exchange::{
+    ClientRequest, GatewayBody, NextProxy, NextResponder, ProxyRequest, ProxyResponse, Responder,
+    escape,
+};
 use crate::json::LazyJson;
 use crate::layers::websocket::WebSocketOptions;
 use crate::layers::{AccessLogErrors, GatewayLog, log_prefix};
@@ -239,19 +239,6 @@ impl EndpointResponder {
             headers.insert(CONTENT_TYPE, content_type.unwrap_or(render::TEXT));
         }
         response
-    }
-}
-
-/// Formats an error with the wording that clients know from KrakenD.
-pub fn error_message(error: &BackendCallError) -> String {
-    match error {
-        BackendCallError::Timeout => "context deadline exceeded".to_owned(),
-        BackendCallError::Multiple(errors) => errors
-            .iter()
-            .map(error_message)
-            .collect::<Vec<_>>()
-            .join("\n"),
-        other => other.to_string(),
     }
 }
 

@@ -7,12 +7,12 @@ use std::time::Duration;
 use matchit::Router;
 
 use super::builtin_routes::{self, BuiltinRoute};
-use super::escape::{EMPTY_SEGMENT, clean_path, decode};
-use super::exchange::PathParams;
 use super::wildcards::{WildcardMatch, WildcardMiss, WildcardRoutes, is_wildcard};
 use crate::config::{
     MAX_PARAMETERS, OutputEncoding, RouterOptions, ServiceConfig, parameter_count,
 };
+use crate::exchange::PathParams;
+use crate::exchange::escape::{EMPTY_SEGMENT, clean_path, decode};
 
 /// The maximum number of endpoints of earlier configurations that are remembered. The most recently removed ones are retained.
 const MAX_REMOVED_ENDPOINTS: usize = 10_000;

@@ -9,9 +9,9 @@ use std::borrow::Cow;
 use matchit::Router;
 use percent_encoding::percent_decode_str;
 
-use super::escape::decode;
-use super::exchange::PathParams;
 use crate::config::{CATCH_ALL, METHODS};
+use crate::exchange::PathParams;
+use crate::exchange::escape::decode;
 
 /// The parameter that holds the rest of the path, as the client encoded it.
 pub const REST_PARAM: &str = "*";

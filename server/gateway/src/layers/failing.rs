@@ -6,9 +6,10 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
 use http::{Response, StatusCode};
 
-use crate::engine::{
-    BackendCallError, ClientRequest, GatewayBody, Proxy, ProxyRequest, ProxyResponse,
-    RejectionError, Responder, render,
+use crate::client::BackendCallError;
+use crate::encoding::render;
+use crate::exchange::{
+    ClientRequest, GatewayBody, Proxy, ProxyRequest, ProxyResponse, RejectionError, Responder,
 };
 
 /// Rejects every request with one status.

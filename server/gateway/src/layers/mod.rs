@@ -40,8 +40,9 @@ use std::sync::Arc;
 use krakend_document::SyntaxVersion;
 use serde_json::Value;
 
+use crate::client::HttpClient;
 use crate::config::{BackendConfig, EndpointConfig, ServiceConfig};
-use crate::engine::{HttpClient, NextProxy, NextResponder};
+use crate::exchange::{NextProxy, NextResponder};
 use crate::statistics::GatewayStatistics;
 
 /// The service, endpoint and backend that a layer is being built for, and the shared resources that it may use.

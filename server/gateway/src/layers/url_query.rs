@@ -2,7 +2,7 @@
 
 use http::Uri;
 
-use crate::engine::escape;
+use crate::exchange::escape;
 
 pub fn parse(query: &str) -> Vec<(String, String)> {
     let mut pairs: Vec<_> = escape::query_pairs(query).collect();

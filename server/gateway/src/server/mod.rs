@@ -26,6 +26,9 @@ pub use tls::TlsSettings;
 pub(crate) use upgrade::{OnUpgrade, UpgradedConnection, UpgradedStream};
 
 use crate::cores;
+use crate::engine::Engine;
+use crate::exchange::GatewayBody;
+use crate::statistics::GatewayStatistics;
 use crate::tls::TlsError;
 
 use std::io;
@@ -40,8 +43,6 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::engine::{Engine, GatewayBody};
-use crate::statistics::GatewayStatistics;
 use connection::ServerSignals;
 use connection_limit::ConnectionLimiter;
 

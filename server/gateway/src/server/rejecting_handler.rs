@@ -10,7 +10,8 @@ use http_body_util::Either;
 use tokio::time::Instant;
 
 use super::{IncomingBody, RequestHandler};
-use crate::engine::{GatewayBody, render};
+use crate::encoding::render;
+use crate::exchange::GatewayBody;
 use crate::statistics::{GatewayStatistics, NO_ROUTE};
 
 #[derive(Clone)]

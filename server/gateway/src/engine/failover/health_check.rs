@@ -9,10 +9,11 @@ use http::header::{HeaderMap, HeaderValue, USER_AGENT};
 use http_body_util::{BodyExt as _, Limited};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{HostFailure, HostPool, log_recovery};
-use crate::engine::body::ClientBody;
-use crate::engine::client::exchange;
+use super::{HostPool, log_recovery};
+use crate::client::exchange;
 use crate::engine::hosts::BackendHost;
+use crate::exchange::ClientBody;
+use crate::exchange::attempt::HostFailure;
 
 const MAX_CONCURRENT_CHECKS: usize = 32;
 /// A body up to this size is read, so that the connection can be reused.

@@ -2,7 +2,6 @@
 //!
 //! Backends with the same hosts and options share one [`HostPool`], which outlives a configuration.
 
-mod attempt;
 mod health_check;
 mod pool_state;
 mod response_time;
@@ -14,16 +13,16 @@ use std::time::SystemTime;
 use krakend_redact::without_secrets;
 use tokio::time::Instant;
 
-pub use attempt::{AttemptProgress, AttemptStage, LazyBody, RetryableRequest};
 pub use response_time::PeakResponseTime;
 pub use retry::RetryState;
 
-use super::client::HttpClient;
 use super::hosts::{BackendHost, BackendHosts};
+use crate::client::HttpClient;
 use crate::config::BackendConfig;
+use crate::exchange::attempt::HostFailure;
 use crate::layers::BuildContext;
 use crate::layers::failover::FailoverOptions;
-use pool_state::{HostFailure, PoolState};
+use pool_state::PoolState;
 
 /// A backend host that gets no requests because it fails.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use tokio::time::Instant;
 
+use crate::exchange::attempt::HostFailure;
 use crate::layers::failover::FailoverOptions;
 
 /// The budget is counted in hundredths of a retry.
@@ -16,29 +17,6 @@ const MAX_DOUBLINGS: u32 = 3;
 /// After its ejection has expired, a host is still reported as ejected until it responds, or until it has had no request for this
 /// long.
 const PROBATION_PERIOD: Duration = Duration::from_secs(60);
-
-/// The way in which a backend host failed a request or a health check.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum HostFailure {
-    /// No connection could be established, so nothing was sent.
-    #[error("no connection")]
-    Unreachable,
-    #[error("the connection broke")]
-    Broken,
-    #[error("no response in time")]
-    Timeout,
-    #[error("status {0}")]
-    Status(u16),
-    #[error("its health check fails")]
-    HealthCheck,
-}
-
-impl HostFailure {
-    /// Whether overload could have caused this failure. Ejecting most hosts would then make the overload worse.
-    pub fn may_be_overload(self) -> bool {
-        matches!(self, Self::Timeout | Self::Status(_))
-    }
-}
 
 pub struct HostEjection {
     pub cause: HostFailure,

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use super::attempt::RetryConditions;
-use super::{AttemptProgress, AttemptStage, HostFailure, HostPool, PeakResponseTime};
+use super::{HostPool, PeakResponseTime};
 use crate::engine::hosts::BackendHost;
+use crate::exchange::attempt::{AttemptProgress, AttemptStage, HostFailure, RetryConditions};
 
 /// The attempts of one request.
 pub struct RetryState<'p> {

@@ -9,10 +9,9 @@ use http::header::{self, HeaderMap, HeaderValue};
 use http::{Response, StatusCode, Version};
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 
-use super::body::GatewayBody;
-use super::client::BackendCallError;
-use super::exchange::{ClientRequest, ProxyResponse};
-use super::render;
+use crate::client::BackendCallError;
+use crate::encoding::render;
+use crate::exchange::{ClientRequest, GatewayBody, ProxyResponse};
 use crate::header_values::{has_token, items};
 use crate::layers::websocket::WebSocketOptions;
 use crate::server::OnUpgrade;

@@ -18,9 +18,9 @@ use tokio::time::Instant;
 
 use super::keys::decode_options;
 use super::refresh::RefreshableValue;
-use crate::engine::{
-    BackendCallError, ClientBody, HttpClient, NextProxy, Proxy, ProxyRequest, ProxyResponse,
-    RejectionError, escape, exchange,
+use crate::client::{BackendCallError, HttpClient, exchange};
+use crate::exchange::{
+    ClientBody, NextProxy, Proxy, ProxyRequest, ProxyResponse, RejectionError, escape,
 };
 use crate::header_values;
 use crate::layers::{BuildContext, Diagnostics, PrefixedLog};
@@ -211,7 +211,7 @@ impl TokenClient {
         let add_url = |reason: String| {
             format!(
                 "{}: {reason}",
-                crate::engine::without_credentials(&self.uri)
+                crate::client::without_credentials(&self.uri)
             )
         };
         if let Some(credentials_in_body) = self.credentials_in_body.get() {

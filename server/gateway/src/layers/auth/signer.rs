@@ -13,9 +13,10 @@ use super::keys::{
     JwsAlgorithm, KeySource, KeySourceOptions, REJECTS_ALL_REQUESTS, SigningKey, decode_options,
     encode,
 };
-use crate::engine::{
-    BackendCallError, ClientRequest, GatewayBody, NextProxy, NextResponder, Proxy, ProxyRequest,
-    ProxyResponse, RejectionError, Responder,
+use crate::client::BackendCallError;
+use crate::exchange::{
+    ClientRequest, GatewayBody, NextProxy, NextResponder, Proxy, ProxyRequest, ProxyResponse,
+    RejectionError, Responder,
 };
 use crate::json::LazyJson;
 use crate::layers::failing::RejectAllLayer;

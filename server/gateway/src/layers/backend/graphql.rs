@@ -14,9 +14,8 @@ use krakend_redact::push_token;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::engine::{
-    BackendCallError, ClientBody, NextProxy, Proxy, ProxyRequest, ProxyResponse, RejectionError,
-};
+use crate::client::BackendCallError;
+use crate::exchange::{ClientBody, NextProxy, Proxy, ProxyRequest, ProxyResponse, RejectionError};
 use crate::json::LazyJson;
 use crate::layers::option_reader::lowercased;
 use crate::layers::proxy::static_response::with_go_floats;

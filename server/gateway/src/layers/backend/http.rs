@@ -4,8 +4,10 @@ use bytes::Bytes;
 use http::{HeaderMap, StatusCode, header};
 use serde_json::Value;
 
+use crate::client::BackendCallError;
 use crate::config::BackendConfig;
-use crate::engine::{BackendCallError, ProxyResponse, RejectionError, error_details};
+use crate::encoding::error_details;
+use crate::exchange::{ProxyResponse, RejectionError};
 use crate::layers::{Diagnostics, OptionReader};
 
 const NAMESPACE: &str = "backend/http";

@@ -8,7 +8,7 @@ use http::Response;
 use http::header::{self, Entry, HeaderMap, HeaderName, HeaderValue};
 use serde_json::Value;
 
-use crate::engine::{ClientRequest, GatewayBody, NextResponder, Responder};
+use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
 use crate::layers::{BuildContext, Diagnostics, OptionReader};
 
 pub const NAMESPACE: &str = "modifier/response-headers";

@@ -8,7 +8,8 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use tokio::time::Instant;
 
-use crate::engine::{BackendCallError, NextProxy, Proxy, ProxyRequest, ProxyResponse};
+use crate::client::BackendCallError;
+use crate::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse};
 
 struct ConcurrentCallsLayer {
     next: NextProxy,

@@ -7,7 +7,8 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use serde_json::Value;
 
-use crate::engine::{BackendCallError, NextProxy, Proxy, ProxyRequest, ProxyResponse};
+use crate::client::BackendCallError;
+use crate::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse};
 use crate::json::{JsonObject, LazyJson};
 use crate::layers::Diagnostics;
 use crate::offload::with_json_tree;

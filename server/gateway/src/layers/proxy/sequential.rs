@@ -9,10 +9,10 @@ use tokio::time::Instant;
 
 use super::{ProxyOptions, shadow};
 use crate::body_buffer::read_body;
+use crate::client::BackendCallError;
 use crate::config::{BackendConfig, EndpointConfig, UrlPattern};
-use crate::engine::{
-    BackendCallError, ClientBody, NextProxy, Proxy, ProxyRequest, ProxyResponse, ResponseMerger,
-};
+use crate::exchange::merge::ResponseMerger;
+use crate::exchange::{ClientBody, NextProxy, Proxy, ProxyRequest, ProxyResponse};
 use crate::json::{JsonObject, LazyJson};
 
 struct SequentialProxy {

@@ -10,7 +10,8 @@ use opentelemetry::trace::FutureExt as _;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::engine::{BackendCallError, ClientBody, NextProxy, Proxy, ProxyRequest, ProxyResponse};
+use crate::client::BackendCallError;
+use crate::exchange::{ClientBody, NextProxy, Proxy, ProxyRequest, ProxyResponse};
 use crate::layers::PrefixedLog;
 use crate::memory_budget::MemoryReservation;
 

@@ -11,10 +11,9 @@ use futures::future::BoxFuture;
 use http::StatusCode;
 use serde_json::Value;
 
-use crate::engine::{
-    AttemptProgress, BackendCallError, NextProxy, Proxy, ProxyRequest, ProxyResponse,
-    RejectionError,
-};
+use crate::client::BackendCallError;
+use crate::exchange::attempt::AttemptProgress;
+use crate::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse, RejectionError};
 use crate::layers::{BuildContext, Diagnostics, GatewayLog, OptionNames};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);

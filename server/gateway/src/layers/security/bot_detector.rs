@@ -15,7 +15,8 @@ use regex::bytes::{RegexSet, RegexSetBuilder};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::engine::{ClientRequest, GatewayBody, NextResponder, Responder, render};
+use crate::encoding::render;
+use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
 use crate::layers::option_reader::lowercased;
 use crate::layers::{BuildContext, Diagnostics, OptionNames};
 

@@ -15,8 +15,9 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
 use serde_json::Value;
 
 use crate::config::parse_nanoseconds;
-use crate::engine::headers::{canonical_name, prepend};
-use crate::engine::{ClientRequest, GatewayBody, NextResponder, Responder, render};
+use crate::encoding::render;
+use crate::exchange::headers::{canonical_name, prepend};
+use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
 use crate::header_values;
 use crate::layers::{BuildContext, Diagnostics, OptionReader, PrefixedLog};
 

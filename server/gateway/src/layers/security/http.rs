@@ -14,8 +14,9 @@ use krakend_template::translate_regex;
 use regex::bytes::RegexSet;
 use serde_json::Value;
 
-use crate::engine::headers::prepend;
-use crate::engine::{ClientRequest, GatewayBody, NextResponder, Responder, render};
+use crate::encoding::render;
+use crate::exchange::headers::prepend;
+use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
 use crate::layers::{BuildContext, Diagnostics, OptionReader};
 
 struct HttpSecurityLayer {

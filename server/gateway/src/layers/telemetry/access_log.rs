@@ -12,7 +12,8 @@ use jiff::Zoned;
 use serde_json::Value;
 
 use super::logging::LOG_TARGET;
-use crate::engine::{ClientRequest, GatewayBody, NextResponder, Responder, decode};
+use crate::exchange::escape::decode;
+use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
 use crate::layers::{BuildContext, Diagnostics};
 
 /// A response extension with the request's errors, which the access log prints.

@@ -8,7 +8,8 @@ use http::header::{ALLOW, HeaderValue};
 use http::{Method, Request, Response, StatusCode};
 
 use super::logging::GatewayLog;
-use crate::engine::{GatewayBody, render};
+use crate::encoding::render;
+use crate::exchange::GatewayBody;
 use crate::server::{
     ConnectionLimits, IncomingBody, PortSettings, RequestHandler, Server, dual_stack, listen,
 };

@@ -13,7 +13,7 @@ use tracing::enabled;
 use super::log_pattern::{LogPattern, LogRecord};
 use super::syslog::SyslogWriter;
 use crate::config::ExtraConfig;
-use crate::engine::NextResponder;
+use crate::exchange::NextResponder;
 use crate::layers::{BuildContext, Diagnostics};
 
 /// Target of the lines that a KrakenD would write to its standard output.

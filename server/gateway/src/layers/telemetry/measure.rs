@@ -13,10 +13,11 @@ use hyper::body::Body as _;
 use super::listeners::MetricsPages;
 use super::metrics::{self, KrakendMetrics};
 use super::opentelemetry::{HttpClientTelemetry, OpenTelemetry};
+use crate::client::BackendCallError;
 use crate::config::{self, EndpointConfig, ServiceConfig};
-use crate::engine::{
-    BackendCallError, ClientRequest, GatewayBody, NextProxy, NextResponder, Proxy, ProxyRequest,
-    ProxyResponse, Responder,
+use crate::exchange::{
+    ClientRequest, GatewayBody, NextProxy, NextResponder, Proxy, ProxyRequest, ProxyResponse,
+    Responder,
 };
 use crate::layers::GatewayLog;
 

@@ -11,7 +11,7 @@ use super::listeners::{MetricsPage, MetricsPages};
 use super::measure::{CallObserver, ResponseObserver, gin_route, go_template};
 use super::metrics_series::{MetricsSnapshot, WindowClock, WindowedCounter, WindowedHistogram};
 use crate::config::{self, EndpointConfig, parse_duration};
-use crate::engine::NextResponder;
+use crate::exchange::NextResponder;
 use crate::layers::{BuildContext, Diagnostics};
 
 pub const NAMESPACE: &str = "telemetry/metrics";

@@ -14,8 +14,10 @@ use http_body_util::{BodyExt as _, Limited};
 use tokio::time::Instant;
 
 use super::set::KeySet;
+use crate::client::{HttpClient, exchange};
 use crate::config::{ClientTlsConfig, TransportConfig};
-use crate::engine::{ClientBody, GATEWAY_VERSION, HttpClient, exchange};
+use crate::exchange::ClientBody;
+use crate::exchange::headers::GATEWAY_VERSION;
 use crate::header_values;
 use crate::layers::PrefixedLog;
 use crate::layers::auth::refresh::RefreshableValue;
@@ -131,7 +133,7 @@ impl RemoteKeySet {
         let (client, uri, log) = (self.client.clone(), self.uri.clone(), log.clone());
         async move {
             let add_url =
-                |reason: String| format!("{}: {reason}", crate::engine::without_credentials(&uri));
+                |reason: String| format!("{}: {reason}", crate::client::without_credentials(&uri));
             download(&client, uri.clone(), &log).await.map_err(add_url)
         }
     }

@@ -14,7 +14,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::keys::decode_options;
-use crate::engine::NextResponder;
+use crate::exchange::NextResponder;
 use crate::layers::{BuildContext, Diagnostics};
 use filter::{BloomFilterParams, RotatingBloomFilter};
 use hashing::BloomHashScheme;

@@ -2,7 +2,7 @@
 
 use http::{Response, StatusCode};
 
-use crate::engine::GatewayBody;
+use crate::exchange::GatewayBody;
 
 /// Why a token was rejected. The reason is only logged: clients get nothing but the status.
 #[derive(Debug, thiserror::Error)]

@@ -20,7 +20,7 @@ use serde_json::Value;
 use super::keys::KeySource;
 use super::revoker::RevocationChecker;
 use crate::config::{EndpointConfig, UrlPattern};
-use crate::engine::{ClientRequest, GatewayBody, NextResponder, PathParams, Responder};
+use crate::exchange::{ClientRequest, GatewayBody, NextResponder, PathParams, Responder};
 use crate::layers::validation::cel::CelTokenRules;
 use crate::layers::{BuildContext, Diagnostics, PrefixedLog, ReadFileFn};
 use claims::{ClaimPath, JwtClaims};

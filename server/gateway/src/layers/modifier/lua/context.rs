@@ -9,7 +9,8 @@ use tokio::time::Instant;
 use super::http_response::ScriptHttpResponse;
 use super::script_error;
 use super::value_tree::{ValueNode, ValueTree, ValueTreeError};
-use crate::engine::{ClientRequest, GatewayBody, HttpClient, ProxyRequest, ProxyResponse};
+use crate::client::HttpClient;
+use crate::exchange::{ClientRequest, GatewayBody, ProxyRequest, ProxyResponse};
 use crate::json::LazyJson;
 
 /// The context of one request. It is stored in the Lua VM while a script runs, and taken out afterwards.

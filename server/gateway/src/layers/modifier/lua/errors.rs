@@ -4,7 +4,7 @@ use http::{HeaderValue, StatusCode};
 use mlua::Error;
 
 use super::options::LuaScriptOptions;
-use crate::engine::RejectionError;
+use crate::exchange::RejectionError;
 
 /// Separates the fields of a `custom_error`. It matches KrakenD's, because scripts may catch such an error and raise it again.
 pub const SEPARATOR: &str = " || ";

@@ -12,7 +12,9 @@ use super::messages::url_arg;
 use super::script_error;
 use super::values::{LuaArgs, bytes_arg, string_arg, strings, to_lua};
 use crate::body_buffer::read_body;
-use crate::engine::{BackendBody, ClientBody, GATEWAY_VERSION, exchange};
+use crate::client::{BackendBody, exchange};
+use crate::exchange::ClientBody;
+use crate::exchange::headers::GATEWAY_VERSION;
 
 /// Limits a script's HTTP requests for one client request. Far more than real scripts need.
 const MAX_HTTP_REQUESTS: usize = 1_000;

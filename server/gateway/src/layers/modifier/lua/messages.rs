@@ -14,7 +14,7 @@ use super::script_error;
 use super::value_tree::ValueNode;
 use super::values::{LuaArgs, bytes_arg, number_arg, string_arg, to_lua};
 use crate::body_buffer::{ReadBodyError, read_body};
-use crate::engine::{ClientBody, ClientRequest, GatewayBody, PathParams, ProxyRequest, escape};
+use crate::exchange::{ClientBody, ClientRequest, GatewayBody, PathParams, ProxyRequest, escape};
 use crate::json::LazyJson;
 use crate::layers::{go_names, url_query};
 use crate::memory_budget::MemoryBudgetError;

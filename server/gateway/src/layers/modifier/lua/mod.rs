@@ -35,9 +35,10 @@ use script::{LuaScript, ScriptPhase, aborted_error};
 pub use syntax_check::check_files;
 use vm::ScriptKind;
 
-use crate::engine::{
-    BackendCallError, ClientRequest, GatewayBody, HttpClient, NextProxy, NextResponder, Proxy,
-    ProxyRequest, ProxyResponse, Responder,
+use crate::client::{BackendCallError, HttpClient};
+use crate::exchange::{
+    ClientRequest, GatewayBody, NextProxy, NextResponder, Proxy, ProxyRequest, ProxyResponse,
+    Responder,
 };
 use crate::layers::{AccessLogErrors, BuildContext, PrefixedLog};
 

@@ -10,7 +10,8 @@ use super::context::ScriptContext;
 use super::errors::rejection;
 use super::options::LuaScriptOptions;
 use super::vm::{LuaVm, ScriptKind};
-use crate::engine::{BackendCallError, RejectionError};
+use crate::client::BackendCallError;
+use crate::exchange::RejectionError;
 
 /// Maximum number of idle VMs in a script's pool.
 const MAX_IDLE_VMS: usize = 64;

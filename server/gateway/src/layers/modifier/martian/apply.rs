@@ -8,7 +8,7 @@ use http::{HeaderMap, HeaderValue, Response, Uri};
 use super::{
     BackendRequestHead, FilterCondition, MartianModifier, ModifierAction, ReplacementBody, UrlParts,
 };
-use crate::engine::{ClientBody, ProxyRequest, escape};
+use crate::exchange::{ClientBody, ProxyRequest, escape};
 use crate::layers::url_query;
 
 impl MartianModifier {

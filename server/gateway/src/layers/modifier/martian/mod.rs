@@ -12,7 +12,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri};
 use regex::Regex;
 use serde_json::Value;
 
-use crate::engine::NextProxy;
+use crate::exchange::NextProxy;
 use crate::layers::{BuildContext, Diagnostics};
 use parse::ModifierError;
 

@@ -1,6 +1,6 @@
 //! `qos/http-cache`: stores a backend's responses by the rules of RFC 9111 for a shared cache.
 //!
-//! The cache sits in the HTTP client, just above the network, where a response still has its headers: see `engine::client`.
+//! The cache sits in the HTTP client, just above the network, where a response still has its headers: see `crate::client`.
 
 mod cache_control;
 mod response;

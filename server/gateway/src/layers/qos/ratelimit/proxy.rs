@@ -9,9 +9,8 @@ use http::StatusCode;
 use serde_json::Value;
 
 use super::bucket::{BucketRate, RATE_LIMIT_MESSAGE, RateLimitOptionReader, TokenBucket};
-use crate::engine::{
-    BackendCallError, NextProxy, Proxy, ProxyRequest, ProxyResponse, RejectionError,
-};
+use crate::client::BackendCallError;
+use crate::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse, RejectionError};
 use crate::layers::{BuildContext, Diagnostics, OptionNames};
 
 struct BackendRateLimiter {

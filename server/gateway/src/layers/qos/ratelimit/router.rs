@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::bucket::{BucketRate, RATE_LIMIT_MESSAGE, RateLimitOptionReader, TokenBucket};
 use super::proxy::capacity_or_default;
-use crate::engine::{ClientRequest, GatewayBody, NextResponder, Responder};
+use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
 use crate::header_values;
 use crate::layers::{AccessLogErrors, BuildContext, Diagnostics, OptionNames};
 

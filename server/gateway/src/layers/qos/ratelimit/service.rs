@@ -6,7 +6,7 @@
 use serde_json::Value;
 
 use super::router::{DefaultClientCapacity, RateLimits};
-use crate::engine::NextResponder;
+use crate::exchange::NextResponder;
 use crate::layers::{BuildContext, Diagnostics};
 
 pub fn check(options: &Value, diagnostics: &mut Diagnostics) {

@@ -10,7 +10,7 @@ use opentelemetry::{Context, KeyValue};
 
 use super::attributes::{self, STAGE};
 use super::client::{HttpClientMetrics, HttpClientTelemetry, HttpClientTracing};
-use crate::engine::BodyObserver;
+use crate::client::BodyObserver;
 
 pub struct BodyReadSeries {
     size: BoundCounter<u64>,

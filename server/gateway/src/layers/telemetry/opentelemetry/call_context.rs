@@ -8,7 +8,8 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::engine::{BackendCallError, NextProxy, Proxy, ProxyRequest, ProxyResponse};
+use crate::client::BackendCallError;
+use crate::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse};
 
 tokio::task_local! {
     static CALL_CONTEXT: Arc<BackendCallContext>;

@@ -16,7 +16,7 @@ use super::instruments::{OtelInstruments, RequestSizeInstrument, SeriesCache};
 use super::options::BackendSignalOptions;
 use super::server::common_attributes;
 use super::trace::RequestTracer;
-use crate::engine::{BackendBody, BackendCallError};
+use crate::client::{BackendBody, BackendCallError};
 
 /// The instrumentation of HTTP requests to one backend.
 pub struct HttpClientTelemetry {

@@ -38,7 +38,8 @@ use self::trace::RequestTracer;
 use super::listeners::{MetricsPage, MetricsPages};
 use super::measure::gin_route;
 use crate::config::{BackendConfig, EndpointConfig, ServiceConfig};
-use crate::engine::{NextProxy, NextResponder, gateway_version};
+use crate::exchange::headers::gateway_version;
+use crate::exchange::{NextProxy, NextResponder};
 use crate::layers::{BuildContext, Diagnostics, GatewayLog};
 
 pub const NAMESPACE: &str = "telemetry/opentelemetry";

@@ -6,17 +6,18 @@ use http::{Request, Response};
 use http_body_util::{BodyExt as _, Limited};
 use opentelemetry_http::{HttpClient, HttpError};
 
+use crate::client;
 use crate::config::TransportConfig;
-use crate::engine;
+use crate::exchange::ClientBody;
 
 /// Maximum size of a collector's response, which is normally tiny.
 const MAX_RESPONSE_BYTES: usize = 1024 * 1024;
 
-pub struct OtlpHttpClient(engine::HttpClient);
+pub struct OtlpHttpClient(client::HttpClient);
 
 impl Default for OtlpHttpClient {
     fn default() -> Self {
-        OtlpHttpClient(engine::HttpClient::new(&TransportConfig::default(), None))
+        OtlpHttpClient(client::HttpClient::new(&TransportConfig::default(), None))
     }
 }
 
@@ -31,7 +32,7 @@ impl HttpClient for OtlpHttpClient {
     /// Sends the request without following redirects.
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
         let (parts, body) = request.into_parts();
-        let body = engine::ClientBody::full(body);
+        let body = ClientBody::full(body);
         let response = self
             .0
             .send_once(parts.method, parts.uri, parts.headers, body);

@@ -16,7 +16,8 @@ use super::attributes::{self, METHOD, ROUTE, STAGE, STATUS};
 use super::instruments::{OtelInstruments, SeriesCache};
 use super::options::{OtelOptions, OtelStageOptions};
 use super::trace::RequestTracer;
-use crate::engine::{ClientRequest, GatewayBody, NextResponder, Responder, decode};
+use crate::exchange::escape::decode;
+use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
 use crate::header_values;
 
 /// A response extension that identifies the endpoint which produced the response.

@@ -11,9 +11,8 @@ use opentelemetry::{Context, KeyValue};
 
 use super::attributes::{self, STAGE, STATUS};
 use super::trace::RequestTracer;
-use crate::engine::{
-    BackendCallError, NextProxy, Proxy, ProxyRequest, ProxyResponse, error_message,
-};
+use crate::client::{BackendCallError, error_message};
+use crate::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse};
 
 /// Instruments one stage (a pipe or a backend) with metrics, traces or both.
 pub struct StageTelemetryLayer {

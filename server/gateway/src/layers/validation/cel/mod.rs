@@ -24,9 +24,8 @@ use self::rule::{CelRule, VariableBindings};
 use self::variables::{
     RESPONSE_DATA, json_to_cel, now, request_variable, response_data_to_cel, response_variable,
 };
-use crate::engine::{
-    BackendCallError, GatewayBody, NextProxy, Proxy, ProxyRequest, ProxyResponse, RejectionError,
-};
+use crate::client::BackendCallError;
+use crate::exchange::{GatewayBody, NextProxy, Proxy, ProxyRequest, ProxyResponse, RejectionError};
 use crate::json::LazyJson;
 use crate::layers::{BuildContext, Diagnostics, PrefixedLog};
 use crate::offload::ValidationWorkers;

@@ -8,7 +8,7 @@ use chrono::{Local, SecondsFormat};
 use http::HeaderMap;
 use serde_json::Value as JsonValue;
 
-use crate::engine::{ProxyRequest, ProxyResponse};
+use crate::exchange::{ProxyRequest, ProxyResponse};
 use crate::layers::go_names;
 
 pub(super) const RESPONSE_DATA: &str = "resp_data";

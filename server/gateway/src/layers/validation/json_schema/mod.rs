@@ -15,9 +15,8 @@ use serde_json::{Value, json};
 
 use self::metered_json::{MeteredJson, node, with_error_limit};
 use self::patterns::OriginalPatterns;
-use crate::engine::{
-    BackendCallError, NextProxy, Proxy, ProxyRequest, ProxyResponse, RejectionError,
-};
+use crate::client::BackendCallError;
+use crate::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse, RejectionError};
 use crate::layers::{BuildContext, Diagnostics};
 use crate::offload::ValidationWorkers;
 

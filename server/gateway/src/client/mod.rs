@@ -35,10 +35,9 @@ use self::connect::BackendConnector;
 use self::outgoing::OutgoingBody;
 use self::proxies::ForwardProxies;
 use self::redirect::{MAX_REQUESTS, RequestHop};
-use super::body::ClientBody;
-use super::exchange::RejectionError;
 use crate::config::TransportConfig;
 use crate::content_coding;
+use crate::exchange::{ClientBody, RejectionError};
 use crate::layers::HttpClientTelemetry;
 use crate::layers::qos::http_cache::BackendCache;
 use crate::memory_budget::{ExceededLimit, MemoryBudgetError};
@@ -100,6 +99,19 @@ pub enum BackendCallError {
     TooManyRedirects,
     #[error("the backend redirected to {0:?}, which is not a valid address")]
     BadRedirect(String),
+}
+
+/// Formats an error with the wording that clients know from KrakenD.
+pub fn error_message(error: &BackendCallError) -> String {
+    match error {
+        BackendCallError::Timeout => "context deadline exceeded".to_owned(),
+        BackendCallError::Multiple(errors) => errors
+            .iter()
+            .map(error_message)
+            .collect::<Vec<_>>()
+            .join("\n"),
+        other => other.to_string(),
+    }
 }
 
 impl BackendCallError {

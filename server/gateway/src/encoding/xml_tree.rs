@@ -8,7 +8,7 @@ use quick_xml::escape::resolve_predefined_entity;
 use quick_xml::events::{BytesStart, Event};
 use quick_xml::{Reader, XmlVersion};
 
-use super::client::BackendCallError;
+use crate::client::BackendCallError;
 
 /// The maximum nesting depth of elements. Each level uses stack space, and no real document comes near this limit.
 const MAX_DEPTH: usize = 500;

@@ -3,9 +3,9 @@
 
 use compact_str::CompactString;
 
-use super::client::BackendCallError;
 use super::error_details::BackendErrorDetails;
 use super::xml_tree::{self, XmlElement, XmlNode};
+use crate::client::BackendCallError;
 use crate::json::{JsonObject, LazyJson};
 
 const TEXT_KEY: &str = "#text";

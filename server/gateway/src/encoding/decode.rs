@@ -2,11 +2,10 @@
 
 use bytes::Bytes;
 
+use super::{feed, xml};
+use crate::client::BackendCallError;
 use crate::config::BackendEncoding;
 use crate::json::{JsonObject, LazyJson};
-
-use super::client::BackendCallError;
-use super::{feed, xml};
 
 pub fn data(
     encoding: BackendEncoding,

@@ -12,10 +12,9 @@ use futures::future::BoxFuture;
 use http::{Response, StatusCode};
 use hyper::body::{Body as _, Frame};
 
-use super::body::{ClientBody, GatewayBody};
-use super::client::BackendCallError;
-use super::exchange::{ClientRequest, NextResponder, Responder};
-use super::render;
+use super::{ClientBody, ClientRequest, GatewayBody, NextResponder, Responder};
+use crate::client::BackendCallError;
+use crate::encoding::render;
 use crate::error_chain::find_cause;
 use crate::memory_budget::ExceededLimit;
 use crate::server::{IncomingBody, RequestBodyError};

@@ -11,7 +11,7 @@ use super::redirect::RequestHop;
 use super::{BackendBody, BackendCallError, BodyObserver, HttpClient, is_gzip};
 use crate::body_buffer::BodyBuffer;
 use crate::content_coding;
-use crate::engine::body::ClientBody;
+use crate::exchange::ClientBody;
 use crate::layers::qos::http_cache::{
     BackendCache, CacheFreshness, CacheKey, CachedResponse, HttpCache, has_directive,
 };

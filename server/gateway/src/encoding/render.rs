@@ -4,10 +4,10 @@ use bytes::Bytes;
 use http::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION};
 use http::{Method, Response, StatusCode};
 
-use super::body::GatewayBody;
-use super::client::BackendCallError;
 use super::{xml, yaml};
+use crate::client::BackendCallError;
 use crate::config::OutputEncoding;
+use crate::exchange::GatewayBody;
 use crate::header_values;
 use crate::json::{JsonShape, LazyJson};
 use crate::offload::with_json_tree;

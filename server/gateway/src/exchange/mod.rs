@@ -4,6 +4,16 @@
 //! works on the request to the backends and on their decoded data. Each layer holds the next one, and decides whether to call it.
 //! Requests are boxed, because each layer's future would otherwise copy them several times.
 
+pub mod attempt;
+mod body;
+pub mod escape;
+pub mod gzip;
+pub mod headers;
+pub mod merge;
+pub mod payload_limit;
+
+pub use body::{BodyError, ClientBody, GatewayBody};
+
 use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -13,9 +23,8 @@ use futures::future::BoxFuture;
 use http::{HeaderMap, Method, Response, StatusCode, Uri};
 use tokio::time::Instant;
 
-use super::body::{ClientBody, GatewayBody};
-use super::client::BackendCallError;
-use super::failover::AttemptProgress;
+use self::attempt::AttemptProgress;
+use crate::client::BackendCallError;
 use crate::json::LazyJson;
 
 /// The path parameters by name, and the values that layers add to them, such as `JWT.sub`.

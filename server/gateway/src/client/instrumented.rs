@@ -9,7 +9,7 @@ use http::{Method, Response, Uri};
 
 use super::redirect::RequestHop;
 use super::{BackendBody, BackendCallError, HttpClient};
-use crate::engine::body::ClientBody;
+use crate::exchange::ClientBody;
 use crate::layers::HttpClientTelemetry;
 
 impl HttpClient {

@@ -9,10 +9,8 @@ use bytes::Bytes;
 use http::Method;
 use hyper::body::{Body, Frame, SizeHint};
 
-use super::HostFailure;
-use crate::engine::body::ClientBody;
-use crate::engine::client::BackendCallError;
-use crate::engine::exchange::{ProxyRequest, ProxyResponse};
+use super::{ClientBody, ProxyRequest, ProxyResponse};
+use crate::client::BackendCallError;
 
 /// How far the exchange with the host got.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,6 +22,29 @@ pub enum AttemptStage {
     Unsent,
     Broken,
     Responded(u16),
+}
+
+/// The way in which a backend host failed a request or a health check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum HostFailure {
+    /// No connection could be established, so nothing was sent.
+    #[error("no connection")]
+    Unreachable,
+    #[error("the connection broke")]
+    Broken,
+    #[error("no response in time")]
+    Timeout,
+    #[error("status {0}")]
+    Status(u16),
+    #[error("its health check fails")]
+    HealthCheck,
+}
+
+impl HostFailure {
+    /// Whether overload could have caused this failure. Ejecting most hosts would then make the overload worse.
+    pub fn may_be_overload(self) -> bool {
+        matches!(self, Self::Timeout | Self::Status(_))
+    }
 }
 
 /// A shared handle to the stage of an attempt. The innermost layer sets it, because outer layers convert statuses to errors and

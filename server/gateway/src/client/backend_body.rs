@@ -11,7 +11,7 @@ use hyper::body::{Body, Frame, SizeHint};
 
 use super::connection::ResponseBody;
 use super::outgoing::OutgoingBody;
-use crate::engine::body::BodyError;
+use crate::exchange::BodyError;
 use crate::server::UpgradedConnection;
 
 /// The compressed bytes that are decoded in one step. This is small, because the output may be a thousand times larger.

@@ -4,8 +4,8 @@ use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimeParser;
 use serde_json::{Map, Value, json};
 
-use super::client::BackendCallError;
 use super::xml_tree::{self, XmlElement};
+use crate::client::BackendCallError;
 use crate::json::LazyJson;
 
 /// The namespace prefixes that belong to the feed format itself. Elements with other prefixes are extensions.

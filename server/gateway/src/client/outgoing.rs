@@ -8,7 +8,7 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 use tokio::sync::oneshot;
 
-use crate::engine::body::ClientBody;
+use crate::exchange::ClientBody;
 
 /// A request body that signals when it has been sent: the connection then drops it, which closes the `sent` channel.
 #[derive(Debug)]

@@ -10,11 +10,11 @@ use http::{Method, StatusCode};
 use hyper::body::{Frame, SizeHint};
 use tokio::time::Sleep;
 
-use super::client::{BackendBody, BackendCallError};
-use super::failover::LazyBody;
+use super::attempt::LazyBody;
 use super::gzip::GzipBody;
 use super::payload_limit;
 use crate::body_buffer::{ReadBodyError, read_body};
+use crate::client::{BackendBody, BackendCallError};
 use crate::memory_budget;
 use crate::server::{IncomingBody, UpgradedConnection};
 use crate::statistics::RequestRecorder;
@@ -105,12 +105,12 @@ impl GatewayBody {
     }
 
     /// Whether the body is streamed from a backend that has declared no length.
-    pub(super) fn has_unknown_length(&self) -> bool {
+    pub(crate) fn has_unknown_length(&self) -> bool {
         matches!(&self.0.source, BodySource::Stream { inner, .. } if hyper::body::Body::size_hint(inner).exact().is_none())
     }
 
     /// The connection of a backend that has switched protocols.
-    pub(super) fn into_upgraded(self) -> Option<UpgradedConnection> {
+    pub(crate) fn into_upgraded(self) -> Option<UpgradedConnection> {
         match self.0.source {
             BodySource::Stream { inner, .. } => inner.into_upgraded(),
             BodySource::Full(_) | BodySource::Gzip(_) => None,
@@ -126,7 +126,7 @@ impl GatewayBody {
 
     /// Passes to the recorder the timeout after which the server cuts the response off, and whether the response is an event
     /// stream.
-    pub(super) fn begin_sending(
+    pub(crate) fn begin_sending(
         &mut self,
         method: &Method,
         is_event_stream: bool,

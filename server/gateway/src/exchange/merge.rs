@@ -5,8 +5,8 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
 
-use super::client::BackendCallError;
-use super::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse};
+use super::{NextProxy, Proxy, ProxyRequest, ProxyResponse};
+use crate::client::BackendCallError;
 use crate::json::{JsonObject, LazyJson};
 
 /// Calls all backends concurrently. If their responses have the same member, the backend that comes later in the configuration

@@ -14,8 +14,7 @@ use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, Response};
 use hyper::body::{Body as _, Frame};
 
-use super::body::{BodyError, GatewayBody};
-use super::exchange::{ClientRequest, NextResponder, Responder};
+use super::{BodyError, ClientRequest, GatewayBody, NextResponder, Responder};
 use crate::config::GzipProfile;
 use crate::content_coding;
 use crate::header_values::{first_text, has_token, is_event_stream, items};
