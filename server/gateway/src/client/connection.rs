@@ -366,7 +366,7 @@ impl<B: RequestBody> Body for ResponseBody<B> {
 
 impl<B: RequestBody> std::fmt::Debug for ResponseBody<B> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let mut builder = f.debug_struct("Answering");
+        let mut builder = f.debug_struct("ResponseBody");
         builder
             .field("length", &self.decoder)
             .finish_non_exhaustive()

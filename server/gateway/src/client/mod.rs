@@ -375,7 +375,8 @@ pub async fn exchange(
                 client,
                 hop,
                 response,
-                (is_body_consumed, body_copy),
+                is_body_consumed,
+                body_copy,
             ))
             .await;
             followed.map_err(|error| match error {
@@ -391,7 +392,8 @@ async fn follow_redirects(
     client: &HttpClient,
     mut hop: RequestHop,
     mut response: Response<BackendBody>,
-    (is_body_consumed, mut body): (bool, ClientBody),
+    is_body_consumed: bool,
+    mut body: ClientBody,
 ) -> Result<Response<BackendBody>, BackendCallError> {
     let original_uri = hop.uri.clone();
     for _ in 1..MAX_REQUESTS {

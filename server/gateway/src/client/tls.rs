@@ -148,8 +148,13 @@ impl ClientCertResolver {
         let mut client_certs = Vec::new();
         for (index, (certificate, key)) in tls.certificates.iter().enumerate() {
             let setting_path = |key: &str| format!("client_tls.client_certs[{index}].{key}");
-            let certificate = (&**certificate, &*setting_path("certificate"));
-            match load_certified_key(certificate, (key, &setting_path("private_key")), provider) {
+            match load_certified_key(
+                certificate,
+                &setting_path("certificate"),
+                key,
+                &setting_path("private_key"),
+                provider,
+            ) {
                 Ok(pair) => client_certs.push(pair),
                 Err(error) => {
                     tracing::error!("{error}; this certificate will not be sent to backends")

@@ -105,7 +105,7 @@ fn read_discovery(
 ) -> Option<DnsDiscovery> {
     let sd = object.non_empty_string("sd").filter(|sd| sd != "static")?;
     if !DISCOVERY_MODES.contains(&sd.as_str()) {
-        let suggestion = linter.did_you_mean(("sd", &sd), DISCOVERY_MODES.into_iter());
+        let suggestion = linter.did_you_mean("sd", &sd, DISCOVERY_MODES.into_iter());
         let suggestion = suggestion.unwrap_or("static");
         let message = format!(
             "sd {sd:?} is unknown, so KrakenD treats it as \"static\"; did you mean {suggestion:?}?"
@@ -293,7 +293,8 @@ fn read_encoding(
         _ => {
             warn_unknown_encoding(
                 linter,
-                ("encoding", &name),
+                "encoding",
+                &name,
                 object.pointer_to("encoding"),
                 &ENCODINGS,
             );

@@ -181,7 +181,7 @@ fn read_output_encoding(
     }
     let known = ENCODINGS.map(|(name, _)| name);
     let pointer = object.nearest_pointer("output_encoding");
-    warn_unknown_encoding(linter, ("output_encoding", &name), pointer, &known);
+    warn_unknown_encoding(linter, "output_encoding", &name, pointer, &known);
     // An unknown output encoding falls back to the encoding of the only backend, if that is also a valid output encoding.
     let only = match object.array("backend") {
         [only] => only.get("encoding").and_then(Value::as_str),
@@ -199,7 +199,8 @@ fn output_encoding(name: &str) -> Option<OutputEncoding> {
 /// Warns about an encoding that KrakenD does not know and replaces with a default.
 pub fn warn_unknown_encoding(
     linter: &mut ConfigLinter,
-    (key, name): (&'static str, &str),
+    key: &'static str,
+    name: &str,
     pointer: String,
     known: &[&'static str],
 ) {
@@ -207,7 +208,7 @@ pub fn warn_unknown_encoding(
     if name == "fast-json" {
         return;
     }
-    let advice = match linter.did_you_mean((key, name), known.iter().copied()) {
+    let advice = match linter.did_you_mean(key, name, known.iter().copied()) {
         Some(suggestion) => format!("did you mean {suggestion:?}?"),
         None => format!("use one of {}", known.join(", ")),
     };

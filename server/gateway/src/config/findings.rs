@@ -54,7 +54,8 @@ impl FindingCollector {
     /// Adds an occurrence to the group identified by `code` and `subject`. The message is only built if it will be stored.
     pub fn add(
         &mut self,
-        (severity, code): (FindingSeverity, &'static str),
+        severity: FindingSeverity,
+        code: &'static str,
         location: FindingLocation,
         subject: String,
         message: impl FnOnce() -> String,

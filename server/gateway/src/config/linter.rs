@@ -125,7 +125,8 @@ impl ConfigLinter {
     /// Suggests the known name that `input` was probably meant to be. Results are cached per `category` of names.
     pub fn did_you_mean(
         &mut self,
-        (category, input): (&'static str, &str),
+        category: &'static str,
+        input: &str,
         known: impl Iterator<Item = &'static str>,
     ) -> Option<&'static str> {
         let cache_key = (category, input.to_owned());
@@ -207,7 +208,7 @@ impl ConfigLinter {
             return;
         }
         let renamed = old_names::current_key(name);
-        let intended = renamed.or_else(|| self.did_you_mean((schema.name, name), schema.names()));
+        let intended = renamed.or_else(|| self.did_you_mean(schema.name, name, schema.names()));
         let unknown = format!("{name:?} is not a key of {}", schema.name);
         let message = match (renamed, intended) {
             (Some(current_name), _) => format!(

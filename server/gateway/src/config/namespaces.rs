@@ -382,7 +382,7 @@ fn suggest_namespace(linter: &mut ConfigLinter, name: &str) -> Option<&'static s
         return Some(*short);
     }
     let long = ALIASES.iter().map(|(_, long)| *long);
-    let suggestion = linter.did_you_mean(("namespaces", name), known_names().chain(long));
+    let suggestion = linter.did_you_mean("namespaces", name, known_names().chain(long));
     // However many unknown names a document has, a misspelt protection must still be found.
     let suggestion = suggestion.or_else(|| {
         let protections = PROTECTIONS.iter().copied();

@@ -41,14 +41,16 @@ impl From<&str> for FindingMessage {
 impl ConfigLinter {
     fn push(
         &mut self,
-        kind: (FindingSeverity, &'static str),
+        severity: FindingSeverity,
+        code: &'static str,
         pointer: String,
         at_key: bool,
         message: FindingMessage,
     ) {
         let subject = message.subject.unwrap_or_else(|| message.text.clone());
         let location = FindingLocation { pointer, at_key };
-        self.findings.add(kind, location, subject, || message.text);
+        self.findings
+            .add(severity, code, location, subject, || message.text);
     }
 
     /// Reports a mistake that KrakenD rejects too, which is an error in every fleet.
@@ -58,12 +60,7 @@ impl ConfigLinter {
         pointer: String,
         message: impl Into<FindingMessage>,
     ) {
-        self.push(
-            (FindingSeverity::Error, code),
-            pointer,
-            false,
-            message.into(),
-        );
+        self.push(FindingSeverity::Error, code, pointer, false, message.into());
     }
 
     /// Reports a warning that points at the key.
@@ -74,7 +71,8 @@ impl ConfigLinter {
         message: impl Into<FindingMessage>,
     ) {
         self.push(
-            (FindingSeverity::Warning, code),
+            FindingSeverity::Warning,
+            code,
             pointer,
             true,
             message.into(),
@@ -89,7 +87,8 @@ impl ConfigLinter {
         message: impl Into<FindingMessage>,
     ) {
         self.push(
-            (FindingSeverity::Warning, code),
+            FindingSeverity::Warning,
+            code,
             pointer,
             false,
             message.into(),
@@ -104,7 +103,7 @@ impl ConfigLinter {
         pointer: String,
         message: impl Into<FindingMessage>,
     ) {
-        self.push((self.severity(), code), pointer, false, message.into());
+        self.push(self.severity(), code, pointer, false, message.into());
     }
 
     /// Like [`Self::error_if_embedded`], but points at the key.
@@ -114,7 +113,7 @@ impl ConfigLinter {
         pointer: String,
         message: impl Into<FindingMessage>,
     ) {
-        self.push((self.severity(), code), pointer, true, message.into());
+        self.push(self.severity(), code, pointer, true, message.into());
     }
 
     /// Reports a mistake that only a real KrakenD rejects. It is an error for a fleet of KrakenDs, and a warning otherwise.
@@ -128,7 +127,7 @@ impl ConfigLinter {
             CheckStrictness::Strict | CheckStrictness::Mixed => FindingSeverity::Warning,
             CheckStrictness::Lenient => FindingSeverity::Error,
         };
-        self.push((severity, code), pointer, false, message.into());
+        self.push(severity, code, pointer, false, message.into());
     }
 
     /// Reports a warning that only concerns fleets which run the embedded engine.

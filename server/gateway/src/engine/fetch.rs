@@ -147,8 +147,9 @@ impl BackendFetcher {
                 _ => buffer_body(body).await.unwrap_or_default(),
             };
             let target = || format!("{} {}", self.name, without_credentials(target));
-            let head = (parts.status, &parts.headers);
-            return self.on_error.error_response(head, &text, target);
+            return self
+                .on_error
+                .error_response(parts.status, &parts.headers, &text, target);
         }
         let (mut parts, body) = response.into_parts();
         let text = match parts.extensions.remove() {

@@ -367,14 +367,16 @@ impl Responder for RouteDispatcher {
                 }
                 None => render::empty(StatusCode::NOT_FOUND),
             },
-            RouteDestination::MethodNotAllowed => {
-                let rejection = (StatusCode::METHOD_NOT_ALLOWED, "405 method not allowed");
-                self.reject(rejection, self.wrong_method.as_ref())
-            }
-            RouteDestination::NotFound => {
-                let rejection = (StatusCode::NOT_FOUND, "404 page not found");
-                self.reject(rejection, self.not_found.as_ref())
-            }
+            RouteDestination::MethodNotAllowed => self.reject(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "405 method not allowed",
+                self.wrong_method.as_ref(),
+            ),
+            RouteDestination::NotFound => self.reject(
+                StatusCode::NOT_FOUND,
+                "404 page not found",
+                self.not_found.as_ref(),
+            ),
         };
         ready(response).boxed()
     }
@@ -383,7 +385,8 @@ impl Responder for RouteDispatcher {
 impl RouteDispatcher {
     fn reject(
         &self,
-        (status, text): (StatusCode, &'static str),
+        status: StatusCode,
+        text: &'static str,
         body: Option<&LazyJson>,
     ) -> Response<GatewayBody> {
         let mut response = match body {

@@ -121,13 +121,13 @@ pub fn from_bytes(bytes: Vec<u8>) -> String {
 }
 
 fn char_bytes(c: char, buffer: &mut [u8; 4]) -> &[u8] {
-    match RAW_BYTE_CHARS.contains(&c) {
-        true if c == *RAW_BYTE_CHARS.start() => &[],
-        true => {
-            buffer[0] = (u32::from(c) & 0xFF) as u8;
-            &buffer[..1]
-        }
-        false => c.encode_utf8(buffer).as_bytes(),
+    if !RAW_BYTE_CHARS.contains(&c) {
+        c.encode_utf8(buffer).as_bytes()
+    } else if c == *RAW_BYTE_CHARS.start() {
+        &[]
+    } else {
+        buffer[0] = (u32::from(c) & 0xFF) as u8;
+        &buffer[..1]
     }
 }
 

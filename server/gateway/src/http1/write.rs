@@ -65,7 +65,8 @@ fn write_hex(number: usize, out: &mut Vec<u8>) {
 pub fn write_response_head(
     parts: &mut response::Parts,
     size: Option<u64>,
-    (method, version): (&Method, Version),
+    method: &Method,
+    version: Version,
     keep_alive: &mut bool,
     out: &mut Vec<u8>,
 ) -> Option<BodyFraming> {
@@ -290,8 +291,9 @@ mod tests {
                 .expect("an answer");
             let (mut parts, ()) = response.into_parts();
             let (mut keep_alive, mut out) = (true, Vec::new());
-            let request = (&request.0, request.1);
-            let actual = write_response_head(&mut parts, size, request, &mut keep_alive, &mut out);
+            let (method, version) = (&request.0, request.1);
+            let actual =
+                write_response_head(&mut parts, size, method, version, &mut keep_alive, &mut out);
             assert_eq!(
                 (actual, keep_alive),
                 (framing, text != close_header),

@@ -63,12 +63,11 @@ impl WriteBuffer {
     ) -> Poll<io::Result<()>> {
         while !self.is_empty() {
             let inline = &self.inline[self.inline_written..];
-            let written = match self.large.is_empty() {
-                true if self.suffix.is_empty() => Pin::new(&mut *stream).poll_write(cx, inline),
-                _ => {
-                    let slices = [inline, &self.large, self.suffix].map(IoSlice::new);
-                    Pin::new(&mut *stream).poll_write_vectored(cx, &slices)
-                }
+            let written = if self.large.is_empty() && self.suffix.is_empty() {
+                Pin::new(&mut *stream).poll_write(cx, inline)
+            } else {
+                let slices = [inline, &self.large, self.suffix].map(IoSlice::new);
+                Pin::new(&mut *stream).poll_write_vectored(cx, &slices)
             };
             match ready!(written)? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),

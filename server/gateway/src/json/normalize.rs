@@ -209,7 +209,7 @@ impl JsonNormalizer<'_> {
             let previous = self.members[frame.first_member..].last();
             frame.is_sorted = frame.is_sorted
                 && previous
-                    .is_none_or(|it| compare_names((self.text, &self.out), it, &member).is_lt());
+                    .is_none_or(|it| compare_names(self.text, &self.out, it, &member).is_lt());
         }
         self.members.push(member);
         Ok(())
@@ -227,11 +227,11 @@ impl JsonNormalizer<'_> {
         let (text, out, sorted) = (self.text, &mut self.out, &mut self.sorted);
         let members = &mut self.members[frame.first_member..];
         // The sort is stable, so the last of several duplicate names stays last.
-        members.sort_by(|a, b| compare_names((text, out), a, b));
+        members.sort_by(|a, b| compare_names(text, out, a, b));
         sorted.clear();
         for (index, member) in members.iter().enumerate() {
             let next = members.get(index + 1);
-            if next.is_some_and(|next| compare_names((text, out), member, next).is_eq()) {
+            if next.is_some_and(|next| compare_names(text, out, member, next).is_eq()) {
                 continue;
             }
             if !sorted.is_empty() {
@@ -319,7 +319,7 @@ fn is_whitespace(byte: u8) -> bool {
 
 /// Compares two members by their unescaped names, which is the order in which Go writes them.
 #[inline]
-fn compare_names((text, out): (&[u8], &[u8]), a: &MemberSpan, b: &MemberSpan) -> Ordering {
+fn compare_names(text: &[u8], out: &[u8], a: &MemberSpan, b: &MemberSpan) -> Ordering {
     if a.escaped.is_none() && b.escaped.is_none() {
         let (a, b) = (&text[a.name.clone()], &text[b.name.clone()]);
         return match (a.first(), b.first()) {

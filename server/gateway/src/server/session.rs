@@ -276,7 +276,7 @@ impl<S: ClientStream> Http1Session<S> {
         let is_endless = is_endless_stream(&method, &parts.headers, size);
         let start = out.len();
         let framing =
-            http1::write_response_head(&mut parts, size, (&method, version), &mut keep_alive, out);
+            http1::write_response_head(&mut parts, size, &method, version, &mut keep_alive, out);
         if probe.sent_bytes > 0 {
             out.drain(start..start + probe.sent_bytes);
         }

@@ -26,10 +26,12 @@ impl FileChangeStamps {
     }
 }
 
-/// Loads a certificate chain with its private key. Each path is paired with the name of its setting, for error messages.
+/// Loads a certificate chain with its private key. Each path is followed by the name of its setting, for error messages.
 pub fn load_certified_key(
-    (certificate, certificate_setting): (&Path, &str),
-    (key, key_setting): (&Path, &str),
+    certificate: &Path,
+    certificate_setting: &str,
+    key: &Path,
+    key_setting: &str,
     provider: &CryptoProvider,
 ) -> Result<Arc<CertifiedKey>, TlsError> {
     let chain = load_certificates(certificate, certificate_setting)?;

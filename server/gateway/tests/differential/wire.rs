@@ -60,13 +60,13 @@ pub async fn send(address: SocketAddr, request: &RawRequest) -> RawResponse {
         text.push_str(&format!("Content-Length: {}\r\n", request.body.len()));
     }
     text.push_str("\r\n");
-    match is_chunked {
-        true if request.body.is_empty() => text.push_str("0\r\n\r\n"),
-        true => {
-            let length = request.body.len();
-            text.push_str(&format!("{length:x}\r\n{}\r\n0\r\n\r\n", request.body));
-        }
-        false => text.push_str(&request.body),
+    if !is_chunked {
+        text.push_str(&request.body)
+    } else if request.body.is_empty() {
+        text.push_str("0\r\n\r\n")
+    } else {
+        let length = request.body.len();
+        text.push_str(&format!("{length:x}\r\n{}\r\n0\r\n\r\n", request.body));
     }
     let mut response = Vec::new();
     let exchange = async {

@@ -57,7 +57,8 @@ impl BackendErrorPolicy {
     /// error message.
     pub fn error_response(
         &self,
-        (status, headers): (StatusCode, &HeaderMap),
+        status: StatusCode,
+        headers: &HeaderMap,
         body: &Bytes,
         describe_request: impl FnOnce() -> String,
     ) -> Result<ProxyResponse, BackendCallError> {

@@ -98,10 +98,11 @@ fn load_key_pair(
     provider: &CryptoProvider,
 ) -> Result<Arc<CertifiedKey>, TlsError> {
     let setting_path = |key: &str| format!("{}.{key}", pair.setting_path);
-    let certificate = (&*pair.certificate, &*setting_path("public_key"));
     tls::load_certified_key(
-        certificate,
-        (&pair.key, &setting_path("private_key")),
+        &pair.certificate,
+        &setting_path("public_key"),
+        &pair.key,
+        &setting_path("private_key"),
         provider,
     )
 }

@@ -81,14 +81,12 @@ impl KeySourceOptions {
             let message = "KrakenD checks fingerprints only if jwk_url begins with https://";
             diagnostics.suspicious("/jwk_fingerprints", message);
         }
-        match is_local {
-            true => drop(self.file_cipher(diagnostics)),
-            false if !self.secret_url.is_empty() => {
-                let message =
-                    "KrakenD ignores this without jwk_local_path: only key files can be encrypted";
-                diagnostics.warn("/secret_url", message);
-            }
-            false => {}
+        if is_local {
+            drop(self.file_cipher(diagnostics))
+        } else if !self.secret_url.is_empty() {
+            let message =
+                "KrakenD ignores this without jwk_local_path: only key files can be encrypted";
+            diagnostics.warn("/secret_url", message);
         }
     }
 
@@ -188,10 +186,12 @@ impl KeySourceOptions {
             return Ok(KeySource::Local(Arc::default()));
         }
         if path.is_empty() {
-            let lifetime = match self.cache {
-                false => UNCACHED_KEY_LIFETIME,
-                true if self.cache_duration == 0 => DEFAULT_CACHE_DURATION,
-                true => Duration::from_secs(self.cache_duration.into()),
+            let lifetime = if !self.cache {
+                UNCACHED_KEY_LIFETIME
+            } else if self.cache_duration == 0 {
+                DEFAULT_CACHE_DURATION
+            } else {
+                Duration::from_secs(self.cache_duration.into())
             };
             let ca_file = Some(&self.jwk_local_ca).filter(|path| !path.is_empty());
             if let Some(path) = ca_file {

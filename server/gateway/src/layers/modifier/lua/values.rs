@@ -159,13 +159,14 @@ fn to_node(
                 }
             }
             // Only nested tables become lists. A top-level table stays an object, with its numeric keys as names.
-            match depth > 0 && members.iter().all(|it| it.0.parse::<i64>().is_ok()) {
-                true if members.is_empty() => tree.null_list(),
-                true => {
-                    members.sort_by_key(|it| it.0.parse::<i64>().unwrap_or_default());
-                    tree.list(members.into_iter().map(|it| it.1).collect())
-                }
-                false => tree.table(members.into_iter().map(|it| (it.0.into(), it.1))),
+            let is_list = depth > 0 && members.iter().all(|it| it.0.parse::<i64>().is_ok());
+            if !is_list {
+                tree.table(members.into_iter().map(|it| (it.0.into(), it.1)))
+            } else if members.is_empty() {
+                tree.null_list()
+            } else {
+                members.sort_by_key(|it| it.0.parse::<i64>().unwrap_or_default());
+                tree.list(members.into_iter().map(|it| it.1).collect())
             }
         }
         Value::UserData(data) if data.is::<LuaTable>() => {
@@ -281,10 +282,12 @@ impl UserData for LuaNil {}
 /// A number as Go's JSON encoder writes it.
 fn number_json(number: f64) -> LazyJson {
     let magnitude = number.abs();
-    match magnitude == 0.0 || (1e-6..1e21).contains(&magnitude) {
-        _ if !number.is_finite() => LazyJson::null(),
-        true => LazyJson::Float(number.to_string().into()),
-        false => LazyJson::Float(exponent(number, 1).into()),
+    if !number.is_finite() {
+        LazyJson::null()
+    } else if magnitude == 0.0 || (1e-6..1e21).contains(&magnitude) {
+        LazyJson::Float(number.to_string().into())
+    } else {
+        LazyJson::Float(exponent(number, 1).into())
     }
 }
 

@@ -40,7 +40,7 @@ enum BodyReadState {
 
 impl std::fmt::Debug for BodyReadObserver {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Reading").finish_non_exhaustive()
+        f.debug_struct("BodyReadObserver").finish_non_exhaustive()
     }
 }
 
@@ -79,7 +79,7 @@ impl BodyObserver for BodyReadObserver {
             metrics.body_read(self.size, seconds, is_complete);
         }
         if let (Some(traces), Some(parent)) = (&self.telemetry.traces, &self.context) {
-            traces.body_read(parent, self.start_time, (self.size, seconds), is_complete);
+            traces.body_read(parent, self.start_time, self.size, seconds, is_complete);
         }
     }
 }
@@ -117,13 +117,14 @@ impl HttpClientTracing {
         &self,
         parent: &Context,
         start_time: SystemTime,
-        body_read: (u64, f64),
+        size: u64,
+        seconds: f64,
         is_complete: bool,
     ) {
         let attributes = || {
             let read_attributes = [
-                KeyValue::new("http.client.response.read.size", body_read.0 as i64),
-                KeyValue::new("http.client.response.read.time", body_read.1),
+                KeyValue::new("http.client.response.read.size", size as i64),
+                KeyValue::new("http.client.response.read.time", seconds),
                 KeyValue::new(STAGE, "backend-request"),
             ];
             self.attributes

@@ -143,10 +143,11 @@ impl HttpClientTracing {
         &self,
         context: &Context,
         response: &Response<BackendBody>,
-        timings: (Duration, ConnectionTimings),
+        duration: Duration,
+        timings: ConnectionTimings,
     ) {
         let span = context.span();
-        let (duration, timings) = (timings.0.as_secs_f64(), timings.1);
+        let duration = duration.as_secs_f64();
         let length = body_length(response).map_or(-1, |length| length as i64);
         span.set_attributes([
             KeyValue::new(STATUS, i64::from(response.status().as_u16())),
@@ -177,12 +178,12 @@ fn body_length(response: &Response<BackendBody>) -> Option<u64> {
 impl InstrumentedRequest {
     /// Records the arrival of the response head. With `read_payload`, the returned body also records when it has been read.
     pub fn on_response(mut self, response: Response<BackendBody>) -> Response<BackendBody> {
-        let timings = self.end(RequestOutcome::Responded(
+        let (duration, timings) = self.end(RequestOutcome::Responded(
             response.status(),
             body_length(&response),
         ));
         if let (Some(traces), Some(context)) = (&self.telemetry.traces, &self.context) {
-            traces.end(context, &response, timings);
+            traces.end(context, &response, duration, timings);
         }
         let (metrics, traces) = (
             self.telemetry.metrics.as_ref(),
@@ -210,11 +211,11 @@ impl InstrumentedRequest {
     fn end(&mut self, end: RequestOutcome) -> (Duration, ConnectionTimings) {
         self.is_finished = true;
         let timings = self.call.as_ref().map(|it| it.take_timings());
-        let timings = (self.started.elapsed(), timings.unwrap_or_default());
+        let (duration, timings) = (self.started.elapsed(), timings.unwrap_or_default());
         if let Some(metrics) = &self.telemetry.metrics {
-            metrics.record(self, end, timings);
+            metrics.record(self, end, duration, timings);
         }
-        timings
+        (duration, timings)
     }
 }
 
@@ -242,7 +243,8 @@ impl HttpClientMetrics {
         &self,
         request: &InstrumentedRequest,
         outcome: RequestOutcome,
-        (duration, timings): (Duration, ConnectionTimings),
+        duration: Duration,
+        timings: ConnectionTimings,
     ) {
         let client = &self.instruments.client;
         let status = match outcome {

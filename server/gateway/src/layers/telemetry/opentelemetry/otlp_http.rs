@@ -23,7 +23,7 @@ impl Default for OtlpHttpClient {
 
 impl std::fmt::Debug for OtlpHttpClient {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Post")
+        f.write_str("OtlpHttpClient")
     }
 }
 
