@@ -6,7 +6,7 @@ use krakend_domain::{ChangeImpact, Digest, EndpointSet, RolloutChange, VersionRe
 use krakend_gateway::coerce_like_krakend;
 use serde::Deserialize;
 
-use super::document::parse_document;
+use crate::document::parse_document;
 
 /// Maximum number of cached documents. The least recently used one is evicted first.
 const MAX_CACHE_ENTRIES: usize = 256;
@@ -83,7 +83,7 @@ mod tests {
     use krakend_domain::FleetName;
 
     use super::*;
-    use crate::http::document::compress;
+    use crate::document::compress;
 
     fn version(document: &str) -> VersionRecord {
         VersionRecord {

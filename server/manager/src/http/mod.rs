@@ -5,7 +5,6 @@
 
 mod alarms;
 mod auth;
-mod document;
 mod endpoints;
 mod handlers;
 mod metrics;

@@ -7,9 +7,10 @@ use axum::{
 use krakend_api::{PROBLEM_CONTENT_TYPE, Problem};
 use krakend_domain::CommandError;
 use krakend_raft::{MembershipError, ProposeError, ReadError};
+use tokio::task::JoinError;
 
 use super::problem_types;
-use crate::rate_limit::RateLimitError;
+use crate::{document::DocumentError, rate_limit::RateLimitError};
 
 /// An error response in the problem details format (RFC 9457).
 #[derive(Debug)]
@@ -234,6 +235,26 @@ impl From<MembershipError> for ApiError {
         let mut api_error = Self::new(status, kind, error.to_string());
         api_error.0.indeterminate = matches!(error, MembershipError::Indeterminate(_));
         api_error
+    }
+}
+
+impl From<DocumentError> for ApiError {
+    fn from(error: DocumentError) -> Self {
+        let (status, kind) = match error {
+            DocumentError::Compression(_) => (StatusCode::INTERNAL_SERVER_ERROR, "compression"),
+            DocumentError::Canonicalization(_) => (StatusCode::BAD_REQUEST, "malformed"),
+            DocumentError::Manifest(_) => (StatusCode::UNPROCESSABLE_ENTITY, "malformed"),
+            DocumentError::Pruned { .. } => (StatusCode::GONE, "version-pruned"),
+            DocumentError::Damaged { .. } => (StatusCode::INTERNAL_SERVER_ERROR, "damaged-version"),
+        };
+        Self::new(status, kind, error.to_string())
+    }
+}
+
+impl From<JoinError> for ApiError {
+    fn from(error: JoinError) -> Self {
+        let message = format!("the request failed: {error}");
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, "unexpected", message)
     }
 }
 

@@ -15,16 +15,9 @@ use super::{
     read, shared::increment,
 };
 
-const MAX_IDEMPOTENCY_KEY_LEN: usize = 255;
+pub use crate::propose::CommittedWrite;
 
-/// The output of a committed write, and its log index.
-#[derive(Debug)]
-pub struct CommittedWrite {
-    pub index: u64,
-    pub output: CommandOutput,
-    /// Whether this is the stored result of an earlier request with the same Idempotency-Key.
-    pub replayed: bool,
-}
+const MAX_IDEMPOTENCY_KEY_LEN: usize = 255;
 
 /// The error of a write that had no effect, or whose outcome is unknown.
 #[derive(Debug)]

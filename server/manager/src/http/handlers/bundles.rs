@@ -10,50 +10,30 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
-use krakend_bundle::{BundleManifest, MAX_BUNDLE_BYTES};
+use krakend_bundle::MAX_BUNDLE_BYTES;
 use krakend_domain::{
     Command, CommandError, Digest, GatewayKind, NodeState, StoredBundleFile, UploadChunk,
 };
 use krakend_proto::node::{Render, question::Question};
 use sha2::Digest as _;
 
-use super::{
-    configuration::{parse_fleet_name, require_fleet},
-    tokens::parse_json,
-};
+use super::{configuration::parse_fleet_name, tokens::parse_json};
 use crate::{
     clock,
+    document::compress,
     http::{
-        ApiContext, auth::access::RequireOperator, document::compress,
-        middleware::deadline::request_deadline, openapi::common, problem::ApiError,
-        read::linearizable, server::workers::run_blocking, upload, write,
+        ApiContext, auth::access::RequireOperator, middleware::deadline::request_deadline,
+        openapi::common, problem::ApiError, read::linearizable, server::workers::run_blocking,
+        upload, write,
     },
     nodes::call_node,
+    publishing::require_fleet,
 };
 
 /// A template must fit into one message of a node session, which is limited to 4 MiB.
 const MAX_TEMPLATE_BYTES: usize = 3 << 20;
 const RENDER_TIMEOUT: Duration = Duration::from_secs(25);
 const MAX_RENDER_ATTEMPTS: usize = 3;
-
-/// Parses a document's bundle manifest. Returns `None` if the document is not a bundle.
-pub fn parse_manifest(document: &[u8]) -> Result<Option<BundleManifest>, ApiError> {
-    let parsed = BundleManifest::from_document(document);
-    parsed.map_err(|reason| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "malformed", reason))
-}
-
-/// The digests of the files that a document refers to, or `None` if it is not a bundle.
-pub fn file_digests(document: &[u8]) -> Result<Option<Vec<Digest>>, ApiError> {
-    Ok(parse_manifest(document)?.map(|manifest| {
-        let all = manifest
-            .all_files()
-            .filter_map(|(_, it)| it.sha256.parse().ok());
-        let mut all: Vec<_> = all.collect();
-        all.sort_unstable();
-        all.dedup();
-        all
-    }))
-}
 
 fn parse_digest(text: &str) -> Result<Digest, ApiError> {
     let parsed = text.parse::<Digest>();
@@ -103,7 +83,7 @@ pub async fn store(
             format!("the body's SHA-256 is {found}, not {sha256}"),
         )),
         _ if stored_ms.is_some() => Ok(Vec::new()),
-        _ => compress(&body),
+        _ => Ok(compress(&body)?),
     });
     let mut body = Bytes::from(compressed.await??);
     if stored_ms.is_some_and(|at| {
@@ -128,7 +108,7 @@ pub async fn store(
         .propose(command, request_deadline(&headers)?)
         .await
     {
-        upload::discard(&api, upload).await;
+        upload::discard(&api, upload);
         return Err(error.into());
     }
     Ok(StatusCode::NO_CONTENT.into_response())

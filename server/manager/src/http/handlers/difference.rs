@@ -16,31 +16,29 @@ use krakend_domain::{
     ClusterState, Digest, FleetName, JudgeOptions, RolloutOptions, TokenRole, VersionPublication,
     VersionRecord, WatchTopic,
 };
+use krakend_gateway::ConfigReport;
 use serde::Deserialize;
 use serde_json::Value;
 use utoipa::{IntoParams, ToSchema};
 
 use super::{
-    configuration::{
-        self, MAX_MESSAGE_CHARS, check_document_size, findings, parse_fleet_name, require_fleet,
-        validate_document,
-    },
+    configuration::{self, RequestContext, check_document_size, parse_fleet_name},
     staged::AttendedQuery,
     tokens::parse_json,
 };
 use crate::{
     diff,
+    document::{parse_document, raw_document},
     http::{
         ApiContext,
         auth::access::{RequireOperator, RequireViewer},
-        document::{parse_document, raw_document},
         middleware::{conditional, deadline::request_deadline},
         openapi::common,
         problem::ApiError,
         read::{ReadOptions, freshness_headers, json_response, linearizable, read_state},
         server::workers::run_blocking,
-        write,
     },
+    publishing::{self, ValidatedPublication, require_fleet, validate_document},
 };
 
 /// Which versions; 0 is the empty document before the first.
@@ -141,7 +139,7 @@ pub async fn against(
         ));
     }
     check_document_size(&api, &body)?;
-    validate_document(&api, &fleet, &headers, &body).await?;
+    validate_document(&RequestContext::new(&api, &headers), &fleet, &body).await?;
     let new: Value = serde_json::from_slice(&body)
         .map_err(|error| ApiError::bad_request("malformed", error.to_string()))?;
     let view = linearizable(&api, request_deadline(&headers)?).await?;
@@ -223,7 +221,7 @@ fn newest_version_number(state: &ClusterState, fleet: &FleetName) -> Result<u64,
 fn load_document(state: &ClusterState, fleet: &FleetName, number: u64) -> Result<Value, ApiError> {
     match number {
         0 => Ok(Value::Object(serde_json::Map::new())),
-        number => parse_document(version(state, fleet, number)?),
+        number => Ok(parse_document(version(state, fleet, number)?)?),
     }
 }
 
@@ -262,52 +260,29 @@ pub async fn rollback(
     let fleet = parse_fleet_name(&fleet)?;
     let params: api::RollbackRequest =
         parse_json(&body, "{\"to\": number, \"message\"?, \"parent\"?}")?;
-    if params.message.chars().count() > MAX_MESSAGE_CHARS {
-        return Err(ApiError::bad_request(
-            "message-too-long",
-            format!("the message is longer than {MAX_MESSAGE_CHARS} characters"),
-        ));
-    }
+    configuration::check_message_length(&params.message)?;
     let fingerprint: [&[u8]; 3] = [b"POST rollback", fleet.as_str().as_bytes(), &body];
-    let prepared = prepare_rollback(&api, &fleet, &headers, &caller.name, &params).await;
-    let (publication, warnings) = match prepared {
-        Ok(prepared) => prepared,
-        // This may be a retry of a rollback that succeeded and would no longer pass the checks.
-        Err(error) => match Box::pin(write::previous_result(
-            &api,
-            &caller,
-            &headers,
-            &fingerprint,
-        ))
-        .await
-        {
-            Some(replayed) => {
-                return configuration::published_response(
-                    &fleet,
-                    &replayed?,
-                    api::Checked::default(),
-                );
-            }
-            None => return Err(error),
-        },
+    let caller = caller.with_action("rollback");
+    let context = RequestContext::new(&api, &headers).with_writer(&caller, &fingerprint);
+    let result = match prepare_rollback(&api, &fleet, &headers, &caller.name, &params).await {
+        Ok((publication, warnings)) => {
+            let files = |state: &ClusterState| state.files_of(&fleet, params.to).map(<[_]>::to_vec);
+            let submission = ValidatedPublication {
+                publication,
+                rollout_options: RolloutOptions {
+                    rollback_to: Some(params.to),
+                    attended: attended.is_attended(&caller),
+                    ..RolloutOptions::default()
+                },
+                judge_options: JudgeOptions::default(),
+                files: api.group.inspect(files),
+                even_if_unchanged: false,
+            };
+            publishing::submit(&context, submission, warnings).await
+        }
+        Err(error) => publishing::replay_or_fail(&context, error.into()).await,
     };
-    let rollout_options = RolloutOptions {
-        rollback_to: Some(params.to),
-        attended: attended.is_attended(&caller),
-        ..RolloutOptions::default()
-    };
-    let (caller, to) = (caller.with_action("rollback"), params.to);
-    let params = (&caller, &headers, &fingerprint[..]);
-    let files = (api.group).inspect(|state| state.files_of(&fleet, to).map(<[_]>::to_vec));
-    let submission = configuration::ValidatedPublication {
-        publication,
-        rollout_options,
-        judge_options: JudgeOptions::default(),
-        files,
-        warnings,
-        even_if_unchanged: false,
-    };
-    configuration::submit(&api, params, submission).await
+    configuration::publication_response(&api, fleet, result).await
 }
 
 async fn prepare_rollback(
@@ -316,7 +291,7 @@ async fn prepare_rollback(
     headers: &HeaderMap,
     author: &str,
     params: &api::RollbackRequest,
-) -> Result<(VersionPublication, api::Checked), ApiError> {
+) -> Result<(VersionPublication, ConfigReport), ApiError> {
     let state = linearizable(api, request_deadline(headers)?).await?.state;
     let old = version(&state, fleet, params.to)?;
     let newest = state.newest_version(fleet).map(AsRef::as_ref);
@@ -334,10 +309,10 @@ async fn prepare_rollback(
     // Validate the old version again, because the fleet's gateways may have changed or the checks become stricter. The exception
     // is the version that a staged rollout started from: rolling back to it is always allowed.
     let (warnings, digest) = if state.rollback_target(fleet) == Some(old.number) {
-        (api::Checked::default(), old.digest)
+        (ConfigReport::default(), old.digest)
     } else {
-        let (report, digest) = validate_document(api, fleet, headers, &raw_document(old)?).await?;
-        (findings::to_api_report(&report), digest)
+        let context = RequestContext::new(api, headers);
+        validate_document(&context, fleet, &raw_document(old)?).await?
     };
     let publication = VersionPublication {
         fleet: fleet.clone(),

@@ -22,10 +22,7 @@ use krakend_raft::StateView;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use super::{
-    configuration::{parse_fleet_name, require_fleet},
-    staged::rollout_view,
-};
+use super::{configuration::parse_fleet_name, staged::rollout_view};
 use crate::{
     clock::rfc3339,
     http::{
@@ -37,6 +34,7 @@ use crate::{
         read::{ReadOptions, json_response, parse_wait, read_state},
         to_api,
     },
+    publishing::require_fleet,
 };
 
 /// Which version, and for how long to wait.

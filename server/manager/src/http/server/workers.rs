@@ -5,7 +5,7 @@
 use std::{net::SocketAddr, num::NonZero, thread};
 
 use anyhow::Context;
-use axum::{http::StatusCode, serve::Listener};
+use axum::serve::Listener;
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::{
@@ -29,11 +29,7 @@ const ACCEPT_QUEUE_CAPACITY: usize = 64;
 pub async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
-    let result = tokio::task::spawn_blocking(work).await;
-    result.map_err(|error| {
-        let message = format!("the request failed: {error}");
-        ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "unexpected", message)
-    })
+    Ok(tokio::task::spawn_blocking(work).await?)
 }
 
 type AcceptedSocket = (std::net::TcpStream, SocketAddr);

@@ -1,8 +1,7 @@
-//! Converts validation findings to API types, and merges in the result of KrakenD's own check.
+//! Converts validation findings to API types.
 
 use axum::{
     Json,
-    body::Bytes,
     http::StatusCode,
     response::{IntoResponse, Response},
 };
@@ -12,11 +11,7 @@ use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use super::LARGE_DOCUMENT_BYTES;
-use crate::{
-    http::{ApiContext, problem::ApiError, server::workers::run_blocking},
-    nodes,
-};
+use crate::http::{ApiContext, problem::ApiError};
 
 /// Query of a check.
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -28,25 +23,6 @@ pub struct CheckQuery {
     summary: bool,
     /// The findings that the publication will declare, separated by commas; refused if one cannot be read
     pub expect: Option<String>,
-}
-
-/// Runs KrakenD's own check on one of the fleet's nodes and merges the result into the report.
-pub async fn run_krakend_check(
-    api: &ApiContext,
-    fleet: &FleetName,
-    body: &[u8],
-    report: ConfigReport,
-) -> Result<ConfigReport, ApiError> {
-    let check_result = match nodes::check_with_krakend(&api.nodes, fleet, body).await {
-        Ok(check_result) => check_result,
-        Err(reason) => return Ok(report.warn_krakend_check_skipped(&reason)),
-    };
-    if check_result.rejection.is_none() || body.len() < LARGE_DOCUMENT_BYTES {
-        return Ok(report.merge_krakend_check(body, &check_result));
-    }
-    // Merging searches the large document for the text of KrakenD's error, so it runs on the blocking pool.
-    let body = Bytes::copy_from_slice(body);
-    run_blocking(move || report.merge_krakend_check(&body, &check_result)).await
 }
 
 /// Warns if this content has already failed a rollout. It is not an error, because the publication may come with options that

@@ -1,66 +1,56 @@
 //! Handlers that list, show, check and publish a fleet's configuration versions.
 
-mod admission;
-pub mod findings;
+mod context;
+mod findings;
 mod precondition;
-mod unchanged;
-mod validation;
+mod response;
 
 use std::sync::Arc;
 
 use axum::{
-    Json,
     body::Bytes,
     extract::{Path, Query, State},
-    http::{HeaderMap, StatusCode, header},
-    response::{IntoResponse, Response},
+    http::{HeaderMap, StatusCode},
+    response::Response,
 };
 use krakend_api as api;
-use krakend_domain::{
-    ClusterState, CommandError, CommandOutput, Digest, FleetName, JudgeOptions, RolloutOptions,
-    TokenRole, VersionPublication, WatchTopic,
-};
+use krakend_domain::{FleetName, TokenRole, VersionRecord, WatchTopic};
+use krakend_redact::{placeholder, redact_json};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::{
-    bundles, rollout,
+    rollout,
     staged::{
         judge::JudgeOptionsQuery,
         options::{self, RolloutOptionsQuery},
     },
 };
 use crate::{
-    diff,
+    document::{LARGE_DOCUMENT_BYTES, MAX_UNPACKED_BYTES, parse_document},
     http::{
         ApiContext,
-        auth::access::{ApiCaller, RequireOperator, RequireViewer},
-        document::{compress, parse_document, redacted_document},
+        auth::access::{RequireOperator, RequireViewer},
         middleware::conditional,
         openapi::common,
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
         server::workers::run_blocking,
-        to_api, upload,
-        write::{self, CommittedWrite, WriteError},
+        to_api,
     },
+    publishing::{self, PublishRequest, require_fleet},
 };
-use admission::AdmissionQuery;
 use precondition::parse_precondition;
 
 pub use precondition::parse_if_match;
 
-pub use validation::validate_document;
+pub use context::RequestContext;
+pub use response::publication_response;
 
 /// Largest request body that is read. The largest accepted document, `max_document_bytes`, is somewhat smaller.
-pub const MAX_BODY_BYTES: usize = 17 << 20;
+pub const MAX_BODY_BYTES: usize = MAX_UNPACKED_BYTES;
 
-/// Documents of at least this size are processed on the blocking pool, so that they do not delay other requests.
-pub const LARGE_DOCUMENT_BYTES: usize = 256 << 10;
 pub const MAX_MESSAGE_CHARS: usize = 500;
-
-/// Maximum number of changes listed in a 409 response.
-const MAX_CHANGES: usize = 200;
 
 /// Query of a publication.
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -74,6 +64,16 @@ pub struct PublishQuery {
     #[serde(default)]
     #[param(default = false)]
     even_if_unchanged: bool,
+}
+
+/// Query of a check and of a publication.
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct AdmissionQuery {
+    /// Accept a protection that has no effect, such as a misspelt token check, although the fleet does not serve it yet
+    #[serde(default)]
+    #[param(default = false)]
+    allow_warnings: bool,
 }
 
 /// Query of the lists of versions and of rollouts.
@@ -227,7 +227,9 @@ pub async fn check(
     let fleet = parse_fleet_name(&fleet)?;
     check_document_size(&api, &body)?;
     let expected = super::staged::judge::parse_expectations(query.expect.as_deref())?;
-    let (mut report, digest) = admission.admit(&api, &fleet, &headers, &body).await?;
+    let context = RequestContext::new(&api, &headers);
+    let (mut report, digest) =
+        publishing::admit(&context, &fleet, &body, admission.allow_warnings).await?;
     findings::warn_of_failed_content(&api, &fleet, digest, &expected, &mut report);
     Ok(findings::check_response(&report, &query))
 }
@@ -276,12 +278,7 @@ pub async fn publish(
         judge_options.into_options()?,
     );
     check_document_size(&api, &body)?;
-    if query.message.chars().count() > MAX_MESSAGE_CHARS {
-        return Err(ApiError::bad_request(
-            "message-too-long",
-            format!("the message is longer than {MAX_MESSAGE_CHARS} characters"),
-        ));
-    }
+    check_message_length(&query.message)?;
     let parent_text = parent.map(|parent| parent.to_string()).unwrap_or_default();
     let options_fingerprint = options::fingerprint(&rollout_options, &judge_options);
     let fingerprint: [&[u8]; 6] = [
@@ -293,145 +290,20 @@ pub async fn publish(
         &options_fingerprint,
     ];
     let fingerprint = &fingerprint[..if options_fingerprint.is_empty() { 5 } else { 6 }];
-    let (report, digest) = match admission.admit(&api, &fleet, &headers, &body).await {
-        Ok(validated) => validated,
-        // This may be a retry of a publication that succeeded before the fleet's checks became stricter.
-        Err(error) => {
-            match Box::pin(write::previous_result(&api, &caller, &headers, fingerprint)).await {
-                Some(replayed) => {
-                    return published_response(&fleet, &replayed?, api::Checked::default());
-                }
-                None => return Err(error),
-            }
-        }
-    };
-    let publication = VersionPublication {
+    let context = RequestContext::new(&api, &headers).with_writer(&caller, fingerprint);
+    let request = PublishRequest {
         fleet: fleet.clone(),
         parent,
-        digest,
-        body: compress(&body)?.into(),
-        size_bytes: body.len() as u64,
+        body: body.clone(),
         author: caller.name.clone(),
         message: query.message.clone(),
-    };
-    let context = (&caller, &headers, fingerprint);
-    let submission = ValidatedPublication {
-        publication,
         rollout_options,
         judge_options,
-        files: bundles::file_digests(&body)?,
-        warnings: findings::to_api_report(&report),
+        allow_warnings: admission.allow_warnings,
         even_if_unchanged: query.even_if_unchanged,
     };
-    submit(&api, context, submission).await
-}
-
-/// A publication that has passed its checks.
-pub struct ValidatedPublication {
-    pub publication: VersionPublication,
-    pub rollout_options: RolloutOptions,
-    pub judge_options: JudgeOptions,
-    pub files: Option<Vec<Digest>>,
-    pub warnings: api::Checked,
-    pub even_if_unchanged: bool,
-}
-
-/// Proposes a publication, uploading a large document in chunks first.
-pub async fn submit(
-    api: &ApiContext,
-    (caller, headers, fingerprint): (&ApiCaller, &HeaderMap, &[&[u8]]),
-    submission: ValidatedPublication,
-) -> Result<Response, ApiError> {
-    let publication = &submission.publication;
-    let (fleet, parent) = (publication.fleet.clone(), publication.parent);
-    let digest = publication.digest;
-    let is_newest = |state: &ClusterState| {
-        let newest = state.newest_version(&fleet);
-        newest.is_some_and(|newest| newest.digest == digest)
-    };
-    if !submission.even_if_unchanged && (parent == Some(digest) || api.group.inspect(is_newest)) {
-        let context = (caller, headers, fingerprint);
-        if let Some(response) =
-            Box::pin(unchanged::respond_if_unchanged(api, context, &submission)).await?
-        {
-            return Ok(response);
-        }
-    }
-    let ValidatedPublication {
-        publication,
-        rollout_options,
-        judge_options,
-        files,
-        warnings,
-        ..
-    } = submission;
-    let prepared = upload::prepare(api, publication)
-        .await?
-        .with_rollout_options(api, rollout_options, files);
-    let upload = prepared.upload();
-    let command = prepared.command.with_judge_options(judge_options);
-    let written = write::submit(api, caller, headers, fingerprint, command).await;
-    // Discard the upload after a success too, because a replayed request does not consume its chunks.
-    upload::discard(api, upload).await;
-    match written {
-        Ok(written) => published_response(&fleet, &written, warnings),
-        // A concurrent request published the same content.
-        Err(WriteError::Rejected(CommandError::StaleParent {
-            current: Some((number, newest)),
-        })) if newest == digest => Ok(unchanged::unchanged_response(
-            &fleet,
-            (number, digest),
-            &api.group.stale(),
-            warnings,
-        )),
-        Err(WriteError::Rejected(rejection)) => {
-            let state = api.group.stale().state;
-            // Runs on the blocking pool, because it may diff two large documents.
-            let explain = move || explain_stale_parent(&state, &fleet, parent, rejection);
-            Err(run_blocking(explain).await?)
-        }
-        Err(error) => Err(error.into()),
-    }
-}
-
-pub fn published_response(
-    fleet: &FleetName,
-    written: &CommittedWrite,
-    warnings: api::Checked,
-) -> Result<Response, ApiError> {
-    let (number, digest, rollout) = match written.output {
-        CommandOutput::Published { number, digest, .. } => (number, digest, None),
-        CommandOutput::RollingOut {
-            number,
-            digest,
-            rollout,
-        } => (number, digest, Some(rollout)),
-        _ => {
-            return Err(ApiError::new(
-                StatusCode::INTERNAL_SERVER_ERROR,
-                "unexpected",
-                "unexpected result of a publication",
-            ));
-        }
-    };
-    let body = api::Published {
-        number,
-        digest: digest.to_string(),
-        index: written.index,
-        warnings: warnings.findings,
-        summary: warnings.summary,
-        unchanged: false,
-        rollout,
-    };
-    Ok(written.with_headers(created_response(fleet, &digest, body)))
-}
-
-fn created_response(fleet: &FleetName, digest: &Digest, body: api::Published) -> Response {
-    let location = format!("/v1/fleets/{fleet}/versions/{}", body.number);
-    let location = [(header::LOCATION, location)];
-    let mut response = (StatusCode::CREATED, location, Json(body)).into_response();
-    conditional::set_etag(&mut response, &conditional::etag_for_digest(digest));
-    response
+    let result = publishing::publish(&context, request).await;
+    publication_response(&api, fleet, result).await
 }
 
 pub fn parse_fleet_name(text: &str) -> Result<FleetName, ApiError> {
@@ -441,12 +313,14 @@ pub fn parse_fleet_name(text: &str) -> Result<FleetName, ApiError> {
         })
 }
 
-pub fn require_fleet(state: &ClusterState, fleet: &FleetName) -> Result<(), ApiError> {
-    match state.fleet(fleet) {
-        Some(_) => Ok(()),
-        None if state.meta().group_id.is_none() => Err(CommandError::NotBootstrapped.into()),
-        None => Err(CommandError::NoSuchFleet(fleet.clone()).into()),
+pub fn check_message_length(message: &str) -> Result<(), ApiError> {
+    if message.chars().count() > MAX_MESSAGE_CHARS {
+        return Err(ApiError::bad_request(
+            "message-too-long",
+            format!("the message is longer than {MAX_MESSAGE_CHARS} characters"),
+        ));
     }
+    Ok(())
 }
 
 pub fn check_document_size(api: &ApiContext, body: &[u8]) -> Result<(), ApiError> {
@@ -464,42 +338,19 @@ pub fn check_document_size(api: &ApiContext, body: &[u8]) -> Result<(), ApiError
     ))
 }
 
-/// Adds the newer version's author and changes to a 409 error. It uses the version that was the newest when the request was
-/// rejected, so that a retry gets the same response.
-fn explain_stale_parent(
-    state: &ClusterState,
-    fleet: &FleetName,
-    parent: Option<Digest>,
-    rejection: CommandError,
-) -> ApiError {
-    let newest = match &rejection {
-        CommandError::StaleParent { current } => current.map(|(number, _)| number),
-        _ => None,
+/// The document with its secrets redacted, for callers with the viewer role.
+async fn redacted_document(version: &VersionRecord) -> Result<serde_json::Value, ApiError> {
+    let mut document = parse_document(version)?;
+    let redact = |document: &mut serde_json::Value| {
+        redact_json(document, &mut |_| placeholder(None));
     };
-    let mut error = ApiError::from(rejection);
-    let Some(current) = newest.and_then(|number| state.version(fleet, number)) else {
-        return error;
-    };
-    error.0.detail = format!(
-        "{} published version {} at {}, after the version that you started from: read it, merge, and publish with `If-Match: \"{}\"`",
-        current.author,
-        current.number,
-        crate::clock::rfc3339(current.published_ms),
-        current.digest
-    );
-    error.0.current = Some(to_api::version(state, current));
-    let parent_version = parent.and_then(|parent| state.version_by_digest(fleet, &parent));
-    if let (Some(Ok(mut old)), Ok(mut new)) = (
-        parent_version.map(|old| parse_document(old)),
-        parse_document(current),
-    ) {
-        // Redact secrets, because scripts that publish write this error to their logs.
-        diff::redact_secrets(&mut old, &mut new);
-        let names = ("the version that you started from", "the newest version");
-        let text = diff::unified(&old, &new, names, Some(2));
-        error.0.diff = Some(text.chars().take(64 * 1024).collect());
-        error.0.changes = diff::structural(&old, &new).changes;
-        error.0.changes.truncate(MAX_CHANGES);
+    if version.size_bytes < LARGE_DOCUMENT_BYTES as u64 {
+        redact(&mut document);
+        return Ok(document);
     }
-    error
+    run_blocking(move || {
+        redact(&mut document);
+        document
+    })
+    .await
 }

@@ -24,17 +24,20 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::{
-    configuration::{NewestFirstQuery, parse_fleet_name, require_fleet},
+    configuration::{NewestFirstQuery, parse_fleet_name},
     tokens::parse_json,
 };
-use crate::http::{
-    ApiContext,
-    auth::access::{ApiCaller, RequireOperator, RequireViewer},
-    middleware::deadline::request_deadline,
-    openapi::common,
-    problem::ApiError,
-    read::{ReadOptions, json_response, linearizable, read_state},
-    write::{self, CommittedWrite},
+use crate::{
+    http::{
+        ApiContext,
+        auth::access::{ApiCaller, RequireOperator, RequireViewer},
+        middleware::deadline::request_deadline,
+        openapi::common,
+        problem::ApiError,
+        read::{ReadOptions, json_response, linearizable, read_state},
+        write::{self, CommittedWrite},
+    },
+    publishing::require_fleet,
 };
 use judge::JudgeOptionsQuery;
 use options::RolloutOptionsQuery;

@@ -15,18 +15,21 @@ use krakend_domain::{
 };
 
 use super::{checks::to_api_check, judge::to_api_settings, options, rollout_view};
-use crate::http::{
-    ApiContext,
-    auth::access::{RequireOperator, RequireViewer},
-    handlers::{
-        configuration::{MAX_MESSAGE_CHARS, parse_fleet_name, require_fleet},
-        tokens::parse_json,
+use crate::{
+    http::{
+        ApiContext,
+        auth::access::{RequireOperator, RequireViewer},
+        handlers::{
+            configuration::{MAX_MESSAGE_CHARS, parse_fleet_name},
+            tokens::parse_json,
+        },
+        middleware::deadline::request_deadline,
+        openapi::common,
+        problem::ApiError,
+        read::{ReadOptions, json_response, linearizable, read_state},
+        write,
     },
-    middleware::deadline::request_deadline,
-    openapi::common,
-    problem::ApiError,
-    read::{ReadOptions, json_response, linearizable, read_state},
-    write,
+    publishing::require_fleet,
 };
 
 fn fleet_policy(state: &ClusterState, fleet: &FleetName) -> api::FleetPolicy {

@@ -1,17 +1,16 @@
 //! Validates a document against the rules of the fleet's gateways before it is published.
 
-use axum::{body::Bytes, http::HeaderMap};
+use bytes::Bytes;
 use krakend_bundle::{depends_on_node_values, has_reference};
-use krakend_domain::{ClusterState, Digest, FleetName, GatewayKind, NodeState};
+use krakend_domain::{ClusterState, CommandError, Digest, FleetName, GatewayKind, NodeState};
 use krakend_gateway::{CheckStrictness, ConfigReport, Finding, FindingSeverity};
 use serde_json::Value;
+use tokio::task::spawn_blocking;
 
-use super::findings;
-use super::{LARGE_DOCUMENT_BYTES, require_fleet};
-use crate::http::{
-    ApiContext, document::canonical_digest, handlers::bundles,
-    middleware::deadline::request_deadline, problem::ApiError, read::linearizable,
-    server::workers::run_blocking,
+use super::{CheckContext, PublishError};
+use crate::{
+    document::{LARGE_DOCUMENT_BYTES, canonical_digest, parse_manifest},
+    nodes,
 };
 
 /// Which gateway's validation rules apply to a fleet.
@@ -116,15 +115,19 @@ fn all_have_fc_enable(state: &ClusterState, fleet: &FleetName) -> bool {
     nodes.peek().is_some() && nodes.all(|node| has_fc_enable(node.id))
 }
 
-async fn validate_with_rules(
-    (api, fleet): (&ApiContext, &FleetName),
+async fn validate_with_rules<C: CheckContext>(
+    context: &C,
+    fleet: &FleetName,
     rules: ValidationRules,
     body: &[u8],
-) -> Result<(ConfigReport, Digest), ApiError> {
-    let manifest = bundles::parse_manifest(body)?;
+) -> Result<(ConfigReport, Digest), PublishError<C::Error>> {
+    let manifest = parse_manifest(body)?;
     let is_plain = manifest.is_none();
     let is_template = manifest.as_ref().is_some_and(|it| !it.sources.is_empty());
-    let nodes_render = !is_template && api.group.inspect(|state| all_have_fc_enable(state, fleet));
+    let nodes_render = !is_template
+        && context
+            .group()
+            .inspect(|state| all_have_fc_enable(state, fleet));
     let check = move |body: &[u8]| {
         let has_references = manifest.as_ref().is_some_and(|it| it.variables.is_some());
         let is_placeholder = |text: &str| {
@@ -140,7 +143,7 @@ async fn validate_with_rules(
     let (mut report, digest) = match body.len() {
         LARGE_DOCUMENT_BYTES.. => {
             let body = Bytes::copy_from_slice(body);
-            run_blocking(move || check(&body)).await?
+            spawn_blocking(move || check(&body)).await?
         }
         _ => check(body),
     };
@@ -148,40 +151,65 @@ async fn validate_with_rules(
     let needs_krakend_check = rules == ValidationRules::Krakend
         || (rules == ValidationRules::Both && !report.has_errors());
     if digest.is_some() && is_plain && needs_krakend_check {
-        report = findings::run_krakend_check(api, fleet, body, report).await?;
+        report = run_krakend_check(context, fleet, body, report).await?;
     }
     match digest {
         Some(digest) if !report.has_errors() => Ok((report, digest?)),
-        _ => Err(findings::invalid_configuration_error(&report)),
+        _ => Err(PublishError::Invalid(report)),
+    }
+}
+
+/// Runs KrakenD's own check on one of the fleet's nodes and merges the result into the report.
+async fn run_krakend_check<C: CheckContext>(
+    context: &C,
+    fleet: &FleetName,
+    body: &[u8],
+    report: ConfigReport,
+) -> Result<ConfigReport, PublishError<C::Error>> {
+    let check_result = match nodes::check_with_krakend(context.nodes(), fleet, body).await {
+        Ok(check_result) => check_result,
+        Err(reason) => return Ok(report.warn_krakend_check_skipped(&reason)),
+    };
+    if check_result.rejection.is_none() || body.len() < LARGE_DOCUMENT_BYTES {
+        return Ok(report.merge_krakend_check(body, &check_result));
+    }
+    // Merging searches the large document for the text of KrakenD's error, so it runs on the blocking pool.
+    let body = Bytes::copy_from_slice(body);
+    Ok(spawn_blocking(move || report.merge_krakend_check(&body, &check_result)).await?)
+}
+
+pub fn require_fleet(state: &ClusterState, fleet: &FleetName) -> Result<(), CommandError> {
+    match state.fleet(fleet) {
+        Some(_) => Ok(()),
+        None if state.meta().group_id.is_none() => Err(CommandError::NotBootstrapped),
+        None => Err(CommandError::NoSuchFleet(fleet.clone())),
     }
 }
 
 /// Validates a document and returns its report and digest. A rejection is confirmed against the group's latest state, because
 /// this manager may be lagging or may have been offline.
-pub async fn validate_document(
-    api: &ApiContext,
+pub async fn validate_document<C: CheckContext>(
+    context: &C,
     fleet: &FleetName,
-    headers: &HeaderMap,
     body: &[u8],
-) -> Result<(ConfigReport, Digest), ApiError> {
+) -> Result<(ConfigReport, Digest), PublishError<C::Error>> {
     let rules = |state: &ClusterState| {
         require_fleet(state, fleet).map(|()| ValidationRules::for_fleet(state, fleet))
     };
-    let target = (api, fleet);
-    let local_rules = api.group.inspect(rules).ok();
+    let local_rules = context.group().inspect(rules).ok();
     let validated = match local_rules {
-        Some(rules) => Some(Box::pin(validate_with_rules(target, rules, body)).await),
+        Some(rules) => Some(Box::pin(validate_with_rules(context, fleet, rules, body)).await),
         None => None,
     };
     if let Some(Ok(validated)) = validated {
         return Ok(validated);
     }
-    let latest = Box::pin(linearizable(api, request_deadline(headers)?));
+    let latest = Box::pin(context.latest_view());
     let rules = rules(&latest.await?.state)?;
     match validated {
         // The rules are the same in the latest state, so the rejection stands.
         Some(rejection) if local_rules == Some(rules) => rejection,
-        _ => Box::pin(validate_with_rules(target, rules, body)).await,
+        _ => Box::pin(validate_with_rules(context, fleet, rules, body)).await,
     }
 }
 

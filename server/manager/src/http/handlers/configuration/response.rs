@@ -1,0 +1,178 @@
+//! Maps the outcomes and errors of `publishing` to HTTP responses.
+
+use axum::{
+    Json,
+    http::{StatusCode, header},
+    response::{IntoResponse, Response},
+};
+use krakend_api as api;
+use krakend_domain::{ClusterState, CommandError, CommandOutput, Digest, FleetName};
+
+use super::findings;
+use crate::{
+    diff,
+    document::parse_document,
+    http::{
+        ApiContext, middleware::conditional, problem::ApiError, server::workers::run_blocking,
+        to_api,
+    },
+    propose::CommittedWrite,
+    publishing::{AdmissionError, PublishError, PublishOutcome, PublishReceipt},
+};
+
+/// Maximum number of changes listed in a 409 response.
+const MAX_CHANGES: usize = 200;
+
+/// Builds the response to a publication or a rollback.
+pub async fn publication_response(
+    api: &ApiContext,
+    fleet: FleetName,
+    result: Result<PublishReceipt, PublishError<ApiError>>,
+) -> Result<Response, ApiError> {
+    match result {
+        Ok(receipt) => success_response(&fleet, receipt),
+        Err(PublishError::StaleParent { parent, rejection }) => {
+            let state = api.group.stale().state;
+            // Runs on the blocking pool, because it may diff two large documents.
+            let explain = move || explain_stale_parent(&state, &fleet, parent, rejection);
+            Err(run_blocking(explain).await?)
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+impl From<PublishError<Self>> for ApiError {
+    fn from(error: PublishError<Self>) -> Self {
+        match error {
+            PublishError::Admission(error) => {
+                let (status, kind) = match error {
+                    AdmissionError::FeatureLevel { .. } => (StatusCode::CONFLICT, "feature-level"),
+                    AdmissionError::MissingCapability { .. } => {
+                        (StatusCode::CONFLICT, "not-supported")
+                    }
+                    AdmissionError::EditedPreview => {
+                        (StatusCode::UNPROCESSABLE_ENTITY, "invalid-configuration")
+                    }
+                };
+                Self::new(status, kind, error.to_string())
+            }
+            PublishError::Invalid(report) => findings::invalid_configuration_error(&report),
+            PublishError::StaleParent { rejection, .. } | PublishError::Rejected(rejection) => {
+                rejection.into()
+            }
+            PublishError::Document(error) => error.into(),
+            PublishError::Task(error) => error.into(),
+            PublishError::Context(error) => error,
+        }
+    }
+}
+
+/// Unchanged content gets the status and body of a normal publication, because pipelines publish every commit, and clients that
+/// are unaware of this case should see a success.
+fn success_response(fleet: &FleetName, receipt: PublishReceipt) -> Result<Response, ApiError> {
+    let warnings = findings::to_api_report(&receipt.warnings);
+    match receipt.outcome {
+        PublishOutcome::Committed(written) => published_response(fleet, &written, warnings),
+        PublishOutcome::Unchanged {
+            number,
+            digest,
+            index,
+            rollout,
+        } => {
+            let body = api::Published {
+                number,
+                digest: digest.to_string(),
+                index,
+                warnings: warnings.findings,
+                summary: warnings.summary,
+                unchanged: true,
+                rollout,
+            };
+            let mut response = created_response(fleet, &digest, body);
+            response
+                .headers_mut()
+                .insert("x-cluster-index", index.into());
+            Ok(response)
+        }
+    }
+}
+
+fn published_response(
+    fleet: &FleetName,
+    written: &CommittedWrite,
+    warnings: api::Checked,
+) -> Result<Response, ApiError> {
+    let (number, digest, rollout) = match written.output {
+        CommandOutput::Published { number, digest, .. } => (number, digest, None),
+        CommandOutput::RollingOut {
+            number,
+            digest,
+            rollout,
+        } => (number, digest, Some(rollout)),
+        _ => {
+            return Err(ApiError::new(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                "unexpected",
+                "unexpected result of a publication",
+            ));
+        }
+    };
+    let body = api::Published {
+        number,
+        digest: digest.to_string(),
+        index: written.index,
+        warnings: warnings.findings,
+        summary: warnings.summary,
+        unchanged: false,
+        rollout,
+    };
+    Ok(written.with_headers(created_response(fleet, &digest, body)))
+}
+
+fn created_response(fleet: &FleetName, digest: &Digest, body: api::Published) -> Response {
+    let location = format!("/v1/fleets/{fleet}/versions/{}", body.number);
+    let location = [(header::LOCATION, location)];
+    let mut response = (StatusCode::CREATED, location, Json(body)).into_response();
+    conditional::set_etag(&mut response, &conditional::etag_for_digest(digest));
+    response
+}
+
+/// Adds the newer version's author and changes to a 409 error. It uses the version that was the newest when the request was
+/// rejected, so that a retry gets the same response.
+fn explain_stale_parent(
+    state: &ClusterState,
+    fleet: &FleetName,
+    parent: Option<Digest>,
+    rejection: CommandError,
+) -> ApiError {
+    let newest = match &rejection {
+        CommandError::StaleParent { current } => current.map(|(number, _)| number),
+        _ => None,
+    };
+    let mut error = ApiError::from(rejection);
+    let Some(current) = newest.and_then(|number| state.version(fleet, number)) else {
+        return error;
+    };
+    error.0.detail = format!(
+        "{} published version {} at {}, after the version that you started from: read it, merge, and publish with `If-Match: \"{}\"`",
+        current.author,
+        current.number,
+        crate::clock::rfc3339(current.published_ms),
+        current.digest
+    );
+    error.0.current = Some(to_api::version(state, current));
+    let parent_version = parent.and_then(|parent| state.version_by_digest(fleet, &parent));
+    if let (Some(Ok(mut old)), Ok(mut new)) = (
+        parent_version.map(|old| parse_document(old)),
+        parse_document(current),
+    ) {
+        // Redact secrets, because scripts that publish write this error to their logs.
+        diff::redact_secrets(&mut old, &mut new);
+        let names = ("the version that you started from", "the newest version");
+        let text = diff::unified(&old, &new, names, Some(2));
+        error.0.diff = Some(text.chars().take(64 * 1024).collect());
+        error.0.changes = diff::structural(&old, &new).changes;
+        error.0.changes.truncate(MAX_CHANGES);
+    }
+    error
+}

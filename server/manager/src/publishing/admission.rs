@@ -1,0 +1,183 @@
+//! Admission checks beyond a new document's validity: the fleet's nodes must be able to serve it, and it must not silently drop a
+//! protection.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use krakend_bundle::preview_digest;
+use krakend_domain::{
+    ClusterState, Digest, FleetName, GatewayKind, NodeCapability, NodeRecord, NodeState,
+    PROFILE_LEVEL,
+};
+use krakend_gateway::{
+    ConfigReport, Finding, FindingSeverity, dropped_protections, may_have_wildcards,
+};
+use tokio::task::spawn_blocking;
+
+use super::{AdmissionError, CheckContext, PublishError, validate_document};
+use crate::{
+    document::{parse_manifest, raw_document},
+    nodes::required_capabilities,
+};
+
+/// An error message names at most this many nodes.
+const MAX_LISTED_NODES: usize = 10;
+/// An error response lists at most this many findings.
+const MAX_LISTED_FINDINGS: usize = 200;
+
+/// Runs all checks on a document that is to be published. Returns its warnings and its digest.
+pub async fn admit<C: CheckContext>(
+    context: &C,
+    fleet: &FleetName,
+    body: &Bytes,
+    allow_warnings: bool,
+) -> Result<(ConfigReport, Digest), PublishError<C::Error>> {
+    // Check capabilities first, because an outdated node would reject the document with a misleading message.
+    Box::pin(require_capabilities(context, fleet, body)).await?;
+    let (mut report, digest) = validate_document(context, fleet, body).await?;
+    require_unedited_preview(body).await?;
+    if !allow_warnings && report.warnings().any(|it| it.drops_protection) {
+        let state = Box::pin(context.latest_view()).await?.state;
+        let fleet = fleet.clone();
+        let served = spawn_blocking(move || served_ineffective_protections(&state, &fleet)).await?;
+        require_protection(&report, &served)?;
+    }
+    if may_have_wildcards(body) {
+        let state = Box::pin(context.latest_view()).await?.state;
+        let (fleet, body) = (fleet.clone(), body.clone());
+        report = spawn_blocking(move || with_removed_routes(report, &state, &fleet, &body)).await?;
+    }
+    Ok((report, digest))
+}
+
+/// Adds the findings about routes of the serving version that `body` removes.
+fn with_removed_routes(
+    report: ConfigReport,
+    state: &ClusterState,
+    fleet: &FleetName,
+    body: &[u8],
+) -> ConfigReport {
+    let serving = state.version(fleet, state.serving_version(fleet));
+    match serving.and_then(|it| raw_document(it).ok()) {
+        Some(serving) => report.with_removed_routes(body, &serving),
+        None => report,
+    }
+}
+
+fn running_nodes<'s>(
+    state: &'s ClusterState,
+    fleet: &'s FleetName,
+) -> impl Iterator<Item = &'s NodeRecord> {
+    let nodes = state.nodes_of(fleet);
+    nodes.filter(|node| matches!(node.state, NodeState::Active | NodeState::Unreachable))
+}
+
+async fn require_capabilities<C: CheckContext>(
+    context: &C,
+    fleet: &FleetName,
+    body: &Bytes,
+) -> Result<(), PublishError<C::Error>> {
+    let local_error = |required: &BTreeSet<NodeCapability>| {
+        context
+            .group()
+            .inspect(|state| missing_capability_error(state, fleet, required))
+    };
+    // A fully upgraded fleet has every capability, so the document need not be parsed.
+    if local_error(&NodeCapability::ALL.into()).is_none() {
+        return Ok(());
+    }
+    let body = body.clone();
+    let required = spawn_blocking(move || required_capabilities(&body)).await?;
+    if local_error(&required).is_none() {
+        return Ok(());
+    }
+    // Check the latest state before rejecting, because the local state may be stale.
+    let state = context.latest_view().await?.state;
+    missing_capability_error(&state, fleet, &required).map_or(Ok(()), |error| Err(error.into()))
+}
+
+/// Why the fleet cannot serve a document that needs these capabilities, if it cannot.
+fn missing_capability_error(
+    state: &ClusterState,
+    fleet: &FleetName,
+    required: &BTreeSet<NodeCapability>,
+) -> Option<AdmissionError> {
+    required.iter().find_map(|&capability| {
+        let (feature, level) = (capability.description(), state.meta().feature_level);
+        if level < PROFILE_LEVEL && !capability.is_embedded_only() {
+            return Some(AdmissionError::FeatureLevel { feature, level });
+        }
+        let needs = |node: &&NodeRecord| {
+            !capability.is_embedded_only() || node.gateway == GatewayKind::Embedded
+        };
+        let lacking = running_nodes(state, fleet)
+            .filter(needs)
+            .filter(|it| !state.has_capability(it, capability));
+        let mut names: Vec<&str> = lacking.map(|node| node.name.as_str()).collect();
+        names.sort_unstable();
+        let more = match names.len().saturating_sub(MAX_LISTED_NODES) {
+            0 => String::new(),
+            more => format!(" and {more} more"),
+        };
+        names.truncate(MAX_LISTED_NODES);
+        (!names.is_empty()).then(|| AdmissionError::MissingCapability {
+            feature,
+            nodes: names.join(", ") + &more,
+        })
+    })
+}
+
+/// Rejects a document that is an edited preview of a template. Nodes render the template's sources, so the edit would have no
+/// effect.
+async fn require_unedited_preview<E>(body: &Bytes) -> Result<(), PublishError<E>> {
+    let Some(rendering) = parse_manifest(body)?.and_then(|it| it.render) else {
+        return Ok(());
+    };
+    let body = body.clone();
+    let digest =
+        spawn_blocking(move || preview_digest(&serde_json::from_slice(&body).unwrap_or_default()));
+    if digest.await? == rendering.preview_sha256 {
+        return Ok(());
+    }
+    Err(AdmissionError::EditedPreview.into())
+}
+
+/// The ineffective protections of the versions that the fleet's nodes serve, or of its serving version while none serves any.
+fn served_ineffective_protections(state: &ClusterState, fleet: &FleetName) -> BTreeSet<String> {
+    let applied =
+        running_nodes(state, fleet).filter_map(|node| Some(node.applied.as_ref()?.number));
+    let mut numbers: BTreeSet<u64> = applied.collect();
+    if numbers.is_empty() {
+        numbers.insert(state.serving_version(fleet));
+    }
+    let documents = numbers
+        .into_iter()
+        .filter_map(|number| raw_document(state.version(fleet, number)?).ok());
+    documents
+        .flat_map(|document| dropped_protections(&document))
+        .collect()
+}
+
+/// Rejects the document if it has ineffective protections that are not already in `served`. The report's summary has an entry for
+/// each of them.
+fn require_protection<E>(
+    report: &ConfigReport,
+    served: &BTreeSet<String>,
+) -> Result<(), PublishError<E>> {
+    const ADVICE: &str = "to publish it all the same, pass --allow-warnings (allow_warnings=true)";
+    let all = report.summary.iter().map(|kind| &kind.first);
+    let added = all.filter(|it| it.drops_protection && !served.contains(&it.subject));
+    let errors = added.take(MAX_LISTED_FINDINGS).map(|finding| Finding {
+        severity: FindingSeverity::Error,
+        message: format!("{} ({ADVICE})", finding.message),
+        ..finding.clone()
+    });
+    let error_report = ConfigReport {
+        findings: errors.collect(),
+        summary: Vec::new(),
+    };
+    if error_report.has_errors() {
+        return Err(PublishError::Invalid(error_report));
+    }
+    Ok(())
+}

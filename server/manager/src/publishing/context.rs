@@ -1,0 +1,44 @@
+//! The interface through which publishing reaches the group. Its implementation owns everything that belongs to the request:
+//! the deadline, the caller's identity and the idempotency key.
+
+use bytes::Bytes;
+use krakend_domain::{ClusterState, Command};
+use krakend_raft::{GroupHandle, StateView};
+use uuid::Uuid;
+
+use super::PublishError;
+use crate::{nodes::NodeServiceContext, propose::CommittedWrite};
+
+/// The read access that is needed to check a document.
+pub trait CheckContext {
+    type Error;
+
+    fn group(&self) -> &GroupHandle;
+
+    fn nodes(&self) -> &NodeServiceContext;
+
+    /// Performs a linearizable read.
+    async fn latest_view(&self) -> Result<StateView, PublishError<Self::Error>>;
+}
+
+/// The write access that is needed to publish a document on behalf of a caller.
+pub trait PublishContext: CheckContext {
+    /// Fails if the caller may not propose `command`.
+    fn authorize(
+        &self,
+        state: &ClusterState,
+        command: &Command,
+    ) -> Result<(), PublishError<Self::Error>>;
+
+    /// The stored result of an earlier attempt of this request, if there is one.
+    async fn previous_result(&self) -> Result<Option<CommittedWrite>, PublishError<Self::Error>>;
+
+    /// Proposes `body` in chunks and returns the upload's id.
+    async fn upload(&self, body: Bytes) -> Result<Uuid, PublishError<Self::Error>>;
+
+    /// Discards the chunks of an upload in the background.
+    fn discard_upload(&self, upload: Option<Uuid>);
+
+    /// Authorizes, audits and proposes `command`. A rejection by the state machine is [`PublishError::Rejected`].
+    async fn propose(&self, command: Command) -> Result<CommittedWrite, PublishError<Self::Error>>;
+}

@@ -1,0 +1,53 @@
+//! The reasons why a document is not published.
+
+use krakend_domain::{CommandError, Digest, PROFILE_LEVEL};
+use krakend_gateway::ConfigReport;
+use tokio::task::JoinError;
+
+use crate::document::DocumentError;
+
+/// Why a check or a publication failed. `E` is the error of the caller's [`CheckContext`](super::CheckContext).
+#[derive(Debug, thiserror::Error)]
+pub enum PublishError<E> {
+    #[error(transparent)]
+    Admission(#[from] AdmissionError),
+    /// The document has errors, or drops a protection.
+    #[error("{0}")]
+    Invalid(ConfigReport),
+    /// Another version was published after `parent`.
+    #[error("{rejection}")]
+    StaleParent {
+        parent: Option<Digest>,
+        rejection: CommandError,
+    },
+    #[error(transparent)]
+    Rejected(#[from] CommandError),
+    #[error(transparent)]
+    Document(#[from] DocumentError),
+    /// Work on the blocking pool panicked, or the manager is shutting down.
+    #[error(transparent)]
+    Task(#[from] JoinError),
+    /// A read, a write or the authorization failed. The outcome of a write may be indeterminate.
+    #[error("{0}")]
+    Context(E),
+}
+
+/// Why the fleet's nodes would not serve a document as written.
+#[derive(Debug, thiserror::Error)]
+pub enum AdmissionError {
+    #[error(
+        "the version uses {feature}, which needs feature level {PROFILE_LEVEL}; the group is at {level}: upgrade all managers, then run `feature-level raise`"
+    )]
+    FeatureLevel { feature: &'static str, level: u32 },
+    #[error(
+        "the version uses {feature}, which krakend-node on {nodes} does not have: upgrade it there"
+    )]
+    MissingCapability {
+        feature: &'static str,
+        nodes: String,
+    },
+    #[error(
+        "this document is only the preview of a template that each node renders, so an edit here would have no effect: edit the template (`config export --dir DIR`), and publish that"
+    )]
+    EditedPreview,
+}

@@ -1,0 +1,183 @@
+//! Publishes a document as a fleet's next version.
+//!
+//! [`publish`] admits the document, compresses it and passes it to [`submit`], which skips unchanged content, uploads a large
+//! document in chunks and proposes the version. A rollback already has a stored document, so it starts at [`submit`].
+
+mod admission;
+mod context;
+mod error;
+mod unchanged;
+mod validation;
+
+use bytes::Bytes;
+use krakend_domain::{
+    Command, CommandError, Digest, FleetName, JudgeOptions, ROLLOUT_LEVEL, RolloutOptions,
+    UploadChunk, VersionPublication,
+};
+use krakend_gateway::ConfigReport;
+use uuid::Uuid;
+
+use crate::{document, propose::CommittedWrite};
+
+pub use admission::admit;
+pub use context::{CheckContext, PublishContext};
+pub use error::{AdmissionError, PublishError};
+pub use validation::{require_fleet, validate_document};
+
+/// A document that has not been checked yet, and its author's options.
+pub struct PublishRequest {
+    pub fleet: FleetName,
+    /// The version that the author started from, or `None` for a fleet's first version.
+    pub parent: Option<Digest>,
+    pub body: Bytes,
+    pub author: String,
+    pub message: String,
+    pub rollout_options: RolloutOptions,
+    pub judge_options: JudgeOptions,
+    pub allow_warnings: bool,
+    pub even_if_unchanged: bool,
+}
+
+/// A publication that has passed its checks.
+pub struct ValidatedPublication {
+    pub publication: VersionPublication,
+    pub rollout_options: RolloutOptions,
+    pub judge_options: JudgeOptions,
+    pub files: Option<Vec<Digest>>,
+    pub even_if_unchanged: bool,
+}
+
+/// The result of a successful publication.
+pub struct PublishReceipt {
+    pub outcome: PublishOutcome,
+    pub warnings: ConfigReport,
+}
+
+/// Whether a publication created a version.
+pub enum PublishOutcome {
+    /// This request, or an earlier attempt of it, created a version.
+    Committed(CommittedWrite),
+    /// The newest version as of log index `index` already has this content.
+    Unchanged {
+        number: u64,
+        digest: Digest,
+        index: u64,
+        rollout: Option<u64>,
+    },
+}
+
+/// Checks a document and makes it the fleet's next version.
+pub async fn publish<C: PublishContext>(
+    context: &C,
+    request: PublishRequest,
+) -> Result<PublishReceipt, PublishError<C::Error>> {
+    let PublishRequest { fleet, body, .. } = request;
+    let (warnings, digest) = match admit(context, &fleet, &body, request.allow_warnings).await {
+        Ok(admitted) => admitted,
+        Err(error) => return replay_or_fail(context, error).await,
+    };
+    let submission = ValidatedPublication {
+        publication: VersionPublication {
+            fleet,
+            parent: request.parent,
+            digest,
+            body: document::compress(&body)?.into(),
+            size_bytes: body.len() as u64,
+            author: request.author,
+            message: request.message,
+        },
+        rollout_options: request.rollout_options,
+        judge_options: request.judge_options,
+        files: document::file_digests(&body)?,
+        even_if_unchanged: request.even_if_unchanged,
+    };
+    submit(context, submission, warnings).await
+}
+
+/// Handles a failed check. The request may be a retry of one that succeeded before the fleet's checks became stricter, so a
+/// stored result takes precedence over `error`.
+pub async fn replay_or_fail<C: PublishContext>(
+    context: &C,
+    error: PublishError<C::Error>,
+) -> Result<PublishReceipt, PublishError<C::Error>> {
+    let replayed = Box::pin(context.previous_result()).await?.ok_or(error)?;
+    Ok(PublishReceipt {
+        outcome: PublishOutcome::Committed(replayed),
+        warnings: ConfigReport::default(),
+    })
+}
+
+/// Proposes a publication, unless the newest version already has its content.
+pub async fn submit<C: PublishContext>(
+    context: &C,
+    submission: ValidatedPublication,
+    warnings: ConfigReport,
+) -> Result<PublishReceipt, PublishError<C::Error>> {
+    let existing = unchanged::find_outcome(context, &submission).await?;
+    let outcome = match existing {
+        Some(outcome) => outcome,
+        None => propose(context, submission).await?,
+    };
+    Ok(PublishReceipt { outcome, warnings })
+}
+
+async fn propose<C: PublishContext>(
+    context: &C,
+    mut submission: ValidatedPublication,
+) -> Result<PublishOutcome, PublishError<C::Error>> {
+    let publication = &mut submission.publication;
+    let fleet = publication.fleet.clone();
+    let (parent, digest) = (publication.parent, publication.digest);
+    let upload = if publication.body.len() > UploadChunk::MAX_BYTES {
+        // Boxed because this future is large and rarely needed.
+        Some(Box::pin(context.upload(std::mem::take(&mut publication.body))).await?)
+    } else {
+        None
+    };
+    let level = context.group().inspect(|state| state.meta().feature_level);
+    let written = context
+        .propose(submission.into_command(upload, level))
+        .await;
+    // Discard the upload after a success too, because a replayed request does not consume its chunks.
+    context.discard_upload(upload);
+    match written {
+        // A concurrent request published the same content.
+        Err(PublishError::Rejected(CommandError::StaleParent {
+            current: Some((number, newest)),
+        })) if newest == digest => {
+            let view = context.group().stale();
+            Ok(unchanged::outcome(&view, &fleet, number, digest))
+        }
+        Err(PublishError::Rejected(rejection @ CommandError::StaleParent { .. })) => {
+            Err(PublishError::StaleParent { parent, rejection })
+        }
+        written => written.map(PublishOutcome::Committed),
+    }
+}
+
+impl ValidatedPublication {
+    /// Builds the command. A group below the feature level for rollouts has no policies or freezes, so there only a request for
+    /// stages is passed on, and is then rejected.
+    fn into_command(self, upload: Option<Uuid>, feature_level: u32) -> Command {
+        let (publication, mut options) = (self.publication, self.rollout_options);
+        options.needs_preparing = self.files.is_some();
+        let needs_options = options.wants_stages()
+            || (options != RolloutOptions::default() && feature_level >= ROLLOUT_LEVEL);
+        let command = if needs_options {
+            Command::PublishWith {
+                publication,
+                upload,
+                options: Box::new(options),
+                files: self.files,
+            }
+        } else if let Some(upload) = upload {
+            Command::PublishUpload {
+                upload,
+                publication,
+            }
+        } else {
+            Command::Publish(publication)
+        };
+        command.with_judge_options(self.judge_options)
+    }
+}
