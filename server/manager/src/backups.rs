@@ -129,13 +129,14 @@ async fn write(
         } else {
             None
         };
-        write_file((&dir, headroom), &snapshot, keep)
+        write_file(&dir, headroom, &snapshot, keep)
     };
     tokio::task::spawn_blocking(write_task).await?
 }
 
 fn write_file(
-    (dir, headroom): (&Path, Option<DiskHeadroom>),
+    dir: &Path,
+    headroom: Option<DiskHeadroom>,
     snapshot: &BackupSource,
     keep: usize,
 ) -> anyhow::Result<(BackupMeta, u64)> {
@@ -375,7 +376,7 @@ mod tests {
             .path()
             .join("gone");
         let snapshot = krakend_raft::BackupSource::default();
-        let error = write_file((&dir, None), &snapshot, 1).expect_err("refused");
+        let error = write_file(&dir, None, &snapshot, 1).expect_err("refused");
         assert!(error.to_string().contains("gone"), "{error}");
         assert!(!dir.exists());
     }

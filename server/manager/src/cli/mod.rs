@@ -170,14 +170,14 @@ async fn run_async(command: CliCommand, options: &ClientOptions) -> anyhow::Resu
             command.run(&client()?, output).await
         }
         CliCommand::Snapshot(SnapshotCommand::Save { file, force, stale }) => {
-            snapshot::save(&client()?, (&file, force, stale), output).await
+            snapshot::save(&client()?, &file, force, stale, output).await
         }
         CliCommand::Snapshot(SnapshotCommand::Inspect { file }) => snapshot::inspect(&file, output),
         CliCommand::Snapshot(SnapshotCommand::Restore {
             file,
             place: location,
             epoch,
-        }) => snapshot::restore((&file, epoch), &location, output).await,
+        }) => snapshot::restore(&file, epoch, &location, output).await,
         CliCommand::Recover(recover) => recover.run(output).await,
         CliCommand::HttpsCa(command) => command.run().await,
         CliCommand::KubernetesSecret(command) => command.run(output).await,

@@ -63,7 +63,9 @@ pub enum SnapshotCommand {
 /// Saves a backup from a running manager.
 pub async fn save(
     client: &ApiClient,
-    (file, force, stale): (&Path, bool, bool),
+    file: &Path,
+    force: bool,
+    stale: bool,
     output: OutputFormat,
 ) -> anyhow::Result<()> {
     // Open the target before sending the request, so that an existing file does not waste a download.
@@ -211,7 +213,8 @@ fn backup_kinds(
 
 /// Restores a backup into an empty data directory.
 pub async fn restore(
-    (file, epoch): (&Path, Option<u64>),
+    file: &Path,
+    epoch: Option<u64>,
     location: &offline::DataDirArgs,
     output: OutputFormat,
 ) -> anyhow::Result<()> {

@@ -93,7 +93,7 @@ impl NodeObserver {
                     .flatten(),
             };
             let history = self.histories.entry(node.id).or_default();
-            let observation = history.observe(signals, (now, self.since));
+            let observation = history.observe(signals, now, self.since);
             if signals.needs_probe(&observation) && probes < MAX_PROBES_PER_ROUND {
                 probes += 1;
                 control.gossip.check_liveness(node.id.0);
@@ -126,11 +126,7 @@ impl LivenessSignals {
 }
 
 impl LivenessHistory {
-    fn observe(
-        &mut self,
-        signals: LivenessSignals,
-        (now, since): (Instant, Instant),
-    ) -> NodeLiveness {
+    fn observe(&mut self, signals: LivenessSignals, now: Instant, since: Instant) -> NodeLiveness {
         let LivenessSignals {
             state,
             since_ms,
@@ -247,7 +243,7 @@ mod tests {
                 left_for_good: false,
                 acked_probe_at: self.acked_probe_at,
             };
-            self.history.observe(signals, (self.now, self.since))
+            self.history.observe(signals, self.now, self.since)
         }
 
         /// Simulates a probe that is sent now and acknowledged later.

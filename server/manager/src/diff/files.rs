@@ -41,7 +41,7 @@ pub fn file_diffs(
     let changed = names.into_iter().filter(|it| old.get(*it) != new.get(*it));
     let diffs = changed.take(MAX_FILES).filter_map(|name| {
         let (before, after) = (text(old.get(name))?, text(new.get(name))?);
-        let unified = unified_text(&before, &after, (name, name), None);
+        let unified = unified_text(&before, &after, name, name, None);
         let name = name.clone();
         (!unified.is_empty()).then_some(FileDiff { name, unified })
     });

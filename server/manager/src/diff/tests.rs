@@ -118,11 +118,11 @@ fn two_endpoints_of_one_path_differ_by_method_and_doubles_are_kept_apart() {
 fn the_text_shows_the_whole_document_and_is_empty_where_nothing_differs() {
     let old = json!({"version": 3, "name": "a", "endpoints": []});
     let new = json!({"name": "b", "endpoints": [], "version": 3});
-    let text = unified(&old, &new, ("v1", "v2"), None);
+    let text = unified(&old, &new, "v1", "v2", None);
     assert!(text.contains("-  \"name\": \"a\""), "{text}");
     assert!(text.contains("+  \"name\": \"b\""), "{text}");
     assert!(text.contains("   \"version\": 3"), "{text}");
-    assert_eq!(unified(&old, &old, ("v1", "v1"), None), "");
+    assert_eq!(unified(&old, &old, "v1", "v1", None), "");
 }
 
 #[test]
@@ -158,9 +158,6 @@ fn a_difference_is_reported_exactly_when_the_documents_differ() {
         let (old, new) = (random(&mut rng), random(&mut rng));
         let is_reported = !structural(&old, &new).changes.is_empty();
         assert_eq!(is_reported, old != new, "seed {seed}: {old} {new}");
-        assert_eq!(
-            is_reported,
-            !unified(&old, &new, ("a", "b"), None).is_empty()
-        );
+        assert_eq!(is_reported, !unified(&old, &new, "a", "b", None).is_empty());
     }
 }

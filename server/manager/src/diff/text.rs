@@ -10,14 +10,21 @@ const MAX_FULL_CONTEXT_BYTES: usize = 2 << 20;
 const DIFF_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Unified diff of the indented documents with sorted keys. Empty where nothing differs.
-pub fn unified(old: &Value, new: &Value, names: (&str, &str), context: Option<usize>) -> String {
-    unified_text(&pretty(old), &pretty(new), names, context)
+pub fn unified(
+    old: &Value,
+    new: &Value,
+    old_name: &str,
+    new_name: &str,
+    context: Option<usize>,
+) -> String {
+    unified_text(&pretty(old), &pretty(new), old_name, new_name, context)
 }
 
 pub(super) fn unified_text(
     old: &str,
     new: &str,
-    names: (&str, &str),
+    old_name: &str,
+    new_name: &str,
     context: Option<usize>,
 ) -> String {
     if old == new {
@@ -31,7 +38,7 @@ pub(super) fn unified_text(
     let diff = config.timeout(DIFF_TIMEOUT).diff_lines(old, new);
     let mut text = diff.unified_diff();
     text.context_radius(context.unwrap_or(default_context));
-    text.header(names.0, names.1).to_string()
+    text.header(old_name, new_name).to_string()
 }
 
 fn pretty(value: &Value) -> String {

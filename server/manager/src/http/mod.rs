@@ -100,8 +100,7 @@ pub async fn serve(api: Arc<ApiContext>, listener: TcpListener) -> anyhow::Resul
             let listener = match certificates {
                 None => listener::HttpListener::plain(incoming, limiter, dropped),
                 Some(certificates) => {
-                    let connections =
-                        https::spawn_acceptor(&api, (incoming, limiter), certificates);
+                    let connections = https::spawn_acceptor(&api, incoming, limiter, certificates);
                     listener::HttpListener::tls(connections, address, dropped)
                 }
             };

@@ -152,7 +152,9 @@ pub async fn audit_action(
     api: &ApiContext,
     caller: &ApiCaller,
     headers: &HeaderMap,
-    (action, subject, after): (&str, String, Option<String>),
+    action: &str,
+    subject: String,
+    after: Option<String>,
 ) -> Result<(), ApiError> {
     if !caller.audited {
         return Ok(());

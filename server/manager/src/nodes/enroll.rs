@@ -171,7 +171,7 @@ async fn require_known_token(
     }
     let state = context.group.stale().state;
     let reason =
-        InvalidTokenReason::for_join_token(&state, &context.trust.ring(), (id, &secret_sha256));
+        InvalidTokenReason::for_join_token(&state, &context.trust.ring(), id, &secret_sha256);
     Err(Status::permission_denied(match reason {
         InvalidTokenReason::Unknown => CommandError::JoinTokenUnknown.to_string(),
         reason => format!(
@@ -191,7 +191,7 @@ async fn commit_enrollment(
     let command = match nonce.len() {
         // Clients of an earlier release send no nonce.
         0 => enroll,
-        NONCE_BYTES => make_idempotent(context, token, (nonce, deadline), enroll).await?,
+        NONCE_BYTES => make_idempotent(context, token, nonce, deadline, enroll).await?,
         _ => return Err(Status::invalid_argument("a nonce has 32 bytes")),
     };
     let denied = |rejected: CommandError| Status::permission_denied(rejected.to_string());
@@ -210,7 +210,8 @@ async fn commit_enrollment(
 async fn make_idempotent(
     context: &NodeServiceContext,
     (token_id, secret_sha256): (TokenId, Digest),
-    (nonce, deadline): (&[u8], Instant),
+    nonce: &[u8],
+    deadline: Instant,
     enroll: Command,
 ) -> Result<Command, Status> {
     let key = idempotency_key(token_id, nonce);

@@ -56,7 +56,8 @@ pub fn expect_registered(context: &NodeServiceContext, node_id: NodeId) -> Resul
 pub async fn register(
     context: &NodeServiceContext,
     term: u64,
-    (node_id, fleet): (NodeId, FleetName),
+    node_id: NodeId,
+    fleet: FleetName,
     hello: &wire::Hello,
 ) -> Result<SessionAdmission, Status> {
     let registration = build_registration(context, node_id, fleet, hello)?;

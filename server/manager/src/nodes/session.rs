@@ -121,7 +121,7 @@ async fn run_session(
     let admission = if hello.said_goodbye {
         goodbye::resume_unacknowledged(context, node_id).await?
     } else {
-        register(context, leadership.term, (node_id, fleet), &hello).await?
+        register(context, leadership.term, node_id, fleet, &hello).await?
     };
     let (epoch, until_ms) = match admission {
         SessionAdmission::Admitted { epoch, until_ms } => (epoch, until_ms),
@@ -172,7 +172,7 @@ async fn run_session(
         profile,
     };
     let leases = LeaseRenewer::new(node_id, until_ms);
-    let message_loop = message_loop(context, node, messages, out, (&guard, requests, leases));
+    let message_loop = message_loop(context, node, messages, out, &guard, requests, leases);
     tokio::select! {
         result = message_loop => result,
         () = cancel.cancelled() => Err(Status::aborted("the node opened a newer session")),
@@ -217,7 +217,9 @@ async fn message_loop(
     node: SessionNode,
     mut messages: Streaming<wire::NodeMessage>,
     out: &SessionSender,
-    (guard, mut requests, mut leases): (&SessionGuard<'_>, NodeRequestQueue, LeaseRenewer),
+    guard: &SessionGuard<'_>,
+    mut requests: NodeRequestQueue,
+    mut leases: LeaseRenewer,
 ) -> Result<(), Status> {
     let SessionNode {
         node_id,

@@ -68,7 +68,8 @@ impl HttpsCa {
         &self,
         group_ca: &GroupCa,
         names: &[String],
-        (now_ms, not_after_ms): (u64, u64),
+        now_ms: u64,
+        not_after_ms: u64,
         trusted: &str,
     ) -> Result<HttpsCertificate, rcgen::Error> {
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
@@ -118,7 +119,7 @@ mod tests {
         let group_ca = GroupCa::derive(&secret).expect("an authority");
         let web = HttpsCa::derive(&secret, &group_ca).expect("an authority");
         let names = ["localhost".to_owned()];
-        let web = web.issue(&group_ca, &names, (NOW_MS, u64::MAX), trusted);
+        let web = web.issue(&group_ca, &names, NOW_MS, u64::MAX, trusted);
         (group_ca, web.expect("issued"))
     }
 

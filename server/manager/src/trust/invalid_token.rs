@@ -44,7 +44,8 @@ impl InvalidTokenReason {
     pub fn for_join_token(
         state: &ClusterState,
         ring: &SecretRing,
-        (id, secret_sha256): (TokenId, &Digest),
+        id: TokenId,
+        secret_sha256: &Digest,
     ) -> Self {
         if !ring
             .all()
@@ -129,7 +130,7 @@ mod tests {
             },
             command: Box::new(revoke),
         });
-        let reason = |secret| InvalidTokenReason::for_join_token(&group.state, &ring, (id, secret));
+        let reason = |secret| InvalidTokenReason::for_join_token(&group.state, &ring, id, secret);
         assert_eq!(
             reason(&secret_sha256),
             InvalidTokenReason::Revoked(group.now)

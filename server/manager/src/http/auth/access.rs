@@ -196,9 +196,8 @@ impl ApiCaller {
                     format!("the group has not formed yet, so no token is known{reason}"),
                 ));
             }
-            Ok(found.map(|found| {
-                let expires_ms = found.0.expires_ms;
-                Self::new(state, found, expires_ms, origin.clone())
+            Ok(found.map(|(token, role)| {
+                Self::new(state, token, role, token.expires_ms, origin.clone())
             }))
         })
     }
@@ -229,7 +228,8 @@ impl ApiCaller {
 
     pub fn new(
         state: &ClusterState,
-        (token, role): (&TokenRecord, TokenRole),
+        token: &TokenRecord,
+        role: TokenRole,
         expires_ms: Option<u64>,
         origin: RequestOrigin,
     ) -> Self {

@@ -85,12 +85,12 @@ mod tests {
     /// A caller whose browser session expires `lifetime_ms` after `START`.
     fn session(group: &TestGroup, lifetime_ms: u64) -> ApiCaller {
         let sha256 = Digest([9; 32]);
-        let found = group.state.authenticate(&sha256, START).expect("a token");
+        let (token, role) = group.state.authenticate(&sha256, START).expect("a token");
         let origin = RequestOrigin {
             web: true,
             ..RequestOrigin::default()
         };
-        ApiCaller::new(&group.state, found, Some(START + lifetime_ms), origin)
+        ApiCaller::new(&group.state, token, role, Some(START + lifetime_ms), origin)
     }
 
     #[test]

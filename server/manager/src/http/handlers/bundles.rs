@@ -188,12 +188,15 @@ pub async fn render(
     headers.remove("idempotency-key");
     for node in nodes.take(MAX_RENDER_ATTEMPTS) {
         // Audited because the template runs on the node and can read everything that KrakenD can.
-        let audit_entry = (
+        write::audit_action(
+            &api,
+            &caller,
+            &headers,
             "render-template",
             node.name.clone(),
             Some(template.main.clone()),
-        );
-        write::audit_action(&api, &caller, &headers, audit_entry).await?;
+        )
+        .await?;
         let request = Question::Render(Render {
             template: body.clone(),
         });

@@ -151,10 +151,16 @@ async fn sign_out(
     api.shared.signed_out.insert(session_id.clone(), now_ms);
     let Ok(caller) = caller else { return };
     let after = Some(session_id.as_str().to_owned());
-    let audit_entry = (signed_out::AUDIT_ACTION, caller.name.clone(), after);
     let recorded = tokio::time::timeout(
         AUDIT_TIMEOUT,
-        write::audit_action(api, &caller, headers, audit_entry),
+        write::audit_action(
+            api,
+            &caller,
+            headers,
+            signed_out::AUDIT_ACTION,
+            caller.name.clone(),
+            after,
+        ),
     );
     if !matches!(recorded.await, Ok(Ok(()))) {
         tracing::warn!(
@@ -166,10 +172,9 @@ async fn sign_out(
 
 /// Records a login in the audit trail. This is best effort, because users must be able to sign in while the group cannot write.
 async fn audit_login(api: &ApiContext, caller: &ApiCaller, headers: &HeaderMap) {
-    let audit_entry = ("log-in", caller.name.clone(), None);
     let recorded = tokio::time::timeout(
         AUDIT_TIMEOUT,
-        write::audit_action(api, caller, headers, audit_entry),
+        write::audit_action(api, caller, headers, "log-in", caller.name.clone(), None),
     );
     if !matches!(recorded.await, Ok(Ok(()))) {
         tracing::warn!("the login with {} is not in the audit trail", caller.name);

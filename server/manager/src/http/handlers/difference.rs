@@ -190,7 +190,7 @@ impl DiffRequest {
             endpoints_changed: difference.endpoints_changed,
             endpoints_removed: difference.endpoints_removed,
             changes: difference.changes,
-            unified: diff::unified(&old, &new, (&format!("v{}", self.from), &new_name), None),
+            unified: diff::unified(&old, &new, &format!("v{}", self.from), &new_name, None),
             files,
             declarable: if self.from == 0 {
                 Vec::new()

@@ -53,7 +53,7 @@ pub async fn list(
     let healthy_fleets = health::healthy_fleets(&api, &view.state);
     Ok(json_response(
         &view,
-        page(&view.state, (&rollback_targets, &healthy_fleets), &query),
+        page(&view.state, &rollback_targets, &healthy_fleets, &query),
     ))
 }
 
@@ -61,7 +61,8 @@ pub async fn list(
 /// `healthy_fleets` the fleets that need no rollback.
 fn page(
     state: &ClusterState,
-    (rollback_targets, healthy_fleets): (&BTreeMap<FleetName, u64>, &BTreeSet<FleetName>),
+    rollback_targets: &BTreeMap<FleetName, u64>,
+    healthy_fleets: &BTreeSet<FleetName>,
     query: &IdCursorQuery<String>,
 ) -> api::FleetList {
     let (page, next_cursor) = query.page(state.fleets(), |fleet| fleet.name.to_string());
@@ -207,7 +208,7 @@ mod tests {
         loop {
             let uri = path.parse().expect("a URI");
             let query = Query::<IdCursorQuery<String>>::try_from_uri(&uri).expect("a query");
-            let page = page(&group.state, (&BTreeMap::new(), &BTreeSet::new()), &query);
+            let page = page(&group.state, &BTreeMap::new(), &BTreeSet::new(), &query);
             let names = page.fleets.into_iter().map(|it| it.name);
             pages.push(names.collect::<Vec<_>>());
             let Some(next) = page.next_cursor else { break };

@@ -276,7 +276,7 @@ pub async fn set_node_log_level(
     }
     let level = response.level;
     tracing::info!("{} set the log level of {name} to {level}", caller.name);
-    audit_log_level(&api, &caller, &headers, (name, &level)).await;
+    audit_log_level(&api, &caller, &headers, name, &level).await;
     Ok(Json(api::LogLevel { level: Some(level) }))
 }
 
@@ -342,7 +342,7 @@ pub async fn set_log_level(
         .map_err(|error| ApiError::bad_request("bad-log-level", error.to_string()))?;
     tracing::info!("{} set the log level to {level}", caller.name);
     let manager = api.settings.name.clone();
-    audit_log_level(&api, &caller, &headers, (manager, &level)).await;
+    audit_log_level(&api, &caller, &headers, manager, &level).await;
     Ok(Json(api::LogLevel { level: Some(level) }))
 }
 
@@ -352,10 +352,19 @@ async fn audit_log_level(
     api: &ApiContext,
     caller: &ApiCaller,
     headers: &HeaderMap,
-    (subject, level): (String, &str),
+    subject: String,
+    level: &str,
 ) {
-    let audit_entry = ("set-log-level", subject.clone(), Some(level.to_owned()));
-    if let Err(api_error) = write::audit_action(api, caller, headers, audit_entry).await {
+    if let Err(api_error) = write::audit_action(
+        api,
+        caller,
+        headers,
+        "set-log-level",
+        subject.clone(),
+        Some(level.to_owned()),
+    )
+    .await
+    {
         let reason = &api_error.0.detail;
         tracing::warn!(
             "set the log level of {subject} to {level}, but cannot record it in the audit trail: {reason}"

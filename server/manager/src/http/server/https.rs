@@ -84,13 +84,15 @@ pub fn load_tls_config(api: &Arc<ApiContext>) -> anyhow::Result<Arc<ReloadableTl
 /// Spawns this thread's TLS acceptor. The returned channel yields connections whose handshake is complete.
 pub fn spawn_acceptor(
     api: &Arc<ApiContext>,
-    (incoming, limiter): (WorkerListener, ConnectionLimiter),
+    incoming: WorkerListener,
+    limiter: ConnectionLimiter,
     tls_config: Arc<ReloadableTlsConfig>,
 ) -> mpsc::Receiver<AcceptedConnection> {
     let (sender, receiver) = mpsc::channel(64);
     tokio::spawn(accept_loop(
         api.clone(),
-        (incoming, limiter),
+        incoming,
+        limiter,
         tls_config,
         sender,
     ));
@@ -130,8 +132,14 @@ fn issue_certificate(api: &ApiContext) -> anyhow::Result<CertificatePem> {
     let (secret, group_ca) = (&ring.in_use().secret, &ring.in_use().ca);
     let path = settings.data_dir.join(CA_FILE);
     let trusted = std::fs::read_to_string(&path).unwrap_or_default();
-    let validity = (now_ms(api), api.trust.not_after_ms());
-    let web = HttpsCa::derive(secret, group_ca)?.issue(group_ca, &names, validity, &trusted)?;
+    let (issued_ms, not_after_ms) = (now_ms(api), api.trust.not_after_ms());
+    let web = HttpsCa::derive(secret, group_ca)?.issue(
+        group_ca,
+        &names,
+        issued_ms,
+        not_after_ms,
+        &trusted,
+    )?;
     if trusted != web.ca_pem {
         write_atomic(&path, web.ca_pem.as_bytes())?;
     }
@@ -212,7 +220,8 @@ async fn reload_loop(
 
 async fn accept_loop(
     api: Arc<ApiContext>,
-    (mut incoming, limiter): (WorkerListener, ConnectionLimiter),
+    mut incoming: WorkerListener,
+    limiter: ConnectionLimiter,
     tls_config: Arc<ReloadableTlsConfig>,
     sender: mpsc::Sender<AcceptedConnection>,
 ) {

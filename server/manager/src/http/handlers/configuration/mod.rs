@@ -259,15 +259,15 @@ pub async fn check(
     responses((status = 201, body = api::Published), (status = 428), (status = 500)),
     security(("bearer" = ["operator"])),
 )]
+#[expect(clippy::too_many_arguments, reason = "each parameter is an extractor")]
 pub async fn publish(
     State(api): State<Arc<ApiContext>>,
     RequireOperator(caller): RequireOperator,
     Path(fleet): Path<String>,
-    (Query(query), Query(admission)): (Query<PublishQuery>, Query<AdmissionQuery>),
-    (Query(rollout_options), Query(judge_options)): (
-        Query<RolloutOptionsQuery>,
-        Query<JudgeOptionsQuery>,
-    ),
+    Query(query): Query<PublishQuery>,
+    Query(admission): Query<AdmissionQuery>,
+    Query(rollout_options): Query<RolloutOptionsQuery>,
+    Query(judge_options): Query<JudgeOptionsQuery>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {

@@ -168,8 +168,13 @@ fn explain_stale_parent(
     ) {
         // Redact secrets, because scripts that publish write this error to their logs.
         diff::redact_secrets(&mut old, &mut new);
-        let names = ("the version that you started from", "the newest version");
-        let text = diff::unified(&old, &new, names, Some(2));
+        let text = diff::unified(
+            &old,
+            &new,
+            "the version that you started from",
+            "the newest version",
+            Some(2),
+        );
         error.0.diff = Some(text.chars().take(64 * 1024).collect());
         error.0.changes = diff::structural(&old, &new).changes;
         error.0.changes.truncate(MAX_CHANGES);

@@ -172,7 +172,7 @@ pub fn to_api_statistics(
             .map(|(start, merged)| backend_point(*start, merged, has_timeouts))
             .collect(),
         nodes: (result.nodes.iter())
-            .filter_map(|row| node_totals(state, row, (query.from_ms, query.to_ms.min(now))))
+            .filter_map(|row| node_totals(state, row, query.from_ms, query.to_ms.min(now)))
             .collect(),
         step_ms: result.step_ms,
         endpoint_series: result.endpoint_series.iter().map(endpoint_series).collect(),
@@ -324,11 +324,7 @@ fn statistics_point(
     }
 }
 
-fn node_totals(
-    state: &ClusterState,
-    row: &NodeRow,
-    (from, to): (u64, u64),
-) -> Option<api::NodeTotals> {
+fn node_totals(state: &ClusterState, row: &NodeRow, from: u64, to: u64) -> Option<api::NodeTotals> {
     let id = row.id?;
     let record = state.node(id);
     let reported = record.and_then(|record| record.reported_until_ms);
