@@ -131,9 +131,9 @@ impl Gateway {
             meters: &meters,
         };
         let endpoints = config.endpoints.iter().map(|endpoint| {
-            let to_error = |reason| ApplyError::Backend {
+            let to_error = |error: layers::FeatureError| ApplyError::Backend {
                 endpoint: format!("{} {}", endpoint.method, endpoint.endpoint),
-                reason,
+                reason: error.to_string(),
             };
             Ok::<_, ApplyError>(Route {
                 handler: RouteHandler::Endpoint(
@@ -168,7 +168,7 @@ impl Gateway {
         let service_layers = if layers::is_any_configured(layers::SERVICE, &config.extra) {
             let service_layers =
                 layers::wrap(layers::SERVICE, &config.extra, dispatcher.clone(), &context);
-            Some(service_layers.map_err(ApplyError::Service)?)
+            Some(service_layers.map_err(|error| ApplyError::Service(error.to_string()))?)
         } else {
             None
         };
@@ -181,7 +181,7 @@ impl Gateway {
             service_layers,
         });
         let entry = layers::wrap(layers::ENTRY, &config.extra, router, &context)
-            .map_err(ApplyError::Service)?;
+            .map_err(|error| ApplyError::Service(error.to_string()))?;
         let entry = gzip::wrap(config.router.gzip, entry);
         Ok(Gateway {
             client,

@@ -11,13 +11,13 @@ use crate::exchange::{NextProxy, NextResponder, payload_limit};
 use crate::layers::failing::RejectAllLayer;
 use crate::layers::proxy::{self, concurrent, flatmap, sequential, shadow};
 use crate::layers::qos::http_cache;
-use crate::layers::{self, BackendCallContext, BuildContext};
+use crate::layers::{self, BackendCallContext, BuildContext, FeatureError};
 
 /// Builds an endpoint with all its layers. Fails with the reason if it cannot be served.
 pub fn endpoint(
     endpoint: &EndpointConfig,
     context: &BuildContext<'_>,
-) -> Result<NextResponder, String> {
+) -> Result<NextResponder, FeatureError> {
     if endpoint
         .backends
         .iter()
@@ -49,7 +49,10 @@ pub fn endpoint(
     Ok(context.meters.wrap_endpoint(endpoint, responder))
 }
 
-fn backends(endpoint: &EndpointConfig, context: &BuildContext<'_>) -> Result<NextProxy, String> {
+fn backends(
+    endpoint: &EndpointConfig,
+    context: &BuildContext<'_>,
+) -> Result<NextProxy, FeatureError> {
     let is_shadow = |it: &&config::BackendConfig| proxy::shadow(it).is_some();
     let (shadows, primary): (Vec<_>, Vec<_>) = endpoint.backends.iter().partition(is_shadow);
     let primary = merge_backends(&primary, endpoint, context)?;
@@ -69,7 +72,7 @@ fn merge_backends(
     backends: &[&config::BackendConfig],
     endpoint: &EndpointConfig,
     context: &BuildContext<'_>,
-) -> Result<NextProxy, String> {
+) -> Result<NextProxy, FeatureError> {
     let layered = backends.iter().map(|it| backend(it, endpoint, context));
     let mut layered = layered.collect::<Result<Vec<_>, _>>()?;
     if layered.len() == 1 {
@@ -92,7 +95,7 @@ fn backend(
     backend: &config::BackendConfig,
     endpoint: &EndpointConfig,
     context: &BuildContext<'_>,
-) -> Result<NextProxy, String> {
+) -> Result<NextProxy, FeatureError> {
     let context = &BuildContext {
         backend: Some(backend),
         ..*context

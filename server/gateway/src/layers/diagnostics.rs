@@ -6,6 +6,7 @@ use krakend_document::SyntaxVersion;
 use krakend_redact::push_token;
 use serde_json::Value;
 
+use super::LayerBuildError;
 use crate::config::{did_you_mean, is_zero_value};
 
 /// Reads a file, given its path as written in the configuration.
@@ -201,9 +202,9 @@ impl Diagnostics {
     }
 
     /// Fails with the message of the first error, if there is one. A layer cannot be built from options with errors.
-    pub fn ensure_no_errors(&self) -> Result<(), String> {
+    pub fn ensure_no_errors(&self) -> Result<(), LayerBuildError> {
         match self.entries.iter().find(|diagnostic| diagnostic.is_error()) {
-            Some(diagnostic) => Err(diagnostic.message.clone()),
+            Some(diagnostic) => Err(LayerBuildError::InvalidOptions(diagnostic.message.clone())),
             None => Ok(()),
         }
     }

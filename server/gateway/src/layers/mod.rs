@@ -6,6 +6,7 @@
 
 mod auth;
 pub mod backend;
+mod build_error;
 mod diagnostics;
 pub mod failing;
 pub mod failover;
@@ -23,6 +24,7 @@ pub mod websocket;
 
 pub use auth::keys::RemoteKeySets;
 pub use auth::revoker::{RevocationStore, RevokeError};
+pub use build_error::{FeatureError, LayerBuildError};
 pub(crate) use diagnostics::{Diagnostic, DiagnosticSeverity};
 pub use diagnostics::{
     Diagnostics, OptionNames, ReadFileFn, enterprise_only, ignored_by_community_edition,
@@ -106,7 +108,7 @@ pub struct LayerFeature<W: 'static> {
 }
 
 type CheckFn = fn(&Value, &mut Diagnostics);
-type WrapFn<N> = fn(&Value, N, &BuildContext<'_>) -> Result<N, String>;
+type WrapFn<N> = fn(&Value, N, &BuildContext<'_>) -> Result<N, LayerBuildError>;
 
 /// The layers in front of the router, innermost first.
 pub static ENTRY: &[LayerFeature<WrapFn<NextResponder>>] = &[
@@ -331,7 +333,7 @@ pub fn is_any_configured<W>(
 }
 
 /// The `wrap` function of features that are implemented elsewhere and add no layer.
-fn no_layer<N>(_: &Value, next: N, _: &BuildContext<'_>) -> Result<N, String> {
+fn no_layer<N>(_: &Value, next: N, _: &BuildContext<'_>) -> Result<N, LayerBuildError> {
     Ok(next)
 }
 
@@ -341,11 +343,13 @@ pub fn wrap<N>(
     extra: &crate::config::ExtraConfig,
     mut inner: N,
     context: &BuildContext<'_>,
-) -> Result<N, String> {
+) -> Result<N, FeatureError> {
     for feature in features {
         if let Some(options) = extra.get(feature.namespace) {
-            inner = (feature.wrap)(options, inner, context)
-                .map_err(|reason| format!("{}: {reason}", feature.namespace))?;
+            inner = (feature.wrap)(options, inner, context).map_err(|reason| FeatureError {
+                namespace: feature.namespace,
+                reason,
+            })?;
         }
     }
     Ok(inner)

@@ -23,7 +23,7 @@ use crate::exchange::{
     ClientBody, NextProxy, Proxy, ProxyRequest, ProxyResponse, RejectionError, escape,
 };
 use crate::header_values;
-use crate::layers::{BuildContext, Diagnostics, PrefixedLog};
+use crate::layers::{BuildContext, Diagnostics, LayerBuildError, PrefixedLog};
 
 /// A token is treated as expired this much earlier, because it must still be valid when it reaches the backend.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(10);
@@ -115,7 +115,7 @@ pub fn wrap(
     options: &Value,
     next: NextProxy,
     context: &BuildContext<'_>,
-) -> Result<NextProxy, String> {
+) -> Result<NextProxy, LayerBuildError> {
     let mut diagnostics = Diagnostics::default();
     let parsed = parse_options(options, &mut diagnostics);
     diagnostics.ensure_no_errors()?;

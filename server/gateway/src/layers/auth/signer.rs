@@ -20,7 +20,7 @@ use crate::exchange::{
 };
 use crate::json::LazyJson;
 use crate::layers::failing::RejectAllLayer;
-use crate::layers::{BuildContext, Diagnostics, ReadFileFn};
+use crate::layers::{BuildContext, Diagnostics, LayerBuildError, ReadFileFn};
 
 const OPTION_NAMES: [&str; 5] = ["alg", "kid", "typ", "full", "keys_to_sign"];
 
@@ -96,7 +96,7 @@ pub fn wrap(
     options: &Value,
     next: NextProxy,
     context: &BuildContext<'_>,
-) -> Result<NextProxy, String> {
+) -> Result<NextProxy, LayerBuildError> {
     let mut diagnostics = Diagnostics::default();
     let parsed = parse_options(options, &mut diagnostics);
     diagnostics.ensure_no_errors()?;
@@ -110,7 +110,7 @@ pub fn wrap(
     let key = match &source {
         KeySource::Local(set) => {
             let key = set.signing_key(&options.kid, algorithm);
-            let key = key.ok_or_else(|| format!("its file has no key {:?}", options.kid))?;
+            let key = key.ok_or_else(|| LayerBuildError::NoSigningKey(options.kid.clone()))?;
             OnceCell::new_with(Some(key?))
         }
         KeySource::Remote(..) => OnceCell::new(),
@@ -135,7 +135,7 @@ pub fn wrap_responder(
     _: &Value,
     next: NextResponder,
     _: &BuildContext<'_>,
-) -> Result<NextResponder, String> {
+) -> Result<NextResponder, LayerBuildError> {
     Ok(Arc::new(SignerResponseLayer(next)))
 }
 
@@ -168,7 +168,7 @@ impl JwtSigner {
         let key = self.source.signing_key(&self.options.kid, self.algorithm);
         // Load the key before calling any backend: without a key, the backend's response could not be delivered.
         let key = self.key.get_or_try_init(|| key).await;
-        let key = key.map_err(|reason| reject(StatusCode::UNAUTHORIZED, reason))?;
+        let key = key.map_err(|reason| reject(StatusCode::UNAUTHORIZED, reason.to_string()))?;
         let response = self.next.call(request).await;
         // KrakenD responds with 400 to any failure behind a signer.
         let bad_request = |reason: String| reject(StatusCode::BAD_REQUEST, reason);
@@ -193,7 +193,8 @@ impl JwtSigner {
         let header = encode(LazyJson::from_serializable(&header).to_bytes());
         let payload = encode(claims.to_bytes());
         let signing_input = format!("{header}.{payload}");
-        let signature = encode(key.sign(signing_input.as_bytes())?);
+        let signature = key.sign(signing_input.as_bytes());
+        let signature = encode(signature.map_err(|error| error.to_string())?);
         Ok(if self.options.full {
             format!(r#"{{"payload":"{payload}","protected":"{header}","signature":"{signature}"}}"#)
         } else {

@@ -19,7 +19,9 @@ use crate::exchange::{ClientBody, NextProxy, Proxy, ProxyRequest, ProxyResponse,
 use crate::json::LazyJson;
 use crate::layers::option_reader::lowercased;
 use crate::layers::proxy::static_response::with_go_floats;
-use crate::layers::{BuildContext, Diagnostics, OptionNames, ReadFileFn, go_names, url_query};
+use crate::layers::{
+    BuildContext, Diagnostics, LayerBuildError, OptionNames, ReadFileFn, go_names, url_query,
+};
 use crate::memory_budget;
 use crate::offload::with_json_tree;
 
@@ -68,7 +70,11 @@ pub fn check_files(options: &Value, read_file: ReadFileFn<'_>, diagnostics: &mut
     }
 }
 
-pub fn wrap(options: &Value, next: NextProxy, _: &BuildContext<'_>) -> Result<NextProxy, String> {
+pub fn wrap(
+    options: &Value,
+    next: NextProxy,
+    _: &BuildContext<'_>,
+) -> Result<NextProxy, LayerBuildError> {
     let mut diagnostics = Diagnostics::default();
     let operation = GraphQlOperation::parse(options, &mut diagnostics);
     diagnostics.ensure_no_errors()?;
@@ -78,8 +84,10 @@ pub fn wrap(options: &Value, next: NextProxy, _: &BuildContext<'_>) -> Result<Ne
     let path = &operation.query_path;
     if !path.is_empty() {
         // KrakenD starts without the file, and then lets clients send the backend any operation they like.
-        let query = std::fs::read(path)
-            .map_err(|error| format!("the query in {path} cannot be read: {error}"))?;
+        let query = std::fs::read(path).map_err(|error| LayerBuildError::UnreadableQuery {
+            path: path.to_owned(),
+            error,
+        })?;
         operation.query = String::from_utf8_lossy(&query).into_owned();
     }
     Ok(Arc::new(GraphQlAdapter {

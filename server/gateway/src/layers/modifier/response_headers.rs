@@ -9,7 +9,7 @@ use http::header::{self, Entry, HeaderMap, HeaderName, HeaderValue};
 use serde_json::Value;
 
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
-use crate::layers::{BuildContext, Diagnostics, OptionReader};
+use crate::layers::{BuildContext, Diagnostics, LayerBuildError, OptionReader};
 
 pub const NAMESPACE: &str = "modifier/response-headers";
 
@@ -45,7 +45,7 @@ pub fn wrap(
     options: &Value,
     next: NextResponder,
     _: &BuildContext<'_>,
-) -> Result<NextResponder, String> {
+) -> Result<NextResponder, LayerBuildError> {
     let mut diagnostics = Diagnostics::default();
     let changes = HeaderChanges::parse(options, &mut diagnostics);
     diagnostics.ensure_no_errors()?;

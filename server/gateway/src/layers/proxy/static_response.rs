@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::client::BackendCallError;
 use crate::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse};
 use crate::json::{JsonObject, LazyJson};
-use crate::layers::{BuildContext, Diagnostics};
+use crate::layers::{BuildContext, Diagnostics, LayerBuildError};
 
 pub const NAME: &str = "static";
 
@@ -56,7 +56,11 @@ pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
     }
 }
 
-pub fn wrap(options: &Value, next: NextProxy, _: &BuildContext<'_>) -> Result<NextProxy, String> {
+pub fn wrap(
+    options: &Value,
+    next: NextProxy,
+    _: &BuildContext<'_>,
+) -> Result<NextProxy, LayerBuildError> {
     let options = options.get(NAME);
     let Some(data) = options.and_then(|it| it.get("data")?.as_object()) else {
         return Ok(next);

@@ -14,7 +14,7 @@ use serde_json::Value;
 use crate::client::BackendCallError;
 use crate::exchange::attempt::AttemptProgress;
 use crate::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse, RejectionError};
-use crate::layers::{BuildContext, Diagnostics, GatewayLog, OptionNames};
+use crate::layers::{BuildContext, Diagnostics, GatewayLog, LayerBuildError, OptionNames};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -72,7 +72,7 @@ pub fn wrap(
     options: &Value,
     next: NextProxy,
     context: &BuildContext<'_>,
-) -> Result<NextProxy, String> {
+) -> Result<NextProxy, LayerBuildError> {
     let mut diagnostics = Diagnostics::default();
     let options = parse_options(options, &mut diagnostics);
     diagnostics.ensure_no_errors()?;

@@ -18,7 +18,7 @@ use serde_json::Value;
 use crate::encoding::render;
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
 use crate::layers::option_reader::lowercased;
-use crate::layers::{BuildContext, Diagnostics, OptionNames};
+use crate::layers::{BuildContext, Diagnostics, LayerBuildError, OptionNames};
 
 const OPTION_NAMES: OptionNames<'_> = OptionNames {
     known: &[
@@ -61,7 +61,7 @@ pub fn wrap(
     options: &Value,
     next: NextResponder,
     _: &BuildContext<'_>,
-) -> Result<NextResponder, String> {
+) -> Result<NextResponder, LayerBuildError> {
     let mut diagnostics = Diagnostics::default();
     let rules = BotRules::parse(options, &mut diagnostics);
     diagnostics.ensure_no_errors()?;

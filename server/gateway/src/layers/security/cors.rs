@@ -19,7 +19,7 @@ use crate::encoding::render;
 use crate::exchange::headers::{canonical_name, prepend};
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
 use crate::header_values;
-use crate::layers::{BuildContext, Diagnostics, OptionReader, PrefixedLog};
+use crate::layers::{BuildContext, Diagnostics, LayerBuildError, OptionReader, PrefixedLog};
 
 const REQUEST_PRIVATE_NETWORK: HeaderName =
     HeaderName::from_static("access-control-request-private-network");
@@ -90,7 +90,7 @@ pub fn wrap(
     options: &Value,
     next: NextResponder,
     context: &BuildContext<'_>,
-) -> Result<NextResponder, String> {
+) -> Result<NextResponder, LayerBuildError> {
     if !options.is_object() {
         return Ok(next);
     }

@@ -17,7 +17,7 @@ use serde_json::Value;
 use crate::encoding::render;
 use crate::exchange::headers::prepend;
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
-use crate::layers::{BuildContext, Diagnostics, OptionReader};
+use crate::layers::{BuildContext, Diagnostics, LayerBuildError, OptionReader};
 
 struct HttpSecurityLayer {
     rules: HttpSecurityRules,
@@ -61,7 +61,7 @@ pub fn wrap(
     options: &Value,
     next: NextResponder,
     context: &BuildContext<'_>,
-) -> Result<NextResponder, String> {
+) -> Result<NextResponder, LayerBuildError> {
     let mut diagnostics = Diagnostics::default();
     let rules = HttpSecurityRules::parse(options, &mut diagnostics);
     // Fail on any error, because applying only some rules would protect less than the configuration promises.
@@ -70,7 +70,7 @@ pub fn wrap(
         .into_iter()
         .find(|diagnostic| diagnostic.is_error())
     {
-        return Err(error.message);
+        return Err(LayerBuildError::InvalidOptions(error.message));
     }
     let is_secure = context.service.is_secure;
     Ok(Arc::new(HttpSecurityLayer {

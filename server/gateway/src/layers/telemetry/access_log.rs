@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::logging::LOG_TARGET;
 use crate::exchange::escape::decode;
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
-use crate::layers::{BuildContext, Diagnostics};
+use crate::layers::{BuildContext, Diagnostics, LayerBuildError};
 
 /// A response extension with the request's errors, which the access log prints.
 #[derive(Clone, Debug)]
@@ -45,7 +45,7 @@ pub fn wrap(
     options: &Value,
     next: NextResponder,
     context: &BuildContext<'_>,
-) -> Result<NextResponder, String> {
+) -> Result<NextResponder, LayerBuildError> {
     let is_off = options.get("disable_access_log").and_then(Value::as_bool) == Some(true);
     if is_off || !context.log.has_access_log {
         return Ok(next);

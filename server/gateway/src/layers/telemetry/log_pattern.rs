@@ -125,9 +125,18 @@ impl TimeFormat {
     }
 }
 
+/// The reason why a log pattern is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum LogPatternError {
+    #[error("{0:?} has no variable such as %{{message}}")]
+    NoVariable(String),
+    #[error("%{{{0}}} is not a known variable")]
+    UnknownVariable(String),
+}
+
 impl LogPattern {
     /// Parses a pattern. Fails if it has an unknown variable or no variable at all.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, LogPatternError> {
         let mut segments = Vec::new();
         let mut rest = text;
         let mut literal = String::new();
@@ -153,7 +162,7 @@ impl LogPattern {
             rest = after;
         }
         if segments.is_empty() {
-            return Err(format!("{text:?} has no variable such as %{{message}}"));
+            return Err(LogPatternError::NoVariable(text.to_owned()));
         }
         literal.push_str(rest);
         segments.push(LogPatternSegment::Text(literal));
@@ -194,7 +203,7 @@ impl LogPattern {
     }
 }
 
-fn parse_variable(name: &str, layout: &str) -> Result<LogPatternSegment, String> {
+fn parse_variable(name: &str, layout: &str) -> Result<LogPatternSegment, LogPatternError> {
     let variable = match name {
         "time" if layout.is_empty() => {
             return Ok(LogPatternSegment::Time(TimeFormat::parse(
@@ -211,7 +220,7 @@ fn parse_variable(name: &str, layout: &str) -> Result<LogPatternSegment, String>
         "color" => LogVariable::Color,
         "longfile" | "shortfile" | "longpkg" | "shortpkg" | "longfunc" | "shortfunc"
         | "callpath" => LogVariable::Unknown,
-        _ => return Err(format!("%{{{name}}} is not a known variable")),
+        _ => return Err(LogPatternError::UnknownVariable(name.to_owned())),
     };
     Ok(LogPatternSegment::LogVariable(
         variable,

@@ -14,7 +14,7 @@ use super::log_pattern::{LogPattern, LogRecord};
 use super::syslog::SyslogWriter;
 use crate::config::ExtraConfig;
 use crate::exchange::NextResponder;
-use crate::layers::{BuildContext, Diagnostics};
+use crate::layers::{BuildContext, Diagnostics, LayerBuildError};
 
 /// Target of the lines that a KrakenD would write to its standard output.
 pub const LOG_TARGET: &str = "gateway::output";
@@ -231,7 +231,11 @@ pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
 }
 
 /// Adds no layer, because the other layers get the log from their build context.
-pub fn wrap(_: &Value, next: NextResponder, _: &BuildContext<'_>) -> Result<NextResponder, String> {
+pub fn wrap(
+    _: &Value,
+    next: NextResponder,
+    _: &BuildContext<'_>,
+) -> Result<NextResponder, LayerBuildError> {
     Ok(next)
 }
 

@@ -12,7 +12,7 @@ use super::measure::{CallObserver, ResponseObserver, gin_route, go_template};
 use super::metrics_series::{MetricsSnapshot, WindowClock, WindowedCounter, WindowedHistogram};
 use crate::config::{self, EndpointConfig, parse_duration};
 use crate::exchange::NextResponder;
-use crate::layers::{BuildContext, Diagnostics};
+use crate::layers::{BuildContext, Diagnostics, LayerBuildError};
 
 pub const NAMESPACE: &str = "telemetry/metrics";
 const DEFAULT_LISTEN_ADDRESS: &str = ":8090";
@@ -53,7 +53,11 @@ pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
 }
 
 /// Adds no layer around the service, because the measuring layers are added to each endpoint.
-pub fn wrap(_: &Value, next: NextResponder, _: &BuildContext<'_>) -> Result<NextResponder, String> {
+pub fn wrap(
+    _: &Value,
+    next: NextResponder,
+    _: &BuildContext<'_>,
+) -> Result<NextResponder, LayerBuildError> {
     Ok(next)
 }
 

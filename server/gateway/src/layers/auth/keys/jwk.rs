@@ -3,6 +3,7 @@
 use serde::Deserialize;
 
 use super::decode;
+use super::error::KeyError;
 
 /// The JWK members that the gateway uses, still base64url-encoded.
 #[derive(Clone, Default, Deserialize)]
@@ -25,14 +26,14 @@ pub struct Jwk {
 }
 
 /// Decodes a required base64url member of a key.
-pub fn decode_bytes(member: &Option<String>, name: &str) -> Result<Vec<u8>, String> {
+pub fn decode_bytes(member: &Option<String>, name: &str) -> Result<Vec<u8>, KeyError> {
     let text = member.as_deref().filter(|text| !text.is_empty());
-    let text = text.ok_or_else(|| format!("the key has no {name:?}"))?;
-    decode(text).ok_or_else(|| format!("{name:?} of the key is not valid base64url"))
+    let text = text.ok_or_else(|| KeyError::MissingMember(name.to_owned()))?;
+    decode(text).ok_or_else(|| KeyError::InvalidBase64(name.to_owned()))
 }
 
 /// Decodes a required member that holds a big-endian integer, and strips its leading zeros.
-pub fn decode_integer(member: &Option<String>, name: &str) -> Result<Vec<u8>, String> {
+pub fn decode_integer(member: &Option<String>, name: &str) -> Result<Vec<u8>, KeyError> {
     let bytes = decode_bytes(member, name)?;
     let zeros = bytes.iter().take_while(|byte| **byte == 0).count();
     Ok(bytes.into_iter().skip(zeros).collect())
@@ -40,13 +41,13 @@ pub fn decode_integer(member: &Option<String>, name: &str) -> Result<Vec<u8>, St
 
 impl Jwk {
     /// The key's elliptic curve point in uncompressed form (SEC 1, section 2.3.3).
-    pub fn ec_point(&self, coordinate_bytes: usize) -> Result<Vec<u8>, String> {
+    pub fn ec_point(&self, coordinate_bytes: usize) -> Result<Vec<u8>, KeyError> {
         let (x, y) = (decode_bytes(&self.x, "x")?, decode_bytes(&self.y, "y")?);
         if x.len() != coordinate_bytes || y.len() != coordinate_bytes {
-            return Err(format!(
-                "x and y of a key on {} must have {coordinate_bytes} bytes each",
-                self.crv
-            ));
+            return Err(KeyError::CoordinateLength {
+                curve: self.crv.clone(),
+                bytes: coordinate_bytes,
+            });
         }
         Ok([&[4], &x[..], &y[..]].concat())
     }

@@ -2,6 +2,7 @@
 
 mod algorithm;
 mod encrypted_file;
+mod error;
 mod jwk;
 mod options;
 mod remote;
@@ -14,6 +15,7 @@ mod verify;
 mod tests;
 
 pub use algorithm::JwsAlgorithm;
+pub use error::{KeyError, KeySourceError};
 pub use options::{REJECTS_ALL_REQUESTS, decode_options};
 pub use remote::RemoteKeySets;
 pub use set::KeyIdStrategy;

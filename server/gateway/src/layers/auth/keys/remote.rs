@@ -158,5 +158,5 @@ async fn download(client: &HttpClient, uri: Uri, log: &PrefixedLog) -> Result<Ke
     }
     let text = Limited::new(response.into_body(), MAX_KEY_SET_BYTES).collect();
     let text = text.await.map_err(|error| error.to_string())?.to_bytes();
-    KeySet::parse(&text, log)
+    KeySet::parse(&text, log).map_err(|error| error.to_string())
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
+use super::error::{KeyError, KeySetError};
 use super::jwk::Jwk;
 use super::sign::SigningKey;
 use super::verify::VerifyingKey;
@@ -81,13 +82,12 @@ pub struct KeySet {
 
 impl KeySet {
     /// Parses a key set. Keys of an unsupported type are ignored, as the RFC recommends.
-    pub fn parse(text: &[u8], log: &PrefixedLog) -> Result<Self, String> {
+    pub fn parse(text: &[u8], log: &PrefixedLog) -> Result<Self, KeySetError> {
         #[derive(serde::Deserialize)]
         struct RawKeySet {
             keys: Vec<Value>,
         }
-        let raw: RawKeySet =
-            serde_json::from_slice(text).map_err(|error| format!("an invalid key set: {error}"))?;
+        let raw: RawKeySet = serde_json::from_slice(text).map_err(KeySetError)?;
         let keys = raw.keys.into_iter().filter_map(|mut key| {
             key.as_object_mut()?.retain(|_, member| !member.is_null());
             let jwk: Jwk = serde_json::from_value(key).ok()?;
@@ -120,7 +120,7 @@ impl KeySet {
         &self,
         kid: &str,
         algorithm: JwsAlgorithm,
-    ) -> Option<Result<SigningKey, String>> {
+    ) -> Option<Result<SigningKey, KeyError>> {
         let found = self.keys.iter().rev().find(|(jwk, _)| jwk.kid == kid);
         found.map(|(jwk, _)| SigningKey::new(jwk, algorithm))
     }

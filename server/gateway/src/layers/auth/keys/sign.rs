@@ -6,6 +6,7 @@ use ring::rand::SystemRandom;
 use ring::{hmac, rsa, signature};
 
 use super::algorithm::JwsAlgorithm;
+use super::error::KeyError;
 use super::jwk::{Jwk, decode_bytes, decode_integer};
 
 /// A private or symmetric key, bound to the algorithm that it signs with.
@@ -19,9 +20,9 @@ pub enum SigningKey {
 
 impl SigningKey {
     /// Fails with the reason if the key cannot be used with the algorithm.
-    pub fn new(jwk: &Jwk, algorithm: JwsAlgorithm) -> Result<Self, String> {
+    pub fn new(jwk: &Jwk, algorithm: JwsAlgorithm) -> Result<Self, KeyError> {
         use JwsAlgorithm::*;
-        let key_error = |reason: &dyn std::fmt::Display| format!("the key cannot sign: {reason}");
+        let key_error = |reason: &dyn std::fmt::Display| KeyError::Rejected(reason.to_string());
         match (jwk.kty.as_str(), jwk.crv.as_str(), algorithm) {
             ("oct", _, Hs256) => hmac_key(jwk, hmac::HMAC_SHA256),
             ("oct", _, Hs384) => hmac_key(jwk, hmac::HMAC_SHA384),
@@ -51,16 +52,17 @@ impl SigningKey {
                     pair.map_err(|error| key_error(&error))?,
                 )))
             }
-            (key_type, curve, algorithm) => Err(format!(
-                "a key of type {key_type:?} {curve:?} cannot sign with {}",
-                algorithm.name()
-            )),
+            (key_type, curve, algorithm) => Err(KeyError::WrongAlgorithm {
+                key_type: key_type.to_owned(),
+                curve: curve.to_owned(),
+                algorithm: algorithm.name(),
+            }),
         }
     }
 
-    pub fn sign(&self, message: &[u8]) -> Result<Vec<u8>, String> {
+    pub fn sign(&self, message: &[u8]) -> Result<Vec<u8>, KeyError> {
         let random = SystemRandom::new();
-        let failed = |_| "signing failed".to_owned();
+        let failed = |_| KeyError::Signing;
         match self {
             Self::Secret(key) => Ok(hmac::sign(key, message).as_ref().to_vec()),
             Self::Rsa(pair, encoding) => {
@@ -75,7 +77,7 @@ impl SigningKey {
             }
             Self::P521(key) => {
                 let signature: p521::ecdsa::Signature =
-                    key.try_sign(message).map_err(|error| error.to_string())?;
+                    key.try_sign(message).map_err(KeyError::P521Signing)?;
                 Ok(signature.to_bytes().to_vec())
             }
             Self::Ed25519(pair) => Ok(pair.sign(message).as_ref().to_vec()),
@@ -83,12 +85,15 @@ impl SigningKey {
     }
 }
 
-fn hmac_key(jwk: &Jwk, algorithm: hmac::Algorithm) -> Result<SigningKey, String> {
+fn hmac_key(jwk: &Jwk, algorithm: hmac::Algorithm) -> Result<SigningKey, KeyError> {
     let secret = decode_bytes(&jwk.k, "k")?;
     Ok(SigningKey::Secret(hmac::Key::new(algorithm, &secret)))
 }
 
-fn rsa_key(jwk: &Jwk, encoding: &'static dyn signature::RsaEncoding) -> Result<SigningKey, String> {
+fn rsa_key(
+    jwk: &Jwk,
+    encoding: &'static dyn signature::RsaEncoding,
+) -> Result<SigningKey, KeyError> {
     let crt = RsaCrtValues::from_jwk(jwk)?;
     let components = rsa::KeyPairComponents {
         public_key: rsa::PublicKeyComponents {
@@ -103,7 +108,7 @@ fn rsa_key(jwk: &Jwk, encoding: &'static dyn signature::RsaEncoding) -> Result<S
         qInv: crt.qi,
     };
     let pair = rsa::KeyPair::from_components(&components)
-        .map_err(|error| format!("the key cannot sign: {error}"))?;
+        .map_err(|error| KeyError::Rejected(error.to_string()))?;
     Ok(SigningKey::Rsa(Box::new(pair), encoding))
 }
 
@@ -115,7 +120,7 @@ struct RsaCrtValues {
 }
 
 impl RsaCrtValues {
-    fn from_jwk(jwk: &Jwk) -> Result<Self, String> {
+    fn from_jwk(jwk: &Jwk) -> Result<Self, KeyError> {
         let integer =
             |member, name| decode_integer(member, name).map(|it| BigUint::from_bytes_be(&it));
         let (d, p, q) = (
@@ -125,7 +130,7 @@ impl RsaCrtValues {
         );
         let are_primes = p.bits() > 1 && q.bits() > 1;
         let qi = are_primes.then(|| q.modinv(&p)).flatten();
-        let qi = qi.ok_or("the key cannot sign: \"p\" and \"q\" are not distinct primes")?;
+        let qi = qi.ok_or(KeyError::InvalidPrimes)?;
         Ok(Self {
             dp: (&d % (p - 1_u8)).to_bytes_be(),
             dq: (&d % (q - 1_u8)).to_bytes_be(),
@@ -138,12 +143,12 @@ fn ecdsa_key(
     jwk: &Jwk,
     algorithm: &'static signature::EcdsaSigningAlgorithm,
     coordinate_bytes: usize,
-) -> Result<SigningKey, String> {
+) -> Result<SigningKey, KeyError> {
     let (private, public) = (decode_bytes(&jwk.d, "d")?, jwk.ec_point(coordinate_bytes)?);
     let random = SystemRandom::new();
     let pair = signature::EcdsaKeyPair::from_private_key_and_public_key(
         algorithm, &private, &public, &random,
     );
-    let pair = pair.map_err(|error| format!("the key cannot sign: {error}"))?;
+    let pair = pair.map_err(|error| KeyError::Rejected(error.to_string()))?;
     Ok(SigningKey::Ecdsa(Box::new(pair)))
 }

@@ -11,6 +11,7 @@ use serde::Deserialize;
 
 use super::JwsAlgorithm;
 use super::encrypted_file::KeyFileCipher;
+use super::error::{KeyError, KeySourceError};
 use super::remote::{JwksEndpoint, RemoteKeySet};
 use super::set::{KeyIdStrategy, KeySet};
 use super::sign::SigningKey;
@@ -82,7 +83,7 @@ impl KeySourceOptions {
             diagnostics.suspicious("/jwk_fingerprints", message);
         }
         if is_local {
-            drop(self.file_cipher(diagnostics))
+            self.file_cipher(diagnostics);
         } else if !self.secret_url.is_empty() {
             let message =
                 "KrakenD ignores this without jwk_local_path: only key files can be encrypted";
@@ -115,16 +116,16 @@ impl KeySourceOptions {
             .then(|| KeyFileCipher::from_options(&self.secret_url, &self.cypher_key, diagnostics))?
     }
 
-    fn uri(&self) -> Result<Uri, String> {
+    fn uri(&self) -> Result<Uri, KeySourceError> {
         let uri: Uri = self
             .jwk_url
             .parse()
-            .map_err(|_| "jwk_url is not a valid URL")?;
+            .map_err(|_| KeySourceError::InvalidUrl)?;
         let is_http = matches!(uri.scheme_str(), Some("http" | "https"));
         if is_http && uri.host().is_some_and(|host| !host.is_empty()) {
             Ok(uri)
         } else {
-            Err("jwk_url is not a valid URL".to_owned())
+            Err(KeySourceError::InvalidUrl)
         }
     }
 
@@ -179,7 +180,7 @@ impl KeySourceOptions {
 
     /// Opens the key source. A local file is read once, here. If KrakenD would find no keys with these options, the set is empty
     /// and every request is rejected.
-    pub fn open(&self, context: &BuildContext<'_>) -> Result<KeySource, String> {
+    pub fn open(&self, context: &BuildContext<'_>) -> Result<KeySource, KeySourceError> {
         let (path, log) = (&self.jwk_local_path, context.layer_log("JWK"));
         let is_secure = self.disable_jwk_security || self.jwk_url.starts_with("https://");
         if !is_secure || (path.is_empty() && self.uri().is_err()) {
@@ -196,7 +197,10 @@ impl KeySourceOptions {
             let ca_file = Some(&self.jwk_local_ca).filter(|path| !path.is_empty());
             if let Some(path) = ca_file {
                 let readable = std::fs::File::open(path);
-                readable.map_err(|error| format!("jwk_local_ca {path} cannot be read: {error}"))?;
+                readable.map_err(|error| KeySourceError::UnreadableCa {
+                    path: path.clone(),
+                    error,
+                })?;
             }
             let set = context.key_sets.get(JwksEndpoint {
                 uri: self.uri()?,
@@ -206,14 +210,18 @@ impl KeySourceOptions {
             });
             return Ok(KeySource::Remote(set, lifetime, log));
         }
-        let mut text = std::fs::read(path)
-            .map_err(|error| format!("the keys in {path} cannot be read: {error}"))?;
+        let mut text = std::fs::read(path).map_err(|error| KeySourceError::UnreadableKeys {
+            path: path.clone(),
+            error,
+        })?;
         if let Some(cipher) = self.file_cipher(&mut Diagnostics::default()) {
-            let reason = || format!("{path} was not encrypted with the key in cypher_key");
+            let reason = || KeySourceError::WrongCipherKey { path: path.clone() };
             text = cipher.decrypt(text).ok_or_else(reason)?;
         }
-        let set =
-            KeySet::parse(&text, &log).map_err(|reason| format!("{path} contains {reason}"))?;
+        let set = KeySet::parse(&text, &log).map_err(|error| KeySourceError::InvalidKeys {
+            path: path.clone(),
+            error,
+        })?;
         Ok(KeySource::Local(Arc::new(set)))
     }
 }
@@ -247,8 +255,8 @@ impl KeySource {
         &self,
         kid: &str,
         algorithm: JwsAlgorithm,
-    ) -> Result<SigningKey, String> {
-        let missing = || Err(format!("there is no key {kid:?}"));
+    ) -> Result<SigningKey, KeyError> {
+        let missing = || Err(KeyError::NotFound(kid.to_owned()));
         // A key that exists but cannot sign counts as found, so it does not trigger another fetch.
         let found = self.find(|set| set.signing_key(kid, algorithm)).await;
         found.unwrap_or_else(missing)

@@ -5,6 +5,7 @@ use ring::{hmac, signature};
 use zeroize::Zeroizing;
 
 use super::algorithm::JwsAlgorithm;
+use super::error::KeyError;
 use super::jwk::{Jwk, decode_bytes, decode_integer};
 
 /// A public or symmetric key that verifies signatures.
@@ -19,9 +20,9 @@ pub enum VerifyingKey {
 
 impl VerifyingKey {
     /// Rejects private keys, as KrakenD does, so that an operator who publishes them by mistake notices.
-    pub fn new(jwk: &Jwk) -> Result<Self, String> {
+    pub fn new(jwk: &Jwk) -> Result<Self, KeyError> {
         if jwk.d.is_some() {
-            return Err("the key is a private key".to_owned());
+            return Err(KeyError::Private);
         }
         match (jwk.kty.as_str(), jwk.crv.as_str()) {
             ("oct", _) => Ok(Self::Secret(Zeroizing::new(decode_bytes(&jwk.k, "k")?))),
@@ -33,11 +34,14 @@ impl VerifyingKey {
             ("EC", "P-384") => Ok(Self::P384(jwk.ec_point(48)?)),
             ("EC", "P-521") => {
                 let key = p521::ecdsa::VerifyingKey::from_sec1_bytes(&jwk.ec_point(66)?);
-                let key = key.map_err(|_| "the key's point is not on P-521".to_owned())?;
+                let key = key.map_err(|_| KeyError::NotOnP521)?;
                 Ok(Self::P521(Box::new(key)))
             }
             ("OKP", "Ed25519") => Ok(Self::Ed25519(decode_bytes(&jwk.x, "x")?)),
-            (key_type, curve) => Err(format!("unknown key type {key_type:?} {curve:?}")),
+            (key_type, curve) => Err(KeyError::UnknownType {
+                key_type: key_type.to_owned(),
+                curve: curve.to_owned(),
+            }),
         }
     }
 

@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use super::keys::decode_options;
 use crate::exchange::NextResponder;
-use crate::layers::{BuildContext, Diagnostics};
+use crate::layers::{BuildContext, Diagnostics, LayerBuildError};
 use filter::{BloomFilterParams, RotatingBloomFilter};
 use hashing::BloomHashScheme;
 use journal::{RevocationJournal, RevocationRecord};
@@ -99,7 +99,7 @@ pub fn wrap(
     options: &Value,
     next: NextResponder,
     _: &BuildContext<'_>,
-) -> Result<NextResponder, String> {
+) -> Result<NextResponder, LayerBuildError> {
     let mut diagnostics = Diagnostics::default();
     parse_options(options, &mut diagnostics);
     diagnostics.ensure_no_errors().map(|()| next)

@@ -22,7 +22,7 @@ use super::revoker::RevocationChecker;
 use crate::config::{EndpointConfig, UrlPattern};
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, PathParams, Responder};
 use crate::layers::validation::cel::CelTokenRules;
-use crate::layers::{BuildContext, Diagnostics, PrefixedLog, ReadFileFn};
+use crate::layers::{BuildContext, Diagnostics, LayerBuildError, PrefixedLog, ReadFileFn};
 use claims::{ClaimPath, JwtClaims};
 use error::TokenError;
 use options::ValidatorSettings;
@@ -57,11 +57,11 @@ pub fn wrap(
     options: &Value,
     next: NextResponder,
     context: &BuildContext<'_>,
-) -> Result<NextResponder, String> {
+) -> Result<NextResponder, LayerBuildError> {
     let mut diagnostics = Diagnostics::for_syntax(context.service.syntax);
     let settings = ValidatorSettings::parse(options, &mut diagnostics);
     diagnostics.ensure_no_errors()?;
-    let settings = settings.ok_or("it has no algorithm")?;
+    let settings = settings.ok_or(LayerBuildError::NoAlgorithm)?;
     let expressions = context
         .endpoint
         .and_then(|it| it.extra.get("validation/cel"));
@@ -96,7 +96,7 @@ pub fn wrap_service(
     _: &Value,
     next: NextResponder,
     _: &BuildContext<'_>,
-) -> Result<NextResponder, String> {
+) -> Result<NextResponder, LayerBuildError> {
     Ok(next)
 }
 

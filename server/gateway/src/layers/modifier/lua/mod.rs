@@ -8,6 +8,7 @@ mod context;
 mod errors;
 mod headers;
 mod http_response;
+mod load_error;
 mod messages;
 mod options;
 mod pattern;
@@ -18,6 +19,8 @@ mod syntax_check;
 mod value_tree;
 mod values;
 mod vm;
+
+pub use load_error::ScriptLoadError;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +43,7 @@ use crate::exchange::{
     ClientRequest, GatewayBody, NextProxy, NextResponder, Proxy, ProxyRequest, ProxyResponse,
     Responder,
 };
-use crate::layers::{AccessLogErrors, BuildContext, PrefixedLog};
+use crate::layers::{AccessLogErrors, BuildContext, LayerBuildError, PrefixedLog};
 
 /// Lower bound on the timeout of the service's script. That script gets the longest timeout of any endpoint, because it may read
 /// that endpoint's request bodies.
@@ -73,7 +76,7 @@ pub fn wrap_proxy(
     options: &Value,
     next: NextProxy,
     context: &BuildContext<'_>,
-) -> Result<NextProxy, String> {
+) -> Result<NextProxy, LayerBuildError> {
     let script = LuaScript::load(options, ScriptKind::Proxy)?;
     Ok(Arc::new(LuaProxyLayer {
         needs_request: script.options.has_post_phase() && script.options.mentions("request"),
@@ -146,7 +149,7 @@ pub fn wrap_responder(
     options: &Value,
     next: NextResponder,
     context: &BuildContext<'_>,
-) -> Result<NextResponder, String> {
+) -> Result<NextResponder, LayerBuildError> {
     let timeouts = context.service.endpoints.iter().map(|it| it.timeout);
     let longest = || timeouts.fold(MIN_SERVICE_TIMEOUT, Duration::max);
     Ok(Arc::new(LuaEndpointLayer {

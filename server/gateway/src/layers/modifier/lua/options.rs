@@ -6,7 +6,7 @@ use md5::{Digest as _, Md5};
 use serde_json::Value;
 
 use super::errors::ScriptSection;
-use super::syntax_check;
+use super::{ScriptLoadError, syntax_check};
 use crate::layers::{Diagnostics, OptionNames};
 
 /// A configured script: its code and its flags.
@@ -99,7 +99,7 @@ pub fn checksums(options: &Value) -> impl Iterator<Item = (&String, &Value)> {
         .flatten()
 }
 
-pub fn check_md5(file: &str, content: &[u8], expected: &Value) -> Result<(), String> {
+pub fn check_md5(file: &str, content: &[u8], expected: &Value) -> Result<(), ScriptLoadError> {
     let actual: String = Md5::digest(content)
         .iter()
         .map(|byte| format!("{byte:02x}"))
@@ -107,7 +107,11 @@ pub fn check_md5(file: &str, content: &[u8], expected: &Value) -> Result<(), Str
     if expected.as_str() == Some(&actual) {
         Ok(())
     } else {
-        Err(format!("the md5 of {file:?} is {actual}, not {expected}"))
+        Err(ScriptLoadError::Checksum {
+            file: file.to_owned(),
+            actual,
+            expected: expected.to_string(),
+        })
     }
 }
 
@@ -126,7 +130,7 @@ pub fn check_endpoint(options: &Value, diagnostics: &mut Diagnostics) {
 
 impl LuaScriptOptions {
     /// Parses the options and reads the source files. Fails if a file is missing or does not match its checksum.
-    pub fn load(options: &Value) -> Result<Self, String> {
+    pub fn load(options: &Value) -> Result<Self, ScriptLoadError> {
         let text = |name: &str| {
             options
                 .get(name)
@@ -162,7 +166,7 @@ impl LuaScriptOptions {
     }
 
     /// Concatenates all source files, because KrakenD runs them as one chunk.
-    pub fn joined_sources(&self) -> Result<String, String> {
+    pub fn joined_sources(&self) -> Result<String, ScriptLoadError> {
         let texts = self.sources.iter().map(|(name, content)| {
             if self.live {
                 read_file(name)
@@ -213,10 +217,13 @@ impl LuaScriptOptions {
     }
 }
 
-fn read_bytes(file: &str) -> Result<Vec<u8>, String> {
-    std::fs::read(file).map_err(|error| format!("the script {file:?} cannot be read: {error}"))
+fn read_bytes(file: &str) -> Result<Vec<u8>, ScriptLoadError> {
+    std::fs::read(file).map_err(|error| ScriptLoadError::Unreadable {
+        file: file.to_owned(),
+        error,
+    })
 }
 
-fn read_file(file: &str) -> Result<String, String> {
+fn read_file(file: &str) -> Result<String, ScriptLoadError> {
     Ok(String::from_utf8_lossy(&read_bytes(file)?).into_owned())
 }

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Semaphore;
 use tokio::time::timeout_at;
 
+use super::ScriptLoadError;
 use super::concurrency::{MAX_RUNNING, ScriptSlotGuard};
 use super::context::ScriptContext;
 use super::errors::rejection;
@@ -38,7 +39,10 @@ pub struct PooledLuaVm {
 
 impl LuaScript {
     /// Loads and compiles the script. Fails if a file is missing or the code is not valid Lua.
-    pub fn load(options: &serde_json::Value, kind: ScriptKind) -> Result<Arc<Self>, String> {
+    pub fn load(
+        options: &serde_json::Value,
+        kind: ScriptKind,
+    ) -> Result<Arc<Self>, ScriptLoadError> {
         let options = LuaScriptOptions::load(options)?;
         let first = LuaVm::new(&options, kind)?;
         Ok(Arc::new(LuaScript {
@@ -81,7 +85,8 @@ impl LuaScript {
         let idle = idle.unwrap_or_else(PoisonError::into_inner).pop();
         let vm = match idle {
             Some(vm) => vm,
-            None => LuaVm::new(&self.options, self.kind).map_err(internal_error)?,
+            None => LuaVm::new(&self.options, self.kind)
+                .map_err(|error| internal_error(error.to_string()))?,
         };
         Ok(PooledLuaVm {
             script: self.clone(),

@@ -81,9 +81,9 @@ pub fn check_files(options: &Value, read_file: ReadFileFn<'_>, diagnostics: &mut
             continue;
         };
         if let Some((_, expected)) = checksums(options).find(|(name, _)| *name == path)
-            && let Err(message) = check_md5(path, &content, expected)
+            && let Err(error) = check_md5(path, &content, expected)
         {
-            diagnostics.fatal(pointer.clone(), message);
+            diagnostics.fatal(pointer.clone(), error.to_string());
         }
         sources.push((
             pointer,

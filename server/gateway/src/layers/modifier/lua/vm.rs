@@ -8,7 +8,9 @@ use super::context::ScriptContext;
 use super::errors::{self, SEPARATOR, ScriptSection};
 use super::options::LuaScriptOptions;
 use super::values::{LuaArgs, number_arg, string_arg};
-use super::{http_response, messages, random, script_error, string_library, values};
+use super::{
+    ScriptLoadError, http_response, messages, random, script_error, string_library, values,
+};
 use crate::layers::LOG_TARGET;
 
 /// The memory limit for one VM's values. A body of the maximum size fits several times.
@@ -54,7 +56,7 @@ fn compile(lua: &Lua, code: &str) -> mlua::Result<Function> {
 
 impl LuaVm {
     /// Fails if a section of the script does not compile. The error names that section.
-    pub fn new(options: &LuaScriptOptions, kind: ScriptKind) -> Result<Self, String> {
+    pub fn new(options: &LuaScriptOptions, kind: ScriptKind) -> Result<Self, ScriptLoadError> {
         let libraries = if options.opens_libraries {
             StdLib::ALL_SAFE
         } else {
@@ -75,14 +77,17 @@ impl LuaVm {
             })?;
             Ok((lua, new_globals))
         };
-        let (lua, new_globals) = create_vm().map_err(|error: Error| error.to_string())?;
+        let (lua, new_globals) =
+            create_vm().map_err(|error: Error| ScriptLoadError::VmCreation(error.to_string()))?;
         let compile_section = |name: &str, code: &str| {
             if code.trim().is_empty() {
                 return Ok(None);
             }
             let compiled = compile(&lua, code).map(Some);
-            compiled
-                .map_err(|error| format!("{name} is not valid Lua: {}", errors::error_text(&error)))
+            compiled.map_err(|error| ScriptLoadError::Syntax {
+                section: name.to_owned(),
+                message: errors::error_text(&error),
+            })
         };
         let (pre, post) = (
             compile_section("pre", &options.pre)?,

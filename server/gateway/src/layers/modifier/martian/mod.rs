@@ -13,7 +13,7 @@ use regex::Regex;
 use serde_json::Value;
 
 use crate::exchange::NextProxy;
-use crate::layers::{BuildContext, Diagnostics};
+use crate::layers::{BuildContext, Diagnostics, LayerBuildError};
 use parse::ModifierError;
 
 /// One modifier, with its scope: requests, responses or both.
@@ -99,9 +99,15 @@ pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
 
 /// Only rejects unsupported modifiers. It adds no layer, because the backend call applies the modifiers: see
 /// [`MartianModifier::for_backend`].
-pub fn wrap(options: &Value, next: NextProxy, _: &BuildContext<'_>) -> Result<NextProxy, String> {
+pub fn wrap(
+    options: &Value,
+    next: NextProxy,
+    _: &BuildContext<'_>,
+) -> Result<NextProxy, LayerBuildError> {
     match MartianModifier::parse(options) {
-        Err(ModifierError::Unsupported(reason)) => Err(reason),
+        Err(ModifierError::Unsupported(reason)) => {
+            Err(LayerBuildError::UnsupportedModifier(reason))
+        }
         Ok(_) | Err(ModifierError::Invalid(_)) => Ok(next),
     }
 }

@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::bucket::{BucketRate, RATE_LIMIT_MESSAGE, RateLimitOptionReader, TokenBucket};
 use crate::client::BackendCallError;
 use crate::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse, RejectionError};
-use crate::layers::{BuildContext, Diagnostics, OptionNames};
+use crate::layers::{BuildContext, Diagnostics, LayerBuildError, OptionNames};
 
 struct BackendRateLimiter {
     rate: BucketRate,
@@ -27,7 +27,7 @@ pub fn wrap(
     options: &Value,
     next: NextProxy,
     context: &BuildContext<'_>,
-) -> Result<NextProxy, String> {
+) -> Result<NextProxy, LayerBuildError> {
     let mut diagnostics = Diagnostics::default();
     let rate = parse_options(options, &mut diagnostics);
     diagnostics.ensure_no_errors()?;

@@ -14,7 +14,7 @@ use super::bucket::{BucketRate, RATE_LIMIT_MESSAGE, RateLimitOptionReader, Token
 use super::proxy::capacity_or_default;
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
 use crate::header_values;
-use crate::layers::{AccessLogErrors, BuildContext, Diagnostics, OptionNames};
+use crate::layers::{AccessLogErrors, BuildContext, Diagnostics, LayerBuildError, OptionNames};
 
 /// Maximum number of clients that one limit tracks. Beyond that, clients that were seen only once are evicted first.
 const MAX_CLIENTS: usize = 200_000;
@@ -103,7 +103,7 @@ pub fn wrap(
     options: &Value,
     next: NextResponder,
     context: &BuildContext<'_>,
-) -> Result<NextResponder, String> {
+) -> Result<NextResponder, LayerBuildError> {
     let mut diagnostics = Diagnostics::default();
     let limits = parse_options(options, &mut diagnostics);
     diagnostics.ensure_no_errors()?;

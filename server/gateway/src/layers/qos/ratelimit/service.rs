@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::router::{DefaultClientCapacity, RateLimits};
 use crate::exchange::NextResponder;
-use crate::layers::{BuildContext, Diagnostics};
+use crate::layers::{BuildContext, Diagnostics, LayerBuildError};
 
 pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
     if RateLimits::parse(options, diagnostics, DefaultClientCapacity::Documented).is_by_parameter()
@@ -21,7 +21,7 @@ pub fn wrap(
     options: &Value,
     next: NextResponder,
     context: &BuildContext<'_>,
-) -> Result<NextResponder, String> {
+) -> Result<NextResponder, LayerBuildError> {
     let mut diagnostics = Diagnostics::default();
     let limits = RateLimits::parse(options, &mut diagnostics, DefaultClientCapacity::Documented);
     diagnostics.ensure_no_errors()?;

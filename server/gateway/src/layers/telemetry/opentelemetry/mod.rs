@@ -40,7 +40,7 @@ use super::measure::gin_route;
 use crate::config::{BackendConfig, EndpointConfig, ServiceConfig};
 use crate::exchange::headers::gateway_version;
 use crate::exchange::{NextProxy, NextResponder};
-use crate::layers::{BuildContext, Diagnostics, GatewayLog};
+use crate::layers::{BuildContext, Diagnostics, GatewayLog, LayerBuildError};
 
 pub const NAMESPACE: &str = "telemetry/opentelemetry";
 
@@ -67,7 +67,7 @@ pub fn wrap(
     _: &Value,
     next: NextResponder,
     context: &BuildContext<'_>,
-) -> Result<NextResponder, String> {
+) -> Result<NextResponder, LayerBuildError> {
     Ok(context.meters.wrap_router(next))
 }
 

@@ -27,7 +27,7 @@ use self::variables::{
 use crate::client::BackendCallError;
 use crate::exchange::{GatewayBody, NextProxy, Proxy, ProxyRequest, ProxyResponse, RejectionError};
 use crate::json::LazyJson;
-use crate::layers::{BuildContext, Diagnostics, PrefixedLog};
+use crate::layers::{BuildContext, Diagnostics, LayerBuildError, PrefixedLog};
 use crate::offload::ValidationWorkers;
 
 /// Token rules need their own timeout, because a token is checked before its endpoint's timeout begins.
@@ -258,12 +258,14 @@ impl CelRuleSet {
         options: &JsonValue,
         stage: &str,
         log: PrefixedLog,
-    ) -> Result<Option<Arc<Self>>, String> {
+    ) -> Result<Option<Arc<Self>>, LayerBuildError> {
         let sources = options.as_array().into_iter().flatten();
         let sources = sources.filter_map(|entry| entry.get("check_expr")?.as_str());
         let sources = sources.filter(|source| source.contains(stage));
         let rules = sources.map(|source| Ok(CelRule::new(&compile(source)?)));
-        let rules = rules.collect::<Result<Vec<_>, String>>()?;
+        let rules = rules
+            .collect::<Result<Vec<_>, String>>()
+            .map_err(LayerBuildError::InvalidRule)?;
         let workers = ValidationWorkers::default();
         Ok((!rules.is_empty()).then(|| {
             Arc::new(Self {
@@ -329,7 +331,7 @@ pub fn wrap(
     options: &JsonValue,
     next: NextProxy,
     context: &BuildContext<'_>,
-) -> Result<NextProxy, String> {
+) -> Result<NextProxy, LayerBuildError> {
     let request_rules = CelRuleSet::for_stage(options, REQUEST_STAGE, context.layer_log("CEL"))?;
     let response_rules = CelRuleSet::for_stage(options, RESPONSE_STAGE, context.layer_log("CEL"))?;
     if request_rules.is_none() && response_rules.is_none() {
@@ -399,7 +401,10 @@ pub struct CelTokenRules(Arc<CelRuleSet>);
 
 impl CelTokenRules {
     /// Returns `None` if no expression mentions `JWT`.
-    pub fn from_options(options: &JsonValue, log: PrefixedLog) -> Result<Option<Self>, String> {
+    pub fn from_options(
+        options: &JsonValue,
+        log: PrefixedLog,
+    ) -> Result<Option<Self>, LayerBuildError> {
         Ok(CelRuleSet::for_stage(options, TOKEN_STAGE, log)?.map(Self))
     }
 

@@ -17,7 +17,7 @@ use self::metered_json::{MeteredJson, node, with_error_limit};
 use self::patterns::OriginalPatterns;
 use crate::client::BackendCallError;
 use crate::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse, RejectionError};
-use crate::layers::{BuildContext, Diagnostics};
+use crate::layers::{BuildContext, Diagnostics, LayerBuildError};
 use crate::offload::ValidationWorkers;
 
 /// Upper bound on the errors in one response.
@@ -44,8 +44,12 @@ pub fn check(schema: &Value, diagnostics: &mut Diagnostics) {
     }
 }
 
-pub fn wrap(schema: &Value, next: NextProxy, _: &BuildContext<'_>) -> Result<NextProxy, String> {
-    let schema = Arc::new(compile(schema)?);
+pub fn wrap(
+    schema: &Value,
+    next: NextProxy,
+    _: &BuildContext<'_>,
+) -> Result<NextProxy, LayerBuildError> {
+    let schema = Arc::new(compile(schema).map_err(LayerBuildError::InvalidSchema)?);
     Ok(Arc::new(JsonSchemaLayer {
         schema,
         workers: ValidationWorkers::default(),
