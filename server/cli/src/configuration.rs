@@ -200,7 +200,7 @@ impl ConfigCommand {
                 fleet,
                 reading,
             } => {
-                let source = reading.read(client, (&file, &fleet), output).await?;
+                let source = reading.read(client, &file, &fleet, output).await?;
                 source.check_files(check_files)?;
                 let request = check::ConfigCheckRequest {
                     file: &file,
@@ -249,16 +249,15 @@ impl ConfigCommand {
                 show_secrets,
                 reading,
             } => {
-                let options = (from, to, show_secrets);
                 let document = match &file {
                     Some(file) => {
-                        let source = reading.read(client, (file, &fleet), output).await?;
+                        let source = reading.read(client, file, &fleet, output).await?;
                         source.store_reviewable(client, &fleet).await?;
                         Some(source.document)
                     }
                     None => None,
                 };
-                let diff = fetch_diff(client, &fleet, options, document).await?;
+                let diff = fetch_diff(client, &fleet, from, to, show_secrets, document).await?;
                 let declared = file.as_deref().map(expectations::read_from_directory);
                 let declared = declared.transpose()?.unwrap_or_default();
                 output.print(&diff, |diff| {
@@ -304,8 +303,8 @@ impl ConfigCommand {
                 let published = client.request(ApiRequest::post(path, &body)).await?;
                 let published: api::Published = serde_json::from_slice(&published)?;
                 let note = format!(": the content of v{to} again");
-                print_report(client, (&fleet, &published), &note, after, output).await?;
-                after.wait(client, (&fleet, &published), output).await
+                print_report(client, &fleet, &published, &note, after, output).await?;
+                after.wait(client, &fleet, &published, output).await
             }
             Self::Export {
                 number,
@@ -313,7 +312,7 @@ impl ConfigCommand {
                 file,
                 dir,
             } => {
-                export::run(client, &fleet, number, (file.as_deref(), dir.as_deref())).await?;
+                export::run(client, &fleet, number, file.as_deref(), dir.as_deref()).await?;
                 default_version::note_unserved_newest(client, &fleet, number.is_none()).await;
                 Ok(())
             }
@@ -325,7 +324,8 @@ impl ConfigCommand {
                 let number = number_or_newest(client, &fleet, number).await?;
                 wait::run(
                     client,
-                    (&fleet, number),
+                    &fleet,
+                    number,
                     WaitDeadline::from_now(timeout),
                     output,
                 )
@@ -340,7 +340,9 @@ impl ConfigCommand {
 async fn fetch_diff(
     client: &ApiClient,
     fleet: &str,
-    (from, to, show_secrets): (Option<u64>, Option<u64>, bool),
+    from: Option<u64>,
+    to: Option<u64>,
+    show_secrets: bool,
     document: Option<Vec<u8>>,
 ) -> anyhow::Result<api::ConfigurationDiff> {
     let bounds = [("from", from), ("to", to)];

@@ -19,10 +19,12 @@ const UNREACHABLE_PROBLEM_TYPE: &str = "urn:krakend-cluster-manager:problem:unre
 pub fn format_error_chain(error: &anyhow::Error) -> String {
     error.chain().fold(String::new(), |message, cause| {
         let cause = cause.to_string();
-        match message.contains(&cause) {
-            true => message,
-            false if message.is_empty() => cause,
-            false => format!("{message}: {cause}"),
+        if message.contains(&cause) {
+            message
+        } else if message.is_empty() {
+            cause
+        } else {
+            format!("{message}: {cause}")
         }
     })
 }

@@ -61,7 +61,7 @@ impl EventsArgs {
             let live = ("live", Some("false".into()));
             let filters = [live, ("kind", kind), ("fleet", self.fleet)];
             let stream = with_query("/v1/events", &filters);
-            return follow::run(client, (&path, &stream), self.limit as usize, output).await;
+            return follow::run(client, &path, &stream, self.limit as usize, output).await;
         }
         self.watch
             .show(output, || async {

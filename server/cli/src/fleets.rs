@@ -124,8 +124,7 @@ impl FleetsCommand {
                     GatewayKindArg::Krakend => api::GatewayKind::Krakend,
                     GatewayKindArg::Embedded => api::GatewayKind::Embedded,
                 });
-                rollout::start_without_version(client, (&fleet, gateway), (&start, wait), output)
-                    .await
+                rollout::start_without_version(client, &fleet, gateway, &start, wait, output).await
             }
         }
     }

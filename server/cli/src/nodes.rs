@@ -106,7 +106,7 @@ impl NodesCommand {
                 fleet, wait, start, ..
             } => {
                 let fleet = fleet.unwrap_or_default();
-                rollout::start_without_version(client, (&fleet, None), (&start, wait), output).await
+                rollout::start_without_version(client, &fleet, None, &start, wait, output).await
             }
             Self::Remove(remove) => remove.run(client, output).await,
             Self::Log { node, lines } => lines.show_node_log(client, &node, output).await,

@@ -102,20 +102,28 @@ impl ConnectionSettings {
         };
         let flags = options.flags;
         let non_empty = |servers: &[String]| Some(parse_list(servers)).filter(|it| !it.is_empty());
-        let given = (non_empty(&options.server), flags.server);
         let from_profile = non_empty(&profile.servers.unwrap_or_default());
-        let servers = by_precedence(given, (from_profile, flags.profile));
+        let servers = by_precedence(
+            non_empty(&options.server),
+            flags.server,
+            from_profile,
+            flags.profile,
+        );
         let token = options.token.clone().filter(|_| !flags.token_file);
         let token = token.map(TokenSource::Text);
         let token = token.or_else(|| options.token_file.clone().map(TokenSource::File));
         let from_profile = profile
             .token_file
             .map(|file| TokenSource::File(resolve_path(file)));
-        let ca_file = (options.ca_file.clone(), flags.ca_file);
         Ok(Self {
             servers: servers.unwrap_or_else(|| vec![DEFAULT_SERVER.to_owned()]),
-            token: by_precedence((token, flags.token_file), (from_profile, flags.profile)),
-            ca_file: by_precedence(ca_file, (profile.ca_file.map(resolve_path), flags.profile)),
+            token: by_precedence(token, flags.token_file, from_profile, flags.profile),
+            ca_file: by_precedence(
+                options.ca_file.clone(),
+                flags.ca_file,
+                profile.ca_file.map(resolve_path),
+                flags.profile,
+            ),
         })
     }
 }
@@ -123,8 +131,10 @@ impl ConnectionSettings {
 /// Chooses between an option's value and the profile's. A flag always wins; the profile wins over the environment only if it was
 /// selected with `--profile`.
 fn by_precedence<T>(
-    (given, is_flag): (Option<T>, bool),
-    (from_profile, is_profile_flag): (Option<T>, bool),
+    given: Option<T>,
+    is_flag: bool,
+    from_profile: Option<T>,
+    is_profile_flag: bool,
 ) -> Option<T> {
     if is_profile_flag && !is_flag {
         from_profile.or(given)

@@ -182,7 +182,7 @@ impl RolloutSelector {
     ) -> anyhow::Result<()> {
         let deadline = WaitDeadline::from_now(timeout_s);
         let id = id_or_newest(client, &self.fleet, self.id).await?;
-        let last = follow(client, (&self.fleet, id), deadline, output).await?;
+        let last = follow(client, &self.fleet, id, deadline, output).await?;
         if self.id.is_none()
             && output == OutputFormat::Table
             && last.summary.phase != api::RolloutPhase::Superseded
@@ -227,7 +227,7 @@ impl RolloutSelector {
         let Some(deadline) = deadline else {
             return Ok(());
         };
-        let last = follow(client, (fleet, updated.id), deadline, output).await?;
+        let last = follow(client, fleet, updated.id, deadline, output).await?;
         let outcome = match (action, last.summary.phase) {
             (Action::Abort, api::RolloutPhase::RolledBack)
                 if last.summary.unconfirmed_nodes.is_empty() =>
@@ -251,7 +251,7 @@ pub async fn abort_and_wait(
     client
         .request(ApiRequest::post(path, &serde_json::json!({})))
         .await?;
-    let last = follow(client, (fleet, id), WaitDeadline::from_now(None), output).await?;
+    let last = follow(client, fleet, id, WaitDeadline::from_now(None), output).await?;
     Ok(describe::status_line(&last.summary))
 }
 

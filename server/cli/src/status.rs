@@ -346,10 +346,7 @@ fn fleet_status_line(status: &FleetRolloutStatus) -> String {
 }
 
 fn lag_line(lag: &ReplicationLag) -> String {
-    let entries = match lag.entries {
-        1 => "1 entry".into(),
-        n => format!("{n} entries"),
-    };
+    let entries = plural(lag.entries, "entry");
     let time = lag.ms.map_or(String::new(), |ms| format!(", {ms} ms"));
     let name = &lag.manager;
     format!("Lag        {name} is furthest behind: {entries}{time}")

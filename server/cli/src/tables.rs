@@ -8,11 +8,12 @@ pub fn table(header: &[&str]) -> TextTable {
     TextTable::new(header)
 }
 
-/// Formats a count with its noun, such as `1 node` or `2 nodes`.
-pub fn plural(count: u32, noun: &str) -> String {
-    match count {
-        1 => format!("1 {noun}"),
-        n => format!("{n} {noun}s"),
+/// Formats a count with its noun, such as `1 node`, `2 nodes` or `2 entries`.
+pub fn plural(count: impl Into<u64>, noun: &str) -> String {
+    match (count.into(), noun.strip_suffix('y')) {
+        (1, _) => format!("1 {noun}"),
+        (n, Some(stem)) if !stem.ends_with(['a', 'e', 'o', 'u']) => format!("{n} {stem}ies"),
+        (n, _) => format!("{n} {noun}s"),
     }
 }
 

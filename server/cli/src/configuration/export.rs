@@ -25,7 +25,8 @@ pub async fn run(
     client: &ApiClient,
     fleet: &str,
     number: Option<u64>,
-    (file, dir): (Option<&Path>, Option<&Path>),
+    file: Option<&Path>,
+    dir: Option<&Path>,
 ) -> anyhow::Result<()> {
     // JSON is valid YAML, but not valid TOML.
     ensure!(

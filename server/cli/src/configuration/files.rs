@@ -47,10 +47,13 @@ pub(super) fn list_files(dir: &Path, subdir: &str) -> anyhow::Result<Vec<String>
             .to_string_lossy()
             .into_owned();
         let path = format!("{subdir}/{name}");
-        match dir.join(&path).is_dir() {
-            _ if name.starts_with('.') => {}
-            true => names.extend(list_files(dir, &path)?),
-            false => names.push(path),
+        if name.starts_with('.') {
+            continue;
+        }
+        if dir.join(&path).is_dir() {
+            names.extend(list_files(dir, &path)?);
+        } else {
+            names.push(path);
         }
     }
     names.sort();

@@ -39,21 +39,23 @@ impl PostPublishArgs {
     pub async fn wait(
         self,
         client: &ApiClient,
-        (fleet, published): (&str, &api::Published),
+        fleet: &str,
+        published: &api::Published,
         output: OutputFormat,
     ) -> anyhow::Result<()> {
-        let version = (fleet, published.number);
         let result = match (published.rollout, self.wait.deadline()) {
-            (Some(id), Some(_)) => self.wait.follow(client, (fleet, id), output).await,
+            (Some(id), Some(_)) => self.wait.follow(client, fleet, id, output).await,
             (None, Some(deadline)) => {
-                return wait::after_publishing(client, version, deadline, output).await;
+                return wait::after_publishing(client, fleet, published.number, deadline, output)
+                    .await;
             }
             (_, None) => return Ok(()),
         };
         if result.is_ok() {
             wait::report_nodes_without_seat(client, fleet, published.number, output).await;
         }
-        self.abort_if_failed(client, version, result, output).await
+        self.abort_if_failed(client, fleet, published.number, result, output)
+            .await
     }
 
     /// Like [`Self::wait`], for a version that was published earlier.
@@ -67,15 +69,16 @@ impl PostPublishArgs {
         let Some(deadline) = self.wait.deadline() else {
             return Ok(());
         };
-        let version = (fleet, number);
-        let result = wait::after_publishing(client, version, deadline, output).await;
-        self.abort_if_failed(client, version, result, output).await
+        let result = wait::after_publishing(client, fleet, number, deadline, output).await;
+        self.abort_if_failed(client, fleet, number, result, output)
+            .await
     }
 
     async fn abort_if_failed(
         self,
         client: &ApiClient,
-        (fleet, number): (&str, u64),
+        fleet: &str,
+        number: u64,
         mut result: anyhow::Result<()>,
         output: OutputFormat,
     ) -> anyhow::Result<()> {
@@ -109,7 +112,9 @@ pub fn secrets_parameter(show_secrets: bool) -> &'static str {
 /// Publishes a document as the next version after `parent`, which is a number or a digest and defaults to the newest version.
 pub async fn publish(
     client: &ApiClient,
-    (body, fleet, message): (Vec<u8>, &str, &str),
+    body: Vec<u8>,
+    fleet: &str,
+    message: &str,
     parent: Option<&str>,
     parameters: &[String],
 ) -> anyhow::Result<api::Published> {
@@ -181,7 +186,8 @@ pub struct PublishReport {
 /// Prints the published version. Table output also shows what it changes and what happens next.
 pub async fn print_report(
     client: &ApiClient,
-    (fleet, published): (&str, &api::Published),
+    fleet: &str,
+    published: &api::Published,
     note: &str,
     after: PostPublishArgs,
     output: OutputFormat,

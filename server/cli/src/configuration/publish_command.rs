@@ -84,10 +84,7 @@ impl PublishArgs {
             .extend(expectations::read_from_directory(&self.file)?);
         let fleet = self.fleet.as_str();
         self.condition.await_fleet(client, fleet, output).await?;
-        let source = self
-            .reading
-            .read(client, (&self.file, fleet), output)
-            .await?;
+        let source = self.reading.read(client, &self.file, fleet, output).await?;
         let (condition, after) = (self.condition, self.after);
         let report_existing = async |version: api::VersionSummary| {
             condition.report_unchanged(&version, output)?;
@@ -151,32 +148,36 @@ impl PublishArgs {
                 parent = Some(removed_endpoints::newest_digest(client, fleet).await?);
             }
             let should_prompt = !self.yes && removed_endpoints::can_prompt(output);
-            confirmed |= removed_endpoints::warn_and_confirm(
-                client,
-                (&source.document, fleet),
-                should_prompt,
-            )
-            .await?;
+            confirmed |=
+                removed_endpoints::warn_and_confirm(client, &source.document, fleet, should_prompt)
+                    .await?;
         }
         parameters.extend(confirmed.then(|| CONFIRM_REMOVALS.to_owned()));
         source.store(client, fleet).await?;
-        let request = (source.document.clone(), fleet, self.message.as_str());
-        let published =
-            match publish::publish(client, request, parent.as_deref(), &parameters).await {
-                Ok(published) => published,
-                // Another run of the same job may have been faster.
-                Err(error) => match condition
-                    .existing_version(client, fleet, &source.document)
-                    .await
-                {
-                    Ok(Some(version)) => return report_existing(version).await,
-                    _ => return Err(error),
-                },
-            };
+        let published = match publish::publish(
+            client,
+            source.document.clone(),
+            fleet,
+            self.message.as_str(),
+            parent.as_deref(),
+            &parameters,
+        )
+        .await
+        {
+            Ok(published) => published,
+            // Another run of the same job may have been faster.
+            Err(error) => match condition
+                .existing_version(client, fleet, &source.document)
+                .await
+            {
+                Ok(Some(version)) => return report_existing(version).await,
+                _ => return Err(error),
+            },
+        };
         let report =
-            publish::print_report(client, (fleet, &published), "", self.after, output).await?;
-        print_warning(&published, &report, (&self.start, confirmed), output);
-        self.after.wait(client, (fleet, &published), output).await
+            publish::print_report(client, fleet, &published, "", self.after, output).await?;
+        print_warning(&published, &report, &self.start, confirmed, output);
+        self.after.wait(client, fleet, &published, output).await
     }
 }
 
@@ -199,24 +200,25 @@ impl AdoptArgs {
         // The default parent is the node's applied version: its file was derived from that, and lacks any later changes.
         let parent = self.parent.as_deref().or(node.applied_digest.as_deref());
         let published =
-            publish::publish(client, (body, fleet, &message), parent, &parameters).await?;
+            publish::publish(client, body, fleet, &message, parent, &parameters).await?;
         let note = format!(": what {} had", node.name);
         let report =
-            publish::print_report(client, (fleet, &published), &note, self.after, output).await?;
-        print_warning(&published, &report, (&self.start, self.yes), output);
-        self.after.wait(client, (fleet, &published), output).await
+            publish::print_report(client, fleet, &published, &note, self.after, output).await?;
+        print_warning(&published, &report, &self.start, self.yes, output);
+        self.after.wait(client, fleet, &published, output).await
     }
 }
 
 fn print_warning(
     published: &api::Published,
     report: &PublishReport,
-    options: (&StartRolloutArgs, bool),
+    start: &StartRolloutArgs,
+    confirmed: bool,
     output: OutputFormat,
 ) {
     // With JSON or YAML output, standard error is reserved for problem documents.
-    if let Some(warning) =
-        publish_warning(published, report, options).filter(|_| output == OutputFormat::Table)
+    if let Some(warning) = publish_warning(published, report, start, confirmed)
+        .filter(|_| output == OutputFormat::Table)
     {
         print_stderr!("warning: {warning}");
     }
@@ -226,7 +228,8 @@ fn print_warning(
 fn publish_warning(
     published: &api::Published,
     report: &PublishReport,
-    (start, confirmed): (&StartRolloutArgs, bool),
+    start: &StartRolloutArgs,
+    confirmed: bool,
 ) -> Option<String> {
     if published.unchanged {
         let text = "nothing was published, so the rollout flags change nothing";
@@ -360,7 +363,8 @@ mod tests {
             publish_warning(
                 &published,
                 &report,
-                (&parse_args(flags).expect("flags"), confirmed),
+                &parse_args(flags).expect("flags"),
+                confirmed,
             )
         };
         let removal = warned(published(2, Some(7)), "", false).expect("a warning");

@@ -44,7 +44,8 @@ pub fn can_prompt(output: OutputFormat) -> bool {
 /// Returns true if the user confirmed.
 pub async fn warn_and_confirm(
     client: &ApiClient,
-    (body, fleet): (&[u8], &str),
+    body: &[u8],
+    fleet: &str,
     should_prompt: bool,
 ) -> anyhow::Result<bool> {
     // If the document is invalid, the publish request will report that.

@@ -156,7 +156,8 @@ impl ConfigSourceArgs {
     pub async fn read(
         &self,
         client: &ApiClient,
-        (path, fleet): (&Path, &str),
+        path: &Path,
+        fleet: &str,
         output: OutputFormat,
     ) -> anyhow::Result<ConfigSource> {
         let draft = if path.is_dir() {

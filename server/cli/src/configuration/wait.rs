@@ -24,11 +24,12 @@ const UNSTAGED_TIMEOUT: Duration = Duration::from_secs(300);
 /// Runs `config wait`. With JSON or YAML output, prints the rollout whatever its outcome.
 pub async fn run(
     client: &ApiClient,
-    version: (&str, u64),
+    fleet: &str,
+    number: u64,
     deadline: WaitDeadline,
     output: OutputFormat,
 ) -> anyhow::Result<()> {
-    let mut rollout = poll(client, version, deadline, output).await?;
+    let mut rollout = poll(client, fleet, number, deadline, output).await?;
     let outcome = final_verdict(client, &mut rollout, deadline, output).await?;
     if output != OutputFormat::Table {
         output.print(&rollout, |_| String::new())?;
@@ -39,11 +40,12 @@ pub async fn run(
 /// Waits like [`run`] after publishing. The publish response is already printed, so scripts get the outcome from the exit code.
 pub async fn after_publishing(
     client: &ApiClient,
-    version: (&str, u64),
+    fleet: &str,
+    number: u64,
     deadline: WaitDeadline,
     output: OutputFormat,
 ) -> anyhow::Result<()> {
-    let mut rollout = poll(client, version, deadline, output).await?;
+    let mut rollout = poll(client, fleet, number, deadline, output).await?;
     print_verdict(
         final_verdict(client, &mut rollout, deadline, output).await?,
         output,
@@ -69,7 +71,7 @@ async fn final_verdict(
             deadline.timeout.unwrap_or(UNSTAGED_TIMEOUT),
         ));
     };
-    let last = staged::follow(client, (&rollout.fleet, id), deadline, output).await?;
+    let last = staged::follow(client, &rollout.fleet, id, deadline, output).await?;
     if let Ok(newer) = client
         .get(&rollout_path(&rollout.fleet, rollout.version))
         .await
@@ -154,7 +156,8 @@ fn rollout_path(fleet: &str, number: u64) -> String {
 /// Polls until all nodes have the version, a node refuses it, the timeout expires, or the rollout turns out to be staged.
 async fn poll(
     client: &ApiClient,
-    (fleet, number): (&str, u64),
+    fleet: &str,
+    number: u64,
     deadline: WaitDeadline,
     output: OutputFormat,
 ) -> anyhow::Result<api::Rollout> {

@@ -22,7 +22,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(25);
 /// responds.
 pub async fn run(
     client: &ApiClient,
-    (history_path, stream_path): (&str, &str),
+    history_path: &str,
+    stream_path: &str,
     limit: usize,
     output: OutputFormat,
 ) -> anyhow::Result<()> {

@@ -72,13 +72,14 @@ impl WaitArgs {
     pub async fn follow(
         self,
         client: &ApiClient,
-        rollout: (&str, u64),
+        fleet: &str,
+        id: u64,
         output: OutputFormat,
     ) -> anyhow::Result<()> {
         let Some(deadline) = self.deadline() else {
             return Ok(());
         };
-        let last = follow(client, rollout, deadline, output).await?;
+        let last = follow(client, fleet, id, deadline, output).await?;
         print_verdict(verdict(&last.summary, deadline), output)
     }
 }
@@ -86,7 +87,8 @@ impl WaitArgs {
 /// Polls until the rollout ends or the deadline expires. With table output, prints each new status message.
 pub async fn follow(
     client: &ApiClient,
-    (fleet, id): (&str, u64),
+    fleet: &str,
+    id: u64,
     deadline: WaitDeadline,
     output: OutputFormat,
 ) -> anyhow::Result<api::StagedRollout> {
@@ -269,7 +271,8 @@ mod tests {
         let once = || {
             follow(
                 &client,
-                ("edge", 7),
+                "edge",
+                7,
                 WaitDeadline::from_now(None),
                 OutputFormat::Json,
             )

@@ -135,8 +135,10 @@ async fn require_staged_support(
 /// Starts a rollout that publishes no version: a switch to `gateway`, or a restart if that is `None`.
 pub async fn start_without_version(
     client: &ApiClient,
-    (fleet, gateway): (&str, Option<api::GatewayKind>),
-    (start, wait): (&StartRolloutArgs, WaitArgs),
+    fleet: &str,
+    gateway: Option<api::GatewayKind>,
+    start: &StartRolloutArgs,
+    wait: WaitArgs,
     output: OutputFormat,
 ) -> anyhow::Result<()> {
     let query = start.prepare(client, fleet).await?.join("&");
@@ -149,7 +151,7 @@ pub async fn start_without_version(
         Ok(staged) => format_plan(staged, wait),
         Err(_) => describe::status_line(started),
     })?;
-    wait.follow(client, (fleet, started.id), output).await
+    wait.follow(client, fleet, started.id, output).await
 }
 
 /// Describes a new rollout's batches and estimated duration. Without `--wait`, adds how to follow it.
