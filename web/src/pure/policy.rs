@@ -71,11 +71,19 @@ pub fn form_values(response: &Value) -> (&'static str, Vec<String>) {
     (kind, FIELDS.iter().map(text).collect())
 }
 
+/// A form field for seconds does not contain a whole number.
+#[derive(Debug, thiserror::Error)]
+#[error("{label}: write a whole number, {hint}.")]
+pub struct InvalidSecondsError {
+    label: &'static str,
+    hint: &'static str,
+}
+
 /// Builds the request body from the form's values.
 ///
 /// # Errors
 /// A number of seconds is not a whole number. The managers validate everything else.
-pub fn request_body(kind: &str, texts: &[String]) -> Result<String, String> {
+pub fn request_body(kind: &str, texts: &[String]) -> Result<String, InvalidSecondsError> {
     let mut policy = serde_json::Map::new();
     policy.insert("recommended".to_owned(), (kind == "recommended").into());
     for (field, text) in FIELDS.iter().zip(texts) {
@@ -85,8 +93,10 @@ pub fn request_body(kind: &str, texts: &[String]) -> Result<String, String> {
             text if field.key.ends_with("_s") => match text.parse::<u64>() {
                 Ok(seconds) => seconds.into(),
                 Err(_) => {
-                    let label = field.label;
-                    return Err(format!("{label}: write a whole number, {}.", field.hint));
+                    return Err(InvalidSecondsError {
+                        label: field.label,
+                        hint: field.hint,
+                    });
                 }
             },
             text => text.into(),
@@ -207,7 +217,7 @@ mod tests {
         let texts = ["", "", "", "5m"].map(str::to_owned);
         let error = request_body("own", &texts).expect_err("it is wrong");
         assert_eq!(
-            error,
+            error.to_string(),
             "Verification, seconds: write a whole number, e.g. 300."
         );
     }

@@ -68,7 +68,7 @@ pub fn VersionDiff(store: AppStore, page: VersionsPageState) -> impl IntoView {
                     return view! { <DocumentView store page /> }.into_any();
                 }
                 let side_by_side = view_mode.get() == "side";
-                cell::remote(diff, move |d: &ConfigurationDiff| body(store, page, (d, served), side_by_side)).into_any()
+                cell::remote(diff, move |d: &ConfigurationDiff| body(store, page, d, served, side_by_side)).into_any()
             }}
         </section>
     }
@@ -134,7 +134,8 @@ fn counts(diff: &ConfigurationDiff) -> String {
 fn body(
     store: AppStore,
     page: VersionsPageState,
-    (diff, served): (&ConfigurationDiff, RecentTraffic),
+    diff: &ConfigurationDiff,
+    served: RecentTraffic,
     side_by_side: bool,
 ) -> impl IntoView + use<> {
     let same = diff.changes.is_empty();

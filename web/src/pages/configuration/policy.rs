@@ -93,7 +93,7 @@ impl PolicyForm {
         let (method, body) = match policy::request_body(&kind, &self.texts.get_untracked()) {
             _ if kind == "none" => (Method::DELETE, None),
             Ok(body) => (Method::PUT, Some(body)),
-            Err(error) => return self.error.set(error),
+            Err(error) => return self.error.set(error.to_string()),
         };
         let path = untrack(|| store.fleet_path("policy"));
         let success_message = "The policy is saved. The next rollout follows it.".to_owned();

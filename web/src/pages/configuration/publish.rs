@@ -237,12 +237,12 @@ fn publish_action(store: AppStore, draft: EditorDraft) -> AsyncAction {
                     let published: Published = api::parse(&response)?;
                     draft.delete_saved(store);
                     navigation::navigate(store, "/configuration");
-                    Ok(match published.unchanged {
-                        true => format!("v{} already has this content.", published.number),
-                        false if published.rollout.is_some() => {
-                            format!("v{} is published; its rollout begins.", published.number)
-                        }
-                        false => format!("v{} is published.", published.number),
+                    Ok(if published.unchanged {
+                        format!("v{} already has this content.", published.number)
+                    } else if published.rollout.is_some() {
+                        format!("v{} is published; its rollout begins.", published.number)
+                    } else {
+                        format!("v{} is published.", published.number)
                     })
                 }
                 Err(failure) => {

@@ -96,7 +96,7 @@ fn audit_details(store: AppStore, page: EventsPageState, r: AuditRecord) -> impl
 }
 
 /// The result of verifying the audit trail's hash chain, or `None` before the first verification.
-pub type AuditChainResult = Option<Result<AuditVerification, String>>;
+pub type AuditChainResult = Option<Result<AuditVerification, api::RequestError>>;
 
 /// The buttons that verify and export the audit trail. The verification also runs once on mount.
 #[component]
@@ -109,7 +109,7 @@ pub fn AuditActions(store: AppStore, chain: RwSignal<AuditChainResult>) -> impl 
             let response = api::get::<AuditVerification>(path).await;
             // The component may have been unmounted during the request.
             if busy.try_update(|b| *b = false).is_some() {
-                chain.set(Some(response.map_err(|f| f.message())));
+                chain.set(Some(response));
             }
         });
     };
@@ -131,7 +131,7 @@ pub fn AuditActions(store: AppStore, chain: RwSignal<AuditChainResult>) -> impl 
                 v.problem
                     .unwrap_or_else(|| "the chain is broken".to_owned()),
             ),
-            Err(text) => (StatusMark::Refused, text),
+            Err(error) => (StatusMark::Refused, error.message()),
         })
     };
     view! {

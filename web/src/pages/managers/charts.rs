@@ -30,9 +30,9 @@ pub fn LastHourChart(
             Some(m) => {
                 let minutes = m.minutes_commit_p99_ms.len() as i64;
                 let from = clock::parse(&m.minutes_from).unwrap_or_default();
-                build_chart(store, events, (from, minutes), series(store, m))
+                build_chart(store, events, from, minutes, series(store, m))
             }
-            None => build_chart(store, events, (store.now_ms(), 1), Vec::new()),
+            None => build_chart(store, events, store.now_ms(), 1, Vec::new()),
         })
     });
     let sentence = Signal::stored(format!("{title}, {context}"));
@@ -47,7 +47,8 @@ pub fn LastHourChart(
 fn build_chart(
     store: AppStore,
     events: RwSignal<RemoteData<EventList>>,
-    (from, minutes): (i64, i64),
+    from: i64,
+    minutes: i64,
     series: Vec<ChartSeries>,
 ) -> ChartSpec {
     let elected = events.with(|events| {

@@ -159,7 +159,7 @@ fn removed_cell(store: AppStore, node: &Node, columns: usize) -> AnyView {
 
 /// Draws the node's request rate over the selected range, up to when it stopped reporting. The shortest range uses the node's
 /// recent samples, which have a finer resolution.
-pub fn sparkline(store: AppStore, node: &Node, (width, height): (f64, f64)) -> AnyView {
+pub fn sparkline(store: AppStore, node: &Node, width: f64, height: f64) -> AnyView {
     let history = store.statistics.with(|s| {
         let mut all = s.value.iter().flat_map(|s| &s.nodes);
         all.find(|n| n.node_id == node.id)?
@@ -203,7 +203,7 @@ fn column_cell(
                 .map_or_else(no_data, |g| format::integer(g).into_any()),
         ),
         NodeColumn::Requests => {
-            let sparkline = sparkline(store, node, (60.0, 16.0));
+            let sparkline = sparkline(store, node, 60.0, 16.0);
             let rate = if_active(node.requests_per_s)
                 .map_or_else(no_data, |r| format::tenths(r).into_any());
             view! {

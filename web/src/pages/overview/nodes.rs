@@ -106,7 +106,7 @@ fn tile(store: AppStore, node: &Node, median: Option<f64>) -> impl IntoView + us
         .latency_p99_ms
         .zip(median)
         .is_some_and(|(p99, median)| p99 > OUTLIER_FACTOR * median);
-    let spark = row::sparkline(store, node, (120.0, 18.0));
+    let spark = row::sparkline(store, node, 120.0, 18.0);
     let title = format!(
         "krakend_{}, {}, serves on {}",
         node.id, node.gateway_version, node.gateway_address
