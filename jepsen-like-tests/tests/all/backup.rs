@@ -197,7 +197,7 @@ async fn a_restored_backup_is_the_cluster_again_and_nodes_obey_it() -> Result<()
     for manager in &mut cluster.managers {
         manager.kill().await?;
     }
-    restore(&mut cluster, dir.path(), &file, (4, None)).await?;
+    restore(&mut cluster, dir.path(), &file, 4, None).await?;
     assert_eq!(durable_state(&cluster).await?, before);
     assert_ne!(group_id(&cluster).await?, old_group);
     wait_for_same_admin_token(&cluster.managers[0], cluster.api.token()).await?;
@@ -335,7 +335,7 @@ async fn a_reused_epoch_raises_an_alarm(
     file: &Path,
 ) -> Result<()> {
     cluster.managers[0].kill().await?;
-    restore(cluster, dir, file, (5, None)).await?;
+    restore(cluster, dir, file, 5, None).await?;
     let api = &cluster.api;
     until(
         "an alarm says that nodes ignore this group",
@@ -358,7 +358,7 @@ async fn a_reused_epoch_raises_an_alarm(
         .wait_until_serves(&cluster.nodes[0].target, 4, TIMEOUT)
         .await?;
     cluster.managers[0].kill().await?;
-    restore(cluster, dir, file, (6, Some("3"))).await?;
+    restore(cluster, dir, file, 6, Some("3")).await?;
     cluster.wait_until_all_serve(2, TIMEOUT).await
 }
 
@@ -367,7 +367,8 @@ async fn restore(
     cluster: &mut ScenarioCluster,
     dir: &Path,
     file: &Path,
-    (number, epoch): (usize, Option<&str>),
+    number: usize,
+    epoch: Option<&str>,
 ) -> Result<()> {
     let binary = cluster.options.binary_path("krakend-cluster-manager")?;
     let fresh = replacement_manager(&cluster.managers[0], number, dir, &binary)?;

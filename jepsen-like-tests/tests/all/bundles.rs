@@ -213,7 +213,8 @@ async fn files_variables_secrets_and_specs_reach_both_gateways_and_no_secret_rea
 /// Runs the unmodified example pipeline with the `path` directories on its `PATH`.
 async fn run_pipeline(
     fleet: &TestFleet,
-    (command_line, dir): (&str, &Path),
+    command_line: &str,
+    dir: &Path,
     path: &[&Path],
     code: i32,
 ) -> Result<String> {
@@ -285,7 +286,7 @@ async fn the_example_pipeline_checks_and_publishes_a_template_and_takes_a_bad_on
     );
 
     // The template uses a function that only KrakenD has, so a pipeline without KrakenD has a node render it.
-    let output = run_pipeline(&fleet, ("check", &dir), &[], 0).await?;
+    let output = run_pipeline(&fleet, "check", &dir, &[], 0).await?;
     ensure!(
         output.contains("~ endpoint GET /users/{id}") && output.contains("+ source krakend.tmpl"),
         "{output}"
@@ -296,7 +297,7 @@ async fn the_example_pipeline_checks_and_publishes_a_template_and_takes_a_bad_on
     );
     std::fs::create_dir(&tools)?;
     std::os::unix::fs::symlink(krakend, tools.join("krakend"))?;
-    run_pipeline(&fleet, ("publish", &dir), &[&tools], 0).await?;
+    run_pipeline(&fleet, "publish", &dir, &[&tools], 0).await?;
     ensure!(get_from_all_nodes(&fleet, "/users/1").await?[2]["name"] == "region-2");
     ensure!(fleet.run("config list", 0).await?.contains("Regions"));
 
@@ -316,10 +317,10 @@ async fn the_example_pipeline_checks_and_publishes_a_template_and_takes_a_bad_on
     );
 
     write(&dir, "settings/service.json", &settings("/nothing"))?;
-    let output = run_pipeline(&fleet, ("publish", &dir), &[&tools], 3).await?;
+    let output = run_pipeline(&fleet, "publish", &dir, &[&tools], 3).await?;
     ensure!(output.contains("100 % fail"), "{output}");
     ensure!(fleet.serving_versions().await? == [2; NODES]);
-    run_pipeline(&fleet, ("publish", &dir), &[&tools], 1).await?;
+    run_pipeline(&fleet, "publish", &dir, &[&tools], 1).await?;
 
     // The job runs again while a colleague's version is being rolled out.
     let token = fleet.run("token create jonas --role operator -o json", 0);
@@ -328,7 +329,7 @@ async fn the_example_pipeline_checks_and_publishes_a_template_and_takes_a_bad_on
     write_private(&token_file, token["token"].as_str().unwrap_or_default())?;
     let flags = format!("--verify 1h --yes --token-file {}", token_file.display());
     fleet.publish(&fleet.document("own"), &flags, 0).await?;
-    run_pipeline(&fleet, ("publish --if-changed", &dir), &[&tools], 3).await?;
+    run_pipeline(&fleet, "publish --if-changed", &dir, &[&tools], 3).await?;
     let newest = fleet.get("/v1/fleets/default/rollouts?limit=1").await?;
     ensure!(!newest.to_string().contains("aborted"), "{newest}");
     Ok(())

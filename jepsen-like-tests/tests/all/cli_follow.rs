@@ -59,15 +59,24 @@ async fn list(group: &ManagerGroup, path: &str, key: &str) -> Result<Vec<Value>>
     Ok(list)
 }
 
+/// A list that the API serves at `path`, in the response's field `key`.
+struct ApiList {
+    path: &'static str,
+    key: &'static str,
+}
+
 /// Waits until the command has printed exactly the API's list, in order, and that list is longer than `more_than`.
 async fn wait_for_same_list(
     group: &ManagerGroup,
     follower: &FollowProcess,
-    source: (&str, &str),
+    source: ApiList,
     more_than: usize,
 ) -> Result<()> {
-    until(source.0, TIMEOUT, || async {
-        let (printed, all) = (follower.records()?, list(group, source.0, source.1).await?);
+    until(source.path, TIMEOUT, || async {
+        let (printed, all) = (
+            follower.records()?,
+            list(group, source.path, source.key).await?,
+        );
         Ok(if printed == all && all.len() > more_than {
             PollResult::Ready(())
         } else {
@@ -95,12 +104,18 @@ async fn create_tokens(group: &ManagerGroup, first: usize) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn followed_events_and_audit_records_come_once_and_in_order_across_a_failover() -> Result<()>
 {
-    const EVENTS: (&str, &str) = ("/v1/events?history=true&limit=1000", "events");
-    const TOKEN_EVENTS: (&str, &str) = (
-        "/v1/events?history=true&limit=1000&kind=token_created,token_revoked",
-        "events",
-    );
-    const AUDIT: (&str, &str) = ("/v1/audit?limit=1000", "records");
+    const EVENTS: ApiList = ApiList {
+        path: "/v1/events?history=true&limit=1000",
+        key: "events",
+    };
+    const TOKEN_EVENTS: ApiList = ApiList {
+        path: "/v1/events?history=true&limit=1000&kind=token_created,token_revoked",
+        key: "events",
+    };
+    const AUDIT: ApiList = ApiList {
+        path: "/v1/audit?limit=1000",
+        key: "records",
+    };
     let mut group = ManagerGroup::start(3).await?;
     group.wait_until_converged().await?;
     let events = FollowProcess::start(&group, "events", &["events", "--limit", "1000"])?;
@@ -161,7 +176,8 @@ async fn log(group: &ManagerGroup, path: &str) -> Result<Vec<Value>> {
 /// and of log lines.
 async fn wait_for_log_tail(
     group: &ManagerGroup,
-    (path, expected): (&str, &str),
+    path: &str,
+    expected: &str,
     followed: &FollowProcess,
 ) -> Result<(usize, usize)> {
     until(&format!("{path} is followed"), TIMEOUT, || async {
@@ -214,18 +230,18 @@ async fn logs_are_followed_line_by_line_and_on_after_a_restart() -> Result<()> {
     ensure!(cli_stdout(&group, &["log-level", "--node", "node-1"])? == settings);
 
     let (printed, before) =
-        wait_for_log_tail(&group, ("/v1/log", "set the log level of"), &manager).await?;
+        wait_for_log_tail(&group, "/v1/log", "set the log level of", &manager).await?;
     ensure!(printed == before, "{printed} lines instead of {before}");
     group.kill(0).await?;
     group.restart(0)?;
-    let (printed, after) = wait_for_log_tail(&group, ("/v1/log", "leads"), &manager).await?;
+    let (printed, after) = wait_for_log_tail(&group, "/v1/log", "leads", &manager).await?;
     ensure!(
         printed >= before + after,
         "{printed} lines, {before} and {after}"
     );
     // The node's session was re-established during the manager's restart.
     let expected = "an operator set the log level to debug";
-    let (printed, lines) = wait_for_log_tail(&group, (&node_log, expected), &node).await?;
+    let (printed, lines) = wait_for_log_tail(&group, &node_log, expected, &node).await?;
     ensure!(printed == lines, "{printed} lines instead of {lines}");
     Ok(())
 }

@@ -160,9 +160,12 @@ pub fn populate(
 
 /// Comments out every setting of an example file, so that installing it changes no default.
 fn comment_out(example: &str) -> String {
-    let lines = example.lines().map(|line| match line.is_empty() {
-        false if !line.starts_with('#') => format!("#{line}\n"),
-        _ => format!("{line}\n"),
+    let lines = example.lines().map(|line| {
+        if line.is_empty() || line.starts_with('#') {
+            format!("{line}\n")
+        } else {
+            format!("#{line}\n")
+        }
     });
     lines.collect()
 }

@@ -54,7 +54,8 @@ impl NodeMachine {
     /// Creates the directory and settings for node `number` on lab host `host`.
     pub fn new(
         lab: &NetworkLab,
-        (host, number): (usize, usize),
+        host: usize,
+        number: usize,
         options: NodeMachineOptions<'_>,
     ) -> Result<Self> {
         let name = format!("node-{}", number + 1);

@@ -91,9 +91,11 @@ impl TestFleet {
     /// # Errors
     /// The group does not accept the licence, or a process cannot be started.
     pub async fn start(
-        (lab, network): (&NetworkLab, LabNetwork),
+        lab: &NetworkLab,
+        network: LabNetwork,
         options: &FaultRunOptions,
-        (clients, secret): (&ClientContext, &Path),
+        clients: &ClientContext,
+        secret: &Path,
         managers: usize,
     ) -> Result<Self> {
         let scarce = options.workloads.contains(&WorkloadKind::Seats);
@@ -127,7 +129,7 @@ impl TestFleet {
             shared_host: false,
         };
         let nodes = (0..NODE_COUNT)
-            .map(|number| NodeMachine::new(lab, (managers + number, number), node_options));
+            .map(|number| NodeMachine::new(lab, managers + number, number, node_options));
         let mut nodes = nodes.collect::<Result<Vec<_>>>()?;
         for node in &mut nodes {
             node.start()?;
@@ -150,7 +152,8 @@ impl TestFleet {
     /// Spawns tasks that inject node faults for `time` and poll every manager. With short leases, the nodes are polled too.
     pub fn spawn_faults_and_pollers(
         &self,
-        (time, with_packet_loss): (Duration, bool),
+        time: Duration,
+        with_packet_loss: bool,
         clock: RunClock,
         stop: CancellationToken,
     ) -> tokio::task::JoinSet<()> {

@@ -119,7 +119,7 @@ pub async fn run_large_fleet(
         } else {
             usize::from(size.second_half().contains(&number))
         };
-        NodeMachine::new(&lab, (managers + host, number), node_options)
+        NodeMachine::new(&lab, managers + host, number, node_options)
     });
     let mut fleet = LargeFleet {
         size,

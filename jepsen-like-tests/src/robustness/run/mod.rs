@@ -80,13 +80,16 @@ pub async fn run(options: &FaultRunOptions) -> Result<FaultRunOutcome> {
     };
     let fleet = match fleet::host_count(&options.workloads) {
         0 => None,
-        _ => {
-            let group = (&clients, secret.as_path());
-            Some(TestFleet::start((&lab, network), options, group, managers).await?)
-        }
+        _ => Some(
+            TestFleet::start(&lab, network, options, &clients, secret.as_path(), managers).await?,
+        ),
     };
-    let others = (fleet.as_ref(), packets.as_ref());
-    let outcome = run_under_faults(options, &clients, (&injector, others), (&reader, from)).await?;
+    let injectors = RunInjectors {
+        managers: &injector,
+        fleet: fleet.as_ref(),
+        packets: packets.as_ref(),
+    };
+    let outcome = run_under_faults(options, &clients, injectors, &reader, from).await?;
     injector.kill(&injector.deployed().await).await?;
     Ok(FaultRunOutcome::Done(Box::new(outcome)))
 }
@@ -158,16 +161,26 @@ fn skipped_faults(
     skipped_faults
 }
 
+/// The sources of a run's faults.
+struct RunInjectors<'a> {
+    managers: &'a FaultInjector,
+    fleet: Option<&'a TestFleet>,
+    packets: Option<&'a PacketInjector>,
+}
+
 /// Injects the faults, heals them, and runs the checks. `reader_client` made the first write, at log index `from`.
 async fn run_under_faults(
     options: &FaultRunOptions,
     clients: &ClientContext,
-    (injector, (fleet, packets)): (
-        &FaultInjector,
-        (Option<&TestFleet>, Option<&PacketInjector>),
-    ),
-    (reader_client, from): (&WorkloadClient, u64),
+    injectors: RunInjectors<'_>,
+    reader_client: &WorkloadClient,
+    from: u64,
 ) -> Result<FaultRunReport> {
+    let RunInjectors {
+        managers: injector,
+        fleet,
+        packets,
+    } = injectors;
     let recorder = &clients.recorder;
     let clock = recorder.clock;
     let (clients_stop, all_stop) = (CancellationToken::new(), CancellationToken::new());
@@ -186,9 +199,14 @@ async fn run_under_faults(
     let tasks = workload::start(&options.workloads, clients, options.seed, &clients_stop);
     let (fleet_stop, fleet_faults) = (CancellationToken::new(), fleet);
     let _fleet_guard = fleet_stop.clone().drop_guard();
-    let scope = (options.time, nemeses.contains(&FaultKind::Loss));
-    let fleet_faults =
-        fleet_faults.map(|it| it.spawn_faults_and_pollers(scope, clock, fleet_stop.clone()));
+    let fleet_faults = fleet_faults.map(|it| {
+        it.spawn_faults_and_pollers(
+            options.time,
+            nemeses.contains(&FaultKind::Loss),
+            clock,
+            fleet_stop.clone(),
+        )
+    });
     let time_ms = u64::try_from(options.time.as_millis())?;
     let packets_stop = CancellationToken::new();
     let _packets_guard = packets_stop.clone().drop_guard();

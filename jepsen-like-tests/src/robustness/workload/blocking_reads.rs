@@ -28,7 +28,7 @@ pub async fn run(mut client: WorkloadClient, mut rng: StdRng, stop: Cancellation
         } else {
             WAIT_MS
         };
-        let read = blocking_read(&client, manager, (key, stale), (after, wait_ms));
+        let read = blocking_read(&client, manager, key, stale, after, wait_ms);
         let response = tokio::select! {
             response = read => response,
             () = stop.cancelled() => return,

@@ -87,7 +87,7 @@ pub fn start(
             for writes in [true, false, false] {
                 let client = clients.new_client();
                 let rng = seeded_rng(seed, client.id);
-                tasks.spawn(readers::run(client, (manager, writes), rng, stop.clone()));
+                tasks.spawn(readers::run(client, manager, writes, rng, stop.clone()));
             }
         }
     }

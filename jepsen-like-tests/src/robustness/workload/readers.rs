@@ -19,7 +19,8 @@ const KEY: usize = 0;
 /// Reads repeatedly from one manager. If `writes`, also publishes on top of each version read.
 pub async fn run(
     mut client: WorkloadClient,
-    (manager, writes): (usize, bool),
+    manager: usize,
+    writes: bool,
     mut rng: StdRng,
     stop: CancellationToken,
 ) {

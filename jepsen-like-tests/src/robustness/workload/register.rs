@@ -75,8 +75,10 @@ pub async fn read(
 pub async fn blocking_read(
     client: &WorkloadClient,
     manager: usize,
-    (key, stale): (usize, bool),
-    (after, wait_ms): (u64, u64),
+    key: usize,
+    stale: bool,
+    after: u64,
+    wait_ms: u64,
 ) -> Option<(Option<ObservedVersion>, u64)> {
     let action = ClientAction::BlockingRead {
         key,

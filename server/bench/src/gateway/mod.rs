@@ -107,7 +107,7 @@ pub async fn run(arguments: &GatewayArguments) -> Result<()> {
         for _ in 0..rounds {
             for server in servers.iter().filter(|it| it.supports_row(name)) {
                 let metrics =
-                    measure_server(server, arguments, &backend, (name, path), seconds).await;
+                    measure_server(server, arguments, &backend, name, path, seconds).await;
                 let metrics = metrics.with_context(|| format!("{name} by {}", server.name))?;
                 eprintln!("{name:>10} {:>8}: {metrics}", server.name);
                 row.add(server.name, metrics);
@@ -127,7 +127,8 @@ async fn measure_server(
     server: &ServerUnderTest,
     arguments: &GatewayArguments,
     backend: &NginxBackend,
-    (row, path): (&str, &str),
+    row: &str,
+    path: &str,
     seconds: u32,
 ) -> Result<LoadMetrics> {
     let (spec, address) = server.prepare(arguments, backend, row)?;
