@@ -54,12 +54,21 @@ async fn local_address(settings: &ManagerConfig) -> Option<String> {
     }
 }
 
+/// Why a name cannot be resolved.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ResolveError {
+    #[error(transparent)]
+    Lookup(std::io::Error),
+    #[error("no answer in {RESOLVE_TIMEOUT:?}")]
+    Timeout,
+}
+
 /// Resolves `host:port`, or returns the reason why the lookup failed.
-pub(crate) async fn resolve(name: &str) -> Result<Vec<SocketAddr>, String> {
+pub(crate) async fn resolve(name: &str) -> Result<Vec<SocketAddr>, ResolveError> {
     match tokio::time::timeout(RESOLVE_TIMEOUT, lookup_host(name)).await {
         Ok(Ok(found)) => Ok(found.collect()),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("no answer in {RESOLVE_TIMEOUT:?}")),
+        Ok(Err(error)) => Err(ResolveError::Lookup(error)),
+        Err(_) => Err(ResolveError::Timeout),
     }
 }
 

@@ -57,10 +57,13 @@ async fn serve() -> PeerServer {
     let group = GroupHandle::open(config, Some(tls), clock)
         .await
         .expect("it opens");
-    let verify: PeerCertVerifier = Arc::new(|leaf: &[u8]| match role_of(leaf)? {
-        CertifiedRole::Manager(_) => Ok(()),
-        CertifiedRole::Node(id, _) => Err(format!("node {id} may not speak here")),
-    });
+    let verify: PeerCertVerifier =
+        Arc::new(
+            |leaf: &[u8]| match role_of(leaf).map_err(|error| error.to_string())? {
+                CertifiedRole::Manager(_) => Ok(()),
+                CertifiedRole::Node(id, _) => Err(format!("node {id} may not speak here")),
+            },
+        );
     tokio::spawn(async move {
         group
             .serve(listener, Some(verify), std::future::pending())

@@ -127,7 +127,9 @@ pub(crate) async fn open(
     let provision = Arc::new(Provisioner::open(settings.clone())?);
     let group = open_group(&settings, trust.manager_tls()).await?;
     check_level(group.inspect(|state| state.meta().feature_level))?;
-    trust.attach_group(&group).map_err(StartupSettingsError)?;
+    trust
+        .attach_group(&group)
+        .map_err(|error| StartupSettingsError(error.to_string()))?;
     let (gossip, locator) = gossip::start(&settings, &trust, &group, socket).await?;
     let stop = CancellationToken::new();
     let sessions = Arc::new(SessionRegistry::default());
@@ -237,12 +239,15 @@ async fn serve_managers(
     listener: TcpListener,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
-    let verify: PeerCertVerifier = Arc::new(|leaf: &[u8]| match role_of(leaf)? {
-        CertifiedRole::Manager(_) => Ok(()),
-        CertifiedRole::Node(id, _) => Err(format!(
-            "node {id} may not speak to the manager port: only managers may"
-        )),
-    });
+    let verify: PeerCertVerifier =
+        Arc::new(
+            |leaf: &[u8]| match role_of(leaf).map_err(|error| error.to_string())? {
+                CertifiedRole::Manager(_) => Ok(()),
+                CertifiedRole::Node(id, _) => Err(format!(
+                    "node {id} may not speak to the manager port: only managers may"
+                )),
+            },
+        );
     group
         .serve(listener, Some(verify), stop.cancelled_owned())
         .await

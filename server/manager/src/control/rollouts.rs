@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use super::check_runner::ExternalCheckRunner;
 use crate::{
     clock,
-    nodes::{NodeServiceContext, prepare},
+    nodes::{NodeServiceContext, PrepareError, prepare},
     propose::PROPOSE_TIMEOUT,
 };
 
@@ -84,7 +84,7 @@ struct LeaderTerm {
 struct RolloutDriver {
     prepared: BTreeMap<NodeId, Option<String>>,
     in_flight: BTreeSet<NodeId>,
-    responses: JoinSet<(NodeId, Result<Option<String>, String>)>,
+    responses: JoinSet<(NodeId, Result<Option<String>, PrepareError>)>,
     /// The nodes whose preparation error has already been logged.
     logged_errors: BTreeSet<NodeId>,
     impact: Option<ChangeImpact>,

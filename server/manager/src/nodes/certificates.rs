@@ -133,7 +133,7 @@ fn verify_chain(
         Ok(CertifiedRole::Manager(_)) => Err(NodeAuthError::Status(Status::permission_denied(
             "a manager's certificate cannot open a node session",
         ))),
-        Err(reason) => Err(NodeAuthError::Status(Status::unauthenticated(reason))),
+        Err(error) => Err(NodeAuthError::Status(Status::unauthenticated(error.to_string()))),
     }
 }
 

@@ -17,6 +17,15 @@ use super::{MAX_DOCUMENT_BYTES, required_capabilities};
 const MAX_ENTRIES: usize = 8;
 const IDLE_TTL: Duration = Duration::from_secs(10);
 
+/// Why a stored document cannot be unpacked. It is cached, and so must be cloneable.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum UnpackError {
+    #[error(transparent)]
+    Decompression(Arc<std::io::Error>),
+    #[error(transparent)]
+    Task(Arc<tokio::task::JoinError>),
+}
+
 /// A decompressed document, exactly as it was published.
 #[derive(Clone, Debug)]
 pub struct UnpackedDocument {
@@ -49,7 +58,7 @@ enum DocumentCacheKey {
 struct DocumentCacheEntry {
     key: DocumentCacheKey,
     last_used: Instant,
-    document: Arc<OnceCell<Result<UnpackedDocument, String>>>,
+    document: Arc<OnceCell<Result<UnpackedDocument, UnpackError>>>,
 }
 
 /// An LRU cache of recently requested documents.
@@ -57,7 +66,7 @@ struct DocumentCacheEntry {
 pub struct DocumentCache(Mutex<Vec<DocumentCacheEntry>>);
 
 impl DocumentCache {
-    pub async fn get(&self, version: &VersionRecord) -> Result<UnpackedDocument, String> {
+    pub async fn get(&self, version: &VersionRecord) -> Result<UnpackedDocument, UnpackError> {
         self.unpacked(
             DocumentCacheKey::Generation(version.generation),
             &version.body,
@@ -69,7 +78,7 @@ impl DocumentCache {
         &self,
         sha256: Digest,
         file: &StoredBundleFile,
-    ) -> Result<UnpackedDocument, String> {
+    ) -> Result<UnpackedDocument, UnpackError> {
         self.unpacked(DocumentCacheKey::File(sha256), &file.body)
             .await
     }
@@ -78,7 +87,7 @@ impl DocumentCache {
         &self,
         key: DocumentCacheKey,
         packed: &Bytes,
-    ) -> Result<UnpackedDocument, String> {
+    ) -> Result<UnpackedDocument, UnpackError> {
         let document = {
             let mut entries = self.lock();
             let index = entries.iter().position(|it| it.key == key);
@@ -97,7 +106,7 @@ impl DocumentCache {
         let unpacked = document.get_or_init(|| async {
             let packed = packed.clone();
             let unpacked = tokio::task::spawn_blocking(move || unpack(&packed)).await;
-            unpacked.map_err(|error| error.to_string())?
+            unpacked.map_err(|error| UnpackError::Task(error.into()))?
         });
         unpacked.await.clone()
     }
@@ -112,9 +121,9 @@ impl DocumentCache {
     }
 }
 
-fn unpack(packed: &[u8]) -> Result<UnpackedDocument, String> {
+fn unpack(packed: &[u8]) -> Result<UnpackedDocument, UnpackError> {
     let body = zstd::bulk::decompress(packed, MAX_DOCUMENT_BYTES);
-    let body = body.map_err(|error| error.to_string())?;
+    let body = body.map_err(|error| UnpackError::Decompression(error.into()))?;
     Ok(UnpackedDocument {
         sha256: Digest(sha2::Sha256::digest(&body).into()),
         body: body.into(),

@@ -53,7 +53,7 @@ use crate::{
 use certificates::NodeAuthError;
 
 pub use candidates::{check_with_krakend, handle_relayed_check as handle_candidate_check};
-pub use orders::prepare;
+pub use orders::{PrepareError, prepare};
 pub use profiles::required_capabilities;
 pub use rejections::RejectionReporter;
 pub use rpc::{call_node, handle_relayed};

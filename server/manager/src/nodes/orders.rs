@@ -9,9 +9,10 @@ use krakend_proto::node::{self as wire, question::Question};
 use krakend_redact::without_secrets;
 
 use super::{
-    NodeServiceContext, rpc::call_as_leader, session::MAX_REFUSAL_CHARS,
-    session_registry::SessionInfo,
+    NodeServiceContext, document_cache::UnpackError, rpc::call_as_leader,
+    session::MAX_REFUSAL_CHARS, session_registry::SessionInfo,
 };
+use crate::relay::NodeRequestError;
 
 const UPGRADE_ADVICE: &str = "its version of krakend-node cannot do this: upgrade it";
 
@@ -95,7 +96,10 @@ impl ResolvedOrder {
         ))
     }
 
-    pub async fn to_wire(&self, context: &NodeServiceContext) -> Result<wire::Desired, String> {
+    pub async fn to_wire(
+        &self,
+        context: &NodeServiceContext,
+    ) -> Result<wire::Desired, UnpackError> {
         let order = &self.order;
         let mut desired = wire::Desired {
             epoch: self.epoch,
@@ -119,14 +123,31 @@ impl ResolvedOrder {
     }
 }
 
+/// A transient failure to prepare a node for a rollout.
+#[derive(Debug, thiserror::Error)]
+pub enum PrepareError {
+    #[error("it has no session")]
+    NoSession,
+    #[error(transparent)]
+    Unpack(#[from] UnpackError),
+    #[error(transparent)]
+    Call(#[from] NodeRequestError),
+    /// The node reported a problem other than a refusal.
+    #[error("{0}")]
+    Node(String),
+}
+
 /// Has a node fetch and check the rollout's version. Returns the node's refusal, if any. An error is transient and can be
 /// retried.
 pub async fn prepare(
     context: &NodeServiceContext,
     rollout: &Rollout,
     node_id: NodeId,
-) -> Result<Option<String>, String> {
-    let session = context.sessions.info(node_id).ok_or("it has no session")?;
+) -> Result<Option<String>, PrepareError> {
+    let session = context
+        .sessions
+        .info(node_id)
+        .ok_or(PrepareError::NoSession)?;
     if !session.prepares {
         let is_bundle =
             |state: &ClusterState| state.files_of(&rollout.fleet, rollout.version).is_some();
@@ -155,10 +176,9 @@ pub async fn prepare(
         Question::Prepare(wire::Prepare { order }),
         timeout,
     )
-    .await;
-    let response = response.map_err(|error| error.to_string())?;
+    .await?;
     if !response.problem.is_empty() {
-        return Err(response.problem);
+        return Err(PrepareError::Node(response.problem));
     }
     let refusal = without_secrets(&response.refusal);
     Ok((!refusal.is_empty()).then(|| refusal.chars().take(MAX_REFUSAL_CHARS).collect()))

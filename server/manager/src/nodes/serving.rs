@@ -95,7 +95,7 @@ impl ServingVersionOffer {
         let desired = ResolvedOrder::new(&state, &self.fleet, order)
             .to_wire(context)
             .await;
-        let desired = desired.map_err(Status::data_loss)?;
+        let desired = desired.map_err(|error| Status::data_loss(error.to_string()))?;
         self.version = state
             .version(&self.fleet, order.version)
             .map(|it| (it.number, it.digest));

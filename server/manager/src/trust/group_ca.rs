@@ -236,10 +236,25 @@ pub fn not_after_ms(leaf_der: &[u8]) -> u64 {
     u64::try_from(end).unwrap_or(0).saturating_mul(1000)
 }
 
+/// Why a certificate has no valid role.
+#[derive(Debug, thiserror::Error)]
+pub enum CertificateRoleError {
+    #[error("the certificate cannot be read: {0}")]
+    Unreadable(String),
+    #[error("{0} names no id")]
+    InvalidId(String),
+    #[error("{0} names no fleet")]
+    InvalidFleet(String),
+    #[error("the role {0} is unknown")]
+    UnknownRole(String),
+    #[error("the certificate names no role of this group")]
+    NoRole,
+}
+
 /// Reads the role from a leaf whose chain TLS has already verified.
-pub fn role_of(leaf_der: &[u8]) -> Result<CertifiedRole, String> {
+pub fn role_of(leaf_der: &[u8]) -> Result<CertifiedRole, CertificateRoleError> {
     let (_, certificate) = X509Certificate::from_der(leaf_der)
-        .map_err(|error| format!("the certificate cannot be read: {error}"))?;
+        .map_err(|error| CertificateRoleError::Unreadable(error.to_string()))?;
     let names =
         certificate
             .extensions()
@@ -260,15 +275,16 @@ pub fn role_of(leaf_der: &[u8]) -> Result<CertifiedRole, String> {
             continue;
         };
         let (id, fleet) = id.split_once(':').unwrap_or((id, "default"));
-        let id = Uuid::parse_str(id).map_err(|_| format!("{uri} names no id"))?;
+        let id =
+            Uuid::parse_str(id).map_err(|_| CertificateRoleError::InvalidId(uri.to_string()))?;
         return match role {
             "manager" => Ok(CertifiedRole::Manager(id)),
             "node" => match fleet.parse() {
                 Ok(fleet) => Ok(CertifiedRole::Node(id, fleet)),
-                Err(_) => Err(format!("{uri} names no fleet")),
+                Err(_) => Err(CertificateRoleError::InvalidFleet(uri.to_string())),
             },
-            other => Err(format!("the role {other} is unknown")),
+            other => Err(CertificateRoleError::UnknownRole(other.into())),
         };
     }
-    Err("the certificate names no role of this group".into())
+    Err(CertificateRoleError::NoRole)
 }

@@ -17,11 +17,11 @@ mod secret_ring;
 mod store;
 
 pub use gossip::{gossip_keys, gossip_ring};
-pub use group_ca::{CertifiedRole, GroupCa, not_after_ms, role_of};
+pub use group_ca::{CertificateRoleError, CertifiedRole, GroupCa, not_after_ms, role_of};
 pub use https_ca::HttpsCa;
 pub use invalid_token::InvalidTokenReason;
 pub use join_token::JoinToken;
 pub use lease::LeaseSigner;
 pub use secret::{GroupSecret, GroupSecretError, MAX_SECRETS};
 pub use secret_ring::{SecretKeys, SecretRing};
-pub use store::{TrustStore, joined_ids, missing_secret_message, run};
+pub use store::{MissingSecretError, TrustStore, joined_ids, missing_secret_message, run};

@@ -64,7 +64,7 @@ pub struct SecretRing {
 
 impl std::fmt::Debug for SecretRing {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Ring({:?})", self.ids())
+        write!(f, "SecretRing({:?})", self.ids())
     }
 }
 

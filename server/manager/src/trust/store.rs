@@ -64,6 +64,14 @@ pub struct TrustStore {
     file_error: Mutex<Option<(String, u64)>>,
 }
 
+/// This manager lacks the secret that the group uses.
+#[derive(Debug, thiserror::Error)]
+#[error("the group uses the secret {id}, but this manager has only {}: put the one in use into its secret file as the first line; `krakend-cluster-manager secret status` on another manager shows who has it", joined_ids(.held))]
+pub struct MissingSecretError {
+    id: SecretId,
+    held: Vec<SecretId>,
+}
+
 impl TrustStore {
     /// Creates the store from the loaded secrets, which are ordered newest first.
     pub fn new(
@@ -131,15 +139,15 @@ impl TrustStore {
 
     /// Switches to the group's time and to the secret that the group has recorded as in use. Fails if this manager lacks that
     /// secret.
-    pub fn attach_group(&self, group: &GroupHandle) -> Result<(), String> {
+    pub fn attach_group(&self, group: &GroupHandle) -> Result<(), MissingSecretError> {
         let _ = self.time.0.set(group.clone());
         let record = group.stale().state.secret().clone();
         let ring = self.ring();
         if let Some(id) = record.in_use.filter(|id| !ring.contains(*id)) {
-            return Err(format!(
-                "the group uses the secret {id}, but this manager has only {}: put the one in use into its secret file as the first line; `krakend-cluster-manager secret status` on another manager shows who has it",
-                joined_ids(&ring.ids())
-            ));
+            return Err(MissingSecretError {
+                id,
+                held: ring.ids(),
+            });
         }
         self.set_ring(group, ring.with_record(&record));
         Ok(())

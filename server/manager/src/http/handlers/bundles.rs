@@ -142,9 +142,14 @@ pub async fn export(
         .documents
         .file(sha256, file)
         .await;
-    let damaged_error =
-        |reason| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "damaged-version", reason);
-    Ok(body.map_err(damaged_error)?.body.into_response())
+    let file = body.map_err(|error| {
+        ApiError::new(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "damaged-version",
+            error.to_string(),
+        )
+    })?;
+    Ok(file.body.into_response())
 }
 
 /// Have a node's KrakenD render a template
