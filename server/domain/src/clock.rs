@@ -8,33 +8,36 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Command, ManagerId, Millis};
 
-/// A timestamp that is further ahead of the state's time than this is not accepted until an operator confirms it.
+/// A log timestamp that is more than this far ahead of the replicated state's time counts as a clock jump, and is not accepted
+/// until an operator confirms it.
 pub const MAX_JUMP_MS: u64 = 3_600_000;
 /// A leader whose clock differs from a quorum's median by more than this does not timestamp any entries.
 pub const MAX_OFFSET_MS: u64 = 5_000;
 
-/// The stored clock problems: an unconfirmed jump, and skewed managers. The time itself is in `ClusterMeta`.
+/// The clock problems in the replicated state: a forward jump of a leader's clock that no operator has confirmed yet, and the
+/// managers with skewed clocks. The state's time is in `ClusterMeta`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockRecord {
     pub hold: Option<ClockHold>,
-    /// The managers whose clocks are skewed, each with its lead over the median in milliseconds when the skew was detected.
+    /// The managers whose clocks are skewed, each with how many milliseconds it was ahead of the voters' median clock when the
+    /// skew was detected.
     pub skewed: OrdMap<ManagerId, i64>,
 }
 
-/// A forward clock jump that awaits an operator's decision. Until then, lease, licence and reap decisions use the time before the
-/// jump.
+/// Records that a leader's clock jumped forward by more than [`MAX_JUMP_MS`]. Until an operator confirms or resets the clock,
+/// decisions on leases, the licence and node removal use the time before that jump.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockHold {
-    /// The state's time before the jump.
+    /// The replicated state's time before the leader's clock jumped forward.
     pub from_ms: Millis,
-    /// The timestamp that jumped ahead.
+    /// The log timestamp that was too far ahead of the state's time to be accepted.
     pub to_ms: Millis,
-    /// Log index of the entry that carried the jump.
+    /// Log index of the entry whose timestamp was too far ahead.
     pub index: u64,
-    /// The leader at the time of the jump, if the state knew it.
+    /// The leader whose clock jumped forward, if known.
     pub by: Option<ManagerId>,
-    /// The size of the jump. It is subtracted from later timestamps that are equally far ahead, so that time advances at the
-    /// normal rate.
+    /// How far the leader's clock jumped forward. This offset is subtracted from later timestamps that are equally far ahead, so
+    /// that the state's time advances at the normal rate.
     pub ahead_ms: u64,
 }
 
@@ -42,11 +45,13 @@ pub struct ClockHold {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockAdvance {
     pub now: Millis,
-    /// Set if the timestamp was rejected as a jump: how far ahead of the state's time it was.
+    /// Set if the timestamp was rejected for being more than [`MAX_JUMP_MS`] ahead of the state's time. Holds how far ahead it
+    /// was.
     pub jumped_ms: Option<u64>,
 }
 
-/// Returns the state's time after an entry with this timestamp. The time never goes back and never jumps.
+/// Returns the state's time after a log entry with this timestamp. The time never goes back and, once set, advances by at most
+/// [`MAX_JUMP_MS`] per entry.
 pub fn advance_time(now: Millis, hold: Option<&ClockHold>, timestamp: Millis) -> ClockAdvance {
     let accept = |time: Millis| ClockAdvance {
         now: now.max(time),
@@ -74,7 +79,8 @@ pub fn advance_time(now: Millis, hold: Option<&ClockHold>, timestamp: Millis) ->
 pub enum ClockVerdict {
     /// Fewer than a quorum of clocks were read, so the skew is unknown.
     Unknown,
-    /// The clock is within the tolerance. `ahead_ms` is its offset from the median, positive if it is ahead.
+    /// This manager's clock is within [`MAX_OFFSET_MS`] of the voters' median clock. `ahead_ms` is its offset, positive if it is
+    /// ahead.
     InSync {
         ahead_ms: i64,
     },

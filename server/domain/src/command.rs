@@ -45,7 +45,7 @@ pub enum Command {
         manager_id: ManagerId,
         term: u64,
     },
-    /// Spends one use of a join token for a node's certificate.
+    /// Spends one use of a join token, so that a new node can receive its certificate.
     EnrollNode {
         token_id: TokenId,
         secret_sha256: Digest,
@@ -107,7 +107,7 @@ pub enum Command {
         request: Digest,
         command: Box<Command>,
     },
-    /// Spends one use of a join token for the group secret.
+    /// Spends one use of a join token, so that a new manager can receive the group secret.
     EnrollManager {
         token_id: TokenId,
         secret_sha256: Digest,
@@ -209,7 +209,8 @@ pub enum Command {
         max_bytes: u64,
         by: String,
     },
-    /// Records that the statistics of the minutes before `until_ms` and in `late` were exported.
+    /// Records that the per-minute statistics before `until_ms` were exported, along with the minutes in `late`, which had
+    /// received late samples.
     ReportExport {
         until_ms: Millis,
         late: Vec<Millis>,
@@ -431,7 +432,7 @@ impl Command {
         }
     }
 
-    /// Whether an operator sets the time with this command, which exempts it from jump detection.
+    /// Whether an operator sets the state's time with this command. Its timestamp is then accepted however far ahead it is.
     pub(crate) fn sets_clock(&self) -> bool {
         match self {
             Self::ConfirmClock { .. } | Self::ResetClock { .. } | Self::BeginEpoch(_) => true,
@@ -460,7 +461,8 @@ impl Command {
         }
     }
 
-    /// Wraps the command only if there are options, because that needs a higher feature level.
+    /// Wraps the command in `WithJudgeOptions`, unless the options are the defaults. The wrapper is avoided where possible,
+    /// because it needs a higher feature level.
     pub fn with_judge_options(self, options: JudgeOptions) -> Self {
         if options == JudgeOptions::default() {
             return self;

@@ -12,7 +12,7 @@ use uuid::Uuid;
 pub struct NodeId(pub Uuid);
 
 impl NodeId {
-    /// Formats the id as `krakend_<uuid>` for logs and screens, as in the documents of 2017.
+    /// Formats the id as `krakend_<uuid>` for logs and screens.
     pub fn to_prefixed_string(&self) -> String {
         format!("krakend_{}", self.0)
     }

@@ -30,7 +30,7 @@ impl ClusterIncident {
             (Self::Alarm { .. }, true) => 0,
             // A new leader needs up to ten seconds to receive the other managers' alarms.
             (Self::Alarm { .. }, false) => 15_000,
-            // Longer than a normal restart of a manager, which should emit no event.
+            // Wait longer than a manager's normal restart takes, so that a restart emits no event.
             (Self::UnreachableManager(_), true) => 5_000,
             (Self::UnreachableManager(_), false) => 1_000,
         }

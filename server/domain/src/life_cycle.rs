@@ -256,8 +256,8 @@ fn is_silent_past_grace(liveness: NodeLiveness, settings: &LifeCycleSettings) ->
     liveness.silent_ms >= threshold_ms
 }
 
-/// Returns the reason for a reaped node's removal event. This is the last report about the node, so it includes how long the
-/// node's lease remains valid.
+/// Returns the reason for the event that reports the removal of a long-down node. This is the last report about the node, so it
+/// includes how long the node's lease remains valid.
 fn reap_reason(node: &NodeRecord, now: Millis) -> String {
     const HOUR_MS: Millis = 3_600_000;
     let text = "down for the whole reap time";

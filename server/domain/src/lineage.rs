@@ -19,7 +19,7 @@ pub enum EpochCause {
 pub struct NewEpoch {
     /// Id of the new group. It must never have been used before.
     pub group_id: Uuid,
-    /// The new epoch. It must exceed the previous epoch and any epoch from which nodes may have accepted orders.
+    /// The new epoch. It must exceed the previous epoch and any epoch in which nodes may have been assigned a version.
     pub epoch: u64,
     pub cause: EpochCause,
     /// The new group's only manager. Its record is retained if the state has one.

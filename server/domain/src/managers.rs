@@ -102,7 +102,8 @@ fn plan_promotion(
     observed: &GroupObservation,
     settings: &AutopilotSettings,
 ) -> Option<MembershipStep> {
-    // The predecessor goes first, as in etcd: with both as voters, the loss of one more manager would cost the quorum.
+    // Remove a dead voter before promoting the learner that replaces it at the same address, as in etcd. With both as voters, the
+    // loss of one more manager would cost the quorum.
     let awaits_removal = |learner: &ManagerObservation| {
         observed.managers.iter().any(|it| {
             it.voter

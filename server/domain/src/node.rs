@@ -145,7 +145,7 @@ impl NodeRecord {
     /// oldest first, only until they are acknowledged.
     pub const MAX_STREAMS: usize = 64;
 
-    /// Whether the node serves this version under `order` (epoch, generation) or a later order.
+    /// Whether the node has applied version `number`, at the (epoch, generation) given in `order` or a later one.
     pub fn serves(&self, number: u64, order: (u64, u64)) -> bool {
         let applied = self.applied.as_ref();
         applied.is_some_and(|it| it.number == number && (it.epoch, it.generation) >= order)

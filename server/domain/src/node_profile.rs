@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-/// The feature level from which profiles are stored, and versions may need a capability that only profiles can show.
+/// The feature level from which node profiles are stored, so that a configuration version may require a capability that nodes
+/// announce in their profile.
 pub const PROFILE_LEVEL: u32 = 12;
 
 /// Maximum number of ejected hosts in one node's profile.

@@ -72,7 +72,7 @@ pub enum RecordKey {
     /// A fleet's rollout policy.
     Policy(FleetName),
     Freeze(FleetName),
-    /// The orders of a fleet's nodes, stored once the fleet has had a staged rollout.
+    /// The version and gateway assigned to each node of a fleet, stored once the fleet has had a staged rollout.
     Orders(FleetName),
     Rollout(FleetName, u64),
     Labels(NodeId),
@@ -88,7 +88,7 @@ pub enum RecordKey {
     RevokedNode(NodeId),
     /// A fleet's thresholds and external checks, from feature level 12 on.
     FleetJudge(FleetName),
-    /// A rollout's expectations and the details of its comparison, from feature level 12 on.
+    /// A rollout's judge options and the details of its latest traffic comparison, from feature level 12 on.
     RolloutJudge(FleetName, u64),
 }
 

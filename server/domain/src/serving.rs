@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The feature level from which the history is stored, and a fleet falls back from a version that no node accepts.
+/// The feature level from which each version's [`VersionHistory`] is stored, and a fleet reverts to an earlier version if no node
+/// accepts the new one.
 pub const SERVING_LEVEL: u32 = 12;
 
 /// How far a version got towards being served by its fleet. Append variants at the end: the position is the stored format.

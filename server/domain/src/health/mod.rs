@@ -1,6 +1,6 @@
-//! Detects problems that node liveness alone would hide: requests that fail or are rejected since a version, a drop in traffic,
-//! gateways that restart unexpectedly, and nodes that serve but report no statistics. The only inputs are the per-minute
-//! statistics and the versions.
+//! Detects problems that node liveness alone would hide: 5xx responses, 4xx responses that began with a configuration version, a
+//! drop in traffic, gateways that restart unexpectedly, and nodes that serve but report no statistics. The only inputs are the
+//! per-minute statistics and the versions.
 
 mod recent_counts;
 mod removed_endpoints;
@@ -23,7 +23,7 @@ use version_timeline::{TOTAL, VersionTimeline};
 const LOOKBACK_MINUTES: u64 = 10;
 /// An active node that reports no statistics for this long counts as silent.
 const SILENCE_TIMEOUT_MS: u64 = 3 * MINUTE_MS;
-/// How many minutes back the start of a run of bad minutes is searched for.
+/// How many minutes to look back for the time at which an error rate began to exceed its limit.
 const MAX_ONSET_MINUTES: u64 = 60;
 /// Maximum number of endpoints, of backends and of nodes reported per fleet, worst first.
 const MAX_FINDINGS_PER_KIND: usize = 3;
@@ -33,7 +33,8 @@ const MAX_FINDINGS_PER_KIND: usize = 3;
 pub struct HealthLimits {
     /// Share (0 to 1) of a fleet's requests that get status 500 or above.
     pub fleet_error_rate: Option<f64>,
-    /// The failure share for a single endpoint, node or backend. These have fewer requests, so their share varies more by chance.
+    /// The error rate (0 to 1) at which a single endpoint, node or backend is reported. These have fewer requests than a fleet,
+    /// so their rates vary more by chance.
     pub individual_error_rate: Option<f64>,
     /// Fewer failures than this are treated as noise.
     pub min_errors: u64,
@@ -99,7 +100,8 @@ pub enum HealthSymptom {
         missed: u64,
         worst: (String, String),
     },
-    /// Since a version, requests to the whole fleet or to one endpoint get 4xx responses that they did not get before.
+    /// Since a configuration version was published, requests to the whole fleet or to one endpoint get 4xx responses that they
+    /// did not get before.
     Rejected {
         fleet_wide: bool,
         /// The affected endpoint, or the worst one if the whole fleet is affected.
@@ -107,7 +109,7 @@ pub enum HealthSymptom {
         requests: u64,
         rejected: u64,
     },
-    /// Steady traffic dropped sharply with a version. Both values are requests per minute.
+    /// Steady traffic dropped sharply after a configuration version was published. Both values are requests per minute.
     TrafficDrop { before: u64, current: u64 },
 }
 
@@ -156,7 +158,8 @@ pub fn check_health(
             Some(timeline) => timeline.rollback_target,
             None => check.rollback_target(&[], &[]),
         };
-        // While the newest version is not the serving version, the serving version is the only rollback target.
+        // If the fleet as a whole does not serve its newest version, as during a staged rollout, a rollback can only return to
+        // the version that it does serve.
         let serving = state.serving_version(&fleet.name);
         let target = if serving == fleet.newest {
             target
@@ -226,7 +229,7 @@ impl FleetHealthCheck<'_> {
             && findings.iter().all(|it| it.version.is_none())
     }
 
-    /// Adds the findings about rejected and failed requests.
+    /// Adds the findings about 4xx responses, 5xx responses and failed backend calls.
     fn check_requests(&self, timeline: Option<&VersionTimeline<'_>>, out: &mut Vec<HealthFinding>) {
         let windows = self.minutes().filter_map(|start| {
             let key = SeriesKey::for_fleet(WindowTier::FleetMinute, start, self.fleet);
@@ -238,7 +241,7 @@ impl FleetHealthCheck<'_> {
         self.check_failures(timeline, &served, &windows, out);
     }
 
-    /// Adds findings for requests that are rejected since a version, and for a drop in traffic.
+    /// Adds findings for 4xx responses and for drops in traffic that began with a configuration version.
     fn check_rejections(
         &self,
         timeline: Option<&VersionTimeline<'_>>,
@@ -279,8 +282,8 @@ impl FleetHealthCheck<'_> {
             .collect();
         rejected.sort_by_key(|(_, _, count)| std::cmp::Reverse(count.rejected));
         rejected.truncate(MAX_FINDINGS_PER_KIND);
-        // Attribute the fleet's 4xx to removed endpoints if those explain at least half. They may not, because a restarted node
-        // has forgotten their names.
+        // Attribute the fleet's 4xx to removed endpoints if those account for at least half. Their count can be too low, because
+        // a restarted node no longer knows the names of removed endpoints.
         let is_due_to_removal = missed * 2 >= timeline.recent.get(TOTAL).rejected;
         let fleet_wide = timeline
             .rejected_since(TOTAL)
@@ -345,7 +348,7 @@ impl FleetHealthCheck<'_> {
             });
             bad.sort_by_key(|(_, count)| std::cmp::Reverse(count.failed));
             bad.truncate(MAX_FINDINGS_PER_KIND);
-            // The fleet's own finding names an endpoint already.
+            // Skip the endpoint with the most failures if the fleet-wide finding already names it.
             bad.retain(|(name, _)| {
                 !(fleet_is_bad && kind == SeriesKind::Endpoint && recent.is_most_failed(name))
             });
@@ -371,7 +374,7 @@ impl FleetHealthCheck<'_> {
         }
     }
 
-    /// Start of the current run of consecutive bad minutes.
+    /// Returns the time since which the series' error rate has reached `limit` in every minute.
     fn onset_ms(
         &self,
         kind: SeriesKind,

@@ -7,7 +7,7 @@ use std::ops::AddAssign;
 use crate::EndpointSample;
 use crate::series::{MINUTE_MS, PackedSeries, PackedWindow, SeriesKind};
 
-/// Once a series has this many requests, no further minutes are added beyond the current and the previous one.
+/// Statistics from before the previous minute are added to a series' recent counts only while it has fewer requests than this.
 const ENOUGH_REQUESTS: u64 = 100;
 
 /// The number of requests or backend calls, and how many of them failed.
@@ -55,7 +55,8 @@ impl AddAssign for RequestCounts {
     }
 }
 
-/// Whether a window of age `age_ms` is still added to a series that has reached `count`.
+/// Whether statistics of age `age_ms` count as recent. The current and the previous minute always do, and older minutes only
+/// while `count` has too few requests.
 pub(super) fn is_in_lookback(age_ms: u64, count: RequestCounts) -> bool {
     age_ms <= MINUTE_MS || count.total < ENOUGH_REQUESTS
 }

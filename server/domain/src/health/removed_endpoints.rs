@@ -97,7 +97,8 @@ impl FleetHealthCheck<'_> {
                     .is_some_and(|it| it.is_some_and(|it| it.number == version.number))
             };
             let published = align_down(version.published_ms, MINUTE_MS);
-            // The minute of the publication also contains earlier requests, so prefer the minutes after it.
+            // The minute in which the version was published also contains requests to the previous version, so prefer the minutes
+            // after it.
             let full_minutes = MissedRequests::since(published + MINUTE_MS, windows, &is_missed);
             let missed = match full_minutes.requests {
                 0 => MissedRequests::since(published, windows, &is_missed),
@@ -117,8 +118,9 @@ impl FleetHealthCheck<'_> {
         findings.collect()
     }
 
-    /// An endpoint may have been removed on purpose, and some clients are never updated. So a small share of requests is reported
-    /// for an hour, a larger share for a day, and a high share for as long as it lasts.
+    /// Whether to report requests for removed endpoints. The removal may be intended, and some clients are never updated. So they
+    /// are reported for an hour if they are a small fraction of all requests, for a day if they reach `fleet_error_rate`, and
+    /// indefinitely if they reach `individual_error_rate`.
     fn should_report(&self, missed: u64, total: u64, since_ms: Millis) -> bool {
         let Some(limit) = self.limits.fleet_error_rate.filter(|limit| *limit > 0.0) else {
             return false;

@@ -10,13 +10,13 @@ use crate::series::{
 };
 use crate::{Millis, NodeState, VersionRecord, VersionStatus};
 
-/// Number of minutes by which a version is judged.
+/// How many minutes of statistics, at the start and at the end of a version's time in service, are used to assess its health.
 const JUDGED_MINUTES: u64 = 5;
 /// Maximum number of versions to examine, within the retention of per-minute statistics.
 const MAX_VERSIONS: usize = 12;
 const LOOKBACK_MS: u64 = 24 * HOUR_MS;
-/// Traffic is steady if each judged minute has at least this many requests. It has dropped if its busiest minute has at most a
-/// tenth of the previously quietest.
+/// Traffic is steady if each examined minute has at least this many requests. It has dropped if the busiest minute under a new
+/// version has at most a tenth of the requests of the quietest minute before.
 const MIN_STEADY_REQUESTS: u64 = 20;
 const TRAFFIC_DROP_FACTOR: u64 = 10;
 
@@ -50,7 +50,8 @@ pub(super) struct VersionTimeline<'a> {
     limits: &'a HealthLimits,
     /// The traffic of the last healthy version before the current one.
     baseline: Option<TrafficCounts<'a>>,
-    /// The versions after the baseline with their first minutes, oldest first. The current version is the last.
+    /// The versions after the last healthy one, oldest first, each with the traffic of its first minutes. The current version is
+    /// the last.
     later: Vec<(&'a VersionRecord, TrafficCounts<'a>)>,
     /// The most recent minutes of the current version.
     pub recent: TrafficCounts<'a>,
@@ -70,7 +71,7 @@ impl FleetHealthCheck<'_> {
             if !self.was_served(version) {
                 continue;
             }
-            // Skip the minute of the publication, in which both versions served.
+            // Skip the minute of the publication, in which both this version and its predecessor served.
             let published = align_down(version.published_ms, MINUTE_MS);
             let from = published + MINUTE_MS;
             let clamp = |at: u64| at.clamp(from, end.max(from));
@@ -159,13 +160,13 @@ impl<'a> TrafficCounts<'a> {
         names.filter(|(kind, first, _)| *kind == SeriesKind::Endpoint && !first.starts_with('('))
     }
 
-    /// Successful responses per covered millisecond, so that periods of different length are comparable.
+    /// Successful responses per millisecond of sampled time, so that periods of different length are comparable.
     fn success_rate(&self, count: RequestCounts) -> f64 {
         count.successful() as f64 / self.covered_ms.max(1) as f64
     }
 
     /// Whether many requests get 4xx that succeeded in `before`. Successes must drop too, because an attacker who guesses
-    /// passwords or paths only adds rejections.
+    /// passwords or paths adds 4xx responses without reducing successes.
     fn rejects_more(&self, before: &Self, name: SeriesName<'_>, limits: &HealthLimits) -> bool {
         let Some(limit) = limits.individual_error_rate.filter(|limit| *limit > 0.0) else {
             return false;
@@ -179,7 +180,7 @@ impl<'a> TrafficCounts<'a> {
             && self.success_rate(now) <= (1.0 - limit) * before.success_rate(previous)
     }
 
-    /// Whether steady traffic has fallen to a fraction.
+    /// Whether traffic was steady in `before`, and has since fallen by at least `TRAFFIC_DROP_FACTOR`.
     fn has_dropped(&self, before: &Self) -> bool {
         let quietest = before.minutes.iter().min().copied().unwrap_or(0);
         let busiest = self.minutes.iter().max().copied().unwrap_or(0);
@@ -281,7 +282,8 @@ impl<'a> VersionTimeline<'a> {
         self.later.last().map_or(0, |(version, _)| version.number)
     }
 
-    /// The first version under which `is_bad` holds for the series, provided that it did not hold for the baseline.
+    /// The first version under which `is_bad` holds for the series' request counts, provided that it did not hold under the last
+    /// healthy version.
     pub fn first_bad_version(
         &self,
         name: SeriesName<'_>,
@@ -294,7 +296,7 @@ impl<'a> VersionTimeline<'a> {
         self.first_version_where(|counts, _| is_bad(counts.get(name)))
     }
 
-    /// The version since which requests are rejected that used to succeed.
+    /// The version since which this series' requests get 4xx although they used to succeed.
     pub fn rejected_since(&self, name: SeriesName<'_>) -> Option<u64> {
         let rejects_more = |counts: &TrafficCounts<'_>, baseline: &TrafficCounts<'_>| {
             counts.rejects_more(baseline, name, self.limits)

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{ClusterState, FleetName, NodeAmount, NodeId, NodeRecord, NodeState};
 
-/// Every batch is spread over the values of this label.
+/// The node label that names a node's zone. Every batch is spread across zones.
 pub(super) const ZONE: &str = "zone";
 
 /// The rules and batches that result from applying a policy to a fleet's nodes.
@@ -62,7 +62,8 @@ pub fn plan_batches(
     let size = size.min(total.saturating_sub(1));
     let rules = policy.rules(total, size > 0);
     let ends = ends(&policy, size, total);
-    // Carried canaries must switch in one step, or there would be orders for three versions.
+    // Canaries taken over from a superseded rollout must all switch in one step, or the fleet's nodes would be assigned three
+    // different versions at once.
     let max_carried = ends.first().map_or(0, |end| *end);
     let max_carried = max_carried.min(rules.max_unavailable as usize);
     let carried_members = members.iter_mut().filter(|it| carried.contains(&it.id));

@@ -11,7 +11,8 @@ use crate::{
     ClusterEvent, ClusterState, EventKind, LiveSample, Millis, NodeId, NodeState, SampleStreamId,
 };
 
-/// A node whose samples are this far from the leader's clock is not waited for. A sample may take a minute.
+/// A node whose sample timestamps differ from the leader's clock by more than this is not waited for. The limit allows for
+/// samples that span a minute.
 const MAX_LAG_MS: u64 = 90_000;
 /// Allows for the time between a node's leave request and the end of its drain, and for clock skew.
 const LEAVE_SLACK_MS: u64 = 60_000;
@@ -68,7 +69,8 @@ pub(super) struct NodeObservation {
     pub crashes: u64,
     pub first_memory_bytes: u64,
     pub memory_bytes: u64,
-    /// A switched node's samples count only if they carry this generation or a later one.
+    /// The generation at which the node was instructed to switch. Samples with an earlier generation predate the change, and are
+    /// not compared.
     generation: u64,
     /// The stream of the node process that reported last, and the end of its last sample.
     run: Option<(SampleStreamId, Millis)>,
@@ -81,7 +83,8 @@ pub struct ReportedSample<'a> {
     pub node_id: NodeId,
     pub stream: SampleStreamId,
     pub sample: &'a LiveSample,
-    /// The generation that served throughout the sample. Nodes of the first release do not report it.
+    /// The generation of the configuration that the node served throughout the sample. Nodes of the first release do not report
+    /// it.
     pub generation: Option<u64>,
 }
 
@@ -121,8 +124,8 @@ impl RolloutEvidence {
         evidence
     }
 
-    /// Starts collecting samples from nodes that are not tracked yet. Nodes that join during a window may be its only old nodes.
-    /// Nodes that join after completion count as switched.
+    /// Starts collecting samples from nodes that are not tracked yet. Nodes that join during verification may be the only
+    /// unswitched nodes to compare with. Nodes that join after the rollout has completed count as switched.
     pub fn track_new_nodes(&mut self, state: &ClusterState, rollout: &Rollout, now: Millis) {
         let batches = rollout.batches.iter().enumerate();
         let members = batches.flat_map(|(index, batch)| batch.members().map(move |it| (index, it)));
@@ -224,7 +227,7 @@ impl RolloutEvidence {
         true
     }
 
-    /// Judges the collected statistics. `history` must be up to date for this rollout.
+    /// Judges the collected statistics. `history`, the nodes' traffic before their switch, must be up to date for this rollout.
     pub fn judge(
         &self,
         state: &ClusterState,

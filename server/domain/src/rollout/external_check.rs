@@ -97,9 +97,9 @@ impl CheckResult {
 /// The combined status of all external checks of a fleet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum CheckStatus {
-    /// Every check has passed since the window's planned end.
+    /// Every check has passed in a run that began after the planned end of the verification window.
     Passed,
-    /// Every check has passed, but some only before the window's planned end.
+    /// Every check has passed, but some have not run again since the planned end of the verification window.
     Passing,
     Pending,
     Unreachable(RolloutReason),

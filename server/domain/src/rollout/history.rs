@@ -15,17 +15,18 @@ use crate::series::{
 use crate::{ClusterState, Millis, NodeId};
 
 const DEFAULT_MINUTES: usize = 10;
-/// With fewer requests than this, older minutes are added, as far back as the state has per-node details.
+/// If the pre-switch baseline has fewer requests than this, older minutes are added to it, as far back as the state has per-node
+/// details.
 const ENOUGH_REQUESTS: u64 = 1_000;
 const MAX_MINUTES: u64 = 60;
-/// Nodes are assumed to have applied an order after this time.
+/// Nodes are assumed to serve a version this long after they were instructed to switch to it.
 const SETTLE_MS: u64 = 2_000;
 /// Minimum length of a baseline period. A shorter one may contain no complete sample.
 const MIN_OWN_PAST_MS: u64 = 25_000;
-/// How many nodes of the same zone are tried as a substitute when a new node has no history.
+/// If a switched node had no traffic before its switch, up to this many nodes of its zone are tried as a substitute baseline.
 const MAX_SUBSTITUTES: usize = 5;
-/// Each batch rereads the history of the nodes in earlier batches. With more nodes than this, the history of the old nodes is
-/// left unknown.
+/// Maximum number of already switched nodes whose statistics are reread for each new batch. Above this number, the old nodes'
+/// earlier traffic (the fleet's minus the switched nodes') is left unknown.
 const MAX_REREAD_NODES: usize = 100;
 
 /// One node's totals before its switch.
@@ -45,9 +46,10 @@ pub(super) struct NodeHistory {
 pub struct TrafficHistory {
     /// Per-minute sums over the switched nodes, going backwards from each node's switch.
     pub(super) minutes: Vec<PackedWindow>,
-    /// Whether the whole fleet's history is used in place of nodes that have none.
+    /// Whether the whole fleet's earlier traffic stands in as the baseline for nodes that had no traffic before their switch.
     pub(super) is_borrowed: bool,
-    /// Whether the history includes earlier versions, and so can only show how the switched nodes differ from the others.
+    /// Whether this baseline includes traffic under versions older than the serving one. If so, it can only show how the switched
+    /// nodes usually differ from the other nodes.
     pub(super) spans_versions: bool,
     /// Whether one of the nodes took part in a failed rollout since the last completed one. It may still be broken, because a
     /// rollback does not restore secrets.
@@ -111,12 +113,14 @@ impl TrafficHistory {
         let Some(until_ms) = added.iter().map(|it| it.1).min() else {
             return;
         };
-        // Other nodes may have had the change since the rollout began, so history borrowed from them ends at that time.
+        // A node without earlier traffic borrows its baseline from other nodes. Those may have had the change since the rollout
+        // began, so a borrowed baseline ends at that time.
         let ends = [until_ms, reader.rollout.started_ms];
         let [own_spans_versions, borrowed_spans_versions] =
             ends.map(|it| reader.periods(it).spans_versions);
         let [mut minutes, mut borrowed_minutes] = ends.map(|it| reader.minutes(it));
-        // Nodes differ, so each must have about the same weight in the history as in the window.
+        // Read no more minutes than for earlier batches. Nodes differ, so each must have about the same weight in the baseline as
+        // in the verification window.
         if !self.minutes.is_empty() {
             minutes.truncate(self.minutes.len());
             borrowed_minutes.truncate(self.minutes.len());
@@ -220,8 +224,9 @@ impl HistoryReader<'_> {
         minutes
     }
 
-    /// The time since the last change that reached all nodes, excluding failed and superseded rollouts. Right after that change,
-    /// earlier versions count too, because they still show the effects of a node's zone and clients.
+    /// Returns the time ranges to use as the baseline: the time since the last change that reached all nodes, excluding failed
+    /// and superseded rollouts. If that is too short to hold samples, the time under earlier versions counts too, because it
+    /// still shows the effects of a node's zone and clients.
     fn periods(&self, until_ms: Millis) -> BaselinePeriods {
         let (state, fleet) = (self.state, &self.rollout.fleet);
         let serving = state.version(fleet, self.rollout.from);
@@ -254,7 +259,7 @@ impl HistoryReader<'_> {
         }
     }
 
-    /// Whether a period holds a whole minute of the state, or whole samples that this leader has received.
+    /// Whether statistics exist for the period: it spans a whole stored minute, or whole samples that this leader has in memory.
     fn has_samples(&self, period: &Range<Millis>) -> bool {
         let live_from_ms = self.live.map_or(Millis::MAX, LiveSteps::complete_from_ms);
         period.start.next_multiple_of(MINUTE_MS) + MINUTE_MS <= period.end
@@ -280,7 +285,7 @@ impl HistoryReader<'_> {
         minutes.iter().map(|it| self.window(it, node)).collect()
     }
 
-    /// The history of another node in the same zone.
+    /// Returns the statistics of another node in the same zone, as the baseline for a node that had no traffic in these minutes.
     fn substitute_history(
         &self,
         minutes: &[BaselineMinute],

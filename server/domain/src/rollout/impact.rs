@@ -10,7 +10,7 @@ pub struct ChangeImpact(pub BTreeMap<(String, String), EndpointImpact>);
 /// How a change affects one endpoint. The default describes an unaffected endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EndpointImpact {
-    /// The endpoint's rendered configuration, its files or the engine differ.
+    /// Whether the change alters the endpoint's rendered configuration, its files, or the gateway implementation that serves it.
     pub is_changed: bool,
     pub is_added: bool,
     pub is_removed: bool,
@@ -18,12 +18,13 @@ pub struct EndpointImpact {
     pub is_replaced: bool,
     /// An added endpoint takes some of this endpoint's requests, or this endpoint gets those of a removed one.
     pub is_shadowed: bool,
-    /// A setting differs that can make the gateway itself respond with 401 or 403.
+    /// Whether the change alters a setting that can make the gateway itself respond with 401 or 403.
     pub access_changed: bool,
     /// A rate limit differs, so a drop in 429 responses cannot be attributed to a refilled quota.
     pub limit_changed: bool,
     pub backends_changed: bool,
-    /// More than its timing differs, so that its backends may get other requests or its clients other statuses.
+    /// Whether the change alters more than the endpoint's timing settings, so that its backends may get different requests or its
+    /// clients different statuses.
     pub forwarding_changed: bool,
     /// The listener may reject different handshakes or request headers than before. Applies to requests without a route.
     pub listener_changed: bool,
@@ -38,7 +39,8 @@ pub struct EndpointImpact {
     pub former_backends: Vec<String>,
     /// The backends that the endpoint did not call before.
     pub added_backends: Vec<String>,
-    /// The path under which the other version serves the same requests, so that the judge compares like with like.
+    /// If the old and the new version serve the same requests under different paths, the counterpart of this endpoint's path. The
+    /// judge uses it to compare the same requests.
     pub alias_path: Option<String>,
 }
 
@@ -64,7 +66,7 @@ pub(super) static UNKNOWN_IMPACT: EndpointImpact = EndpointImpact {
 impl ChangeImpact {
     pub(super) fn for_endpoint(&self, path: &str, method: &str) -> &EndpointImpact {
         let exact = self.0.get(&(path.into(), method.into()));
-        // Requests without a route come with any method.
+        // The entry for requests that match no route has an empty method, which stands for any method.
         let any_method = || self.0.get(&(path.into(), String::new()));
         exact.or_else(any_method).unwrap_or(&UNKNOWN_IMPACT)
     }

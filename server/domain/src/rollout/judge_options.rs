@@ -22,10 +22,10 @@ pub struct JudgeSettings {
     pub error_margin_ppm: Option<u32>,
     /// The tolerated increase in the share of 4xx, in parts per million.
     pub client_error_margin_ppm: Option<u32>,
-    /// A percentile may grow to this percentage of its baseline, plus the margin.
+    /// A latency percentile may grow to this percentage of its baseline value, plus `latency_margin_ms`.
     pub latency_factor_percent: Option<u32>,
     pub latency_margin_ms: Option<u32>,
-    /// With fewer requests on the switched nodes a window is not judged.
+    /// Minimum number of requests on the switched nodes for a verification window to be judged.
     pub min_requests: Option<u32>,
     /// The time after a switch that does not count for latency.
     pub warm_up_s: Option<u64>,
@@ -115,7 +115,7 @@ impl JudgeSettings {
         f64::from(self.error_margin_ppm.unwrap_or(0)) / PER_MILLION
     }
 
-    /// Clients cause 4xx by themselves, so the default tolerates some.
+    /// The tolerated increase in the 4xx rate, as a fraction. The default is above zero, because clients cause 4xx by themselves.
     pub fn client_error_margin(&self) -> f64 {
         f64::from(self.client_error_margin_ppm.unwrap_or(20_000)) / PER_MILLION
     }
@@ -145,7 +145,7 @@ impl JudgeOptions {
         self
     }
 
-    /// Whether these options add a declaration or an exclusion to `current`, or set another threshold.
+    /// Whether these options add an expected finding or an excluded endpoint to `current`, or set a different threshold.
     pub fn changes(&self, current: &Self) -> bool {
         let mut merged = current.clone().or(self.clone());
         merged.settings = JudgeSettings {
@@ -174,7 +174,8 @@ impl JudgeOptions {
         })
     }
 
-    /// Whether a declaration of this finding names the endpoint.
+    /// Whether a finding of this kind is declared as expected with an explicit endpoint pattern that matches this method and
+    /// path.
     pub(super) fn expects_by_name(&self, kind: FindingKind, method: &str, path: &str) -> bool {
         let of_kind = self.expected.iter().filter(|it| it.kind == kind);
         let mut patterns = of_kind.filter_map(|it| it.endpoint.as_ref());

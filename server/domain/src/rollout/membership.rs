@@ -13,7 +13,8 @@ use crate::{ClusterState, NodeId, NodeState};
 pub const MEMBERSHIP_LEVEL: u32 = 12;
 
 impl BatchMember {
-    /// Whether the member left before its batch passed, and has an order for the serving version.
+    /// Whether another node may take this member's slot: the member left before its batch passed, and is assigned the pre-rollout
+    /// version.
     fn is_vacancy(&self) -> bool {
         self.excluded && self.ordered.is_none()
     }
@@ -28,7 +29,7 @@ struct MemberSlot {
 
 impl Rollout {
     /// Whether the batches adapt as nodes join and leave. Only version rollouts do, because a joining node needs no restart and
-    /// gets the fleet's engine anyway.
+    /// gets the fleet's gateway kind anyway.
     pub fn tracks_membership(&self, state: &ClusterState) -> bool {
         self.change == RolloutChange::Version && state.meta().feature_level >= MEMBERSHIP_LEVEL
     }
@@ -59,7 +60,8 @@ impl Rollout {
     /// Returns a drained member of the first batch, which gets no requests to be judged by, but only if another node can replace
     /// it.
     pub(super) fn drained_canary(&self, state: &ClusterState) -> Option<NodeId> {
-        // Not during preparation: the node would rejoin, and the new plan would select it again by its name or label.
+        // Do not replace a drained canary during preparation: it would rejoin the rollout, and the new plan would select it again
+        // by its name or label.
         let is_open = |it: &&RolloutBatch| !it.passed && self.phase != RolloutPhase::Preparing;
         let first = self.batches.first().filter(is_open)?;
         let drained = first.members().find(|it| state.draining(it.id).is_some())?;
@@ -90,13 +92,14 @@ impl Rollout {
         }
     }
 
-    /// The first batch that can take a member without cutting a window short.
+    /// Index of the first batch that a node can still join without missing part of that batch's verification window.
     pub(crate) fn first_open_batch(&self) -> usize {
         let is_judged = matches!(
             self.phase,
             RolloutPhase::Verifying | RolloutPhase::AwaitingApproval
         );
-        // Without a later batch, the first one would grow beyond the canary.
+        // If the canary batch is the only batch and has a member, new nodes go into a later batch, so that the canary does not
+        // grow.
         let is_full_canary = self.batch_index == 0
             && self.batches.len() == 1
             && self.batches.iter().any(|it| it.members().next().is_some());
@@ -121,7 +124,8 @@ impl Rollout {
         }
     }
 
-    /// The best node for a vacancy of this batch. The last old node stays for the comparison, unless the batch would be empty.
+    /// Picks a node from a later batch to replace a member that left this batch. The last unswitched node is left as a baseline,
+    /// unless the batch would be empty.
     fn spare_for(&self, state: &ClusterState, batch: usize) -> Option<MemberSlot> {
         let is_empty = self.batches[batch].members().next().is_none();
         let vacancy = self.batches[batch]
@@ -153,7 +157,7 @@ impl Rollout {
         best.map(|(slot, _)| slot)
     }
 
-    /// The members of later batches that have no order to switch yet.
+    /// The members of the batches after `batch` that have not been instructed to switch yet.
     fn later_members(&self, batch: usize) -> impl Iterator<Item = (MemberSlot, &BatchMember)> {
         self.slots(batch + 1)
             .filter(|(_, it)| !it.excluded && it.ordered.is_none())

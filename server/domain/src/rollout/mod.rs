@@ -53,7 +53,7 @@ pub use step::RolloutStep;
 
 /// The feature level that introduced staged rollouts and labels.
 pub const ROLLOUT_LEVEL: u32 = 11;
-/// How long a completed rollout is watched.
+/// How long the fleet is still monitored for regressions after a rollout has completed.
 pub const WATCH_MS: u64 = 3_600_000;
 
 /// Key-value labels from a node's settings, such as its zone.
@@ -77,10 +77,10 @@ pub struct NodeOrder {
     pub gateway: Option<GatewayKind>,
 }
 
-/// The orders of a fleet that has had a staged rollout.
+/// The version and gateway assigned to each node of a fleet that has had a staged rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FleetOrders {
-    /// The serving version, for every node without an order of its own.
+    /// The fleet-wide version assignment, for every node without an entry in `nodes`.
     pub base: NodeOrder,
     /// Per-node overrides. An entry is removed only when `base` gets a newer generation, because its node would otherwise ignore
     /// `base` as outdated.
@@ -108,7 +108,8 @@ pub struct RolloutOptions {
     pub attended: bool,
     /// Marks the change as a rollback to the content of this earlier version.
     pub rollback_to: Option<u64>,
-    /// Only the nodes can validate this version, so they prepare it even if the fleet has no policy.
+    /// Set if only the nodes can validate this version. The rollout then has a preparation phase even if the fleet has no rollout
+    /// policy.
     pub needs_preparing: bool,
 }
 
@@ -202,7 +203,7 @@ pub struct Rollout {
     pub reason: Option<RolloutReason>,
     /// Findings that an operator has accepted by resuming the rollout.
     pub accepted: Vec<RolloutReason>,
-    /// Whether publishing the same content is rejected until the rollout is retried.
+    /// Whether this rollout's failure blocks the same configuration from being published again until the rollout is retried.
     pub barred: bool,
     /// Whether nothing has been published or rolled out since this rollout.
     pub is_latest: bool,
@@ -236,7 +237,7 @@ pub struct BatchMember {
     pub had_traffic: bool,
     /// Whether the node was a canary of the superseded rollout, and switches from that version directly to this one.
     pub carried: bool,
-    /// Generation and time of the node's order to switch.
+    /// The generation and time at which the node was instructed to switch, or `None` if it has not been yet.
     pub ordered: Option<(u64, Millis)>,
     pub applied_ms: Option<Millis>,
     /// Whether the node has dropped out, and so is neither judged nor waited for.
@@ -277,7 +278,8 @@ impl Rollout {
         self.batches.iter().flat_map(RolloutBatch::members)
     }
 
-    /// Whether the rollout will change no more orders, unless it fails while it is watched after completion.
+    /// Whether the rollout has ended and will switch no more nodes. A completed rollout can still be rolled back while it is
+    /// monitored for regressions.
     pub fn is_finished(&self) -> bool {
         matches!(
             self.phase,
@@ -310,7 +312,7 @@ impl Rollout {
         self.rules.on_failure == FailureAction::RollBack && self.change != RolloutChange::Restart
     }
 
-    /// Whether new nodes are being compared with old ones.
+    /// Whether the traffic of the switched nodes is currently being checked for regressions.
     pub fn is_judged(&self) -> bool {
         matches!(
             self.phase,
@@ -330,7 +332,7 @@ impl Rollout {
         switched_ms.unwrap_or(self.since_ms) + settings.warm_up_ms(self.rules.verify_ms)
     }
 
-    /// Whether the rollout has verification windows, but continued after each without a judgement.
+    /// Whether verification was configured, but no batch had enough traffic or statistics to be judged.
     pub fn is_unjudged(&self) -> bool {
         let is_judged = |it: &RolloutBatch| it.comparison.as_ref().is_some_and(|it| !it.quiet);
         let verified = self.batches.len().saturating_sub(1).max(1);
@@ -344,7 +346,7 @@ impl Rollout {
             && self.comparison().is_some_and(|it| it.quiet && is_over(it))
     }
 
-    /// Whether the node has applied its order to switch.
+    /// Whether the node was instructed to switch and has applied the rollout's change.
     pub fn has_switched(&self, member: &BatchMember, node: &NodeRecord, epoch: u64) -> bool {
         let has_gateway =
             !matches!(self.change, RolloutChange::Gateway(kind) if kind != node.gateway);

@@ -141,13 +141,14 @@ impl<'a> StepPlanner<'a> {
         self.rollout.tracks_membership(self.state)
     }
 
-    /// A version that no node has tried must not become the one that every new node gets.
+    /// Whether the rollout has no members and must wait for some. Completing it would give every new node a version that no node
+    /// has tried.
     fn waits_for_nodes(&self) -> bool {
         self.tracks_membership() && self.rollout.members().next().is_none()
     }
 
-    /// Excludes stopped nodes immediately, and unreachable ones after their deadline. A carried canary gets no deadline, because
-    /// waiting for it would keep a third version pending.
+    /// Excludes stopped nodes from the rollout immediately, and unreachable ones after their deadline. A canary taken over from a
+    /// superseded rollout is not waited for, because that would keep three versions assigned at once.
     fn departures(&self) -> Option<RolloutStep> {
         let has_departed = |member: &&BatchMember| match self.node(member) {
             None => true,
@@ -208,7 +209,8 @@ impl<'a> StepPlanner<'a> {
         }
     }
 
-    /// While switched nodes are unreachable, the rollout may fail, but it neither replaces them nor spreads the change.
+    /// Plans a step for the current batch: failures first, then membership changes, then `phase_step`. While switched nodes are
+    /// unreachable, the rollout may fail, but neither replaces them nor switches more nodes.
     fn in_batch(&self, phase_step: fn(&Self) -> Option<RolloutStep>) -> Option<RolloutStep> {
         if let Some(failure) = self.failed_switch() {
             return Some(failure);
@@ -310,8 +312,8 @@ impl<'a> StepPlanner<'a> {
         (!next.is_empty() && carried.count() <= budget).then_some(RolloutStep::Switch(next))
     }
 
-    /// A node that does not respond to the prepare request in time gets its order anyway, and the deadline for switching then
-    /// applies.
+    /// Returns the preparation status of a node that joined after the rollout began. A node that does not respond to the prepare
+    /// request in time is instructed to switch anyway, and the deadline for switching then applies.
     fn late_preparation(&self, member: &BatchMember) -> PreparationStatus {
         if !self.rollout.needs_late_preparation(self.state, member) {
             return PreparationStatus::Done;
@@ -388,7 +390,8 @@ impl<'a> StepPlanner<'a> {
             }
             _ if is_recheck_due => RolloutStep::Observe(None, snapshot()),
             _ if !is_over => return self.report(comparison, REPORT_INTERVAL_MS),
-            // Do not report the window as quiet yet, or it could be approved before its checks have run.
+            // Do not report a lack of traffic until the external checks have passed, because that report lets an operator approve
+            // the batch.
             _ if comparison.quiet && checks != CheckStatus::Passed => return None,
             JudgeVerdict::Undecided => return self.report(comparison, REPORT_INTERVAL_MS),
             JudgeVerdict::Idle(reason) => RolloutStep::Fail(reason.clone(), Some(snapshot())),

@@ -11,7 +11,8 @@ pub(super) const MAX_DURATION_S: u64 = 86_400;
 const MAX_STAGES: usize = 20;
 const MAX_CANARY_TEXT_BYTES: usize = 10_000;
 const DEFAULT_VERIFY_S: u64 = 300;
-/// A download may take 30 s, and a KrakenD 15 s for each of its checks and for its start.
+/// The default time that a node has to prepare or switch. A download may take 30 s, and KrakenD 15 s for each configuration check
+/// and for its start.
 const DEFAULT_DEADLINE_S: u64 = 120;
 
 /// An invalid policy. The message names the value and what is expected instead.
@@ -172,7 +173,7 @@ impl RolloutPolicy {
         let unavailable = match self.max_unavailable {
             None => nodes,
             Some(NodeAmount::Nodes(count)) => count as usize,
-            // An upper limit is rounded down.
+            // Round the percentage down, because `max_unavailable` is an upper limit.
             Some(NodeAmount::Percent(share)) => nodes * usize::from(share) / 100,
         };
         RolloutRules {

@@ -50,7 +50,7 @@ pub enum RolloutReason {
         node: NodeRef,
         deadline_s: u64,
     },
-    /// A node became unreachable after its order to switch.
+    /// A node became unreachable after it was instructed to apply the change.
     Lost {
         node: NodeRef,
     },
@@ -92,7 +92,7 @@ pub enum RolloutReason {
         others: u64,
     },
     NoStatistics,
-    /// Old nodes fail as much as new ones.
+    /// Nodes without the change fail as often as nodes with it, which points to a backend outage.
     Backend {
         new: RequestShare,
         old: RequestShare,
@@ -190,7 +190,7 @@ impl RolloutReason {
             .find(|it| it.name() == self.kind())
     }
 
-    /// The declaration that covers exactly this finding, if there is one.
+    /// The [`ExpectedFinding`] that a publisher would declare to tolerate exactly this finding, if there is one.
     pub fn expectation(&self) -> Option<ExpectedFinding> {
         let endpoint = match self.subject() {
             None | Some(FindingSubject::AllEndpoints) => None,
@@ -211,7 +211,8 @@ impl RolloutReason {
         matches!(self, Self::Backend { .. } | Self::CheckUnreachable { .. })
     }
 
-    /// Whether the reason shows that the content is bad, rather than that something happened to a machine or a pipeline.
+    /// Whether the reason shows that the published configuration is faulty, rather than that something happened to a machine or a
+    /// deployment pipeline.
     pub(crate) fn is_judgement(&self) -> bool {
         self.finding_kind().is_some() || matches!(self, Self::CheckFailed { .. })
     }
@@ -240,8 +241,8 @@ impl RolloutReason {
         self.subject().is_some() || matches!(self, Self::Restarts { .. } | Self::Lost { .. })
     }
 
-    /// Whether the content may not be published again. This rule applies below [`super::JUDGE_LEVEL`], and also bars content
-    /// after an abort or a lost node.
+    /// Whether a failure for this reason blocks the same configuration from being published again. Used only below feature level
+    /// [`super::JUDGE_LEVEL`], where an abort or an unreachable node blocks it too.
     pub(crate) fn bars_content(&self) -> bool {
         !matches!(
             self,

@@ -29,7 +29,7 @@ pub enum RolloutStep {
     EndWatch,
     /// Nodes that joined the fleet, or came back, become members.
     Join(Vec<NodeId>),
-    /// A step with a comparison, and that comparison's details.
+    /// Wraps a step that stores a traffic comparison, and adds that comparison's pre-switch metrics and notes.
     WithDetails(Box<RolloutStep>, ComparisonDetails),
 }
 

@@ -32,7 +32,7 @@ struct SerializedBinStore {
     _collapsed: bool,
 }
 
-/// The parts of a sketch that a window stores.
+/// The parts of a latency sketch that are stored in a statistics window: the sum, the number of zeros and the histogram bins.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct SketchBins {
     pub sum_us: u64,
@@ -41,7 +41,8 @@ pub(super) struct SketchBins {
     pub bins: Vec<(i32, u64)>,
 }
 
-/// Returns no bins for a sketch with a different resolution. The sample's counters are still recorded.
+/// Extracts the histogram bins of a latency sketch. Returns none if the sketch does not have the default resolution, in which
+/// case only the sample's counters are recorded.
 pub(super) fn extract_bins(sketch: &LatencySketch) -> SketchBins {
     let stored = postcard::to_stdvec(sketch).ok();
     let stored: Option<SerializedSketch> =
@@ -75,7 +76,7 @@ pub(super) fn bin_value_ms(key: i32) -> f64 {
     Config::defaults().value(key)
 }
 
-/// The lowest key whose values lie above `milliseconds`.
+/// The key of the lowest sketch bin whose latencies lie above `milliseconds`.
 pub(super) fn key_above(milliseconds: f64) -> i32 {
     Config::defaults().key(milliseconds)
 }

@@ -59,7 +59,8 @@ impl BitWriter {
     #[inline]
     fn write_unary(&mut self, mut zeros: u64, value: u64, count: u32) {
         if zeros + u64::from(count) <= 32 {
-            // Fast path: most codes are short, and a day of a thousand nodes has several hundred million of them.
+            // Fast path for codes that fit in one write. Most do, and a day of statistics from a thousand nodes has several
+            // hundred million codes.
             let zeros = zeros as u32;
             return self.write_short(
                 (low_bits(value, count) << 1 | 1) << zeros,

@@ -1,4 +1,4 @@
-//! Blocks of compacted per-node windows that rarely change any more.
+//! Stores older per-node statistics windows, which rarely change, in compressed blocks to save memory.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,16 +18,18 @@ pub(super) struct BlockTail {
 /// The compacted windows of several nodes, all for the same time step and fleet.
 #[derive(Debug)]
 pub(super) struct WindowBlock {
-    /// Sorted node ids. Shared with the previous step's block, which usually has the same nodes.
+    /// The sorted ids of the nodes that have a window in this block. The list is shared with the block of the previous minute or
+    /// hour, which usually has the same nodes.
     pub nodes: Arc<[NodeId]>,
     /// The offset of each window in `bytes`.
     offsets: Box<[u32]>,
     pub bytes: Box<[u8]>,
-    /// The shape dictionary, shared with the previous block.
+    /// The table of series names and counter ids that the compacted windows refer to by index. Shared with the previous block if
+    /// possible.
     pub shapes: Arc<ShapeDictionary>,
 }
 
-/// A reference to a stored window, either open or compacted.
+/// A reference to a stored statistics window, either uncompacted (`Open`) or compacted into a block.
 pub(crate) enum WindowRef<'a> {
     Open(&'a PackedWindow),
     Compacted(CompactedWindow<'a>),
@@ -65,7 +67,8 @@ impl WindowRef<'_> {
 }
 
 impl WindowBlock {
-    /// Compacts `windows` into a block, reusing the shape dictionary of `previous` if possible.
+    /// Compacts `windows` into a block. Reuses the table of series names and counter ids from `previous` if that table covers all
+    /// their series.
     pub fn new(windows: &[(SeriesKey, PackedWindow)], previous: Option<&Self>) -> Self {
         let shapes = previous.map_or_else(Arc::default, |block| block.shapes.clone());
         let shapes = ShapeDictionary::covering(windows.iter().map(|(_, window)| window), &shapes);

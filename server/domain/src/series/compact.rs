@@ -11,7 +11,7 @@ use super::packed::{
     unzigzag, write_body, zigzag,
 };
 
-/// A dictionary with more shapes than this is rebuilt, which drops the unused ones.
+/// When the dictionary of series names and counter ids has more entries than this, it is rebuilt to drop the unused ones.
 const MAX_SHAPES: usize = 16_000;
 /// The first bit of a window that is stored without compaction.
 const RAW_MARKER: u8 = 1;
@@ -28,7 +28,8 @@ struct SeriesShape {
     ids: Box<[u64]>,
 }
 
-/// The shapes that compacted windows refer to by index, sorted like the series in a window.
+/// A table of series descriptions (kind, names and counter ids), so that compacted windows can refer to them by index. Sorted
+/// like the series in a window.
 #[derive(Debug, Default)]
 pub(super) struct ShapeDictionary(Vec<SeriesShape>);
 
@@ -39,7 +40,8 @@ impl SeriesShape {
 }
 
 impl ShapeDictionary {
-    /// Returns a dictionary that covers all `windows`, reusing `previous` if it already does.
+    /// Returns a dictionary with the names and counter ids of every series in `windows`. Reuses `previous` if it already has them
+    /// all.
     pub fn covering<'w>(
         windows: impl Iterator<Item = &'w PackedWindow> + Clone,
         previous: &Arc<Self>,
@@ -74,7 +76,8 @@ impl ShapeDictionary {
         Arc::new(Self(new.into_iter().collect()))
     }
 
-    /// The index of a series' shape. `next` is tried first, because it is usually right.
+    /// The index of the dictionary entry with this series' names and counter ids. The index `next` is tried first, because it is
+    /// usually right.
     fn find(&self, series: &PackedSeries<'_>, ids: &[u64], next: usize) -> Option<usize> {
         let key = (series.kind, series.first, series.second, ids);
         if self.0.get(next).is_some_and(|shape| shape.key() == key) {
@@ -130,7 +133,8 @@ pub(super) fn add_total(
     let Some(mut reader) = CompactReader::new(bytes, shapes) else {
         return read_raw(bytes).add_total(merged);
     };
-    // The total is the first series. A day of a hundred nodes has 144,000 windows, so it is decoded without intermediate buffers.
+    // The total over all endpoints is a window's first series. Decode it without intermediate buffers, because a one-day query
+    // over a hundred nodes reads 144,000 windows.
     if let Some(shape) = reader.next_shape()
         && shape.kind == SeriesKind::Total
     {
@@ -257,7 +261,7 @@ impl<'a> CompactReader<'a> {
         })
     }
 
-    /// Advances to the next series and returns its shape.
+    /// Advances to the next series and returns its kind, names and counter ids.
     fn next_shape(&mut self) -> Option<&'a SeriesShape> {
         self.remaining = self.remaining.checked_sub(1)?;
         let index = self.next + self.bits.read_gamma() as usize;

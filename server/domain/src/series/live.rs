@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{ClusterState, FleetName, Millis, NodeId, SampleStreamId, StatisticsSample};
 
-/// How long steps are retained: ten minutes, plus the slack for widening a range to whole minutes.
+/// How long the ten-second statistics are retained: ten minutes, plus two because query ranges are rounded out to whole minutes.
 const RETENTION_MS: u64 = 72 * LIVE_WINDOW_MS;
 
 /// A sample, packed so that it can be merged into windows.
@@ -40,7 +40,7 @@ impl LiveSample {
 /// The recent samples that this leader has received since its election.
 #[derive(Debug)]
 pub struct LiveSeries {
-    /// Steps before this time are missing: their samples went to another leader, or they were evicted.
+    /// Statistics before this time are missing: their samples went to another leader, or were evicted.
     complete_from_ms: Millis,
     max_bytes: u64,
     bytes: u64,
@@ -107,7 +107,7 @@ impl LiveSeries {
         self.bytes
     }
 
-    /// A copy-on-write snapshot of all steps of a fleet.
+    /// A copy-on-write snapshot of all ten-second statistics of a fleet.
     pub fn steps_of(&self, fleet: &FleetName) -> LiveSteps {
         let steps = self.steps.iter().filter(|((_, name), _)| name == fleet);
         LiveSteps {
@@ -118,7 +118,7 @@ impl LiveSeries {
         }
     }
 
-    /// A copy-on-write snapshot of the steps that the query needs.
+    /// A copy-on-write snapshot of the ten-second statistics for the query's fleet and time range.
     pub fn steps(&self, query: &StatisticsQuery) -> LiveSteps {
         let steps = self.steps.iter().filter(|((start, fleet), _)| {
             (query.from_ms..query.to_ms).contains(start) && *fleet == query.fleet
@@ -158,7 +158,7 @@ impl LiveStep {
     }
 }
 
-/// A snapshot of live steps, on which a query can run.
+/// A snapshot of the leader's in-memory ten-second statistics for one fleet, on which a query can run.
 #[derive(Clone, Debug)]
 pub struct LiveSteps {
     complete_from_ms: Millis,
@@ -187,7 +187,8 @@ impl LiveSteps {
     ) -> PackedWindow {
         let mut sum = PackedWindow::default();
         for (start_ms, step) in self.steps.iter().filter(|it| period.contains(&it.0)) {
-            // A sample may be longer than the step in which it began.
+            // A sample is stored in the ten-second step in which it began, but may last longer. Use the longest sample to find
+            // where the step's data ends.
             let lengths = step.nodes.values().map(|it| it.header().covered_ms);
             let length_ms =
                 align_down(lengths.max().unwrap_or(0), LIVE_WINDOW_MS).max(LIVE_WINDOW_MS);

@@ -75,8 +75,8 @@ impl MergedSeries {
         self.counter(u64::from(EndpointSample::BYTES_SENT))
     }
 
-    /// The number of calls that timed out, or `None` if the gateway does not count timeouts. It does if `counted` is set or any
-    /// are recorded.
+    /// The number of backend calls that timed out. Returns `None` if none are recorded and `counted` is false, meaning that the
+    /// gateway does not count timeouts.
     pub fn timeouts(&self, counted: bool) -> Option<u64> {
         let timeouts = self.counter(PackedSeries::TIMEOUTS);
         (counted || timeouts > 0).then_some(timeouts)

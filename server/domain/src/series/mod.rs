@@ -60,8 +60,8 @@ pub const HOUR_MS: u64 = 3_600_000;
 pub const OTHER_SERIES: &str = "(other)";
 /// The name under which gateways count the requests that match no endpoint.
 pub(crate) const NO_ROUTE: &str = "(no route)";
-/// The size limit of a state in which none has been set. It must never change, because all releases that apply the same log must
-/// agree.
+/// The size limit for stored statistics until a command sets one. It must never change, because all releases that apply the same
+/// log must agree.
 pub const INITIAL_STATISTICS_BYTES: u64 = 512 << 20;
 /// The size limit that a manager sets by default. It fits a day of minutes and a month of hours for 100 nodes with 200 endpoints
 /// and 200 backends each.
@@ -70,13 +70,14 @@ pub const DEFAULT_STATISTICS_BYTES: u64 = 768 << 20;
 pub const MIN_STATISTICS_BYTES: u64 = 1 << 20;
 /// The memory overhead of a window: key, map entry and allocation.
 pub(crate) const WINDOW_OVERHEAD_BYTES: u64 = 160;
-/// A minute is folded into its hour at this age. Samples that arrive later are added to both.
+/// The age at which a minute's statistics are added to the hourly window. Samples that arrive later are added to both the minute
+/// and the hour.
 pub(crate) const FOLD_AFTER_MS: u64 = 2 * MINUTE_MS;
 /// How far a node's clock may be ahead. Samples from further in the future are counted at the current time, or they would never
 /// expire.
 pub(crate) const MAX_CLOCK_AHEAD_MS: u64 = 10 * MINUTE_MS;
-/// Minutes younger than this are evicted only after the hours, because alarms, the exporter and the dashboard's first view read
-/// them.
+/// When statistics exceed their size limit, per-minute windows younger than this are evicted only after the hourly windows,
+/// because alarms, the exporter and the dashboard's first view read them.
 pub(crate) const PROTECTED_RECENT_MS: u64 = 15 * MINUTE_MS;
 /// Maximum number of minutes with late samples that are tracked for re-export.
 pub(crate) const MAX_LATE_MINUTES: usize = 1_440;
@@ -111,17 +112,18 @@ pub struct SeriesKey {
     pub node_id: NodeId,
 }
 
-/// The progress of folding and exporting windows, and their size limit.
+/// Tracks how far per-minute statistics have been aggregated into hours and exported, and holds the size limit for all
+/// statistics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeriesMeta {
-    /// Minutes before this time have been folded into their hours. It is 0 before the first sample.
+    /// Per-minute statistics before this time have been added to their hourly windows. The value is 0 before the first sample.
     pub folded_until_ms: Millis,
     /// Above this size the oldest windows are evicted, minutes before hours.
     pub max_bytes: u64,
     /// Minutes before this time have been exported. It is 0 if nothing is exported.
     pub exported_until_ms: Millis,
-    /// Minutes that changed after they were folded, oldest first, each with the log index of its last change. Tracked only while
-    /// windows are exported.
+    /// The minutes that received samples after they were aggregated into hours, and so must be exported again. Oldest first, each
+    /// with the log index of its last change. Tracked only while statistics are exported.
     pub late: Vec<(Millis, u64)>,
     /// The number of windows that were evicted early because of the size limit.
     pub evicted: u64,
@@ -157,7 +159,7 @@ impl WindowTier {
             Self::NodeMinute | Self::FleetMinute => Some(24 * HOUR_MS),
             Self::NodeHour | Self::FleetHour => Some(30 * 24 * HOUR_MS),
             Self::FleetTotal => None,
-            // Ten minutes, plus the slack for widening a range to whole minutes.
+            // Queries cover up to ten minutes, and rounding their range out to whole minutes can add two more.
             Self::FleetLive => Some(12 * MINUTE_MS),
         }
     }

@@ -1,4 +1,4 @@
-//! Converts samples, and the legacy per-minute records of a group that is still forming, into packed windows.
+//! Converts statistics samples, and per-minute records in the legacy format, into packed windows.
 
 use std::collections::BTreeMap;
 
@@ -43,7 +43,7 @@ impl PackedWindow {
         finish(header, series)
     }
 
-    /// Converts a node's minute from the legacy format, which a group stores while it is still forming.
+    /// Converts one minute of a node's statistics from the legacy format, which is used below the first release's feature level.
     pub(crate) fn from_legacy_window(window: &LegacyNodeWindow) -> Self {
         let mut series = SeriesByName::new();
         for ((endpoint, method), totals) in &window.endpoints {

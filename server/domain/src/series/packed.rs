@@ -23,7 +23,7 @@ pub enum SeriesKind {
     Backend,
 }
 
-/// The metrics of a window that belong to no series.
+/// The process-level metrics of a statistics window, such as CPU and memory, which belong to no endpoint or backend.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WindowHeader {
     /// Time that samples cover, summed over nodes.
@@ -43,7 +43,7 @@ pub struct PackedWindow(pub(crate) Bytes);
 /// Identifies a series: its kind, then path and method, or host and URL pattern.
 pub(crate) type SeriesName<'a> = (SeriesKind, &'a str, &'a str);
 
-/// One series of a window.
+/// The encoded counters and latencies of one endpoint, one backend, or all endpoints together, within one time window.
 #[derive(Clone, Copy, Debug)]
 pub struct PackedSeries<'a> {
     pub kind: SeriesKind,
@@ -314,7 +314,7 @@ impl PackedWindow {
     pub(crate) fn exceeds_limit_with(&self, other: &Self) -> bool {
         let counts =
             |it: &Self| WindowReader(&it.0).header().map_or(0, |(_, count)| count) as usize;
-        // Fast path: the two series counts usually decide it.
+        // Fast path: if both windows together have at most `MAX_SERIES` series, their names need not be compared.
         if counts(self) + counts(other) <= MAX_SERIES {
             return false;
         }
@@ -332,7 +332,7 @@ impl PackedWindow {
         for series in self.series().chain(other.series()) {
             let mut key = series.key();
             let count = counts.entry(series.kind).or_default();
-            // The last slot is reserved for `(other)`.
+            // Reserve the last of the `MAX_SERIES` slots for `(other)`, which sums the series that do not fit.
             if !all.contains_key(&key) && *count + 1 >= MAX_SERIES {
                 key = (series.kind, OTHER_SERIES, OTHER_SERIES);
             }

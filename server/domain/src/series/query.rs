@@ -1,5 +1,5 @@
-//! Runs statistics queries over the windows. Whole hours that are already folded are read from hourly windows, and the edges of
-//! the range from minutes.
+//! Runs statistics queries. Whole hours are read from hourly windows where those are complete, and the rest of the time range
+//! from per-minute windows.
 
 use std::collections::BTreeMap;
 
@@ -101,7 +101,8 @@ pub struct StatisticsResult {
     /// The time from which endpoint and backend details are available. Set for queries about one node, and for queries on the
     /// leader's live statistics.
     pub detail_from_ms: Option<Millis>,
-    /// Whether series were summed as `(other)` on a node or in a window.
+    /// Whether some endpoints or backends exceeded a cardinality limit, on a node or in storage, and were summed under the name
+    /// `(other)`.
     pub has_other: bool,
 }
 
@@ -141,7 +142,7 @@ pub fn plan_step(
     aligned(from, to, step, finest)
 }
 
-/// The range widened to whole windows.
+/// Rounds the time range out to multiples of `window_ms`. Fails if it then has more than `MAX_STEPS` steps.
 fn aligned(
     from: Millis,
     to: Millis,

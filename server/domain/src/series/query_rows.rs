@@ -46,7 +46,8 @@ pub struct NodeRow {
     pub covered_ms: u64,
     /// Requests and sampled milliseconds in each time bucket of the range, oldest first. All buckets have the same length.
     pub buckets: Vec<(u64, u64)>,
-    /// Details from the last hour. Filled only for the queried node, or for all nodes of a small fleet.
+    /// The node's per-endpoint totals, which reach back at most an hour. Filled only for the queried node, or for all nodes of a
+    /// small fleet.
     pub endpoints: Vec<TotalsRow>,
     pub backends: Vec<TotalsRow>,
 }

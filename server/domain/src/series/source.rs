@@ -51,8 +51,8 @@ impl<'a> WindowSource<'a> {
         }
     }
 
-    /// Splits the range into ordered (start, length) spans: hours where they are already folded, and the shortest windows
-    /// elsewhere.
+    /// Splits the query's time range into consecutive (start, length) spans, one for each window to read: hourly windows where
+    /// they are complete, and the shortest windows elsewhere.
     pub fn spans(&self, min_step_ms: u64) -> Vec<(Millis, u64)> {
         let query = self.query;
         let folded = match self.live {
@@ -64,7 +64,8 @@ impl<'a> WindowSource<'a> {
         while start_ms < query.to_ms {
             let is_folded_hour =
                 start_ms.is_multiple_of(HOUR_MS) && start_ms + HOUR_MS <= query.to_ms.min(folded);
-            // With hourly steps the range consists of whole hours. An hour that is not fully folded is read from its minutes.
+            // Use an hourly window only if the step is a multiple of an hour and all the hour's minutes have been added to that
+            // window. Otherwise read the minutes.
             let length = if is_folded_hour && min_step_ms.is_multiple_of(HOUR_MS) {
                 HOUR_MS
             } else {
@@ -119,7 +120,8 @@ impl<'a> WindowSource<'a> {
         spans.iter().filter_map(read_span)
     }
 
-    /// The fleet's or one node's windows over these spans, for callers that only read totals.
+    /// The fleet's or one node's statistics windows for these (start, length) spans. They are not decoded, because reading only
+    /// their totals does not require that.
     pub fn totals<'b>(
         &'b self,
         spans: &'b [(Millis, u64)],

@@ -13,8 +13,8 @@ use crate::{FleetName, Millis, NodeId};
 /// Per-node windows stay uncompacted up to this total size. Otherwise, when many nodes catch up, each block would hold a single
 /// window.
 const MAX_OPEN_BYTES: u64 = 8 << 20;
-/// The higher limit on uncompacted windows while loading from storage, which returns the windows of one step scattered among
-/// others.
+/// Replaces `MAX_OPEN_BYTES` as the limit on uncompacted windows while loading from storage. It is higher because storage does
+/// not return the windows of one minute or hour together.
 const MAX_LOADING_BYTES: u64 = 32 << 20;
 /// A block is full when it reaches this size or `BLOCK_WINDOWS` windows.
 const BLOCK_BYTES: u64 = 64 << 10;
@@ -27,10 +27,10 @@ const COMPACTION_THREADS: usize = 4;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WindowStore {
     open: OrdMap<SeriesKey, PackedWindow>,
-    /// The size of the open windows that could be compacted.
+    /// The total size in bytes of the per-node windows that are not compacted yet.
     open_bytes: u64,
-    /// Blocks, by the key of their first remaining window. An open window may sort between two windows of a block, but no window
-    /// is in both maps.
+    /// The blocks of compacted windows, by the key of their first remaining window. An uncompacted window may sort between two
+    /// windows of a block, but no window is both here and in `open`.
     blocks: OrdMap<SeriesKey, BlockTail>,
     /// The number of windows in blocks.
     compacted: usize,
@@ -139,7 +139,8 @@ impl WindowStore {
         self.compact_above(MAX_LOADING_BYTES);
     }
 
-    /// Compacts until at most `max_bytes` are open. Past steps go first, so that unfinished steps have a chance to complete.
+    /// Compacts per-node windows until at most `max_bytes` remain uncompacted. Finished minutes and hours go first, because the
+    /// others may still gain windows.
     fn compact_above(&mut self, max_bytes: u64) {
         if self.open_bytes <= max_bytes {
             return;
@@ -155,7 +156,8 @@ impl WindowStore {
         }
     }
 
-    /// Compacts the time steps whose successor has begun, because few of their windows are still to come.
+    /// Compacts the per-node windows of each minute or hour for which the next one already has data, because few more windows
+    /// will arrive for it.
     pub fn compact_past_steps(&mut self) {
         let mut blocks = Vec::new();
         for tier in WindowTier::PER_NODE {
@@ -191,17 +193,17 @@ impl WindowStore {
         }
     }
 
-    /// The start of the first time step, at or after `from`, that has open windows.
+    /// The start of the first minute or hour, at or after `from`, that has uncompacted windows in this tier.
     fn first_open_step(&self, tier: WindowTier, from: Millis) -> Option<Millis> {
         let (key, _) = self.open.get_next(&lower_bound(tier, from))?;
         (key.tier == tier).then_some(key.start_ms)
     }
 
-    /// Compacts some per-node windows if too many are open. `folded_until_ms` is the time up to which minutes are folded into
-    /// hours and totals.
+    /// Compacts one block of per-node windows if the uncompacted ones exceed [`MAX_OPEN_BYTES`]. Only windows that end by
+    /// `folded_until_ms`, up to which minutes have been aggregated into hours, are eligible.
     ///
-    /// The sweep resumes where it stopped, so that each block gains many windows at once. After an outage, nodes report the same
-    /// minute hours apart, and every addition rebuilds the whole block.
+    /// Each call resumes where the last one stopped, so that a block gains many windows at once. After an outage, nodes report
+    /// the same minute hours apart, and every addition rebuilds the whole block.
     pub fn compact_some(&mut self, folded_until_ms: Millis) {
         if self.open_bytes > MAX_OPEN_BYTES {
             self.compact_next(folded_until_ms);
@@ -222,14 +224,15 @@ impl WindowStore {
         }
     }
 
-    /// Compacts the first open windows of a tier that began before `until`. Returns whether there were any.
+    /// Compacts one block from the tier's oldest uncompacted windows that began before `until`. Returns whether there were any.
     #[cfg(test)]
     fn compact_block(&mut self, tier: WindowTier, until: Millis) -> bool {
         self.compact_block_from(&lower_bound(tier, 0), until)
             .is_some()
     }
 
-    /// Compacts the first open windows from this key on, within its tier. Returns the key of the last compacted window.
+    /// Compacts one block from the uncompacted windows at or after the key `from`, within its tier. Returns the key of the last
+    /// compacted window.
     fn compact_block_from(&mut self, from: &SeriesKey, until: Millis) -> Option<SeriesKey> {
         let pending = self.take_block(from, until)?;
         let last = pending.windows.last().map(|(key, _)| key.clone());
@@ -238,7 +241,7 @@ impl WindowStore {
         last
     }
 
-    /// Removes the next block's windows from the open map. The caller must build and insert the block.
+    /// Removes and returns the uncompacted windows that will form the next block. The caller must build and insert that block.
     fn take_block(&mut self, from: &SeriesKey, until: Millis) -> Option<PendingBlock> {
         let windows = self.next_block(from, until);
         let (first, _) = windows.first()?;
@@ -261,8 +264,8 @@ impl WindowStore {
         Some(pending)
     }
 
-    /// The node list of the previous or next step's block, if it equals `nodes`. Both are tried, because storage returns steps in
-    /// any order.
+    /// Finds a node list equal to `nodes` in the block of the previous or next minute or hour, so that its allocation can be
+    /// shared. Both are tried, because storage returns windows in any order.
     fn shared_node_list(&self, first: &SeriesKey, nodes: &[NodeId]) -> Option<Arc<[NodeId]>> {
         let (start, length) = (first.start_ms, first.tier.length_ms());
         let adjacent = [start.saturating_sub(length), start.saturating_add(length)];
@@ -273,8 +276,8 @@ impl WindowStore {
         blocks.find(|existing| ***existing == *nodes).cloned()
     }
 
-    /// The next open windows that can share a block: all that fall within one existing block, or a limited number between two
-    /// blocks.
+    /// The next uncompacted windows that can go into one block: all whose keys fall within one existing block, or a limited
+    /// number between two blocks.
     fn next_block(&self, from: &SeriesKey, until: Millis) -> Vec<(SeriesKey, PackedWindow)> {
         let mut windows: Vec<(SeriesKey, PackedWindow)> = Vec::new();
         let (mut bytes, mut last_node, mut next_block) = (0, None, None);
@@ -335,14 +338,14 @@ impl WindowStore {
     }
 }
 
-/// Open windows that are about to be compacted into one block.
+/// Statistics windows that are about to be compacted into one block.
 struct PendingBlock {
     windows: Vec<(SeriesKey, PackedWindow)>,
     /// The key of the block's first window.
     first: SeriesKey,
     /// The existing block that the windows are inserted into, if any.
     enclosing: Option<BlockTail>,
-    /// The preceding block, whose shape dictionary may be reusable.
+    /// The preceding block, whose table of series names and counter ids the new block may reuse.
     previous: Option<Arc<WindowBlock>>,
 }
 

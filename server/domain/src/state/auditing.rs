@@ -152,7 +152,8 @@ impl ApplyTransaction<'_> {
 
 fn is_auto_audited(state: &ClusterState, command: &Command) -> bool {
     match command {
-        // Pods come and go so often that they would push people's actions out of the trail.
+        // Ephemeral nodes, such as pods, are not audited. They come and go so often that they would push operators' actions out
+        // of the audit trail.
         Command::RegisterNodeWith { profile, .. } => !profile.ephemeral,
         Command::SetNodeState { node_id, .. } | Command::ReturnLease { node_id, .. }
             if state.is_ephemeral(*node_id) =>

@@ -15,7 +15,8 @@ const MAX_SEAT_HOLD_MS: Millis = 5 * 60_000;
 const MAX_SKEWED_CLOCKS: usize = 64;
 
 impl ApplyTransaction<'_> {
-    /// Accepts the entry's timestamp, or, if it jumps too far ahead, starts a clock hold for an operator to resolve.
+    /// Advances the state's time to the entry's timestamp. If that is too far ahead, records a [`ClockHold`] instead, which
+    /// suspends time-based decisions until an operator confirms or resets the clock.
     pub(super) fn advance_clock(&mut self, command: &Command) {
         let before = self.state.meta.time_ms;
         let hold = self.state.clock.hold.as_ref();
@@ -67,7 +68,8 @@ impl ApplyTransaction<'_> {
         };
         let from_ms = self.now;
         self.set_time(self.entry_time_ms.max(from_ms));
-        // Shift the timestamps recorded during the hold too, so that their age stays the same.
+        // Node timestamps recorded while the clock jump was unconfirmed move forward with the state's time, so that their age
+        // stays the same.
         let shift_ms = self.now - from_ms;
         self.adjust_node_timestamps(|at| {
             if at >= hold.from_ms {

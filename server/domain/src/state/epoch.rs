@@ -15,7 +15,8 @@ impl ClusterState {
 }
 
 impl ApplyTransaction<'_> {
-    /// Starts the new epoch. Orders are compared by epoch first, so every new order supersedes all orders of the former group.
+    /// Starts the new epoch. Nodes compare instructions by epoch first, so every instruction from the new group supersedes all
+    /// those from the former group.
     pub(super) fn apply_begin_epoch(
         &mut self,
         new: &NewEpoch,
@@ -39,7 +40,7 @@ impl ApplyTransaction<'_> {
                 least: self.state.meta.epoch + 1,
             });
         }
-        // Accept the timestamp even if it jumps: an operator issued this command, and the state may be days old.
+        // Accept the entry's timestamp however far ahead it is: an operator issued this command, and the state may be days old.
         self.state.clock.hold = None;
         self.set_time(self.entry_time_ms.max(self.now));
         self.mark_changed(RecordKey::Clock);

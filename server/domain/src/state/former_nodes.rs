@@ -50,8 +50,8 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    /// Called when a removed node's record is deleted. A node that was removed while the group was forming has no `FormerNode`
-    /// yet, and gets one with an empty reason.
+    /// Retains a removed node's name when its record is deleted. A node that was removed below the first release's feature level
+    /// has no `FormerNode` yet, and gets one with an empty reason.
     pub(super) fn backfill_former_node(&mut self, node: &NodeRecord) {
         if !self.state.former_nodes.contains_key(&node.id) {
             self.record_former_node(node, "");

@@ -136,7 +136,7 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    /// Adds the options that the publisher of an earlier attempt gave.
+    /// Merges the judge options requested for the `earlier` rollout into those of the rollout that this entry starts.
     pub(super) fn inherit_judge_options(&mut self, earlier: &Rollout) {
         let inherited = self.state.rollout_judge(earlier).requested.clone();
         self.judge_options = std::mem::take(&mut self.judge_options).or(inherited);

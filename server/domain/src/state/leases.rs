@@ -63,8 +63,8 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    /// Returns the lease expiries that already have an event since `cutoff`. A lease that expires after its node's event has been
-    /// renewed since, and does not count as reported.
+    /// Returns the lease expiries that an event has reported since `cutoff`. If a node's current lease ends later than its event,
+    /// the event was about an earlier lease and does not count.
     fn reported_lease_expiries(&self, cutoff: Millis) -> BTreeSet<(NodeId, Millis)> {
         let events = self.state.events.iter().rev().map(|(_, event)| event);
         let events = events.take_while(|event| event.time_ms >= cutoff);

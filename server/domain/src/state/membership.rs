@@ -197,7 +197,8 @@ impl ApplyTransaction<'_> {
     /// Deletes a removed node's record once its last one-minute statistics window has expired, or much sooner if the node is
     /// ephemeral.
     fn prune_removed_nodes(&mut self) {
-        /// Long enough that a restarted container's sample sequence numbers are still on record.
+        /// How long a removed ephemeral node's record is retained, so that a restarted container's samples can still be
+        /// deduplicated by sequence number.
         const EPHEMERAL_RETENTION_MS: u64 = 60_000;
         let cutoff = |node: &NodeRecord| {
             let retention_ms = if self.state.is_ephemeral(node.id) {

@@ -163,7 +163,8 @@ pub struct FleetRecord {
     pub name: FleetName,
     /// Number of the newest version; 0 before the first.
     pub newest: u64,
-    /// The generation of the newest publication. Unless rollouts are staged, it is also the generation of the current order.
+    /// The generation (the cluster-wide counter of desired-state changes) of the newest publication. Without staged rollouts,
+    /// nodes receive their version under this generation.
     pub generation: u64,
 }
 

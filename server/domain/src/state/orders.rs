@@ -1,5 +1,5 @@
-//! Maintains the orders that determine which version each node serves. Every change of an order, including a rollback, gets a new
-//! generation.
+//! Maintains the orders: the instructions that assign a version and a gateway to each node. Every change of an order, including a
+//! rollback, gets a new generation number.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::{
 };
 
 impl ClusterState {
-    /// The node's current order: its individual order if it has one, otherwise the fleet's.
+    /// The version and gateway that the node should serve: its individual assignment if it has one, otherwise the fleet's.
     pub fn order(&self, node: &NodeRecord) -> NodeOrder {
         let own = self.own_order(node);
         own.unwrap_or_else(|| self.base_order(&node.fleet))
@@ -21,7 +21,7 @@ impl ClusterState {
         self.orders.get(&node.fleet)?.nodes.get(&node.id).copied()
     }
 
-    /// The fleet-wide order, which applies to every node without an individual order.
+    /// The version and gateway assigned to every node of the fleet that has no individual assignment.
     pub fn base_order(&self, fleet: &FleetName) -> NodeOrder {
         match (self.orders.get(fleet), self.fleets.get(fleet)) {
             (Some(orders), _) => orders.base,
@@ -36,8 +36,8 @@ impl ClusterState {
 }
 
 impl ApplyTransaction<'_> {
-    /// Modifies a fleet's orders, passing a new generation to `change`. From then on the orders are stored explicitly, and no
-    /// longer follow the newest version automatically.
+    /// Modifies which versions a fleet's nodes are assigned, passing a new generation to `change`. From then on the assignments
+    /// are stored explicitly, and no longer follow the newest version automatically.
     pub(super) fn change_orders(
         &mut self,
         fleet: &FleetName,
@@ -53,8 +53,8 @@ impl ApplyTransaction<'_> {
         generation
     }
 
-    /// Removes the individual order of a node whose record is being deleted. In case the node returns, the fleet's order must be
-    /// newer than the removed one.
+    /// Removes the individual version assignment of a node whose record is being deleted. Raises the generation of the fleet-wide
+    /// assignment if needed, so that a returning node does not ignore it as outdated.
     pub(super) fn remove_own_order(&mut self, node: &NodeRecord) {
         let Some(own) = self.state.own_order(node) else {
             return;
@@ -77,10 +77,10 @@ impl ApplyTransaction<'_> {
         });
     }
 
-    /// Orders these nodes to apply the rollout's change, and returns the order's generation.
+    /// Instructs these nodes to apply the rollout's change, and returns the generation of that instruction.
     pub(super) fn order_switch(&mut self, rollout: &Rollout, nodes: &[NodeId]) -> u64 {
         for id in nodes {
-            // Clear any refusal from an earlier attempt, so that it is not mistaken for a response to this order.
+            // Clear the node's refusal from an earlier attempt, so that it is not mistaken for a refusal of this rollout.
             let has_refused = self.state.node(*id).is_some_and(|it| it.refusal.is_some());
             if has_refused && let Ok(mut node) = self.node_mut(*id) {
                 node.refusal = None;
@@ -126,8 +126,8 @@ impl ApplyTransaction<'_> {
         });
     }
 
-    /// Makes the rollout's change the fleet-wide order, or reverts it if `is_rollback` is set. Nodes whose individual order
-    /// already matches keep that order, so they do not apply it again.
+    /// Assigns the rollout's change to the whole fleet, or reverts it if `is_rollback` is set. Nodes whose individual assignment
+    /// already matches retain it, so that they do not apply the change again.
     pub(super) fn order_fleet(&mut self, rollout: &Rollout, is_rollback: bool) {
         let fleet = &rollout.fleet;
         let gateway = match rollout.change {
@@ -147,8 +147,8 @@ impl ApplyTransaction<'_> {
             self.set_version_status(fleet, rollout.version, status);
         }
         let registered = self.state.nodes.clone();
-        // Nodes that missed a restart, such as unreachable ones, would keep their old secrets. The fleet-wide order therefore
-        // restarts them.
+        // Nodes that missed a restart rollout, such as unreachable ones, would keep their old secrets. So the fleet-wide
+        // assignment requests a restart too.
         let is_restart = rollout.change == RolloutChange::Restart
             && !is_rollback
             && self.state.meta.feature_level >= MEMBERSHIP_LEVEL;

@@ -28,7 +28,8 @@ impl ClusterState {
         self.nodes.of_fleet(fleet)
     }
 
-    /// Whether any node of the fleet counts backend timeouts. If none does, the windows hold zero instead of a measurement.
+    /// Whether any node of the fleet counts backend timeouts. If none does, a timeout count of zero in the statistics means "not
+    /// measured".
     pub fn counts_timeouts(&self, fleet: &FleetName) -> bool {
         self.nodes_of(fleet)
             .any(|node| node.gateway.counts_timeouts())
@@ -96,7 +97,8 @@ impl ClusterState {
         self.license.as_ref()
     }
 
-    /// The licence status at `now`. During a clock hold, it is evaluated at the time before the jump.
+    /// The licence status at `now`. While a forward jump of a leader's clock is unconfirmed, the time before that jump is used
+    /// instead.
     pub fn license_status(&self, now: Millis) -> LicenseStatus {
         let now = self.decision_time(now);
         LicenseStatus::at(self.license.as_ref().map(|license| &license.claims), now)
@@ -228,7 +230,8 @@ impl ClusterState {
         advance_time(self.meta.time_ms, self.clock.hold.as_ref(), wall_ms).now
     }
 
-    /// The time to use for lease, licence and reap decisions. It is frozen during a clock hold.
+    /// The time to use for decisions on leases, the licence and node removal. It stands still while a forward jump of a leader's
+    /// clock awaits an operator's confirmation.
     pub fn decision_time(&self, now: Millis) -> Millis {
         self.clock.hold.as_ref().map_or(now, |hold| hold.from_ms)
     }

@@ -44,8 +44,8 @@ impl ApplyTransaction<'_> {
         self.exclude_members(rollout, nodes);
     }
 
-    /// Excludes nodes, so that they neither count towards the rollout nor block it. Nodes that were already ordered to switch
-    /// keep that order.
+    /// Excludes nodes, so that they neither count towards the rollout nor block it. Nodes that were already instructed to switch
+    /// are not rolled back.
     pub(super) fn exclude_members(&mut self, rollout: &mut Rollout, nodes: &[NodeId]) {
         self.order_rollback(rollout, |it| it.ordered.is_none() && nodes.contains(&it.id));
         let current = rollout.batches.get(rollout.batch_index);

@@ -17,8 +17,8 @@ impl ApplyTransaction<'_> {
         self.state.ensure_fleet(fleet)?;
         let found = self.state.rollout(fleet, id);
         let mut rollout = Rollout::clone(found.ok_or(CommandError::NoSuchRollout(id))?);
-        // Copy the time at which each member switched into the rollout, because the node's next order overwrites it in the node's
-        // record.
+        // Record in the rollout when each member switched, because the node's own record loses that time when the node next
+        // applies a version.
         let (stored, epoch) = (rollout.clone(), self.state.meta.epoch);
         for member in rollout.batches.iter_mut().flat_map(|it| &mut it.members) {
             let node = self
@@ -129,7 +129,8 @@ impl ApplyTransaction<'_> {
                 self.next_batch(it);
             }
             RolloutAction::Abort => {
-                // A pipeline aborts when it times out, which does not mean that the content is faulty.
+                // Only an abort by a person, or after completion, marks the configuration as faulty. A deployment pipeline also
+                // aborts when it merely times out.
                 let is_judgement = attended || it.phase == RolloutPhase::Complete;
                 self.fail_rollout(it, RolloutReason::Aborted { by }, is_judgement);
             }

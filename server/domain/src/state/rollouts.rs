@@ -10,8 +10,8 @@ use crate::{
     RolloutPhase, RolloutReason, VersionHistory, VersionPublication, VersionStatus, plan_batches,
 };
 
-/// Maximum number of rollouts retained per fleet. The oldest is evicted first, but up to half of the slots are spared for failed
-/// rollouts that bar their content from being published again.
+/// Maximum number of rollouts retained per fleet. The oldest is evicted first. Failed rollouts that block their configuration
+/// from being published again are exempt, as long as they fill at most half of the slots.
 const MAX_ROLLOUTS_PER_FLEET: usize = 50;
 
 fn failed_content_error(failed: &Rollout) -> CommandError {
@@ -44,7 +44,7 @@ impl ClusterState {
         self.rollouts.get(&(fleet.clone(), id))
     }
 
-    /// The fleet's newest rollout, unless a version went to all nodes at once since.
+    /// The fleet's newest rollout, or `None` if a later version was published to all nodes at once, without a rollout.
     pub fn latest_rollout(&self, fleet: &FleetName) -> Option<&Arc<Rollout>> {
         self.rollouts(fleet).next().filter(|it| it.is_latest)
     }
@@ -74,8 +74,8 @@ impl ClusterState {
             .map(|it| &**it)
     }
 
-    /// Returns the error, if any, for publishing previously failed content again with the same options plus the expectations in
-    /// `expected`.
+    /// Returns an error if the configuration with this digest failed a rollout and may not be published again, even with the
+    /// findings in `expected` declared as intended.
     pub fn rejection_of_failed_content(
         &self,
         fleet: &FleetName,
@@ -116,8 +116,8 @@ impl ClusterState {
         {
             return Ok(true);
         }
-        // Content that failed because clients requested the endpoints that it removes may be published again once the removals
-        // are confirmed.
+        // A configuration that failed because clients still requested endpoints that it removes may be published again once the
+        // publisher confirms the removals.
         let is_overridden = |it: &Rollout| {
             let is_new = options.removals_confirmed && !it.options.removals_confirmed;
             (is_new && matches!(it.reason, Some(RolloutReason::ClientErrors { .. })))
@@ -134,12 +134,13 @@ impl ClusterState {
             || self
                 .latest_rollout(fleet)
                 .is_some_and(|it| !it.is_finished());
-        // Before the first version there is nothing to compare with, and nothing to go back to.
+        // A fleet's first version always goes to all nodes at once, because there is no version to compare it with or to roll
+        // back to.
         Ok(serving.is_none() || !is_staged)
     }
 
-    /// Whether the publisher has changed the options in response to the failure, which allows the barred content again. A
-    /// pipeline that merely reruns has the same options as before.
+    /// Whether a configuration that failed its rollout may be published again, because the publisher has changed the rollout or
+    /// judge options in response. A deployment pipeline that merely reruns has the same options, and stays blocked.
     fn overrides_bar(
         &self,
         failed: &Rollout,
@@ -196,7 +197,8 @@ impl ApplyTransaction<'_> {
             is_rollback: options.rollback_to.is_some(),
         };
         if !at_once {
-            // Pin the current orders, so that nodes do not follow the new version before the rollout reaches them.
+            // Store the nodes' current version assignment explicitly. Otherwise they would follow the newest version before the
+            // rollout reaches them.
             self.change_orders(fleet, |_, _| {});
             let (number, _) = self.create_version(publication);
             self.store_history(fleet, number, history);
@@ -231,7 +233,8 @@ impl ApplyTransaction<'_> {
         })
     }
 
-    /// Publishing the content of a running rollout again must not skip that rollout's canary, windows or approval.
+    /// If the same configuration is already being rolled out, fills unset options from that rollout, so that publishing it again
+    /// cannot skip the canary, verification or approval.
     fn inherit_options(
         &mut self,
         publication: &VersionPublication,
@@ -253,7 +256,8 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    /// Clears the bars that earlier failed rollouts put on this content, because the outcome of the new attempt replaces theirs.
+    /// Stops earlier failed rollouts from blocking the publication of the configuration with this digest, because the outcome of
+    /// the new attempt replaces theirs.
     fn lift_bars(&mut self, fleet: &FleetName, digest: Digest) {
         let barred = self.state.rollouts(fleet);
         let barred = barred.filter(|it| it.barred && it.digest == digest);
@@ -264,8 +268,9 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    /// Updates the existing rollouts when a version goes to all nodes at once. A rollback bars the content of the rollout that it
-    /// interrupts, so that a pipeline rerun cannot undo the rollback.
+    /// Supersedes the existing rollouts when a version goes to all nodes at once. If that version is a rollback, the interrupted
+    /// rollout's configuration is blocked from being published again, so that a rerun of a deployment pipeline cannot undo the
+    /// rollback.
     fn supersede_rollouts(
         &mut self,
         publication: &VersionPublication,
@@ -328,7 +333,7 @@ impl ApplyTransaction<'_> {
     }
 
     /// Starts a rollout that supersedes the previous one, and returns its id. The previous rollout's nodes, except its canaries,
-    /// are rolled back first, so that there are never orders for three versions.
+    /// are rolled back first, so that the fleet's nodes are never assigned three different versions at once.
     pub(super) fn begin_rollout(
         &mut self,
         fleet: &FleetName,
@@ -445,7 +450,7 @@ impl ApplyTransaction<'_> {
     }
 }
 
-/// Returns the rollout's canaries that are ordered to serve a version other than the last completed one.
+/// Returns the rollout's canaries that were instructed to switch, by this rollout or by the one that it superseded.
 fn switched_canaries(rollout: &Rollout) -> Vec<NodeId> {
     let first = rollout.batches.first().filter(|_| rollout.rules.has_canary);
     let members = first.into_iter().flat_map(|it| it.members());

@@ -210,9 +210,9 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    /// Returns a window's eviction rank; lower ranks are evicted first. A month of hourly windows takes less space than a day of
-    /// minute windows, so all but the most recent minutes go before any hours. `None` means that the window must stay, because it
-    /// has not been folded into the total yet.
+    /// Returns a statistics window's eviction rank; lower ranks are evicted first. A month of hourly windows takes less space
+    /// than a day of minute windows, so all but the most recent minutes go before any hours. `None` means that the window must
+    /// stay, because it has not been added to the hourly and all-time totals yet.
     fn eviction_rank(&self, key: &SeriesKey) -> Option<u8> {
         let recent_cutoff = self.now.saturating_sub(PROTECTED_RECENT_MS);
         match key.tier {

@@ -13,7 +13,8 @@ use crate::{
 };
 
 impl ClusterState {
-    /// The version served by every node without an individual order, or 0 before the first publication.
+    /// The version assigned to the fleet as a whole, or 0 before the first publication. Individual nodes, such as canaries, may
+    /// be assigned another.
     pub fn serving_version(&self, fleet: &FleetName) -> u64 {
         self.base_order(fleet).version
     }
@@ -241,7 +242,8 @@ impl ApplyTransaction<'_> {
         self.store_history(fleet, number, history);
     }
 
-    /// Call before the node's record changes. The first node that applies a version confirms it, even if others refused it before.
+    /// Marks a version as served when the first node applies it, even if other nodes refused it before. Must be called before the
+    /// node's record is updated.
     pub(super) fn on_version_applied(&mut self, node: &NodeRecord, number: u64) {
         let fleet = &node.fleet;
         if !self.state.tracks_serving() {
@@ -279,9 +281,9 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    /// Reverts the serving version if it was refused, because new nodes and failed canaries must not get a version that no node
-    /// accepts. Nodes that serve the previous version keep their order, because they may still apply it, possibly after a
-    /// restart. Nodes with an older version get the previous one.
+    /// Reverts the fleet to its previous version if the serving version was refused, because new nodes and failed canaries must
+    /// not get a version that no node accepts. Nodes that already run the previous version stay assigned to the refused one,
+    /// which they may still apply, possibly after a restart. Nodes with an older version get the previous one.
     pub(super) fn fall_back_if_refused(&mut self, fleet: &FleetName) {
         let refused = self.state.serving_version(fleet);
         if self.state.version_status(fleet, refused) != VersionStatus::Refused
@@ -318,8 +320,8 @@ impl ApplyTransaction<'_> {
         self.update_rollback_target(fleet);
     }
 
-    /// Whether the serving version may change now. It may not during a restart or gateway-change rollout, whose orders carry the
-    /// version that it started with.
+    /// Whether the fleet's serving version may change now. It may not during a restart or gateway-change rollout, because such a
+    /// rollout assigns nodes the version that was serving when it started.
     fn may_change_serving_version(&self, fleet: &FleetName) -> bool {
         let latest = self.state.latest_rollout(fleet);
         latest.is_none_or(|it| {

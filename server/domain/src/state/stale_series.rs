@@ -9,12 +9,13 @@ use crate::series::{
 };
 use crate::{ClusterState, FleetName, Millis};
 
-/// The minimum span of hourly windows needed to declare a series stale. If the size limit has left less history, absence from it
-/// proves nothing.
+/// A series counts as stale only if it is absent from hourly statistics that span at least this long. If the size limit has left
+/// a shorter span, its absence proves nothing.
 const MIN_HISTORY_MS: u64 = 24 * HOUR_MS;
 
 impl ApplyTransaction<'_> {
-    /// Evicts stale series from each fleet total that this minute would overflow. Call it before the minute is rolled up.
+    /// Evicts unused series from each fleet's all-time total if adding this minute's statistics would exceed the series limit.
+    /// Must be called before the minute is added.
     pub(super) fn reclaim_series_slots(&mut self, minute: Millis) {
         let windows = self.state.window_refs_from(WindowTier::FleetMinute, minute);
         let windows = windows.take_while(|(key, _)| key.start_ms == minute);
@@ -45,8 +46,9 @@ impl ApplyTransaction<'_> {
         if stale.is_empty() {
             return;
         }
-        // Readers add the open minutes to the total, so series in those minutes that had no slot were already shown under
-        // `(other)`. Move them there permanently, or freeing slots would make that counter decrease.
+        // Readers add the minutes that are not aggregated yet to the all-time total, so series of those minutes that exceeded the
+        // series limit were already shown under `(other)`. Move them there permanently, or freeing slots would make that counter
+        // decrease.
         let visible = open_minutes
             .iter()
             .fold(total.clone(), |sum, (_, it)| sum.merge(it));
@@ -63,8 +65,8 @@ impl ApplyTransaction<'_> {
 }
 
 impl ClusterState {
-    /// Whether this is the first minute in its hour with a series that does not fit into the total. Scanning all hourly windows
-    /// is slow, and a second scan in the same hour would give the same result.
+    /// Whether this is the first minute of its hour that would push the fleet's all-time total over the series limit. Stale
+    /// series are searched only then, because the search is slow and would give the same result within one hour.
     pub(crate) fn is_first_overflow_in_hour(
         &self,
         fleet: &FleetName,

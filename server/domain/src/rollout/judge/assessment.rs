@@ -1,84 +1,92 @@
-//! Decides whether a share, such as an endpoint's 5xx rate, is higher on the switched nodes than both baselines explain. The
-//! requests that the share counts are called cases.
+//! Decides whether a rate, such as the fraction of an endpoint's requests that get 5xx, is significantly higher on the switched
+//! nodes than in both baselines: the old nodes, and the switched nodes before their switch. The comments say "failure" for any
+//! request that the rate counts, including a slow or redirected one.
 
 use super::significance::dispersion;
 use crate::rollout::RequestShare;
 
-/// The z-score at which a difference is confirmed, before the correction for the number of tests.
+/// The z-score at which a higher failure rate on the switched nodes is confirmed, before the correction for multiple tests.
 const CONFIRMED_Z: f64 = 3.3;
 /// The z-score required while the window can still collect more samples. It is higher because every interim test is another
 /// chance of a false finding (Haybittle-Peto boundary).
 const EARLY_Z: f64 = 4.2;
-/// The z-score at which a window is extended to collect more samples.
+/// The z-score at which a regression is suspected, so that the verification window is extended to collect more samples.
 const SUSPECTED_Z: f64 = 1.5;
-/// Raises the z-scores required to confirm and to suspect a difference if the change does not touch the subject, and so is an
-/// unlikely cause.
+/// Raises the z-scores required to confirm and to suspect a regression of an endpoint or backend that the rollout does not
+/// change, because the rollout is then an unlikely cause.
 const UNTOUCHED_Z: f64 = 1.5;
-/// Multiplies the required odds ratio if the change does not touch the subject.
+/// Multiplies the odds ratio required for a finding about an endpoint or backend that the rollout does not change.
 const UNTOUCHED_ODDS: f64 = 3.0;
-/// The z-score required of a difference that only supports or qualifies another.
+/// The z-score required in secondary tests, which only corroborate or qualify the main comparison of failure rates.
 const SUPPORTING_Z: f64 = 2.0;
-/// The z-score at which an interval of the old nodes, or their history, counts as an incident.
+/// The z-score at which a spike in the old nodes' failure rate, during or before the rollout, counts as an unrelated incident.
 const INCIDENT_Z: f64 = 4.0;
-/// Minimum number of cases above the expected count to confirm a difference.
+/// To confirm a regression, the switched nodes must have at least this many more failures than the baseline rate predicts.
 const MIN_EXCESS: f64 = 5.0;
-/// When a window cannot be extended any more, this many excess cases at `BLATANT_ODDS` need only `SUPPORTING_Z`.
+/// When the verification window cannot be extended any more, the lower z-score `SUPPORTING_Z` confirms a regression that has this
+/// many more failures than predicted and an odds ratio of at least `BLATANT_ODDS`.
 const BLATANT_EXCESS: f64 = 20.0;
 const BLATANT_ODDS: f64 = 5.0;
-/// Minimum odds ratio if no history shows how much the nodes differ by zone and by client.
+/// Minimum odds ratio for a finding if there is too little pre-switch traffic to show how much the nodes normally differ by zone
+/// and by client.
 const UNKNOWN_NODE_ODDS: f64 = 2.5;
-/// A baseline is large enough to veto a finding if, at the new share, it would have this many more cases.
+/// A baseline has enough requests to veto a finding if the suspected increase in the failure rate would add this many failures to
+/// it.
 const INFORMATIVE_EXCESS: f64 = 10.0;
-/// A smaller history still vetoes a finding if the new share explains it better than the baseline does, by this log-likelihood
-/// ratio.
+/// Even a small sample of pre-switch traffic vetoes a finding if it fits the switched nodes' current failure rate better than the
+/// baseline rate, by this log-likelihood ratio.
 const VETO_LOG_RATIO: f64 = 2.0;
-/// The z-score at which the last minutes before the switch differ from the earlier ones. Only those last minutes are then used as
-/// the history.
+/// The z-score at which the failure rate in the last minutes before the switch counts as higher than in the earlier minutes. Only
+/// those last minutes are then used as the pre-switch baseline.
 const SHIFT_Z: f64 = 3.0;
-/// An increase of the share by this much, present from the first sample on, need not outlast a burst.
+/// If the failure rate exceeds the baseline by this much from the first sample on, the regression is confirmed without waiting to
+/// rule out a short burst.
 const GROSS_INCREASE: f64 = 0.2;
-/// An increase of the share by this much counts as soon as it outlasts a burst, however long the window was healthy before.
+/// If the failure rate exceeds the baseline by this much for longer than `BURST_MS`, the regression is confirmed, however long
+/// the nodes were healthy before.
 const COLLAPSE_INCREASE: f64 = 0.5;
-/// Smaller increases must outlast a burst of this length.
+/// The assumed length of a transient burst of failures. A moderate increase in the failure rate must last longer to be confirmed.
 const BURST_MS: u64 = 20_000;
-/// Without old nodes, a backend incident looks like a fault with a late onset. A late increase must then outlast this duration.
+/// If there are no old nodes to compare with, failures that begin some time after the switch must last longer than this, because
+/// they may be an unrelated backend incident.
 const INCIDENT_MS: u64 = 120_000;
-/// With fewer requests a baseline counts as missing.
+/// A baseline with fewer requests than this counts as missing.
 pub(super) const MIN_BASELINE: u64 = 10;
 
-/// The shares of the old and the switched nodes in one interval.
+/// The measured rate, such as the 5xx rate, on the old and on the switched nodes in one interval.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SharePair {
     pub old: RequestShare,
     pub new: RequestShare,
 }
 
-/// One share, such as the 5xx rate, over time: during the verification window and before it.
+/// A fraction of requests, such as the 5xx rate, over time: during the verification window and before it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ShareSeries {
     pub intervals: Vec<SharePair>,
-    /// The switched nodes' share before their switch, minute by minute.
+    /// The switched nodes' failure rate in each minute before their switch, newest first.
     pub past: Vec<RequestShare>,
-    /// The switched nodes' share before the latest batch, when earlier batches already had the change.
+    /// The switched nodes' failure rate before the latest batch switched, when earlier batches already had the change.
     pub latest_past: RequestShare,
-    /// The old nodes' share before the latest batch.
+    /// The old nodes' failure rate before the latest batch switched.
     pub peers_past: RequestShare,
-    /// Set if this series has retained a history that other series have dropped. If pooled, that history would represent the
-    /// whole pool.
+    /// Excludes this series from sums over several endpoints or backends. Set if it has retained pre-switch data that other
+    /// series have dropped, because that data would become the baseline of the whole sum.
     pub skip_pooling: bool,
 }
 
-/// How large a difference must be to become a finding.
+/// How far the switched nodes' failure rate must exceed the baseline to become a finding.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FindingThreshold {
     pub odds: f64,
-    /// Minimum absolute increase of the share over the baseline.
+    /// Minimum absolute increase of the failure rate (0 to 1) over the baseline.
     pub margin: f64,
-    /// Minimum share on the switched nodes.
+    /// Minimum failure rate (0 to 1) on the switched nodes for a finding.
     pub floor: f64,
-    /// Whether the change touches the subject.
+    /// Whether the rollout changes the endpoint or backend under test.
     pub is_touched: bool,
-    /// Whether individual clients cause the cases, so that the cases move when a client connects to another node.
+    /// Whether individual clients cause the counted responses, as with 4xx, so that those responses move when a client connects
+    /// to another node.
     pub follows_clients: bool,
     /// Whether the first sample directly follows the switch, so that a large increase in it is not a coincidence.
     pub starts_at_switch: bool,
@@ -94,7 +102,7 @@ pub(super) enum FindingCertainty {
 pub(super) struct ShareIncrease {
     pub certainty: FindingCertainty,
     pub new: RequestShare,
-    /// The higher of the two baselines.
+    /// The rate that `new` was compared with: the higher of the old nodes' rate and the switched nodes' rate before their switch.
     pub baseline: RequestShare,
 }
 
@@ -102,7 +110,7 @@ pub(super) struct ShareIncrease {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AssessmentContext {
     pub interval_ms: u64,
-    /// How many subjects could show a difference by chance.
+    /// The number of endpoints under test, used to correct for multiple comparisons.
     pub tests: usize,
     pub is_final_test: bool,
 }
@@ -150,22 +158,22 @@ impl ShareSeries {
         self.peers_past = self.peers_past + other.peers_past;
     }
 
-    /// Whether the history contains an incident that affected all nodes and is over on the old nodes. Such a history is useless
-    /// as a baseline.
+    /// Whether all nodes had elevated failures before the switch, from which the old nodes have since recovered. The pre-switch
+    /// traffic is then useless as a baseline.
     pub fn has_past_incident(&self) -> bool {
         let (old, peers) = (self.old_total(), self.peers_past);
         let is_over = peers.has_odds_ratio(2.0, old) && peers.z_score(old) >= INCIDENT_Z;
         is_over && !self.was_above_peers()
     }
 
-    /// Whether the switched nodes had a higher share than the others before their switch.
+    /// Whether the switched nodes already had a higher failure rate than the old nodes before their switch.
     pub fn was_above_peers(&self) -> bool {
         let (own, peers) = (self.past_total(), self.peers_past);
         own.has_odds_ratio(1.3, peers) && own.z_score(peers) >= SUPPORTING_Z
     }
 
-    /// Whether clients that moved between nodes explain the cases: the old nodes have lost many cases, or the switched nodes had
-    /// them before this batch.
+    /// Whether failing clients that moved between nodes explain the switched nodes' extra failures: the old nodes now have many
+    /// fewer failures, or the failures existed before this batch switched.
     fn have_clients_moved(&self, overall: &SignificanceTest) -> bool {
         let old = self.old_total();
         let lost = -old.excess_over(self.peers_past);
@@ -180,8 +188,9 @@ impl ShareSeries {
             || self.is_within_node_spread(overall)
     }
 
-    /// Whether newly joined nodes differ no more than the node whose history they borrowed differed from its peers. A client of
-    /// that node appears in both baselines, but never reached the new nodes.
+    /// Whether the higher rate on newly joined nodes is within the normal variation between nodes. Such nodes borrow another
+    /// node's earlier traffic as their baseline, so one client of that node can skew both baselines without ever reaching the new
+    /// nodes.
     fn is_within_node_spread(&self, overall: &SignificanceTest) -> bool {
         let (borrowed, peers) = (self.past_total(), self.peers_past);
         let increase = overall.new.fraction() - overall.baseline.fraction();
@@ -190,18 +199,18 @@ impl ShareSeries {
             && increase <= 2.0 * (peers.fraction() - borrowed.fraction())
     }
 
-    /// Whether the old nodes do much worse than before the switch.
+    /// Whether the old nodes' failure rate is much higher now than before the latest batch switched.
     fn has_current_incident(&self) -> bool {
         let (old, peers) = (self.old_total(), self.peers_past);
         old.has_odds_ratio(4.0, peers) && old.z_score(peers) >= INCIDENT_Z
     }
 
-    /// The switched nodes' share when they switched.
+    /// The switched nodes' failure rate in the minutes leading up to their switch.
     pub fn at_switch(&self) -> RequestShare {
         self.relevant_past().iter().copied().sum()
     }
 
-    /// Whether the share rose shortly before the switch, and was still high after it.
+    /// Whether the failure rate rose shortly before the nodes switched, and was still high afterwards.
     pub fn rose_before_switch(&self) -> bool {
         let is_shifted = (1..self.past.len()).contains(&self.relevant_past().len());
         let mut shares = self.intervals.iter().map(|it| it.old + it.new);
@@ -209,7 +218,8 @@ impl ShareSeries {
         is_shifted && first.fraction() >= self.at_switch().fraction() / 2.0
     }
 
-    /// The minutes that represent the state at the switch. Excludes an incident that is over, and the minutes before an increase.
+    /// Selects the pre-switch minutes to use as the baseline. Excludes an incident that is over and, if the failure rate rose
+    /// before the switch, the minutes before that rise.
     fn relevant_past(&self) -> &[RequestShare] {
         if self.has_past_incident() {
             return &[];
@@ -231,8 +241,9 @@ impl ShareSeries {
         }
     }
 
-    /// Whether a large increase just before the switch also hit the old nodes, and is over for them. Their history is a single
-    /// sum, which dilutes a short outage too much for [`ShareSeries::has_past_incident`].
+    /// Whether a spike of failures just before the switch also hit the old nodes, which have since recovered.
+    /// [`ShareSeries::has_past_incident`] misses such a short outage, because the old nodes' earlier traffic is only available as
+    /// one sum.
     fn was_short_outage(&self, recent: RequestShare) -> bool {
         let (total, peers, old) = (self.past_total(), self.peers_past, self.old_total());
         let midpoint = (total - recent).fraction().midpoint(total.fraction());
@@ -243,7 +254,8 @@ impl ShareSeries {
             && recent.z_score(old) >= INCIDENT_Z
     }
 
-    /// The intervals except those in which the old nodes had an incident, which would mask a smaller difference.
+    /// Returns the intervals in which the old nodes had no spike of failures. Such a spike would mask a smaller regression on the
+    /// switched nodes.
     fn incident_free_intervals(&self) -> Vec<SharePair> {
         self.calm_indexes().map(|it| self.intervals[it]).collect()
     }
@@ -259,7 +271,8 @@ impl ShareSeries {
         (0..self.intervals.len()).filter(move |it| is_incident_free(self.intervals[*it].old))
     }
 
-    /// Tests for an increase. Returns `None` if the switched nodes are not worse, or there is no baseline.
+    /// Tests whether the failure rate on the switched nodes exceeds the baselines. Returns `None` if it does not, or if there is
+    /// no baseline.
     pub fn assess(
         &self,
         threshold: FindingThreshold,
@@ -304,7 +317,8 @@ impl ShareSeries {
             && is_large
             && !self.has_current_incident();
         let is_ongoing = is_high(&self.recent());
-        // A short history caps the z-score, however many requests fail.
+        // A baseline with few requests caps the z-score, however many requests fail now. So the final test accepts a lower
+        // z-score for an obvious regression.
         let is_blatant =
             excess >= BLATANT_EXCESS && overall.new.has_odds_ratio(BLATANT_ODDS, overall.baseline);
         let required_z = if context.is_final_test && is_blatant {
@@ -334,8 +348,8 @@ impl ShareSeries {
     }
 }
 
-/// Tests only the last intervals for a sudden collapse, because a long healthy window would dilute them and make them look like
-/// noise.
+/// Detects a sudden, steep rise of the switched nodes' failure rate. Tests only the last intervals, because a long healthy period
+/// before them would make the rise look like noise.
 fn detect_collapse(
     intervals: &[SharePair],
     past: &[RequestShare],
@@ -363,7 +377,8 @@ fn detect_collapse(
     })
 }
 
-/// The result of testing a set of intervals against both baselines.
+/// The result of testing the switched nodes' failure rate against the old nodes' rate and against their own rate before the
+/// switch.
 struct SignificanceTest {
     new: RequestShare,
     baseline: RequestShare,
@@ -373,7 +388,8 @@ struct SignificanceTest {
 }
 
 impl SignificanceTest {
-    /// Returns `None` unless the difference reaches the threshold.
+    /// Runs the test. Returns `None` unless the switched nodes' failure rate exceeds the baseline by as much as `threshold`
+    /// requires.
     fn new(
         intervals: &[SharePair],
         past: &[RequestShare],
@@ -411,7 +427,8 @@ impl SignificanceTest {
             && !is_as_before
             && new.fraction() >= threshold.floor.max(baseline.fraction() + threshold.margin);
         let reference = if agree { old + before } else { baseline };
-        // The difference need not be fully significant against each baseline alone, but each must support it.
+        // The increase in failures need not be fully significant against each baseline alone, but a confirmation needs
+        // `SUPPORTING_Z` or more against each.
         let allowance = CONFIRMED_Z - SUPPORTING_Z;
         let supports = vetoes.iter().map(|it| new.z_score(*it) + allowance);
         let unadjusted_z = supports.fold(new.z_score(reference), f64::min);
@@ -435,7 +452,7 @@ fn sum(intervals: &[SharePair]) -> SharePair {
     }
 }
 
-/// Removes the `length` adjacent intervals that have the most excess cases.
+/// Removes the `length` adjacent intervals in which the switched nodes' failures exceed the baseline the most.
 fn without_worst(intervals: &[SharePair], baseline: RequestShare, length: usize) -> Vec<SharePair> {
     let stretches = intervals.windows(length).enumerate();
     let excesses = stretches.map(|(start, it)| (start, sum(it).new.excess_over(baseline)));

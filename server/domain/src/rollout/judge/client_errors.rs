@@ -16,10 +16,11 @@ use crate::series::PackedSeries;
 
 /// The status of a request whose client gave up.
 const CLIENT_CLOSED_STATUS: u64 = 499;
-/// At this share of 404 and 405 responses, the backend is assumed to be called with a wrong path.
+/// If this fraction of an endpoint's responses is 404 or 405, its backend is assumed to be called with a wrong path.
 const WRONG_PATH_SHARE: f64 = 0.9;
 
-/// Judges each changed endpoint, then all of them together, then the listener.
+/// Tests for an increase in 4xx: on each changed endpoint, on all of them together, and among the requests that the listener
+/// rejects before routing.
 pub(super) fn check(
     input: &JudgeInput<'_>,
     targets: &[JudgeTarget<'_>],
@@ -55,7 +56,8 @@ pub(super) fn check(
     }
 }
 
-/// Clients also give up while a node stalls for a few seconds, so such 4xx must outlast a burst.
+/// Whether most 4xx on the switched nodes are 499 (the client gave up). A node that stalls for a few seconds causes those too, so
+/// they must persist to become a finding.
 fn are_mostly_abandoned(targets: &[JudgeTarget<'_>]) -> bool {
     let abandoned = |series: &PackedSeries<'_>| RequestShare {
         count: count_responses(series, |it| it == CLIENT_CLOSED_STATUS),
@@ -72,7 +74,8 @@ fn reason(subject: FindingSubject, found: ShareIncrease) -> RolloutReason {
     RolloutReason::ClientErrors { subject, new, old }
 }
 
-/// Returns the endpoint's share of 4xx, if that may be pooled with those of the others.
+/// Tests one endpoint for an increase in 4xx. Returns its 4xx rate over time if the endpoint may be included in the combined test
+/// of all endpoints.
 fn judge_endpoint(
     input: &JudgeInput<'_>,
     target: &JudgeTarget<'_>,
@@ -88,7 +91,7 @@ fn judge_endpoint(
     if is_fix {
         threshold.margin += fixed_share;
     }
-    // Ignore 429 unless the rate limit changed, so that a refilled quota does not affect the share.
+    // Ignore 429 unless the rate limit changed, so that a refilled quota does not affect the 4xx rate.
     let counts = |status: u64| status != 429 || impact.limit_changed;
     let share_of = |is_wanted: fn(u64) -> bool| {
         move |cells: &PackedSeries<'_>| RequestShare {
@@ -129,8 +132,8 @@ fn judge_endpoint(
     (!is_expected && !is_fix && !impact.is_added && !impact.has_cache).then_some(all)
 }
 
-/// An added endpoint fails if it hangs. Mostly 4xx only yields a note, because a mistyped `url_pattern` is indistinguishable from
-/// a lookup that rarely finds anything.
+/// Judges an endpoint that the version adds. It fails if most requests get 5xx or are abandoned, as when it hangs. If most get
+/// 4xx, only a note is added, because a mistyped `url_pattern` is indistinguishable from a lookup that rarely finds anything.
 fn judge_added(input: &JudgeInput<'_>, target: &JudgeTarget<'_>, findings: &mut FindingCollector) {
     let subject = target.subject.clone();
     let unserved = target.failures(&admitted_share(|it| it >= CLIENT_CLOSED_STATUS));
@@ -151,8 +154,8 @@ fn judge_added(input: &JudgeInput<'_>, target: &JudgeTarget<'_>, findings: &mut 
     }
 }
 
-/// Declaring the 4xx of a new access check or rate limit must not hide a mistyped `url_pattern` behind it, so a wrong path is
-/// reported as `errors`.
+/// Detects a mistyped `url_pattern` behind a new access check or rate limit: nearly all requests that pass the check get 404
+/// or 405. The finding has the kind `errors`, so that declaring the check's 4xx as expected does not hide it.
 fn judge_admitted(
     input: &JudgeInput<'_>,
     target: &JudgeTarget<'_>,

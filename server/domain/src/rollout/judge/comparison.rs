@@ -41,7 +41,7 @@ pub struct TrafficComparison {
     pub endpoints: Vec<ComparedEndpoint>,
 }
 
-/// The additional parts of a comparison from [`crate::JUDGE_LEVEL`] on.
+/// Extends a [`TrafficComparison`] with pre-switch metrics and notes. Stored from feature level [`crate::JUDGE_LEVEL`] on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComparisonDetails {
     /// The switched nodes' metrics before their switch, in total and for each of the comparison's endpoints.
@@ -53,16 +53,16 @@ pub struct ComparisonDetails {
 /// An observation that does not block the rollout. Append new variants at the end: their index is the stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JudgeNote {
-    /// A difference that may be due to chance, for which the window is extended.
+    /// A possible regression that may be due to chance. The verification window is extended to collect more samples.
     Suspected(RolloutReason),
-    /// A finding that was declared or accepted.
+    /// A finding that the publisher declared as expected, or that an operator accepted.
     Expected(RolloutReason),
     FailsAlike {
         subject: FindingSubject,
         new: RequestShare,
         old: RequestShare,
     },
-    /// Some of the subject's requests fail, and there is no baseline to compare them with.
+    /// Some requests to this endpoint fail, and there is no baseline to compare them with.
     NoBaseline {
         subject: FindingSubject,
         new: RequestShare,
@@ -71,7 +71,7 @@ pub enum JudgeNote {
         name: String,
         text: String,
     },
-    /// The subject has new failures but as many successes as usual, which points to a new client.
+    /// The endpoint or backend has new failures but as many successes as usual, which points to a new client.
     AdditionalRequests {
         subject: FindingSubject,
         new: RequestShare,
@@ -79,7 +79,8 @@ pub enum JudgeNote {
 }
 
 impl TrafficComparison {
-    /// Whether a quiet window lacks a baseline rather than requests.
+    /// Whether the verification window was not judged because the baseline had too few requests, although the switched nodes had
+    /// enough.
     pub fn lacks_baseline(&self, min_requests: u64) -> bool {
         self.quiet && self.new.requests >= min_requests && self.old.requests < min_requests
     }

@@ -1,4 +1,5 @@
-//! Findings about latency. A percentile is too high when significantly more requests exceed its limit than the percentile allows.
+//! Detects latency regressions. A latency limit is derived from the baseline for each percentile. The p99, for example, is too
+//! high when significantly more than 1 % of the requests exceed its limit.
 
 use std::collections::BTreeMap;
 
@@ -14,21 +15,23 @@ use crate::series::{MergedSeries, PackedSeries};
 const PERCENTILES: [u8; 3] = [99, 90, 50];
 const SLOW_ODDS: f64 = 2.0;
 const MIN_MISSES: u64 = 20;
-/// For a cached endpoint, the baseline is this latency quantile of the cache misses, and at least `SLOW_MISS_SHARE` of the misses
-/// must exceed the limit.
+/// For a cached endpoint, the baseline latency is this quantile of the cache misses. A finding requires that at least the
+/// fraction `SLOW_MISS_SHARE` of the misses is too slow.
 const MISS_QUANTILE: f64 = 0.95;
 const SLOW_MISS_SHARE: f64 = 0.1;
-/// Failures and rejections are fast. So if the share of successes rises by this much, a higher latency is not a finding.
+/// If the success rate exceeds the baseline's by this much, a higher latency is not a finding, because the baseline's error
+/// responses were fast.
 const MAX_SUCCESS_INCREASE: f64 = 0.1;
-/// An endpoint or a backend counts as repaired when the share of its failures falls by this much, which can move the p99.
+/// An endpoint or a backend counts as repaired by the change when its failure rate falls by this much, which can move the p99.
 const MIN_REPAIRED_SHARE: f64 = 0.01;
-/// The repaired share is an estimate, so twice that share of requests may be slow. This constant caps the extra allowance.
+/// Requests that succeed only with the change are allowed to be slow. Their fraction is an estimate, so the allowance is doubled,
+/// but grows by no more than this.
 const MAX_REPAIR_ALLOWANCE: f64 = 0.2;
 
 /// One latency percentile of one endpoint, with and without the change.
 struct PercentileComparison {
     series: ShareSeries,
-    /// The share of requests that may exceed the limit.
+    /// The fraction of requests that may exceed the latency limit without causing a finding.
     floor: f64,
     new_ms: f64,
     baseline_ms: f64,
@@ -61,7 +64,8 @@ pub(super) fn check(
                 continue;
             };
             if let Some(repaired) = repaired {
-                // Fast failures have lowered the baseline's other percentiles.
+                // If the change repairs many requests, skip the p50 and p90, because fast error responses made them artificially
+                // low in the baseline.
                 if percentile < 99 && repaired >= MAX_SUCCESS_INCREASE {
                     continue;
                 }
@@ -111,7 +115,7 @@ pub(super) fn check(
     }
 }
 
-/// The repaired share of the most improved backend of each endpoint, by path and method.
+/// For each endpoint (path and method), the largest drop in failure rate that the change brings to one of its backends.
 fn repaired_backends<'a>(backends: &[JudgeTarget<'a>]) -> BTreeMap<(&'a str, &'a str), f64> {
     let mut shares = BTreeMap::<_, f64>::new();
     for backend in backends {
@@ -144,8 +148,8 @@ fn repaired_requests(
     backend_shares.chain(own).reduce(f64::max)
 }
 
-/// The decrease in the share of failures. Returns `None` unless the share fell to a third, and by at least
-/// [`MIN_REPAIRED_SHARE`], against both baselines.
+/// Returns how much the change has lowered the target's failure rate. Returns `None` unless the rate fell to a third, and by at
+/// least [`MIN_REPAIRED_SHARE`], compared with both the old nodes and the time before the switch.
 fn repaired_share(target: &JudgeTarget<'_>, failures: ShareMetric<'_>) -> Option<f64> {
     let series = target.statistics.series(failures);
     let new = series.new_total();
@@ -160,7 +164,7 @@ fn repaired_share(target: &JudgeTarget<'_>, failures: ShareMetric<'_>) -> Option
     is_repaired.then_some(highest - new.fraction())
 }
 
-/// Returns `None` if this percentile cannot be compared.
+/// Compares one latency percentile of the switched nodes with its baseline. Returns `None` if the two are not comparable.
 fn measure(
     input: &JudgeInput<'_>,
     target: &JudgeTarget<'_>,
@@ -179,15 +183,16 @@ fn measure(
     if baselines.any(|it| successes(new) >= successes(it) + tolerance) {
         return None;
     }
-    // The nodes of a distant zone determine the fleet's p99, but not its median. So lower percentiles need the node's own history
-    // as a baseline.
+    // The nodes of a distant zone determine the fleet's p99, but not its median. So the p50 and p90 are compared only if the
+    // switched nodes' own pre-switch latencies are known.
     let has_own_past = past.latency_count() >= MIN_BASELINE && !input.history.is_borrowed;
     let can_be_stored = input.state.meta().feature_level >= JUDGE_LEVEL;
     if percentile < 99 && !(has_own_past && can_be_stored) {
         return None;
     }
     let level = f64::from(percentile) / 100.0;
-    // With nodes in two zones, a small shift of traffic moves the median from one to the other.
+    // If the switched nodes span two zones, a small shift of traffic moves their median from one zone's latency to the other's.
+    // So several nodes are compared with a higher quantile of the baseline.
     let is_mixed = input.new_nodes.len() > 1 && percentile < 99;
     let baseline_level = if is_mixed {
         1.0 - (1.0 - level) / 4.0

@@ -37,11 +37,12 @@ use target::JudgeTarget;
 /// Limits on the per-endpoint metrics and on the notes that are stored with a rollout.
 const MAX_STORED_ENDPOINTS: usize = 5;
 const MAX_NOTES: usize = 10;
-/// A suspected finding extends a window by twice its length, within these bounds.
+/// While a regression is suspected but unconfirmed, the verification window is extended by up to twice its length. These
+/// constants bound the extension.
 const MIN_EXTENSION_MS: u64 = 180_000;
 const MAX_EXTENSION_MS: u64 = 600_000;
 
-/// The conclusion drawn from a comparison.
+/// The conclusion from comparing the nodes that have a rollout's change with their baselines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JudgeVerdict {
     /// No switched node has sent a whole sample yet.
@@ -51,7 +52,8 @@ pub enum JudgeVerdict {
     Quiet,
     /// The window must continue: a difference may be due to chance, responses are missing, or the warm-up is not over.
     Undecided,
-    /// The switched nodes serve worse. This verdict takes effect immediately.
+    /// The switched nodes serve worse than the old nodes and than before their switch, as far as those baselines exist. This
+    /// verdict takes effect immediately.
     Worse(RolloutReason),
     /// A switched node gets no requests, or none for a removed endpoint that old nodes still serve. This verdict takes effect at
     /// the window's end.
@@ -83,12 +85,13 @@ pub(super) struct JudgeInput<'a> {
     pub impact: &'a ChangeImpact,
 }
 
-/// Collects the results of all tests, the most specific first.
+/// Collects the findings of the judge's tests. Only the first confirmed and the first suspected finding are retained, so the most
+/// specific tests run first.
 struct FindingCollector {
     context: AssessmentContext,
-    /// Whether either baseline has requests for any endpoint.
+    /// Whether there are enough requests to compare with, from the old nodes or from the switched nodes before their switch.
     has_baseline: bool,
-    /// Whether a changed endpoint may hang.
+    /// Whether a changed endpoint has far fewer responses than expected, which suggests that its requests hang.
     lacks_responses: bool,
     /// For each interval, whether it had a backend outage. See [`outage::by_interval`].
     outages: Vec<bool>,
@@ -98,7 +101,7 @@ struct FindingCollector {
 }
 
 impl FindingCollector {
-    /// The share on the switched nodes, without the intervals of an outage.
+    /// Sums the switched nodes' request counts in `series`, skipping the intervals that had a backend outage.
     fn outside_outages(&self, series: &ShareSeries) -> RequestShare {
         let intervals = series.intervals.iter().zip(&self.outages);
         intervals.filter(|it| !it.1).map(|it| it.0.new).sum()
@@ -132,7 +135,8 @@ impl JudgeInput<'_> {
             || (self.options).expects(FindingKind::Removed, Some((method, path)))
     }
 
-    /// Whether a finding that concerns no single endpoint was declared or accepted.
+    /// Whether a finding that concerns no single endpoint is tolerated, because the publisher declared it as expected or an
+    /// operator accepted it.
     fn accepts(&self, kind: FindingKind, subject: Option<&FindingSubject>) -> bool {
         let is_same =
             |it: &RolloutReason| it.finding_kind() == Some(kind) && it.subject() == subject;
@@ -218,7 +222,8 @@ fn collect_findings(
     client_errors::check(input, endpoints, &mut findings);
     statuses::check_redirects(input, endpoints, &mut findings);
     statuses::check_rejections_gone(input, endpoints, &mut findings);
-    // The two engines differ in memory use and in how they count backend errors, so neither is compared across engines.
+    // KrakenD and the embedded gateway differ in memory use and in how they count backend errors, so a rollout from one to the
+    // other compares neither metric.
     let is_same_engine = !matches!(input.rollout.change, RolloutChange::Gateway(_));
     let mut backends = if is_same_engine {
         JudgeTarget::backends(input)

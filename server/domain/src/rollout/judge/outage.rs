@@ -7,10 +7,10 @@ use super::statuses::{FAILING_SHARE, failed_alike, mostly_fails, server_errors};
 use super::target::JudgeTarget;
 use crate::rollout::{FindingKind, RequestShare, RolloutReason};
 
-/// At this share of failures, an endpoint's responses give no evidence about its configuration.
+/// If this fraction of an endpoint's requests fails, its responses cannot show whether its new configuration works.
 const TOTAL_FAILURE_SHARE: f64 = 0.95;
 
-/// The outage in the last intervals, if there is one.
+/// Returns a reason to pause the rollout if the most recent intervals show a backend outage.
 pub(super) fn current(
     input: &JudgeInput<'_>,
     targets: &[JudgeTarget<'_>],
@@ -70,7 +70,8 @@ fn pooled_errors<'t, 'a: 't>(
     let mut pooled = ShareSeries::default();
     for target in targets {
         let series = target.failures(&server_errors);
-        // Skip an endpoint that went down before the rollout, because its long healthy history would make the outage look new.
+        // Skip an endpoint that went down shortly before the rollout. Its earlier traffic is mostly healthy, which would make the
+        // outage look new.
         let was_down = series.rose_before_switch() && failed_alike(&series).is_some();
         if !was_down && !target.is_expected(input, FindingKind::Errors) {
             pooled.add(&series);
@@ -81,7 +82,8 @@ fn pooled_errors<'t, 'a: 't>(
 
 fn is_outage(pooled: &ShareSeries, now: SharePair) -> bool {
     let past = pooled.past_total();
-    // A change that fails less than the old nodes may be the fix.
+    // Do not assume a common outage if the switched nodes fail much less often than the old nodes, because the change may be the
+    // fix.
     let is_shared = now.old.total < MIN_BASELINE
         || (is_down(now.old, past + pooled.peers_past) && !now.old.has_odds_ratio(2.0, now.new));
     is_down(now.new, past) && is_shared

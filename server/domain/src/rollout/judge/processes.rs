@@ -9,9 +9,10 @@ use crate::rollout::history::NodeHistory;
 const MIB: u64 = 1 << 20;
 /// A node without requests counts as idle only if it was expected to get at least this many.
 const MIN_EXPECTED_REQUESTS: u64 = 20;
-/// A node that had requests in the window must be idle for this long, which exceeds a pause between a client's bursts.
+/// A node that had requests after its switch counts as idle only after this long without any, which exceeds a pause between a
+/// client's bursts.
 const MIN_IDLE_MS: u64 = 55_000;
-/// After completion, fewer crashes than this in the fleet are attributed to the machines rather than the version.
+/// After a rollout has completed, fewer crashes than this in the fleet are attributed to the machines rather than the version.
 const MIN_WATCHED_CRASHES: u64 = 3;
 
 fn history(input: &JudgeInput<'_>, node: &NodeObservation) -> NodeHistory {
@@ -43,8 +44,9 @@ pub(super) fn crashes(input: &JudgeInput<'_>) -> Option<RolloutReason> {
     })
 }
 
-/// Detects a leak: memory that is far above both baselines and still grows. Both are required, because a new process grows for a
-/// while and a larger configuration needs more memory.
+/// Detects a leak: a switched node uses far more memory than the old nodes and than before its switch, and its usage has grown
+/// during verification. Both conditions are required, because a new process grows for a while and a larger configuration needs
+/// more memory.
 pub(super) fn memory(input: &JudgeInput<'_>) -> Option<RolloutReason> {
     let old_memory = input
         .intervals

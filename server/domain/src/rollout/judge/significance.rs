@@ -14,7 +14,7 @@ impl RequestShare {
         self.count as f64 / self.total.max(1) as f64
     }
 
-    /// The complement of this share.
+    /// The complementary proportion: the requests in `total` that `count` does not include.
     pub(super) fn inverted(self) -> Self {
         Self {
             count: self.total - self.count,
@@ -22,35 +22,36 @@ impl RequestShare {
         }
     }
 
-    /// The number of cases beyond those that `baseline` predicts.
+    /// How far `count` exceeds the count that the rate of `baseline` predicts for the same number of requests.
     pub(super) fn excess_over(self, baseline: Self) -> f64 {
         self.count as f64 - self.total as f64 * baseline.fraction()
     }
 
-    /// Whether this share's odds are at least `ratio` times those of `baseline`. For small shares, that is about the ratio of the
-    /// shares.
+    /// Whether the odds of this proportion, p / (1 - p), are at least `ratio` times those of `baseline`. For small proportions,
+    /// the odds ratio is about their plain ratio.
     pub(super) fn has_odds_ratio(self, ratio: f64, baseline: Self) -> bool {
         let (own, other) = (self.fraction(), baseline.fraction());
         own > other && own * (1.0 - other) >= ratio * other * (1.0 - own)
     }
 
-    /// How much better the rate of `first` explains this share than that of `second`.
+    /// The log-likelihood ratio of observing `self` at the rate of `first` versus the rate of `second`. Positive if `first` fits
+    /// better.
     pub(super) fn log_likelihood_ratio(self, first: Self, second: Self) -> f64 {
         let [first, second] = [first, second].map(|it| {
-            // Half a case on either side keeps the rate away from 0 and 1.
+            // Add 0.5 to both outcomes, so that the rate is never 0 or 1 and the logarithms stay finite.
             let rate = (it.count as f64 + 0.5) / (it.total as f64 + 1.0);
             self.count as f64 * rate.ln() + (self.total - self.count) as f64 * (1.0 - rate).ln()
         });
         first - second
     }
 
-    /// By how many standard deviations this share exceeds `baseline`, or 0 if it does not.
+    /// By how many standard deviations this proportion of requests exceeds `baseline`, or 0 if it does not.
     pub(super) fn z_score(self, baseline: Self) -> f64 {
         if self.total == 0 || baseline.total == 0 {
             return 0.0;
         }
         let pooled = (self + baseline).fraction();
-        // Yates' correction: half a case moves to the baseline.
+        // Yates' continuity correction: move 0.5 from this sample's count to the baseline's.
         let cells = [(self, -0.5), (baseline, 0.5)].map(|(share, shift)| {
             let total = share.total as f64;
             (share.count as f64 + shift, total * pooled, total)
@@ -66,7 +67,8 @@ impl RequestShare {
     }
 }
 
-/// How many times more the shares vary than independent requests would (Pearson's statistic for each degree of freedom); at least 1.
+/// The overdispersion factor: how many times more these proportions vary than they would if requests failed independently
+/// (Pearson's statistic per degree of freedom). It is at least 1.
 pub(super) fn dispersion(shares: impl Iterator<Item = RequestShare> + Clone) -> f64 {
     let shares = shares.filter(|it| it.total > 0);
     let (count, mean) = (shares.clone().count(), shares.clone().sum::<RequestShare>());

@@ -1,4 +1,5 @@
-//! Groups the statistics of a verification window and its history by endpoint and by backend, and computes shares from them.
+//! Groups the statistics from during and before a verification window by endpoint and by backend, and computes rates such as the
+//! 5xx rate from them.
 
 use std::collections::BTreeMap;
 
@@ -32,10 +33,11 @@ pub(super) struct TargetStatistics<'a> {
     follows_failed_attempt: bool,
 }
 
-/// Reads one share from a series.
+/// A function that extracts a proportion of requests, such as the 5xx rate, from a statistics series.
 pub(super) type ShareMetric<'m> = &'m dyn Fn(&PackedSeries<'_>) -> RequestShare;
 
-/// The latency distributions of the switched nodes and of both baselines.
+/// The latency distributions of the switched nodes (`new`), the old nodes (`old`), and the switched nodes before their switch
+/// (`past`).
 pub(super) struct LatencyDistributions {
     pub new: MergedSeries,
     pub old: MergedSeries,
@@ -136,8 +138,8 @@ impl<'a> TargetStatistics<'a> {
         self.series_of(&self.all, metric)
     }
 
-    /// Like `series`, for a share of failures. Drops the history if a failed rollout left the switched nodes broken, so that the
-    /// damage does not become the next rollout's baseline.
+    /// Returns a failure rate over time. Drops the pre-switch data if a failed rollout left the switched nodes broken, so that
+    /// the damage does not become the next rollout's baseline.
     pub fn failure_series(&self, metric: ShareMetric<'_>) -> ShareSeries {
         let mut series = self.series(metric);
         let last = series.past.iter().find(|it| it.total > 0);
@@ -148,7 +150,7 @@ impl<'a> TargetStatistics<'a> {
         series
     }
 
-    /// Like `series`, but excludes the warm-up.
+    /// Returns the rate that `metric` measures over time, excluding the warm-up period after the switch.
     pub fn warm_series(&self, metric: ShareMetric<'_>) -> ShareSeries {
         self.series_of(&self.warm, metric)
     }
@@ -166,7 +168,8 @@ impl<'a> TargetStatistics<'a> {
             peers_past: share(&self.fleet_past) - share(&self.switched_past),
             skip_pooling: self.spans_versions,
         };
-        // Drop the history, because a share that all nodes had may have been caused by an earlier version.
+        // Pre-switch data that includes older versions only shows how nodes differ. Drop it unless the switched nodes were worse
+        // than the rest, because an older version may have caused failures that all nodes had.
         if self.spans_versions && !series.was_above_peers() {
             let intervals = series.intervals;
             return ShareSeries {
@@ -232,7 +235,7 @@ impl<'a> TargetStatistics<'a> {
         packed.map(|it| count_responses(it, |_| true)).sum()
     }
 
-    /// The metrics of the switched nodes, the old nodes and the history, in that order.
+    /// Returns three sets of metrics: of the switched nodes, of the old nodes, and of the switched nodes before their switch.
     pub fn metrics(&self) -> [ResponseMetrics; 3] {
         let LatencyDistributions { new, old, past } = self.latencies();
         [

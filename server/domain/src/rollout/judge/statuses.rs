@@ -1,4 +1,4 @@
-//! Findings about status codes: more 5xx, more redirects, and rejections that have disappeared.
+//! Detects regressions in status codes: more 5xx, more redirects, and 401, 403 or 429 responses that have disappeared.
 
 use super::assessment::{
     FindingCertainty, FindingThreshold, MIN_BASELINE, ShareIncrease, ShareSeries,
@@ -10,20 +10,24 @@ use crate::rollout::{FindingKind, FindingSubject, JUDGE_LEVEL, RequestShare, Rol
 use crate::series::PackedSeries;
 
 const ERROR_ODDS: f64 = 1.5;
-/// A higher odds ratio is required without old nodes, because backends vary over time and no control group shows by how much.
+/// Replaces `ERROR_ODDS` when there are no old nodes to compare with. It is higher because backend error rates vary over time,
+/// and no control group shows by how much.
 const UNCONTROLLED_ERROR_ODDS: f64 = 1.8;
 pub(super) const CLIENT_ERROR_ODDS: f64 = 1.8;
-/// Redirects are normal responses, so only a large increase counts.
+/// Minimum increase in the fraction of redirected requests for a finding. It is large because redirects are normal responses.
 const REDIRECT_MARGIN: f64 = 0.2;
-/// Rejections count as gone when they fall to a fifth.
+/// An access check or rate limit counts as lost when its 401, 403 or 429 responses fall to about a fifth of the baseline.
 const GONE_ODDS: f64 = 5.0;
-/// A new route takes only some of an endpoint's requests, and so only some of its rejections.
+/// Replaces `GONE_ODDS` when a new route takes over some of an endpoint's requests, because only some of its 401, 403 or 429
+/// responses can then disappear.
 const PARTLY_GONE_ODDS: f64 = 1.5;
-/// A smaller drop in rejections may be a single client that has fixed its token.
+/// Minimum drop in the fraction of 401, 403 or 429 responses for a finding. A smaller drop may be a single client that has fixed
+/// its token.
 const GONE_MARGIN: f64 = 0.003;
-/// Upper bound on the share of failures that is attributed to a cold cache.
+/// Upper bound on the failure rate that is tolerated because a switched node's cache is cold.
 const MAX_COLD_SHARE: f64 = 0.9;
-/// If old and switched nodes both fail at this share, the judge adds a note. If both increase by this share, it is an outage.
+/// If old and switched nodes both fail this fraction of their requests, the judge adds a note. If both failure rates rise by this
+/// much, it assumes a backend outage.
 pub(super) const FAILING_SHARE: f64 = 0.05;
 const MIN_FAILURES: u64 = 5;
 /// A change has repaired an endpoint if this share of its requests succeeds instead of getting 4xx.
@@ -33,8 +37,8 @@ pub(super) fn server_errors(series: &PackedSeries<'_>) -> RequestShare {
     admitted_share(|it| it / 100 == 5)(series)
 }
 
-/// The share of matching statuses among requests that were not rejected. Rejected requests never reach a backend, so a changed
-/// validator or rate limit must not affect the share.
+/// Builds a metric for the fraction of responses whose status satisfies `is_wanted`, ignoring 401, 403 and 429. Those requests
+/// never reach a backend, so a changed validator or rate limit must not affect the metric.
 pub(super) fn admitted_share(
     is_wanted: impl Fn(u64) -> bool,
 ) -> impl Fn(&PackedSeries<'_>) -> RequestShare {
@@ -61,7 +65,8 @@ pub(super) fn status_share(
     }
 }
 
-/// Judges each target, then the changed ones together as `pool`, because failures may be spread thinly.
+/// Tests each endpoint or backend for an increase in failures. Then tests the changed ones together, reported as `pool`, because
+/// failures may be spread thinly.
 pub(super) fn check_errors(
     input: &JudgeInput<'_>,
     targets: &[JudgeTarget<'_>],
@@ -93,8 +98,8 @@ pub(super) fn check_errors(
                 .push(JudgeNote::AdditionalRequests { subject, new });
             continue;
         }
-        // The previous day includes other versions and failed rollouts, so it is used only to show that the target worked, never
-        // to tolerate failures.
+        // If the baseline has too few requests, add the previous day's traffic, but only if it was healthy. That day includes
+        // other versions and failed rollouts, whose failures must not excuse new ones.
         let day = target.statistics.day_share(metric);
         if baseline(&series).total < MIN_BASELINE && day.fraction() < FAILING_SHARE {
             series.past.push(day);
@@ -171,8 +176,8 @@ pub(super) fn check_errors(
     }
 }
 
-/// The share of requests that succeed instead of getting 4xx, as after a mistyped `url_pattern` is corrected. The baselines do not
-/// show how often their backend usually fails them.
+/// The fraction of requests that got 4xx without the change and succeed with it, as after a mistyped `url_pattern` is corrected.
+/// The usual 5xx rate of these requests is unknown.
 fn repaired_client_errors(target: &JudgeTarget<'_>) -> Option<f64> {
     if !target.impact.is_changed {
         return None;
@@ -205,8 +210,8 @@ pub(super) fn cold_cache_floor(target: &JudgeTarget<'_>, metric: ShareMetric<'_>
         return 0.0;
     }
     let CacheMissFailures { baseline, new } = target.statistics.failures_of_misses(metric);
-    // Twice the usual share of the misses may fail. If the baseline has no misses, the usual share is taken as one half
-    // (Laplace's rule).
+    // Tolerate twice the baseline's failure rate among cache misses. If the baseline has no misses, that rate is taken as one
+    // half (Laplace's rule).
     let tolerated = 2.0 * (baseline.count + 1) as f64 / (baseline.total + 2) as f64;
     let tolerated = if baseline.count == 0 {
         tolerated.min(MAX_COLD_SHARE)
@@ -319,8 +324,8 @@ pub(super) fn check_rejections_gone(
     }
 }
 
-/// The new and old shares to report. They cover all rejections, as in the comparison's table, or only the lost kind if other
-/// rejections have replaced it.
+/// Returns the fractions of 401, 403 and 429 responses with and without the change, for the finding's message. They cover all
+/// three statuses, like the stored metrics, unless that sum has not fallen. Then they cover only the statuses that disappeared.
 fn reported_rejections(
     target: &JudgeTarget<'_>,
     admitted: ShareIncrease,
@@ -334,7 +339,8 @@ fn reported_rejections(
     }
 }
 
-/// Detects an undeclared removal of an endpoint whose clients reach only the old nodes, as with sticky connections.
+/// Detects a removed endpoint that clients still use on the old nodes, unless the publisher declared the removal. With sticky
+/// connections, those clients may never reach a switched node.
 pub(super) fn removed_in_use(
     input: &JudgeInput<'_>,
     targets: &[JudgeTarget<'_>],

@@ -9,7 +9,8 @@ use crate::rollout::impact::{UNKNOWN_IMPACT, backend_key};
 use crate::rollout::{EndpointImpact, FindingKind, FindingSubject, RequestShare, RolloutReason};
 use crate::series::{NO_ROUTE, PackedSeries, SeriesKind};
 
-/// If the rejected share increases by this much, the admitted requests are no longer comparable with those of the baselines.
+/// If the fraction of 401, 403 and 429 responses exceeds a baseline's by this much, the remaining requests are no longer
+/// comparable with the baseline's.
 const MIN_REJECTION_INCREASE: f64 = 0.1;
 
 /// An endpoint or a backend that is judged.
@@ -17,9 +18,11 @@ pub(super) struct JudgeTarget<'a> {
     pub subject: FindingSubject,
     pub statistics: TargetStatistics<'a>,
     pub impact: EndpointImpact,
-    /// The path and method of the endpoint itself, or of the backend's callers that the change touches most.
+    /// For an endpoint, its own path and method. For a backend, those of the endpoints that call it, limited to the ones that the
+    /// change affects most.
     pub endpoints: Vec<(&'a str, &'a str)>,
-    /// The paths or backend keys whose requests this target receives because of a declared removal.
+    /// The paths of intentionally removed endpoints, or the keys of their backends, whose requests now arrive at this endpoint or
+    /// backend.
     retired: Vec<String>,
     /// Whether the target is a backend of several endpoints.
     pub is_shared: bool,
@@ -47,7 +50,8 @@ impl<'a> JudgeTarget<'a> {
         let declared: Vec<_> = removed
             .map(|((path, method), _)| is_declared(path, method))
             .collect();
-        // The requests of a removed endpoint may be among those that have no series of their own.
+        // Requests for a removed endpoint may be counted under the overflow series `(other)`. Skip that series if the publisher
+        // declared all removals as intended.
         let skips_unnamed = !declared.is_empty() && !declared.contains(&false);
         let all = TargetStatistics::collect(input, SeriesKind::Endpoint).into_iter();
         let targets = all.filter_map(|((path, method), statistics)| {
@@ -155,13 +159,13 @@ impl<'a> JudgeTarget<'a> {
         judged.collect()
     }
 
-    /// The target's share of failures over time.
+    /// The failure rate of this endpoint or backend over time, with two corrections.
     ///
-    /// The requests for an endpoint whose removal is declared are meant to fail, and the switched nodes count them under the
-    /// wider route that receives them. So they count as failures in that route's baselines too.
+    /// Requests for an intentionally removed endpoint are meant to fail, and the switched nodes count them under the wider route
+    /// that now receives them. So they count as failures in that route's baselines too.
     ///
-    /// Requests that a new access check or rate limit rejects may all have succeeded before. The share is then computed over all
-    /// requests.
+    /// If a new access check or rate limit rejects many requests, the rate is computed over all requests, because the rejected
+    /// ones may all have succeeded before.
     pub fn failures(&self, metric: ShareMetric<'_>) -> ShareSeries {
         self.statistics.failure_series(&|packed| {
             let mut share = metric(packed);
@@ -184,8 +188,9 @@ impl<'a> JudgeTarget<'a> {
         matches!(&self.subject, FindingSubject::Endpoint { path, .. } if path == NO_ROUTE)
     }
 
-    /// Whether the callers of this backend respond with its statuses. A 404 then counts as a failed call with `return_error_code`
-    /// and not with `no-op`, although clients get the same response.
+    /// Whether all endpoints that call this backend pass its status on to the client. The backend's error count can then mislead:
+    /// a 404 counts as a failed call with KrakenD's `return_error_code` but not with `no-op` encoding, although clients get the
+    /// same response.
     pub fn is_mirrored_by_callers(&self, input: &JudgeInput<'_>) -> bool {
         let callers = self
             .endpoints
@@ -199,8 +204,9 @@ impl<'a> JudgeTarget<'a> {
         !self.retired.is_empty()
     }
 
-    /// Whether `exempts` covers the target's endpoints. A backend's calls are not counted per caller, so exempting one caller
-    /// must not hide a change to another.
+    /// Whether the predicate `exempts` (path, method) covers this endpoint or backend. A changed backend is exempt only if all
+    /// its `endpoints` are, because its calls are not counted per endpoint, and exempting one must not hide a regression in
+    /// another.
     fn is_exempt(&self, exempts: impl Fn(&str, &str) -> bool) -> bool {
         let mut exempt = self.endpoints.iter().map(|it| exempts(it.0, it.1));
         if self.impact.is_changed {
@@ -210,13 +216,15 @@ impl<'a> JudgeTarget<'a> {
         }
     }
 
-    /// Whether such a finding was declared or accepted, for the target itself or for the endpoints that call it.
+    /// Whether the publisher declared, or an operator accepted, a finding of this kind for this endpoint or backend, or for the
+    /// endpoints that call the backend.
     pub fn is_expected(&self, input: &JudgeInput<'_>, kind: FindingKind) -> bool {
         let accepted = input.rollout.accepted.iter();
         let accepted = accepted.filter(|it| it.finding_kind() == Some(kind));
         let accepted: Vec<_> = accepted.filter_map(RolloutReason::subject).collect();
         let covers_target = |subject: &&FindingSubject| match subject {
-            // The callers of a backend are unknown if the documents could not be read.
+            // If the configurations could not be read, it is unknown which endpoints call a backend. A finding accepted for any
+            // endpoint then covers the backend.
             FindingSubject::Endpoint { .. } => self.endpoints.is_empty(),
             FindingSubject::AllEndpoints => matches!(self.subject, FindingSubject::Backend(_)),
             FindingSubject::AllBackends | FindingSubject::Backend(_) => **subject == self.subject,
@@ -226,7 +234,8 @@ impl<'a> JudgeTarget<'a> {
             input.options.expects_by_name(kind, &method, &path)
                 || accepted.contains(&&FindingSubject::Endpoint { method, path })
         };
-        // A declaration for all endpoints does not cover a removed one, or it would hide a mistyped path.
+        // A finding that is declared as expected on all endpoints does not cover a removed endpoint, because that would hide a
+        // mistyped path.
         (input.options.expects(kind, None) && !self.impact.is_removed)
             || accepted.iter().any(covers_target)
             || self.is_exempt(is_named)
@@ -247,7 +256,8 @@ fn is_shared(callers: &[(&str, &str)]) -> bool {
     callers.iter().any(|it| *it != callers[0])
 }
 
-/// The keys of the other backends that are dropped or added by callers which replace a backend with this one.
+/// Finds the endpoints among `callers` that replace a backend with the backend `pattern`, and returns the keys of all other
+/// backends that those endpoints drop or add.
 fn moved_backends<'i>(
     pattern: &str,
     callers: impl Iterator<Item = &'i EndpointImpact>,
@@ -261,7 +271,7 @@ fn moved_backends<'i>(
     moved.filter(|it| *it != key).collect()
 }
 
-/// An endpoint whose removal is declared, and the route that was there before and now gets its requests.
+/// An endpoint that the publisher removes on purpose, and the existing route that now receives its requests.
 struct RetiredEndpoint<'a> {
     path: &'a str,
     method: &'a str,
@@ -286,8 +296,8 @@ fn retired_endpoints<'a>(input: &JudgeInput<'a>) -> Vec<RetiredEndpoint<'a>> {
     retired.collect()
 }
 
-/// The callers most likely to be the cause if a backend begins to fail: those whose backends changed, else those changed in any
-/// way, else all.
+/// Of the endpoints that call a backend, returns the likeliest causes of new failures: those whose backends changed, else those
+/// changed in any way, else all.
 fn most_changed<'a>(
     input: &JudgeInput<'_>,
     mut callers: Vec<(&'a str, &'a str)>,

@@ -1,4 +1,5 @@
-//! Relates counts to all requests of the same nodes, for cases in which a share within one endpoint or backend would mislead.
+//! Measures failures and responses relative to the nodes' total traffic. The failure rate of a single endpoint or backend can
+//! mislead when its request volume changes.
 
 use super::assessment::{MIN_BASELINE, ShareSeries};
 use super::statistics::{BROKEN_SHARE, ShareMetric, TargetStatistics, count_responses};
@@ -7,7 +8,7 @@ use super::target::JudgeTarget;
 use crate::rollout::RequestShare;
 use crate::series::PackedSeries;
 
-/// The z-score at which a backend counts as having more failures.
+/// The z-score at which a backend counts as having more failures per gateway request than in its baselines.
 const MORE_FAILURES_Z: f64 = 2.5;
 /// Below this fraction of its usual call volume, a backend's calls are not comparable with its baselines.
 const FEWER_CALLS_RATIO: f64 = 0.75;
@@ -15,11 +16,13 @@ const FEWER_CALLS_RATIO: f64 = 0.75;
 /// `MIN_EXPECTED_RESPONSES` are expected.
 const STARVED_RATIO: f64 = 0.25;
 const MIN_EXPECTED_RESPONSES: f64 = 20.0;
-/// Minimum ratio of additional failures to expected successes. Less is within the usual shifts of traffic between nodes.
+/// New failures are attributed to extra traffic, such as a scanner's, only if they amount to this fraction of the expected
+/// successes. Less is within the usual shifts of traffic between nodes.
 const MIN_ADDITIONAL_RATIO: f64 = 0.15;
 const MIN_ADDITIONAL_FAILURES: f64 = 5.0;
 
-/// A count as a share of all requests, for the switched nodes and for each available baseline.
+/// A count, such as a backend's failed calls, relative to all gateway requests: on the switched nodes and in each available
+/// baseline.
 struct RatesPerRequest {
     new: RequestShare,
     baselines: Vec<RequestShare>,
@@ -38,7 +41,8 @@ fn rates(
     metric: ShareMetric<'_>,
     totals: &TargetStatistics<'_>,
 ) -> RatesPerRequest {
-    // Leave `count` at 0, because it would influence whether the history is used.
+    // Only the request totals are needed. Leave `count` at 0, because it would influence whether `series` retains the pre-switch
+    // data.
     let requests = totals.series(&|series| RequestShare {
         count: 0,
         ..responses(series)
@@ -66,7 +70,7 @@ pub(super) fn has_usual_failures(backend: &JudgeTarget<'_>, totals: &TargetStati
         let has_other_calls = backend.is_shared || has_fewer_calls(backend, totals);
         return has_other_calls && !has_more_failures(&backend.statistics, totals);
     };
-    // The failures of a busy caller would hide those of a rare one.
+    // If other endpoints call the same backends, a busy endpoint's usual failures could hide that a rarely used one is broken.
     let failures = backend.statistics.series(&failed_calls).new_total();
     let may_be_hidden = moved.has_other_callers && failures.fraction() >= BROKEN_SHARE;
     !may_be_hidden && !has_more_failures(&moved.statistics, totals)
@@ -96,7 +100,8 @@ fn has_fewer_calls(backend: &JudgeTarget<'_>, totals: &TargetStatistics<'_>) -> 
     backend.impact.is_changed && usual.is_some_and(|it| new.fraction() < FEWER_CALLS_RATIO * it)
 }
 
-/// A request is counted when it ends. So a changed endpoint that hangs shows only as missing responses, until its timeout.
+/// Whether a changed endpoint has far fewer responses than its baselines predict. Requests are counted when they end, so this is
+/// the only sign of a hanging endpoint until its timeout.
 pub(super) fn is_starved(endpoint: &JudgeTarget<'_>, totals: &TargetStatistics<'_>) -> bool {
     // Preflights cannot hang, because the gateway responds to them itself. The requests of a removed endpoint move to another
     // route.
@@ -132,7 +137,8 @@ pub(super) fn are_failures_additional(series: &ShareSeries) -> bool {
     let additional =
         new.count as f64 - expected * usual_odds(old).max(usual_odds(series.latest_past));
     let lost = expected - successes(new);
-    // With many more successes than expected, the node's traffic has changed, and its share of the fleet is no evidence.
+    // The successes must be near the expected number in both directions. Many more would mean that traffic has shifted between
+    // nodes, which invalidates the estimate.
     additional >= MIN_ADDITIONAL_FAILURES.max(MIN_ADDITIONAL_RATIO * expected)
         && lost.abs() < additional.min(expected) / 2.0
 }
