@@ -59,7 +59,7 @@ pub use license::{
 pub use life_cycle::{
     FlapHistory, GossipLiveness, LifeCycleSettings, NodeLiveness, plan_life_cycle,
 };
-pub use lineage::{EpochCause, FormerGroup, NewEpoch};
+pub use lineage::{FormerGroup, NewEpoch, NewEpochReason};
 pub use managers::{
     AutopilotSettings, GroupObservation, ManagerChange, ManagerObservation, MembershipStep,
     is_removal_safe, plan_managers,
@@ -79,8 +79,8 @@ pub use rollout::{
     CheckOutcome, CheckResult, ComparedEndpoint, ComparisonDetails, EndpointImpact,
     EndpointPattern, ExpectedFinding, ExternalCheck, FailureAction, FindingKind, FindingSubject,
     FleetJudgeConfig, JUDGE_LEVEL, JudgeNote, JudgeOptions, JudgeSettings, JudgeVerdict,
-    LowTrafficAction, MAX_EXTERNAL_CHECKS, MEMBERSHIP_LEVEL, NodeAmount, NodeLabels, NodeOrder,
-    NodeRef, Observations, PolicyError, ROLLOUT_LEVEL, ReportedSample, RequestShare,
+    LowTrafficAction, MAX_EXTERNAL_CHECKS, MEMBERSHIP_LEVEL, NodeCountOrPercent, NodeLabels,
+    NodeOrder, NodeRef, Observations, PolicyError, ROLLOUT_LEVEL, ReportedSample, RequestRatio,
     ResponseMetrics, Rollout, RolloutAction, RolloutBatch, RolloutChange, RolloutEvidence,
     RolloutFreeze, RolloutJudgement, RolloutOptions, RolloutPhase, RolloutPlan, RolloutPolicy,
     RolloutReason, RolloutRules, RolloutStep, TrafficComparison, TrafficHistory, WATCH_MS,
@@ -94,7 +94,7 @@ pub use series::{
     DEFAULT_STATISTICS_BYTES, ErrorRow, HOUR_MS, LiveSample, LiveSeries, LiveSteps,
     MIN_STATISTICS_BYTES, MINUTE_MS, MergedSeries, NodeRow, OTHER_SERIES, PackedSeries,
     PackedWindow, ProcessUsage, QueryError, RowSortOrder, SeriesKey, SeriesKind, SeriesMeta,
-    StatisticsQuery, StatisticsResult, StepTotals, TimeSeriesRow, TotalsRow, WindowHeader,
+    StatisticsQuery, StatisticsResult, TimeSeriesRow, TimeStepTotals, TotalsRow, WindowHeader,
     WindowTier, plan_step, query_statistics,
 };
 pub use serving::{SERVING_LEVEL, VersionHistory, VersionStatus};

@@ -7,7 +7,7 @@ use crate::{ManagerId, Millis};
 
 /// The reason why a state continues under a new group id and epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum EpochCause {
+pub enum NewEpochReason {
     /// The state was restored from a backup.
     Restored,
     /// A surviving manager became a single-member group after the quorum was permanently lost.
@@ -21,7 +21,7 @@ pub struct NewEpoch {
     pub group_id: Uuid,
     /// The new epoch. It must exceed the previous epoch and any epoch in which nodes may have been assigned a version.
     pub epoch: u64,
-    pub cause: EpochCause,
+    pub cause: NewEpochReason,
     /// The new group's only manager. Its record is retained if the state has one.
     pub manager_id: ManagerId,
     /// A human-readable, one-line description of where the state came from.
@@ -38,7 +38,7 @@ pub struct FormerGroup {
     /// earlier.
     pub index: u64,
     pub ended_ms: Millis,
-    pub cause: EpochCause,
+    pub cause: NewEpochReason,
 }
 
 impl FormerGroup {

@@ -1,6 +1,6 @@
 //! Draws a fleet, its traffic, its disturbances and one new version from a seed. Nothing here knows how the judge works.
 
-use krakend_domain::{BatchSizes, CanarySelector, GatewayKind, NodeAmount, RolloutPolicy};
+use krakend_domain::{BatchSizes, CanarySelector, GatewayKind, NodeCountOrPercent, RolloutPolicy};
 
 use crate::random::SeededRng;
 
@@ -246,13 +246,14 @@ fn draw_policy(random: &mut SeededRng, nodes: usize) -> RolloutPolicy {
         };
     }
     let canary = if nodes > 20 {
-        NodeAmount::Percent(5)
+        NodeCountOrPercent::Percent(5)
     } else {
-        NodeAmount::Nodes(1)
+        NodeCountOrPercent::Nodes(1)
     };
     RolloutPolicy {
         canary: Some(CanarySelector::Size(canary)),
-        batches: (random.chance(0.3)).then(|| BatchSizes::UpTo(vec![NodeAmount::Percent(50)])),
+        batches: (random.chance(0.3))
+            .then(|| BatchSizes::UpTo(vec![NodeCountOrPercent::Percent(50)])),
         verify_s: Some([30, 60, 120, 300][random.between(0, 3)]),
         ..RolloutPolicy::default()
     }

@@ -49,7 +49,7 @@ pub struct LicenseService {
 pub struct LicenseVerifier {
     /// `None`: the keys derive from the group secrets.
     file: Option<KeyFile>,
-    result: Mutex<Option<VerificationResult>>,
+    result: Mutex<Option<LicenseVerificationResult>>,
 }
 
 struct KeyFile {
@@ -59,7 +59,7 @@ struct KeyFile {
 
 /// The result of verifying the installed licence on this manager.
 #[derive(Clone, PartialEq, Eq)]
-struct VerificationResult {
+struct LicenseVerificationResult {
     license: Digest,
     at_ms: u64,
     problem: Option<String>,
@@ -80,7 +80,7 @@ impl LicenseVerifier {
         })
     }
 
-    fn result(&self) -> Option<VerificationResult> {
+    fn result(&self) -> Option<LicenseVerificationResult> {
         lock(&self.result).clone()
     }
 
@@ -142,7 +142,7 @@ pub async fn run(
 
 /// The inputs that a verification result depends on.
 #[derive(PartialEq, Eq)]
-struct VerificationInputs {
+struct LicenseVerificationInputs {
     license: Digest,
     secrets: Vec<SecretId>,
     file: Option<Digest>,
@@ -166,7 +166,7 @@ impl KeyFileWatch {
 /// The state that the licence task retains between polls.
 #[derive(Default)]
 struct LicenseMonitor {
-    checked: Option<(VerificationInputs, Instant)>,
+    checked: Option<(LicenseVerificationInputs, Instant)>,
     file: KeyFileWatch,
     logged: Option<(LicenseState, Option<u32>)>,
     last_try: Option<Instant>,
@@ -225,7 +225,7 @@ impl LicenseMonitor {
 
     fn check(&mut self, licensing: &LicenseService, state: &ClusterState, record: &LicenseRecord) {
         let license = digest(&record.token);
-        let inputs = VerificationInputs {
+        let inputs = LicenseVerificationInputs {
             license,
             secrets: licensing.trust.ring().ids(),
             file: self.file.digest(&licensing.verifier, Instant::now()),
@@ -258,7 +258,7 @@ impl LicenseMonitor {
             None if !known => tracing::info!("the installed licence verifies"),
             _ => {}
         }
-        *lock(&licensing.verifier.result) = Some(VerificationResult {
+        *lock(&licensing.verifier.result) = Some(LicenseVerificationResult {
             license,
             at_ms: clock::group_time_ms(state),
             problem,
@@ -294,7 +294,7 @@ fn problem(
 fn needs_report(
     licensing: &LicenseService,
     state: &ClusterState,
-    result: &VerificationResult,
+    result: &LicenseVerificationResult,
 ) -> bool {
     let known = state.license_tracking().checks.get(&own_id(licensing));
     let is_known = known.is_some_and(|it| {
@@ -306,7 +306,7 @@ fn needs_report(
     !is_known && state.manager(own_id(licensing)).is_some()
 }
 
-async fn report(licensing: &LicenseService, result: &VerificationResult) {
+async fn report(licensing: &LicenseService, result: &LicenseVerificationResult) {
     let command = Command::ReportLicense {
         manager_id: own_id(licensing),
         license: result.license,
@@ -322,7 +322,7 @@ async fn report(licensing: &LicenseService, result: &VerificationResult) {
 async fn transfer_leadership(
     licensing: &LicenseService,
     state: &ClusterState,
-    result: &VerificationResult,
+    result: &LicenseVerificationResult,
 ) {
     let checks = &state.license_tracking().checks;
     let can_verify = |id: &ManagerId| {

@@ -16,7 +16,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::status::StatusReporter;
 
-type StatusBoardState = State<Arc<StatusReporter>>;
+type StatusApiState = State<Arc<StatusReporter>>;
 
 /// The port of the node's API could not be bound.
 #[derive(Debug, thiserror::Error)]
@@ -40,11 +40,11 @@ pub async fn start(
         .route("/metrics", get(metrics))
         .route(
             "/v1/status",
-            get(|State(board): StatusBoardState| async move { Json(board.json()) }),
+            get(|State(board): StatusApiState| async move { Json(board.json()) }),
         )
         .route(
             "/v1/members",
-            get(|State(board): StatusBoardState| async move { Json(board.members()) }),
+            get(|State(board): StatusApiState| async move { Json(board.members()) }),
         )
         .layer(middleware::from_fn(track_request))
         .with_state(board);
@@ -93,7 +93,7 @@ async fn track_request(
     next.run(request).await
 }
 
-async fn readiness(State(board): StatusBoardState) -> impl IntoResponse {
+async fn readiness(State(board): StatusApiState) -> impl IntoResponse {
     if board.runtime.is_draining() {
         return (StatusCode::SERVICE_UNAVAILABLE, "the node is draining\n");
     }
@@ -107,7 +107,7 @@ async fn readiness(State(board): StatusBoardState) -> impl IntoResponse {
     }
 }
 
-async fn metrics(State(board): StatusBoardState) -> impl IntoResponse {
+async fn metrics(State(board): StatusApiState) -> impl IntoResponse {
     let content_type = "text/plain; version=0.0.4";
     (
         [(header::CONTENT_TYPE, content_type)],

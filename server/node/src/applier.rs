@@ -256,7 +256,7 @@ impl OrderApplier {
             OrderAction::RepeatRefusal => self.acknowledgements.send_modify(|_| {}),
             OrderAction::Acknowledge => self.acknowledge(),
             OrderAction::Renumber => {
-                let _guard = WorkGuard::begin(&self.work_seq);
+                let _guard = ApplyInProgressGuard::begin(&self.work_seq);
                 let rendered = self.state().last_good.map(|good| good.rendered);
                 self.save_last_good(order, version, rendered.unwrap_or(Digest([0; 32])))?;
             }
@@ -305,7 +305,7 @@ impl OrderApplier {
         manager: &NodeServiceClient<Channel>,
         new_engine: Option<EngineKind>,
     ) -> Result<(), OrderError> {
-        let _guard = WorkGuard::begin(&self.work_seq);
+        let _guard = ApplyInProgressGuard::begin(&self.work_seq);
         let number = version.number;
         let document = self.fetch(manager.clone(), version).await?;
         self.bundles.fetch(manager, &document).await?;
@@ -431,16 +431,16 @@ impl OrderApplier {
 }
 
 /// Marks an order as being worked on until the guard is dropped.
-struct WorkGuard<'a>(&'a AtomicU64);
+struct ApplyInProgressGuard<'a>(&'a AtomicU64);
 
-impl<'a> WorkGuard<'a> {
+impl<'a> ApplyInProgressGuard<'a> {
     fn begin(work_seq: &'a AtomicU64) -> Self {
         work_seq.fetch_add(1, Ordering::SeqCst);
         Self(work_seq)
     }
 }
 
-impl Drop for WorkGuard<'_> {
+impl Drop for ApplyInProgressGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_add(1, Ordering::SeqCst);
     }

@@ -64,7 +64,7 @@ pub struct BatchNodeRow {
 
 /// A comparison of the new and the old side, for all requests or for one endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ComparisonLine {
+pub struct CanaryComparisonRow {
     pub title: String,
     /// For each metric: its name, its value on the new side, and the rest of the phrase with the old value.
     pub metrics: Vec<[String; 3]>,
@@ -222,7 +222,7 @@ impl RolloutPlan {
 
     /// The newest comparison: all requests, then the endpoints that differ.
     #[must_use]
-    pub fn comparison_lines(&self, rollout: &RolloutSummary) -> Vec<ComparisonLine> {
+    pub fn comparison_lines(&self, rollout: &RolloutSummary) -> Vec<CanaryComparisonRow> {
         let newest = self
             .batches
             .iter()
@@ -239,7 +239,7 @@ impl RolloutPlan {
             _ => ("on switched nodes".to_owned(), "on others".to_owned()),
         };
         let old = if it.against_before { "before" } else { &old };
-        let line = |title, a: &ComparedSide, b: &ComparedSide| ComparisonLine {
+        let line = |title, a: &ComparedSide, b: &ComparedSide| CanaryComparisonRow {
             title,
             metrics: metrics(a, b)
                 .into_iter()

@@ -28,7 +28,7 @@ pub struct HealthVerdict {
 
 /// The data that the verdict is derived from.
 #[derive(Clone, Debug)]
-pub struct VerdictInputs<'a> {
+pub struct HealthVerdictInputs<'a> {
     /// The name of the selected fleet.
     pub fleet: &'a str,
     pub status: &'a GroupStatus,
@@ -42,7 +42,7 @@ pub struct VerdictInputs<'a> {
 impl HealthVerdict {
     /// Returns the verdict for the most severe condition that applies.
     #[must_use]
-    pub fn evaluate(inputs: &VerdictInputs<'_>) -> Self {
+    pub fn evaluate(inputs: &HealthVerdictInputs<'_>) -> Self {
         no_leader(inputs)
             .or_else(|| no_nodes(inputs))
             .or_else(|| outage(inputs))
@@ -55,7 +55,7 @@ impl HealthVerdict {
     }
 }
 
-fn no_leader(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
+fn no_leader(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
     let status = inputs.status;
     if status.leader_id.is_some() {
         return None;
@@ -79,7 +79,7 @@ fn no_leader(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
     })
 }
 
-fn no_nodes(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
+fn no_nodes(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
     inputs
         .nodes
         .iter()
@@ -107,7 +107,7 @@ pub fn is_outage(kind: &str) -> bool {
 }
 
 /// Reports an outage alarm. It affects clients, so it takes precedence over an unresponsive node whose traffic others handle.
-fn outage(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
+fn outage(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
     let mut alarms = alarms(inputs).into_iter();
     let alarm = alarms.find(|alarm| is_outage(&alarm.kind))?;
     inputs.nodes.iter().find(|n| n.state == NodeState::Active)?;
@@ -135,14 +135,14 @@ fn outage(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
 }
 
 /// Returns the alarms of the group and of the selected fleet. The verdict ignores other fleets.
-fn alarms<'a>(inputs: &VerdictInputs<'a>) -> Vec<&'a Alarm> {
+fn alarms<'a>(inputs: &HealthVerdictInputs<'a>) -> Vec<&'a Alarm> {
     let alarms = inputs.status.alarms.iter();
     let is_relevant = |alarm: &&Alarm| alarm.fleet.as_deref().is_none_or(|f| f == inputs.fleet);
     alarms.filter(is_relevant).collect()
 }
 
 /// Reports any remaining alarms when all nodes are responding.
-fn other_alarms(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
+fn other_alarms(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
     let alarms = alarms(inputs);
     let first = alarms.first()?;
     let count = u32::try_from(alarms.len()).unwrap_or(u32::MAX);
@@ -161,13 +161,13 @@ fn other_alarms(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
     })
 }
 
-fn since_text(inputs: &VerdictInputs<'_>, at: &str) -> String {
+fn since_text(inputs: &HealthVerdictInputs<'_>, at: &str) -> String {
     clock::parse(at).map_or_else(String::new, |at| {
         format!("Since {}.", inputs.zone.format_datetime(at, inputs.now_ms))
     })
 }
 
-fn unresponsive_nodes(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
+fn unresponsive_nodes(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
     let in_state = |state| inputs.nodes.iter().filter(move |n| n.state == state);
     let (down, unreachable) = (
         in_state(NodeState::Down).count(),
@@ -238,7 +238,7 @@ fn unresponsive_nodes(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
 }
 
 /// Names the busiest active node, to show how much headroom is left: `: highest CPU 52 %, on gw-par-2`.
-fn highest_cpu_text(inputs: &VerdictInputs<'_>) -> String {
+fn highest_cpu_text(inputs: &HealthVerdictInputs<'_>) -> String {
     let active = inputs.nodes.iter().filter(|n| n.state == NodeState::Active);
     let busy = active.filter_map(|n| Some((n.cpu_percent?, &n.name)));
     let highest = busy.reduce(|a, b| if b.0 > a.0 { b } else { a });
@@ -247,7 +247,7 @@ fn highest_cpu_text(inputs: &VerdictInputs<'_>) -> String {
     })
 }
 
-fn refused(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
+fn refused(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
     let refusing: Vec<&Node> = inputs
         .nodes
         .iter()
@@ -277,7 +277,7 @@ fn refused(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
     })
 }
 
-fn missing_managers(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
+fn missing_managers(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
     let status = inputs.status;
     let missing = status.voters.saturating_sub(status.reachable_voters);
     (missing > 0).then(|| HealthVerdict {
@@ -298,7 +298,7 @@ fn missing_managers(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
     })
 }
 
-fn not_ready(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
+fn not_ready(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
     let active = || inputs.nodes.iter().filter(|n| n.state == NodeState::Active);
     if active().all(|n| n.desired_version.is_none()) {
         return Some(HealthVerdict {
@@ -329,7 +329,7 @@ fn not_ready(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
     })
 }
 
-fn healthy(inputs: &VerdictInputs<'_>) -> HealthVerdict {
+fn healthy(inputs: &HealthVerdictInputs<'_>) -> HealthVerdict {
     let active = inputs
         .nodes
         .iter()
@@ -399,7 +399,7 @@ fn healthy(inputs: &VerdictInputs<'_>) -> HealthVerdict {
 }
 
 /// Returns the verdict's opening sentence. It claims that the fleet serves traffic only if requests were measured.
-fn traffic_sentence(inputs: &VerdictInputs<'_>) -> &'static str {
+fn traffic_sentence(inputs: &HealthVerdictInputs<'_>) -> &'static str {
     match inputs.requests_per_s {
         Some(rate) if rate > 0.0 => "Serving traffic.",
         _ => "No traffic right now.",

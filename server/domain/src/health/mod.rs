@@ -14,7 +14,7 @@ use crate::series::{
     MINUTE_MS, NO_ROUTE, PackedWindow, SeriesKey, SeriesKind, WindowTier, align_down,
 };
 use crate::{ClusterState, FleetName, Millis, NodeId, NodeState};
-use recent_counts::{RecentCounts, RequestCounts};
+use recent_counts::{RecentRequestCounts, RequestCounts};
 use removed_endpoints::ServedEndpoints;
 pub use removed_endpoints::{EndpointReader, EndpointSet};
 use version_timeline::{TOTAL, VersionTimeline};
@@ -311,7 +311,7 @@ impl FleetHealthCheck<'_> {
         windows: &[(Millis, PackedWindow)],
         out: &mut Vec<HealthFinding>,
     ) {
-        let mut recent = RecentCounts::default();
+        let mut recent = RecentRequestCounts::default();
         for (start, window) in windows {
             recent.add(self.minute - start, window);
         }

@@ -63,12 +63,12 @@ pub(super) fn is_in_lookback(age_ms: u64, count: RequestCounts) -> bool {
 
 /// Recent request counts, in total and per series.
 #[derive(Default)]
-pub(super) struct RecentCounts<'a> {
+pub(super) struct RecentRequestCounts<'a> {
     pub total: RequestCounts,
     series: BTreeMap<(SeriesKind, &'a str, &'a str), RequestCounts>,
 }
 
-impl<'a> RecentCounts<'a> {
+impl<'a> RecentRequestCounts<'a> {
     /// Adds a window. Windows must be added newest first.
     pub fn add(&mut self, age_ms: u64, window: &'a PackedWindow) {
         for series in window.series() {

@@ -21,7 +21,7 @@ pub(super) struct ServedEndpoints(Vec<Arc<EndpointSet>>);
 
 /// Counts the requests for the endpoints that one version removed.
 #[derive(Default)]
-struct MissedRequests<'a> {
+struct RemovedEndpointRequests<'a> {
     total: u64,
     requests: u64,
     by_name: BTreeMap<(&'a str, &'a str), u64>,
@@ -36,7 +36,7 @@ impl ServedEndpoints {
     }
 }
 
-impl<'a> MissedRequests<'a> {
+impl<'a> RemovedEndpointRequests<'a> {
     fn since(
         from: Millis,
         windows: &'a [(Millis, PackedWindow)],
@@ -99,9 +99,10 @@ impl FleetHealthCheck<'_> {
             let published = align_down(version.published_ms, MINUTE_MS);
             // The minute in which the version was published also contains requests to the previous version, so prefer the minutes
             // after it.
-            let full_minutes = MissedRequests::since(published + MINUTE_MS, windows, &is_missed);
+            let full_minutes =
+                RemovedEndpointRequests::since(published + MINUTE_MS, windows, &is_missed);
             let missed = match full_minutes.requests {
-                0 => MissedRequests::since(published, windows, &is_missed),
+                0 => RemovedEndpointRequests::since(published, windows, &is_missed),
                 _ => full_minutes,
             };
             if !self.should_report(missed.requests, missed.total, version.published_ms) {

@@ -6,7 +6,7 @@ use super::{
     BatchMember, BatchSizes, CanarySelector, RolloutBatch, RolloutChange, RolloutOptions,
     RolloutPolicy, RolloutRules,
 };
-use crate::{ClusterState, FleetName, NodeAmount, NodeId, NodeRecord, NodeState};
+use crate::{ClusterState, FleetName, NodeCountOrPercent, NodeId, NodeRecord, NodeState};
 
 /// The node label that names a node's zone. Every batch is spread across zones.
 pub(super) const ZONE: &str = "zone";
@@ -92,7 +92,8 @@ pub(crate) fn policy(
         .policy(fleet)
         .cloned()
         .unwrap_or_else(|| RolloutPolicy {
-            max_unavailable: (change != RolloutChange::Version).then_some(NodeAmount::Nodes(1)),
+            max_unavailable: (change != RolloutChange::Version)
+                .then_some(NodeCountOrPercent::Nodes(1)),
             ..RolloutPolicy::default()
         });
     let requested = options.policy.clone();

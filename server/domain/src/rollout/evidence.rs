@@ -23,13 +23,13 @@ const MAX_INTERVALS: usize = 48;
 
 /// The statistics of one side of a comparison: the switched nodes or the old nodes.
 #[derive(Clone, Debug, Default)]
-pub(super) struct SideStatistics {
+pub(super) struct CohortStatistics {
     pub all: PackedWindow,
     /// Only the samples taken after the warm-up.
     pub warm: PackedWindow,
 }
 
-impl SideStatistics {
+impl CohortStatistics {
     fn add(&mut self, other: &Self) {
         for (sum, addition) in [(&mut self.all, &other.all), (&mut self.warm, &other.warm)] {
             if sum.is_empty() {
@@ -44,8 +44,8 @@ impl SideStatistics {
 /// The statistics of the old and the switched nodes over the same interval.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ComparisonInterval {
-    pub old: SideStatistics,
-    pub new: SideStatistics,
+    pub old: CohortStatistics,
+    pub new: CohortStatistics,
 }
 
 impl ComparisonInterval {
@@ -188,7 +188,7 @@ impl RolloutEvidence {
         } else {
             0
         };
-        let mut statistics = SideStatistics {
+        let mut statistics = CohortStatistics {
             all: packed.clone(),
             warm: PackedWindow::default(),
         };

@@ -45,10 +45,10 @@ pub use judge_options::{
 pub use membership::MEMBERSHIP_LEVEL;
 pub use planner::{Observations, next_step};
 pub use policy::{
-    BatchSizes, CanarySelector, FailureAction, LowTrafficAction, NodeAmount, PolicyError,
+    BatchSizes, CanarySelector, FailureAction, LowTrafficAction, NodeCountOrPercent, PolicyError,
     RolloutPolicy, RolloutRules,
 };
-pub use reason::{FindingSubject, NodeRef, RequestShare, RolloutReason};
+pub use reason::{FindingSubject, NodeRef, RequestRatio, RolloutReason};
 pub use step::RolloutStep;
 
 /// The feature level that introduced staged rollouts and labels.

@@ -22,7 +22,7 @@ pub struct PolicyError(pub(super) String);
 
 /// A number of nodes, absolute or as a percentage of the fleet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum NodeAmount {
+pub enum NodeCountOrPercent {
     Nodes(u32),
     Percent(u8),
 }
@@ -30,7 +30,7 @@ pub enum NodeAmount {
 /// Selects the nodes that switch first. Append new variants at the end: their index is the stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CanarySelector {
-    Size(NodeAmount),
+    Size(NodeCountOrPercent),
     /// One node for each value of this label.
     Each(String),
     Named(Vec<String>),
@@ -44,9 +44,9 @@ pub enum CanarySelector {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BatchSizes {
     /// The cumulative number of switched nodes after each batch. The remaining nodes form the last batch.
-    UpTo(Vec<NodeAmount>),
+    UpTo(Vec<NodeCountOrPercent>),
     /// The size of every batch.
-    Each(NodeAmount),
+    Each(NodeCountOrPercent),
 }
 
 /// How a rollout reacts to a failure.
@@ -70,7 +70,7 @@ pub struct RolloutPolicy {
     pub recommended: bool,
     pub canary: Option<CanarySelector>,
     pub batches: Option<BatchSizes>,
-    pub max_unavailable: Option<NodeAmount>,
+    pub max_unavailable: Option<NodeCountOrPercent>,
     pub verify_s: Option<u64>,
     pub on_failure: Option<FailureAction>,
     pub approval: Option<bool>,
@@ -121,7 +121,10 @@ impl RolloutPolicy {
             "the verification window can be a day at most"
         } else if (self.node_deadline_s).is_some_and(|it| !(1..=MAX_DURATION_S).contains(&it)) {
             "a node's deadline must be between a second and a day"
-        } else if self.max_unavailable.is_some_and(NodeAmount::is_zero) {
+        } else if self
+            .max_unavailable
+            .is_some_and(NodeCountOrPercent::is_zero)
+        {
             "at least one node must be allowed to be unavailable, or none could switch"
         } else {
             return Ok(());
@@ -131,7 +134,7 @@ impl RolloutPolicy {
 
     /// If `recommended` is set, fills unset values with the recommendations for a fleet of this size.
     pub(super) fn for_fleet(self, nodes: usize, zones: usize) -> Self {
-        use NodeAmount::{Nodes, Percent};
+        use NodeCountOrPercent::{Nodes, Percent};
         if !self.recommended {
             return self;
         }
@@ -162,7 +165,7 @@ impl RolloutPolicy {
     pub(super) fn canary_or_default(&self) -> CanarySelector {
         let needs_canary = self.approval == Some(true) || self.verify_s.is_some_and(|it| it > 0);
         let size = u32::from(needs_canary && self.batches.is_none());
-        let fallback = CanarySelector::Size(NodeAmount::Nodes(size));
+        let fallback = CanarySelector::Size(NodeCountOrPercent::Nodes(size));
         self.canary.clone().unwrap_or(fallback)
     }
 
@@ -172,9 +175,9 @@ impl RolloutPolicy {
         let default_s = if is_staged { DEFAULT_VERIFY_S } else { 0 };
         let unavailable = match self.max_unavailable {
             None => nodes,
-            Some(NodeAmount::Nodes(count)) => count as usize,
+            Some(NodeCountOrPercent::Nodes(count)) => count as usize,
             // Round the percentage down, because `max_unavailable` is an upper limit.
-            Some(NodeAmount::Percent(share)) => nodes * usize::from(share) / 100,
+            Some(NodeCountOrPercent::Percent(share)) => nodes * usize::from(share) / 100,
         };
         RolloutRules {
             has_canary,
@@ -188,7 +191,7 @@ impl RolloutPolicy {
     }
 }
 
-impl NodeAmount {
+impl NodeCountOrPercent {
     /// The node count in a fleet of `nodes`. Rounds up, so that any non-zero percentage is at least one node.
     pub(super) fn resolve(self, nodes: usize) -> usize {
         match self {
@@ -246,7 +249,7 @@ fn after_prefix<'t>(text: &'t str, prefix: &str) -> Option<&'t str> {
         .then(|| rest.trim())
 }
 
-impl FromStr for NodeAmount {
+impl FromStr for NodeCountOrPercent {
     type Err = PolicyError;
 
     fn from_str(text: &str) -> Result<Self, PolicyError> {
@@ -268,7 +271,7 @@ impl FromStr for CanarySelector {
         let parsed = match after_prefix(text, "each") {
             Some(label) => super::is_label_key(label).then(|| Self::Each(label.into())),
             None if text.trim().eq_ignore_ascii_case("none") => {
-                Some(Self::Size(NodeAmount::Nodes(0)))
+                Some(Self::Size(NodeCountOrPercent::Nodes(0)))
             }
             None if text.len() > MAX_CANARY_TEXT_BYTES => None,
             None => Self::parse_selector(text).or_else(|| text.parse().ok().map(Self::Size)),
@@ -282,10 +285,17 @@ impl FromStr for BatchSizes {
     type Err = PolicyError;
 
     fn from_str(text: &str) -> Result<Self, PolicyError> {
-        let amount = |it: &str| it.parse().ok().filter(|it: &NodeAmount| !it.is_zero());
-        let grows = |pair: &[NodeAmount]| match *pair {
-            [NodeAmount::Nodes(a), NodeAmount::Nodes(b)] => a < b,
-            [NodeAmount::Percent(a), NodeAmount::Percent(b)] => a < b,
+        let amount = |it: &str| {
+            it.parse()
+                .ok()
+                .filter(|it: &NodeCountOrPercent| !it.is_zero())
+        };
+        let grows = |pair: &[NodeCountOrPercent]| match *pair {
+            [NodeCountOrPercent::Nodes(a), NodeCountOrPercent::Nodes(b)] => a < b,
+            [
+                NodeCountOrPercent::Percent(a),
+                NodeCountOrPercent::Percent(b),
+            ] => a < b,
             _ => true,
         };
         let parsed = match after_prefix(text, "each") {
@@ -304,7 +314,7 @@ impl FromStr for BatchSizes {
     }
 }
 
-impl fmt::Display for NodeAmount {
+impl fmt::Display for NodeCountOrPercent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Nodes(count) => write!(f, "{count}"),
@@ -330,7 +340,7 @@ impl fmt::Display for BatchSizes {
             Self::Each(size) => write!(f, "each:{size}"),
             Self::UpTo(stages) if stages.is_empty() => f.write_str("rest"),
             Self::UpTo(stages) => {
-                let stages: Vec<_> = stages.iter().map(NodeAmount::to_string).collect();
+                let stages: Vec<_> = stages.iter().map(NodeCountOrPercent::to_string).collect();
                 f.write_str(&stages.join(","))
             }
         }

@@ -29,7 +29,7 @@ pub enum FindingSubject {
 
 /// A proportion: `count` out of `total` requests or backend calls.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RequestShare {
+pub struct RequestRatio {
     pub count: u64,
     pub total: u64,
 }
@@ -57,20 +57,20 @@ pub enum RolloutReason {
     /// An increase in 5xx responses or in failed backend calls.
     Errors {
         subject: FindingSubject,
-        new: RequestShare,
-        old: RequestShare,
+        new: RequestRatio,
+        old: RequestRatio,
     },
     /// An increase in 4xx responses.
     ClientErrors {
         subject: FindingSubject,
-        new: RequestShare,
-        old: RequestShare,
+        new: RequestRatio,
+        old: RequestRatio,
     },
     /// Responses with 401, 403 or 429 have disappeared.
     RejectionsGone {
         subject: FindingSubject,
-        new: RequestShare,
-        old: RequestShare,
+        new: RequestRatio,
+        old: RequestRatio,
     },
     Slow {
         subject: FindingSubject,
@@ -94,8 +94,8 @@ pub enum RolloutReason {
     NoStatistics,
     /// Nodes without the change fail as often as nodes with it, which points to a backend outage.
     Backend {
-        new: RequestShare,
-        old: RequestShare,
+        new: RequestRatio,
+        old: RequestRatio,
     },
     Paused {
         by: String,
@@ -121,8 +121,8 @@ pub enum RolloutReason {
     /// An increase in 3xx responses other than 304.
     Redirects {
         subject: FindingSubject,
-        new: RequestShare,
-        old: RequestShare,
+        new: RequestRatio,
+        old: RequestRatio,
     },
     /// The old nodes still serve requests for an endpoint that the change removes.
     RemovedInUse {
@@ -280,7 +280,7 @@ impl fmt::Display for FindingSubject {
     }
 }
 
-impl fmt::Display for RequestShare {
+impl fmt::Display for RequestRatio {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let tenths = (u128::from(self.count) * 2_000 / u128::from(self.total.max(1))).div_ceil(2);
         match (tenths, self.count) {
@@ -293,8 +293,8 @@ impl fmt::Display for RequestShare {
 
 impl fmt::Display for RolloutReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut shares = |subject, new: &RequestShare, verb, old: &RequestShare| {
-            let RequestShare { count, total } = new;
+        let mut shares = |subject, new: &RequestRatio, verb, old: &RequestRatio| {
+            let RequestRatio { count, total } = new;
             write!(
                 f,
                 "{subject}: {new} {verb} with the change ({count} of {total}), "

@@ -10,7 +10,7 @@ use crate::NodeId;
 
 /// The part of a block from index `from` on, so that expired windows can be removed from the front one by one.
 #[derive(Clone, Debug)]
-pub(super) struct BlockTail {
+pub(super) struct WindowBlockSlice {
     pub block: Arc<WindowBlock>,
     pub from: usize,
 }
@@ -182,7 +182,7 @@ fn exact_size_copy(bytes: &[u8]) -> Box<[u8]> {
     bytes.into()
 }
 
-impl BlockTail {
+impl WindowBlockSlice {
     /// The window at this index of the block.
     pub fn window_ref(&self, index: usize) -> WindowRef<'_> {
         let block = self.block.as_ref();

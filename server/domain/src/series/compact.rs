@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::bits::{BitReader, BitWriter, bit_length};
 use super::merged::MergedSeries;
 use super::packed::{
-    PackedSeries, PackedWindow, SeriesBody, SeriesKind, WindowHeader, WindowWriter, read_body,
+    PackedSeries, PackedWindow, SeriesKind, SeriesValues, WindowHeader, WindowWriter, read_body,
     unzigzag, write_body, zigzag,
 };
 
@@ -105,11 +105,11 @@ pub(super) fn compact(window: &PackedWindow, shapes: &ShapeDictionary) -> Vec<u8
 
 /// Decodes the window at the start of `bytes`. Other windows may follow it.
 pub(super) fn restore(bytes: &[u8], shapes: &ShapeDictionary) -> PackedWindow {
-    let Some(mut reader) = CompactReader::new(bytes, shapes) else {
+    let Some(mut reader) = CompactedWindowReader::new(bytes, shapes) else {
         return read_raw(bytes);
     };
     let mut writer = WindowWriter::new(reader.header);
-    let (mut body, mut out) = (DecodedBody::default(), Vec::new());
+    let (mut body, mut out) = (DecodedSeriesValues::default(), Vec::new());
     while let Some(shape) = reader.next_series(&mut body) {
         out.clear();
         write_body(
@@ -130,7 +130,7 @@ pub(super) fn add_total(
     shapes: &ShapeDictionary,
     merged: &mut MergedSeries,
 ) -> WindowHeader {
-    let Some(mut reader) = CompactReader::new(bytes, shapes) else {
+    let Some(mut reader) = CompactedWindowReader::new(bytes, shapes) else {
         return read_raw(bytes).add_total(merged);
     };
     // The total over all endpoints is a window's first series. Decode it without intermediate buffers, because a one-day query
@@ -141,7 +141,7 @@ pub(super) fn add_total(
         for id in &shape.ids {
             merged.increment(*id, reader.bits.read_delta());
         }
-        merged.add_body(SeriesBody {
+        merged.add_body(SeriesValues {
             counters: [],
             sum_us: reader.bits.read_delta(),
             zeros: reader.bits.read_delta(),
@@ -153,13 +153,13 @@ pub(super) fn add_total(
 
 /// Reads only the window's header.
 pub(super) fn header_of(bytes: &[u8], shapes: &ShapeDictionary) -> WindowHeader {
-    let reader = CompactReader::new(bytes, shapes);
+    let reader = CompactedWindowReader::new(bytes, shapes);
     reader.map_or_else(|| read_raw(bytes).header(), |reader| reader.header)
 }
 
 /// The window's size in bytes before compaction.
 pub(super) fn packed_len(bytes: &[u8], shapes: &ShapeDictionary) -> u64 {
-    let reader = CompactReader::new(bytes, shapes);
+    let reader = CompactedWindowReader::new(bytes, shapes);
     reader.map_or_else(|| read_raw(bytes).len(), |reader| reader.length)
 }
 
@@ -223,10 +223,10 @@ fn write_bins(bins: &[(i64, u64)], out: &mut BitWriter) -> Option<()> {
 }
 
 /// Counters and latencies of a series.
-type DecodedBody = SeriesBody<Vec<(u64, u64)>, Vec<(i64, u64)>>;
+type DecodedSeriesValues = SeriesValues<Vec<(u64, u64)>, Vec<(i64, u64)>>;
 
 /// Reads one window series by series.
-struct CompactReader<'a> {
+struct CompactedWindowReader<'a> {
     bits: BitReader<'a>,
     shapes: &'a ShapeDictionary,
     /// The window's size in bytes before compaction.
@@ -236,7 +236,7 @@ struct CompactReader<'a> {
     next: usize,
 }
 
-impl<'a> CompactReader<'a> {
+impl<'a> CompactedWindowReader<'a> {
     /// Returns `None` for a window that is stored without compaction.
     fn new(bytes: &'a [u8], shapes: &'a ShapeDictionary) -> Option<Self> {
         let mut bits = BitReader::new(bytes);
@@ -269,7 +269,7 @@ impl<'a> CompactReader<'a> {
         self.shapes.0.get(index)
     }
 
-    fn next_series(&mut self, body: &mut DecodedBody) -> Option<&'a SeriesShape> {
+    fn next_series(&mut self, body: &mut DecodedSeriesValues) -> Option<&'a SeriesShape> {
         let shape = self.next_shape()?;
         let bits = &mut self.bits;
         body.counters.clear();

@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::name_interner::NameInterner;
 use super::query::{MAX_DETAILED_NODES, execute_query};
-use super::source::{LiveWindows, WindowSource};
+use super::source::{LiveWindows, QueryWindowLookup};
 use super::{
     LIVE_WINDOW_MS, PackedWindow, SeriesKey, StatisticsQuery, StatisticsResult,
     WINDOW_OVERHEAD_BYTES, WindowTier, align_down, effective_start_ms,
@@ -171,7 +171,7 @@ impl LiveSteps {
         let from = self.complete_from_ms.next_multiple_of(query.step_ms);
         query.from_ms = query.from_ms.max(from).min(query.to_ms);
         let windows = self.windows(query);
-        execute_query(&WindowSource::new(state, query, Some(&windows)))
+        execute_query(&QueryWindowLookup::new(state, query, Some(&windows)))
     }
 
     /// The time from which the data is complete. Earlier samples went to another leader, or were evicted.

@@ -1,7 +1,7 @@
 //! An accumulator that sums the counters and latencies of a series over many windows.
 
 use super::bins::{SketchBins, bin_value_ms, extract_bins, key_above};
-use super::packed::{PackedSeries, SeriesBody, read_body};
+use super::packed::{PackedSeries, SeriesValues, read_body};
 use crate::{EndpointSample, LatencySketch};
 
 /// Upper bounds of the histogram buckets, as a label in seconds and as milliseconds. They are the defaults of Prometheus client
@@ -95,7 +95,7 @@ impl MergedSeries {
 
     pub(super) fn add_body(
         &mut self,
-        body: SeriesBody<
+        body: SeriesValues<
             impl IntoIterator<Item = (u64, u64)>,
             impl IntoIterator<Item = (i64, u64)>,
         >,

@@ -44,7 +44,7 @@ pub use merged::MergedSeries;
 pub(crate) use packed::SeriesName;
 pub use packed::{PackedSeries, PackedWindow, SeriesKind, WindowHeader};
 pub use query::{
-    QueryError, RowSortOrder, StatisticsQuery, StatisticsResult, StepTotals, plan_step,
+    QueryError, RowSortOrder, StatisticsQuery, StatisticsResult, TimeStepTotals, plan_step,
     query_statistics,
 };
 pub use query_rows::{ErrorRow, NodeRow, ProcessUsage, TimeSeriesRow, TotalsRow};

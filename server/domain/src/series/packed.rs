@@ -391,7 +391,7 @@ fn read_pairs<'a>(reader: &mut WindowReader<'a>) -> impl Iterator<Item = (u64, u
 
 /// The data of a series: counters, latency sum in µs, number of zero latencies, and sketch bins.
 #[derive(Default)]
-pub(super) struct SeriesBody<C, B> {
+pub(super) struct SeriesValues<C, B> {
     pub counters: C,
     pub sum_us: u64,
     pub zeros: u64,
@@ -401,7 +401,7 @@ pub(super) struct SeriesBody<C, B> {
 /// Decodes a series body, converting the bins' delta-coded keys to absolute ones.
 pub(super) fn read_body(
     body: &[u8],
-) -> SeriesBody<impl Iterator<Item = (u64, u64)>, impl Iterator<Item = (i64, u64)>> {
+) -> SeriesValues<impl Iterator<Item = (u64, u64)>, impl Iterator<Item = (i64, u64)>> {
     let mut reader = WindowReader(body);
     let counters = read_pairs(&mut reader);
     let sum_us = reader.varint().unwrap_or(0);
@@ -414,7 +414,7 @@ pub(super) fn read_body(
         }
         Some((key, reader.varint()?))
     });
-    SeriesBody {
+    SeriesValues {
         counters,
         sum_us,
         zeros,

@@ -7,7 +7,7 @@ use super::query_rows::{
     ErrorRow, NodeRow, ProcessUsage, RowAccumulator, TimeSeriesRow, TotalsRow, matches_backend,
     node_rows, process_usage, request_count, sum_headers, time_series, top_errors,
 };
-use super::source::WindowSource;
+use super::source::QueryWindowLookup;
 use super::{
     HOUR_MS, LIVE_WINDOW_MS, MINUTE_MS, MergedSeries, SeriesKind, WindowHeader, WindowRef,
     align_down,
@@ -73,7 +73,7 @@ pub enum QueryError {
 
 /// The totals of one step of the range.
 #[derive(Clone, Debug, Default)]
-pub struct StepTotals {
+pub struct TimeStepTotals {
     pub merged: MergedSeries,
     pub header: WindowHeader,
 }
@@ -84,7 +84,7 @@ pub struct StatisticsResult {
     pub step_ms: u64,
     pub total: MergedSeries,
     /// Totals keyed by the start of their step. Steps without data are absent.
-    pub steps: BTreeMap<Millis, StepTotals>,
+    pub steps: BTreeMap<Millis, TimeStepTotals>,
     pub endpoints: Vec<TotalsRow>,
     pub backends: Vec<TotalsRow>,
     /// How many endpoints and backends there are, those beyond `top` included.
@@ -197,10 +197,10 @@ impl StatisticsQuery {
 /// Runs a query on the state. The cost grows with the number of windows in the range. Only the per-node totals also grow with the
 /// fleet's size.
 pub fn query_statistics(state: &ClusterState, query: &StatisticsQuery) -> StatisticsResult {
-    execute_query(&WindowSource::new(state, query, None))
+    execute_query(&QueryWindowLookup::new(state, query, None))
 }
 
-pub(super) fn execute_query(source: &WindowSource<'_>) -> StatisticsResult {
+pub(super) fn execute_query(source: &QueryWindowLookup<'_>) -> StatisticsResult {
     let query = source.query;
     let mut result = StatisticsResult {
         step_ms: query.step_ms,
@@ -239,7 +239,7 @@ pub(super) fn execute_query(source: &WindowSource<'_>) -> StatisticsResult {
 }
 
 /// Adds time series for the result's top endpoints and backends. If the query does not rank them, the busiest are used.
-fn add_time_series(source: &WindowSource<'_>, result: &mut StatisticsResult) {
+fn add_time_series(source: &QueryWindowLookup<'_>, result: &mut StatisticsResult) {
     let is_ordered = source.query.top.is_some();
     let mut names = Vec::new();
     for (kind, rows, limit) in [
@@ -264,7 +264,7 @@ fn add_time_series(source: &WindowSource<'_>, result: &mut StatisticsResult) {
 }
 
 /// Adds the totals per step: of the fleet, of a node, or of the endpoints that match the filters.
-fn add_steps(source: &WindowSource<'_>, result: &mut StatisticsResult) {
+fn add_steps(source: &QueryWindowLookup<'_>, result: &mut StatisticsResult) {
     let query = source.query;
     let spans = source.spans(query.step_ms);
     if query.is_filtered() {
@@ -291,7 +291,7 @@ fn add_steps(source: &WindowSource<'_>, result: &mut StatisticsResult) {
 }
 
 fn add_filtered_steps(
-    source: &WindowSource<'_>,
+    source: &QueryWindowLookup<'_>,
     spans: &[(Millis, u64)],
     result: &mut StatisticsResult,
 ) {
@@ -311,7 +311,7 @@ fn add_filtered_steps(
 }
 
 /// The calls per step to the backends that match the filter.
-fn backend_steps(source: &WindowSource<'_>) -> BTreeMap<Millis, MergedSeries> {
+fn backend_steps(source: &QueryWindowLookup<'_>) -> BTreeMap<Millis, MergedSeries> {
     let query = source.query;
     let spans = source.spans(query.step_ms);
     let mut steps: BTreeMap<Millis, MergedSeries> = BTreeMap::new();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::query::{MAX_SERIES_STEPS, RowSortOrder, StatisticsQuery};
-use super::source::{TimedWindow, WindowSource};
+use super::source::{QueryWindowLookup, TimestampedWindow};
 use super::{
     HOUR_MS, MergedSeries, OTHER_SERIES, PackedSeries, SeriesKind, WindowHeader, WindowRef,
 };
@@ -81,8 +81,8 @@ pub(super) struct RowAccumulator {
 impl RowAccumulator {
     pub fn add_all(
         &mut self,
-        source: &WindowSource<'_>,
-        windows: impl Iterator<Item = TimedWindow>,
+        source: &QueryWindowLookup<'_>,
+        windows: impl Iterator<Item = TimestampedWindow>,
     ) {
         // Consecutive windows mostly have the same series in the same order, so an index hint saves most name lookups.
         for window in windows {
@@ -221,7 +221,7 @@ pub(super) fn top_errors(rows: &RowAccumulator) -> Vec<ErrorRow> {
 /// The step length and time series of the named endpoints and backends. Several of the query's steps are combined if needed to
 /// keep the result small.
 pub(super) fn time_series(
-    source: &WindowSource<'_>,
+    source: &QueryWindowLookup<'_>,
     names: &[(SeriesKind, String, String)],
 ) -> (u64, Vec<TimeSeriesRow>) {
     let query = source.query;
@@ -250,7 +250,7 @@ pub(super) fn time_series(
 }
 
 /// Each node's totals, sorted by node id.
-pub(super) fn node_rows(source: &WindowSource<'_>, max_detailed: usize) -> Vec<NodeRow> {
+pub(super) fn node_rows(source: &QueryWindowLookup<'_>, max_detailed: usize) -> Vec<NodeRow> {
     let query = source.query;
     let spans = source.spans(HOUR_MS);
     let range_ms = query.to_ms - query.from_ms;
@@ -304,7 +304,7 @@ pub(super) fn node_rows(source: &WindowSource<'_>, max_detailed: usize) -> Vec<N
 
 /// The resource usage of a node's processes over time.
 pub(super) fn process_usage(
-    source: &WindowSource<'_>,
+    source: &QueryWindowLookup<'_>,
     node: NodeId,
 ) -> Vec<(Millis, ProcessUsage)> {
     let step_ms = source.query.step_ms.max(source.min_window_ms());

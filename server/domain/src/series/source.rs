@@ -11,7 +11,7 @@ use crate::{ClusterState, FleetName, Millis, NodeId};
 
 /// A window in the query's range, with its start time.
 #[derive(Clone)]
-pub(super) struct TimedWindow {
+pub(super) struct TimestampedWindow {
     pub start_ms: Millis,
     pub packed: PackedWindow,
 }
@@ -20,16 +20,16 @@ pub(super) struct TimedWindow {
 pub(super) type LiveWindows = BTreeMap<SeriesKey, PackedWindow>;
 
 /// Looks up the windows for one query.
-pub(super) struct WindowSource<'a> {
+pub(super) struct QueryWindowLookup<'a> {
     pub state: &'a ClusterState,
     pub query: &'a StatisticsQuery,
     /// If set, all windows are read from here instead of the state.
     pub live: Option<&'a LiveWindows>,
     /// Caches the detailed windows of the queried node, because a query iterates over them several times.
-    details: OnceCell<Vec<TimedWindow>>,
+    details: OnceCell<Vec<TimestampedWindow>>,
 }
 
-impl<'a> WindowSource<'a> {
+impl<'a> QueryWindowLookup<'a> {
     pub fn new(
         state: &'a ClusterState,
         query: &'a StatisticsQuery,
@@ -109,10 +109,10 @@ impl<'a> WindowSource<'a> {
     pub fn windows<'b>(
         &'b self,
         spans: &'b [(Millis, u64)],
-    ) -> impl Iterator<Item = TimedWindow> + 'b {
+    ) -> impl Iterator<Item = TimestampedWindow> + 'b {
         let read_span = move |(start_ms, length): &(Millis, u64)| {
             let window = self.window_ref(self.tier(*length, false), *start_ms, None)?;
-            Some(TimedWindow {
+            Some(TimestampedWindow {
                 start_ms: *start_ms,
                 packed: window.packed(),
             })
@@ -135,7 +135,7 @@ impl<'a> WindowSource<'a> {
     }
 
     /// One node's windows with endpoints and backends, as far back as they are retained.
-    pub fn details(&self, node: NodeId) -> impl Iterator<Item = TimedWindow> {
+    pub fn details(&self, node: NodeId) -> impl Iterator<Item = TimestampedWindow> {
         let windows = if self.query.node == Some(node) {
             self.details.get_or_init(|| self.read_details(node)).clone()
         } else {
@@ -144,7 +144,7 @@ impl<'a> WindowSource<'a> {
         windows.into_iter()
     }
 
-    fn read_details(&self, node: NodeId) -> Vec<TimedWindow> {
+    fn read_details(&self, node: NodeId) -> Vec<TimestampedWindow> {
         let starts = (self.query.from_ms..self.query.to_ms).step_by(self.min_window_ms() as usize);
         let tier = match self.live {
             Some(_) => WindowTier::FleetLive,
@@ -152,7 +152,7 @@ impl<'a> WindowSource<'a> {
         };
         let stored = starts.filter_map(|start_ms| {
             let packed = self.window_ref(tier, start_ms, Some(node))?.packed();
-            Some(TimedWindow { start_ms, packed })
+            Some(TimestampedWindow { start_ms, packed })
         });
         stored.collect()
     }
@@ -161,7 +161,7 @@ impl<'a> WindowSource<'a> {
     pub fn detailed_windows<'b>(
         &'b self,
         spans: &'b [(Millis, u64)],
-    ) -> Box<dyn Iterator<Item = TimedWindow> + 'b> {
+    ) -> Box<dyn Iterator<Item = TimestampedWindow> + 'b> {
         match self.query.node {
             Some(node) => Box::new(self.details(node)),
             None => Box::new(self.windows(spans)),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
-use super::block::{BlockTail, WindowBlock, WindowRef};
+use super::block::{WindowBlock, WindowBlockSlice, WindowRef};
 use super::{HOUR_MS, MINUTE_MS, PackedWindow, SeriesKey, WINDOW_OVERHEAD_BYTES, WindowTier};
 use crate::{FleetName, Millis, NodeId};
 
@@ -31,7 +31,7 @@ pub(crate) struct WindowStore {
     open_bytes: u64,
     /// The blocks of compacted windows, by the key of their first remaining window. An uncompacted window may sort between two
     /// windows of a block, but no window is both here and in `open`.
-    blocks: OrdMap<SeriesKey, BlockTail>,
+    blocks: OrdMap<SeriesKey, WindowBlockSlice>,
     /// The number of windows in blocks.
     compacted: usize,
     /// The key of the last window that [`Self::compact_some`] compacted.
@@ -76,13 +76,13 @@ impl WindowStore {
 
     /// Removes a window and returns its size in bytes.
     pub fn remove(&mut self, key: &SeriesKey) -> Option<u64> {
-        if let Some(BlockTail { block, from }) = self.blocks.remove(key) {
+        if let Some(WindowBlockSlice { block, from }) = self.blocks.remove(key) {
             let length = block.packed_len(from);
             self.compacted -= 1;
             let from = from + 1;
             if let Some(next) = block.nodes.get(from).copied() {
                 self.blocks
-                    .insert(key.with_node(next), BlockTail { block, from });
+                    .insert(key.with_node(next), WindowBlockSlice { block, from });
             }
             return Some(length);
         }
@@ -176,12 +176,12 @@ impl WindowStore {
     }
 
     /// Builds the blocks on several threads, because the CPUs have nothing else to do during startup.
-    fn compact_all(&mut self, blocks: Vec<PendingBlock>) {
+    fn compact_all(&mut self, blocks: Vec<WindowBlockBuilder>) {
         let part = blocks.len().div_ceil(COMPACTION_THREADS).max(1);
         let built: Vec<WindowBlock> = std::thread::scope(|scope| {
             let parts = blocks.chunks(part);
-            let parts =
-                parts.map(|part| scope.spawn(|| part.iter().map(PendingBlock::build).collect()));
+            let parts = parts
+                .map(|part| scope.spawn(|| part.iter().map(WindowBlockBuilder::build).collect()));
             let parts: Vec<std::thread::ScopedJoinHandle<'_, Vec<WindowBlock>>> = parts.collect();
             let built = parts.into_iter().map(|it| it.join());
             built
@@ -242,7 +242,7 @@ impl WindowStore {
     }
 
     /// Removes and returns the uncompacted windows that will form the next block. The caller must build and insert that block.
-    fn take_block(&mut self, from: &SeriesKey, until: Millis) -> Option<PendingBlock> {
+    fn take_block(&mut self, from: &SeriesKey, until: Millis) -> Option<WindowBlockBuilder> {
         let windows = self.next_block(from, until);
         let (first, _) = windows.first()?;
         let enclosing = self.enclosing_block(first);
@@ -250,7 +250,7 @@ impl WindowStore {
             .blocks
             .get_prev(first)
             .map(|(_, tail)| tail.block.clone());
-        let pending = PendingBlock {
+        let pending = WindowBlockBuilder {
             first: enclosing.map_or(first, |(first, _)| first).clone(),
             enclosing: enclosing.map(|(_, tail)| tail.clone()),
             previous,
@@ -305,14 +305,14 @@ impl WindowStore {
     }
 
     /// The block whose key range contains `key`, whether or not it has that window.
-    fn enclosing_block(&self, key: &SeriesKey) -> Option<(&SeriesKey, &BlockTail)> {
+    fn enclosing_block(&self, key: &SeriesKey) -> Option<(&SeriesKey, &WindowBlockSlice)> {
         let (first, tail) = self.blocks.get_prev(key)?;
         let is_enclosed = first.is_same_step(key) && tail.block.nodes.last() >= Some(&key.node_id);
         is_enclosed.then_some((first, tail))
     }
 
     /// The block that contains this window, and the window's index in it.
-    fn find_in_block(&self, key: &SeriesKey) -> Option<(&SeriesKey, &BlockTail, usize)> {
+    fn find_in_block(&self, key: &SeriesKey) -> Option<(&SeriesKey, &WindowBlockSlice, usize)> {
         let (first, tail) = self.enclosing_block(key)?;
         let index = tail.block.nodes.binary_search(&key.node_id).ok()?;
         Some((first, tail, index))
@@ -328,7 +328,7 @@ impl WindowStore {
                 block.nodes = nodes;
             }
             let block = Arc::new(block);
-            self.blocks.insert(first, BlockTail { block, from });
+            self.blocks.insert(first, WindowBlockSlice { block, from });
             return;
         }
         for part in [from..middle, middle..end] {
@@ -339,17 +339,17 @@ impl WindowStore {
 }
 
 /// Statistics windows that are about to be compacted into one block.
-struct PendingBlock {
+struct WindowBlockBuilder {
     windows: Vec<(SeriesKey, PackedWindow)>,
     /// The key of the block's first window.
     first: SeriesKey,
     /// The existing block that the windows are inserted into, if any.
-    enclosing: Option<BlockTail>,
+    enclosing: Option<WindowBlockSlice>,
     /// The preceding block, whose table of series names and counter ids the new block may reuse.
     previous: Option<Arc<WindowBlock>>,
 }
 
-impl PendingBlock {
+impl WindowBlockBuilder {
     fn build(&self) -> WindowBlock {
         match &self.enclosing {
             Some(tail) => tail.block.with_inserted(tail.from, &self.windows),

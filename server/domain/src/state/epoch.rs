@@ -2,7 +2,7 @@
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{
-    CommandError, CommandOutput, EpochCause, EventKind, FormerGroup, ManagerId, NewEpoch,
+    CommandError, CommandOutput, EventKind, FormerGroup, ManagerId, NewEpoch, NewEpochReason,
     RecordKey, SecretRecord,
 };
 
@@ -66,8 +66,8 @@ impl ApplyTransaction<'_> {
         }
         self.remove_managers_except(new.manager_id);
         let kind = match new.cause {
-            EpochCause::Restored => EventKind::GroupRestored,
-            EpochCause::Recovered => EventKind::GroupRecovered,
+            NewEpochReason::Restored => EventKind::GroupRestored,
+            NewEpochReason::Recovered => EventKind::GroupRecovered,
         };
         let (group, epoch) = (new.group_id, self.state.meta.epoch);
         let message = format!("{}; now group {group}, epoch {epoch}", new.message);
@@ -95,8 +95,8 @@ mod tests {
     use uuid::Uuid;
 
     use crate::{
-        ClusterState, Command, CommandError, CommandOutput, Digest, EpochCause, EventKind,
-        LogEntry, ManagerRecord, NewEpoch, TokenRecord, TokenRole,
+        ClusterState, Command, CommandError, CommandOutput, Digest, EventKind, LogEntry,
+        ManagerRecord, NewEpoch, NewEpochReason, TokenRecord, TokenRole,
     };
 
     const NOW: u64 = 1_800_000_000_000;
@@ -118,7 +118,7 @@ mod tests {
         Command::BeginEpoch(NewEpoch {
             group_id: Uuid::from_u128(group),
             epoch: group as u64,
-            cause: EpochCause::Recovered,
+            cause: NewEpochReason::Recovered,
             manager_id: Uuid::from_u128(12),
             message: "recovered".into(),
         })

@@ -190,8 +190,8 @@ pub(super) fn summarize(state: &ClusterState, command: &Command) -> AuditSummary
         }
         Command::BeginEpoch(new) => {
             let action = match new.cause {
-                crate::EpochCause::Restored => "restore-group",
-                crate::EpochCause::Recovered => "recover-group",
+                crate::NewEpochReason::Restored => "restore-group",
+                crate::NewEpochReason::Recovered => "recover-group",
             };
             AuditSummary::new(action, "group").with_before(Some(describe_group(state)))
         }

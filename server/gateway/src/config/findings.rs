@@ -32,7 +32,7 @@ struct PendingFinding {
 
 /// The findings of one severity.
 #[derive(Default)]
-struct SeverityBucket {
+struct FindingsOfSeverity {
     occurrences: Vec<PendingFinding>,
     groups: Vec<(PendingFinding, usize)>,
     /// Maps a code and subject to the index of their group in `groups`.
@@ -42,8 +42,8 @@ struct SeverityBucket {
 /// Accumulates the findings for one document.
 #[derive(Default)]
 pub struct FindingCollector {
-    errors: SeverityBucket,
-    warnings: SeverityBucket,
+    errors: FindingsOfSeverity,
+    warnings: FindingsOfSeverity,
     /// This list is not capped, because any newly dropped protection rejects a publication, however many the fleet already has.
     dropped_protections: Vec<PendingFinding>,
     /// The pointers of the options that KrakenD's schema lacks.

@@ -12,7 +12,7 @@ use super::{
     namespaces, old_names,
     protections::{self, FindingScope},
     report::{CheckStrictness, ConfigReport},
-    schema::{EngineSupport, SectionSchema},
+    schema::{KeySupportLevel, SectionSchema},
     suggest::did_you_mean,
     tls_keys,
 };
@@ -151,7 +151,7 @@ impl ConfigLinter {
         for (name, value) in object.map {
             let known = schema.key(name);
             let support = known.map(|key| key.support);
-            if support == Some(EngineSupport::Full) || is_comment(name) {
+            if support == Some(KeySupportLevel::Full) || is_comment(name) {
                 continue;
             }
             let pointer = object.pointer_to(name);
@@ -163,26 +163,26 @@ impl ConfigLinter {
                 continue;
             }
             let advice = match support {
-                EngineSupport::Full => continue,
-                EngineSupport::TuningOnly => {
+                KeySupportLevel::Full => continue,
+                KeySupportLevel::TuningOnly => {
                     let message = format!(
                         "{name:?} tunes a KrakenD process and has no effect on the embedded gateway"
                     );
                     self.warn_if_embedded("ignored-key", pointer, message);
                     continue;
                 }
-                EngineSupport::Overridden => {
+                KeySupportLevel::Overridden => {
                     let message = format!(
                         "KrakenD uses the endpoint's {name} for its backends; set it there instead"
                     );
                     self.warn("ignored-key", pointer, message);
                     continue;
                 }
-                EngineSupport::Enterprise => {
+                KeySupportLevel::Enterprise => {
                     self.warn("doubtful-option", pointer, enterprise_only(name));
                     continue;
                 }
-                EngineSupport::Unsupported => {
+                KeySupportLevel::Unsupported => {
                     "remove it, or run this fleet on KrakenD (nodes use it once it is installed)"
                 }
             };

@@ -3,7 +3,7 @@
 use ConfigValueType::{
     Duration, Extra, Flag, Number, Numbers, Object, Objects, Text, TextMap, Texts,
 };
-use EngineSupport::{Full, Overridden, TuningOnly, Unsupported};
+use KeySupportLevel::{Full, Overridden, TuningOnly, Unsupported};
 
 /// The type to which KrakenD's parser coerces a value, however it is written.
 #[derive(Clone, Copy)]
@@ -24,7 +24,7 @@ pub enum ConfigValueType {
 
 /// The degree to which the embedded engine supports a key.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum EngineSupport {
+pub enum KeySupportLevel {
     Full,
     /// The key tunes a KrakenD process and has no effect on responses. It is accepted with a warning.
     TuningOnly,
@@ -40,7 +40,7 @@ pub enum EngineSupport {
 pub struct KeySchema {
     pub name: &'static str,
     pub kind: ConfigValueType,
-    pub support: EngineSupport,
+    pub support: KeySupportLevel,
 }
 
 /// The known keys of one section of the document, such as the service or an endpoint.
@@ -67,7 +67,7 @@ impl SectionSchema {
     }
 }
 
-const fn key(name: &'static str, kind: ConfigValueType, support: EngineSupport) -> KeySchema {
+const fn key(name: &'static str, kind: ConfigValueType, support: KeySupportLevel) -> KeySchema {
     KeySchema {
         name,
         kind,
@@ -264,7 +264,7 @@ pub static ROUTER: SectionSchema = SectionSchema {
         key("disable_path_decoding", Flag, Full),
         key("use_h2c", Flag, Full),
         key("error_body", Object(&ERROR_BODY), Full),
-        key("decompress_gzip", Flag, EngineSupport::Enterprise),
+        key("decompress_gzip", Flag, KeySupportLevel::Enterprise),
         key("disable_gzip", Flag, Full),
         key("gzip_profile", Text, Full),
         key("max_payload", Number, Full),

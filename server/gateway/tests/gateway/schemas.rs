@@ -8,7 +8,7 @@ use crate::reference::{KrakendProcess, find_krakend};
 use crate::support::*;
 
 /// A JSON Schema keyword, its value, the strings that it accepts, and the strings that it rejects.
-type SchemaKeywordCase = (
+type JsonSchemaTestCase = (
     &'static str,
     &'static str,
     &'static [&'static str],
@@ -16,7 +16,7 @@ type SchemaKeywordCase = (
 );
 
 #[rustfmt::skip]
-const CASES: &[SchemaKeywordCase] = &[
+const CASES: &[JsonSchemaTestCase] = &[
     ("format", "uuid", &["123e4567-E89B-12d3-a456-426614174000"], &["x", "123e4567e89b12d3a456426614174000"]),
     ("format", "duration", &["P1D", "P1Y3DT4S", "PT1M", "P2W"], &["P", "PT", "P1DT", "P1D2Y", "P1W1D", "1D"]),
     ("format", "period", &["2020-01-01T00:00:00Z/P1D", "P1D/2020-01-01T00:00:00Z"], &["P1D/P1D", "2020-01-01"]),

@@ -7,7 +7,7 @@ use krakend_domain::{
 };
 use tokio::task::JoinSet;
 
-use crate::external_check::{self, CheckContext};
+use crate::external_check::{self, ExternalCheckContext};
 
 /// Upper bound on the polling interval. Checks run more often in a short window, so that a result can repeat within it.
 const MAX_INTERVAL_MS: u64 = 10_000;
@@ -68,7 +68,7 @@ impl ExternalCheckRunner {
                 now >= last.requested_ms + interval_ms
                     || (last.requested_ms < window_end_ms && now >= window_end_ms)
             });
-            let context = is_due.then(|| CheckContext::new(name, rollout, now));
+            let context = is_due.then(|| ExternalCheckContext::new(name, rollout, now));
             if let Some(context) = context.filter(|it| !external_check::is_premature(check, it))
                 && self.in_flight.insert(name.clone())
             {

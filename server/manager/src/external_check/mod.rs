@@ -25,7 +25,7 @@ const CA_SETTING: &str = "--check-ca-file";
 
 /// Describes the rollout batch that is being checked. A webhook receives it as the request body.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct CheckContext {
+pub struct ExternalCheckContext {
     check: String,
     fleet: String,
     rollout: u64,
@@ -46,7 +46,7 @@ struct WebhookResponse {
     message: Option<Value>,
 }
 
-impl CheckContext {
+impl ExternalCheckContext {
     pub fn new(name: &str, rollout: &Rollout, now: Millis) -> Self {
         let names = |is_new: bool| {
             let members = rollout
@@ -70,7 +70,7 @@ impl CheckContext {
 }
 
 /// Whether it is too early to run this check.
-pub fn is_premature(check: &ExternalCheck, context: &CheckContext) -> bool {
+pub fn is_premature(check: &ExternalCheck, context: &ExternalCheckContext) -> bool {
     match &check.kind {
         CheckKind::Prometheus { query, .. } => prometheus::is_premature(query, context),
         CheckKind::Webhook => false,
@@ -78,7 +78,7 @@ pub fn is_premature(check: &ExternalCheck, context: &CheckContext) -> bool {
 }
 
 /// Runs the check. Returns the outcome, and a human-readable text with the value or the cause.
-pub async fn run(check: &ExternalCheck, context: &CheckContext) -> (CheckOutcome, String) {
+pub async fn run(check: &ExternalCheck, context: &ExternalCheckContext) -> (CheckOutcome, String) {
     let (outcome, mut text) =
         match tokio::time::timeout(REQUEST_TIMEOUT, send(check, context)).await {
             Err(_) => (
@@ -110,7 +110,7 @@ pub async fn run(check: &ExternalCheck, context: &CheckContext) -> (CheckOutcome
 
 async fn send(
     check: &ExternalCheck,
-    context: &CheckContext,
+    context: &ExternalCheckContext,
 ) -> anyhow::Result<(StatusCode, Bytes)> {
     let (url, content_type, body) = match &check.kind {
         CheckKind::Prometheus { query, .. } => (

@@ -4,18 +4,18 @@ use http::StatusCode;
 use krakend_domain::CheckOutcome;
 use serde_json::Value;
 
-use super::CheckContext;
+use super::ExternalCheckContext;
 
 /// `rate()` needs two scrapes, which are usually 15 or 30 seconds apart.
 const MIN_WINDOW_S: u64 = 60;
 
 /// Whether `${window}` would reach back before the switch, and so judge the previous version.
-pub(super) fn is_premature(query: &str, context: &CheckContext) -> bool {
+pub(super) fn is_premature(query: &str, context: &ExternalCheckContext) -> bool {
     query.contains("${window}") && context.window_s < MIN_WINDOW_S
 }
 
 /// Returns the query with its placeholders replaced by their values.
-pub(super) fn fill_placeholders(query: &str, context: &CheckContext) -> String {
+pub(super) fn fill_placeholders(query: &str, context: &ExternalCheckContext) -> String {
     let values = [
         ("${fleet}", context.fleet.clone()),
         ("${version}", context.version.to_string()),
@@ -42,7 +42,7 @@ fn names_regex(names: &[String]) -> String {
     names.collect::<Vec<_>>().join("|")
 }
 
-pub(super) fn form_body(query: &str, context: &CheckContext) -> String {
+pub(super) fn form_body(query: &str, context: &ExternalCheckContext) -> String {
     let query = fill_placeholders(query, context);
     form_urlencoded::Serializer::new(String::new())
         .append_pair("query", &query)
@@ -124,10 +124,10 @@ mod tests {
 
     #[test]
     fn a_node_s_name_stays_a_name_in_a_query() {
-        let context = CheckContext {
+        let context = ExternalCheckContext {
             new_nodes: vec!["gw-1".into(), "a.\"}".into()],
             window_s: 60,
-            ..CheckContext::default()
+            ..ExternalCheckContext::default()
         };
         assert_eq!(
             fill_placeholders(r#"up{node=~"${new_nodes}"}[${window}]"#, &context),
@@ -137,9 +137,9 @@ mod tests {
 
     #[test]
     fn a_range_since_the_switch_waits_until_it_is_long_enough() {
-        let after = |window_s| CheckContext {
+        let after = |window_s| ExternalCheckContext {
             window_s,
-            ..CheckContext::default()
+            ..ExternalCheckContext::default()
         };
         assert!(is_premature("rate(a[${window}])", &after(59)));
         assert!(!is_premature("rate(a[${window}])", &after(60)));

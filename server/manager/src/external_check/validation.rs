@@ -5,7 +5,7 @@ use krakend_api::ExternalCheckRequest;
 use krakend_connect::HttpsConnector;
 use krakend_domain::{CheckCredential, CheckKind, ExternalCheck};
 
-use super::{CA_SETTING, CheckContext, prometheus};
+use super::{CA_SETTING, ExternalCheckContext, prometheus};
 
 /// Maximum combined size of a check's URL, query, authorization and certificates.
 const MAX_BYTES: usize = 256 << 10;
@@ -56,7 +56,9 @@ pub fn validate(request: ExternalCheckRequest) -> Result<ExternalCheck, InvalidC
             if url.contains('?') {
                 return Err(InvalidCheckError::QueryInUrl);
             }
-            if prometheus::fill_placeholders(&query, &CheckContext::default()).contains("${") {
+            if prometheus::fill_placeholders(&query, &ExternalCheckContext::default())
+                .contains("${")
+            {
                 return Err(InvalidCheckError::Placeholder);
             }
             let server = url

@@ -32,10 +32,10 @@ impl TestGroup {
 }
 
 /// The fields of each point, keyed by measurement, tags and time. As in InfluxDB, a later point replaces one with the same key.
-type StoredPoints = BTreeMap<(String, u64), BTreeMap<String, f64>>;
+type StoredInfluxPoints = BTreeMap<(String, u64), BTreeMap<String, f64>>;
 
 #[derive(Clone, Default)]
-struct MockInfluxServer(Arc<Mutex<(StoredPoints, Vec<String>)>>);
+struct MockInfluxServer(Arc<Mutex<(StoredInfluxPoints, Vec<String>)>>);
 
 async fn handle_write(
     State(server): State<MockInfluxServer>,

@@ -42,7 +42,7 @@ pub struct SessionRegistry {
     /// The number of the next session. Numbers are never reused, so an old session that ends late cannot remove a newer one.
     next_number: AtomicU64,
     pub(super) seatless: Mutex<HashMap<NodeId, SeatlessNode>>,
-    runs: Mutex<HashMap<NodeId, NodeRunHistory>>,
+    runs: Mutex<HashMap<NodeId, NodeProcessHistory>>,
     pub(super) seat_queue: SeatQueue,
     pub(super) statistics_limiter: StatisticsLimiter,
     pub(super) candidates: CandidateDocuments,
@@ -79,16 +79,16 @@ impl Default for StatisticsLimiter {
 
 /// The last two processes that opened sessions under one node id. A restart always changes the run id, so a run id that returns
 /// after another one means that both processes are alive.
-struct NodeRunHistory {
-    current: NodeRun,
-    previous: Option<NodeRun>,
+struct NodeProcessHistory {
+    current: NodeProcess,
+    previous: Option<NodeProcess>,
     /// When two processes were first and last seen to share the id.
     duplicate_period: Option<(Instant, Instant)>,
     updated_at: Instant,
 }
 
 /// One run of a node process.
-struct NodeRun {
+struct NodeProcess {
     id: Uuid,
     location: NodeLocation,
 }
@@ -114,7 +114,7 @@ impl NodeLocation {
     }
 }
 
-impl NodeRunHistory {
+impl NodeProcessHistory {
     fn duplicate(&self, id: NodeId) -> Option<DuplicateNodeId> {
         let (first, last) = self.duplicate_period?;
         let previous = self.previous.as_ref()?;
@@ -176,13 +176,13 @@ impl SessionRegistry {
         if runs.len() >= MAX_RUN_HISTORIES {
             runs.retain(|_, it| it.updated_at.elapsed() < RUN_HISTORY_TTL);
         }
-        let current = NodeRun {
+        let current = NodeProcess {
             id: run,
             location: location.clone(),
         };
         let updated_at = Instant::now();
         let Some(history) = runs.get_mut(&node_id) else {
-            let fresh = NodeRunHistory {
+            let fresh = NodeProcessHistory {
                 current,
                 previous: None,
                 duplicate_period: None,

@@ -2,7 +2,7 @@
 
 use krakend_domain::Digest;
 
-use super::{OrderApplier, OrderError, ServedVersion, WorkGuard};
+use super::{ApplyInProgressGuard, OrderApplier, OrderError, ServedVersion};
 use crate::orders::{DesiredVersion, NodeOrder};
 use crate::runtime::{AppliedConfig, ApplyError};
 
@@ -12,7 +12,7 @@ impl OrderApplier {
         order: &NodeOrder,
         version: &DesiredVersion,
     ) -> Result<(), OrderError> {
-        let _guard = WorkGuard::begin(&self.work_seq);
+        let _guard = ApplyInProgressGuard::begin(&self.work_seq);
         match self.restart().await {
             Ok(applied) => {
                 tracing::info!("a rollout restarted the gateway");

@@ -14,8 +14,8 @@ use uuid::Uuid;
 
 use super::{
     alarms::ActiveAlarms, confirm::VoterConnections, disk::DiskStats,
-    proposal_queue::ProposalQueue, read::ReadIndexOutcome, read_coalescer::CoalescerPerRuntime,
-    status::LeadershipStatus,
+    proposal_queue::ProposalQueue, read::ReadIndexOutcome,
+    read_coalescer::PerRuntimeReadCoalescers, status::LeadershipStatus,
 };
 use crate::{
     network::{LocalManager, PeerClient},
@@ -51,7 +51,7 @@ pub(crate) struct GroupInner {
     /// Measures the time from a proposal's arrival at this leader until it is committed and applied.
     pub(super) commits: DurationHistogram,
     /// Coalesces the read index requests of concurrent linearizable reads.
-    pub(super) reads: CoalescerPerRuntime<ReadIndexOutcome>,
+    pub(super) reads: PerRuntimeReadCoalescers<ReadIndexOutcome>,
     /// This manager's latest vote, readable without going through the Raft core.
     pub(crate) latest_vote: LatestVote,
     /// The connections on which this manager confirms its leadership with the other voters.
@@ -67,7 +67,7 @@ pub(crate) struct GroupInner {
     /// A handle to Raft's runtime; `None` in a simulation.
     pub(super) runtime_handle: Option<Handle>,
     /// The runtime that Raft runs on; `None` after stopping.
-    pub(super) runtime: Mutex<Option<rt::Pool>>,
+    pub(super) runtime: Mutex<Option<rt::RaftThreadPool>>,
     pub(super) lock: Mutex<Option<DataDirLock>>,
     /// The handler for application requests that other managers relay to this one.
     pub(super) relay: super::relay::RelayHandlerSlot,

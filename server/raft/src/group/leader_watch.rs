@@ -20,7 +20,10 @@ use tonic::Streaming;
 
 use super::GroupInner;
 use crate::{
-    network::{LeaderDeathReply, LeaderDeathRequest, PeerClient, PeerRequestError, ProcessRunId},
+    network::{
+        ConfirmLeaderExitReply, ConfirmLeaderExitRequest, PeerClient, PeerRequestError,
+        ProcessRunId,
+    },
     rt,
     types::{GroupMember, LogId, MemberId},
 };
@@ -159,13 +162,13 @@ impl GroupInner {
     /// Reports whether this manager has also observed the leader's exit, waiting briefly if it has not yet.
     pub(crate) async fn handle_confirm_death(
         &self,
-        request: LeaderDeathRequest,
-    ) -> LeaderDeathReply {
+        request: ConfirmLeaderExitRequest,
+    ) -> ConfirmLeaderExitReply {
         let mut dead = self.dead_leader.subscribe();
         let expected = Some((request.leader, request.term));
         let observed = dead.wait_for(|it| *it == expected);
         let observed = rt::timeout(CONFIRM_TIMEOUT, observed).await;
-        LeaderDeathReply {
+        ConfirmLeaderExitReply {
             is_confirmed: matches!(observed, Ok(Ok(_))),
             last_log: self.last_log(),
         }
@@ -209,8 +212,8 @@ impl GroupInner {
         term: u64,
     ) -> Option<(MemberId, Option<LogId>)> {
         let (address, member) = self.member_address(id)?;
-        let request = LeaderDeathRequest { leader, term };
-        let response: Result<LeaderDeathReply, PeerRequestError> = self
+        let request = ConfirmLeaderExitRequest { leader, term };
+        let response: Result<ConfirmLeaderExitReply, PeerRequestError> = self
             .peers
             .send(
                 &address,

@@ -19,7 +19,7 @@ use super::{
     disk::{self, DiskSettings},
     divergence, fetch_snapshot, known_managers, leader_watch,
     proposal_queue::ProposalQueue,
-    read_coalescer::CoalescerPerRuntime,
+    read_coalescer::PerRuntimeReadCoalescers,
     replace, snapshots, status,
     status::LeadershipStatus,
 };
@@ -142,7 +142,8 @@ impl GroupInner {
             peer_addresses,
             ..
         } = storage;
-        let runtime = rt::Pool::new(raft_thread_count(), "raft").map_err(OpenError::Thread)?;
+        let runtime =
+            rt::RaftThreadPool::new(raft_thread_count(), "raft").map_err(OpenError::Thread)?;
         let machine = StateMachine::new(shared.clone(), write_behind.clone(), files.clone());
         let network = NetworkFactory::new(dialer.clone(), local.clone());
         let latest_vote = LatestVote::default();
@@ -172,7 +173,7 @@ impl GroupInner {
             disk: watch::Sender::default(),
             proposals: ProposalQueue::default(),
             commits: DurationHistogram::default(),
-            reads: CoalescerPerRuntime::default(),
+            reads: PerRuntimeReadCoalescers::default(),
             latest_vote,
             voter_connections: VoterConnections::default(),
             fetch_permits: Arc::new(Semaphore::new(1)),
@@ -259,7 +260,7 @@ async fn build_missing_snapshot(storage: &OpenedStorage) -> Result<(), OpenError
 }
 
 /// Shuts down the runtime and the log after a failed start.
-async fn abort_start(runtime: rt::Pool, log: &LogStore, reason: String) -> OpenError {
+async fn abort_start(runtime: rt::RaftThreadPool, log: &LogStore, reason: String) -> OpenError {
     runtime.shutdown_background();
     log.close().await;
     OpenError::Raft(reason)

@@ -18,15 +18,15 @@ pub(super) struct ReadCoalescer<T> {
 
 /// One coalescer per tokio runtime, so that a caller never waits for another runtime's threads.
 #[derive(Debug)]
-pub(super) struct CoalescerPerRuntime<T>(Mutex<HashMap<rt::RuntimeId, ReadCoalescer<T>>>);
+pub(super) struct PerRuntimeReadCoalescers<T>(Mutex<HashMap<rt::RuntimeId, ReadCoalescer<T>>>);
 
-impl<T> Default for CoalescerPerRuntime<T> {
+impl<T> Default for PerRuntimeReadCoalescers<T> {
     fn default() -> Self {
         Self(Mutex::default())
     }
 }
 
-impl<T> CoalescerPerRuntime<T> {
+impl<T> PerRuntimeReadCoalescers<T> {
     /// Returns the coalescer of the caller's runtime.
     pub(super) fn for_current_runtime(&self) -> ReadCoalescer<T> {
         let mut coalescers = self.0.lock().unwrap_or_else(PoisonError::into_inner);

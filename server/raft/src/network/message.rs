@@ -100,13 +100,13 @@ pub(crate) struct ProcessRunId(pub Uuid);
 
 /// Requests confirmation that the recipient has also seen the leader's process exit.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct LeaderDeathRequest {
+pub(crate) struct ConfirmLeaderExitRequest {
     pub leader: MemberId,
     pub term: u64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct LeaderDeathReply {
+pub(crate) struct ConfirmLeaderExitReply {
     pub is_confirmed: bool,
     pub last_log: Option<LogId>,
 }

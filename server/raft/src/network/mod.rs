@@ -28,11 +28,11 @@ pub(crate) use dialer::{PeerDialer, Transport};
 pub(crate) use factory::NetworkFactory;
 pub(crate) use local_manager::LocalManager;
 pub(crate) use message::{
-    ConfirmLeaderRequest, FetchSnapshotRequest, GrantReply, GrantRequest, JoinReply, JoinRequest,
-    LeaderDeathReply, LeaderDeathRequest, MemberProgress, MemberProgressReply, MembershipChange,
-    MembershipChangeReply, ProbeReply, ProbeRequest, ProcessRunId, ProposeRequest, ReadIndexReply,
-    ReadIndexRequest, RelayReply, RelayRequest, ReplaceMemberReply, ReplaceMemberRequest,
-    StateHashReply, StateHashRequest,
+    ConfirmLeaderExitReply, ConfirmLeaderExitRequest, ConfirmLeaderRequest, FetchSnapshotRequest,
+    GrantReply, GrantRequest, JoinReply, JoinRequest, MemberProgress, MemberProgressReply,
+    MembershipChange, MembershipChangeReply, ProbeReply, ProbeRequest, ProcessRunId,
+    ProposeRequest, ReadIndexReply, ReadIndexRequest, RelayReply, RelayRequest, ReplaceMemberReply,
+    ReplaceMemberRequest, StateHashReply, StateHashRequest,
 };
 pub(crate) use peer_client::{PeerClient, PeerRequestError};
 pub(crate) use secrets::ReportedSecrets;

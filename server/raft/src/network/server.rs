@@ -16,9 +16,9 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{
     message::{
-        ConfirmLeaderRequest, FetchSnapshotRequest, GrantRequest, JoinRequest, LeaderDeathRequest,
-        MembershipChange, ProbeRequest, ProcessRunId, ProposeRequest, ReadIndexRequest,
-        RelayRequest, ReplaceMemberRequest, SnapshotHeader, StateHashRequest,
+        ConfirmLeaderExitRequest, ConfirmLeaderRequest, FetchSnapshotRequest, GrantRequest,
+        JoinRequest, MembershipChange, ProbeRequest, ProcessRunId, ProposeRequest,
+        ReadIndexRequest, RelayRequest, ReplaceMemberRequest, SnapshotHeader, StateHashRequest,
     },
     receive_snapshot,
 };
@@ -331,7 +331,7 @@ impl ManagerPeer for PeerService {
     }
 
     async fn confirm_death(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        let (_, message): (_, LeaderDeathRequest) = self.decode_member(&request)?;
+        let (_, message): (_, ConfirmLeaderExitRequest) = self.decode_member(&request)?;
         self.reply(&self.inner.handle_confirm_death(message).await)
     }
 

@@ -10,7 +10,7 @@ use krakend_storage::{
 use openraft::EntryPayload;
 use uuid::Uuid;
 
-use super::{OfflineError, new_group::InheritedState};
+use super::{OfflineError, new_group::NewGroupInitialState};
 use crate::{
     codec,
     store::{check_level_supported, read_state},
@@ -63,7 +63,7 @@ impl DataDirReport {
 /// A data directory that has been locked and read.
 pub(super) struct LockedDataDir {
     pub report: DataDirReport,
-    pub base: InheritedState,
+    pub base: NewGroupInitialState,
     pub node: ManagerNode,
     pub _lock: DataDirLock,
 }
@@ -112,7 +112,7 @@ pub(super) async fn lock_and_read(data_dir: &Path) -> Result<LockedDataDir, Offl
     };
     Ok(LockedDataDir {
         report,
-        base: InheritedState {
+        base: NewGroupInitialState {
             state: replayed.state,
             position,
             voted_term: summary.vote.map_or(0, |vote| vote.term),

@@ -7,7 +7,7 @@ use std::{
 };
 
 use krakend_domain::{
-    AuditActor, AuditChannel, ClusterState, Command, EpochCause, LogEntry, NewEpoch,
+    AuditActor, AuditChannel, ClusterState, Command, LogEntry, NewEpoch, NewEpochReason,
 };
 use krakend_storage::{
     DataDirReplacement, LogPosition, LogSettings, LogStore, ManagerIdentity, SnapshotFiles,
@@ -43,7 +43,7 @@ pub struct NewGroup {
 }
 
 /// The state that the new group starts from, and its log position in the old group.
-pub(super) struct InheritedState {
+pub(super) struct NewGroupInitialState {
     pub state: ClusterState,
     pub position: LogPosition,
     /// The highest term in which this directory's manager voted; 0 if it never voted.
@@ -54,7 +54,7 @@ pub(super) struct InheritedState {
 pub(super) struct NewGroupOptions {
     pub manager_id: Uuid,
     pub node: ManagerNode,
-    pub cause: EpochCause,
+    pub cause: NewEpochReason,
     /// Overrides the new epoch, if it must be higher than the old epoch plus one.
     pub epoch: Option<u64>,
     pub message: String,
@@ -67,8 +67,8 @@ impl NewGroupOptions {
     /// Builds the actor for the audit trail. It has no token, because no manager is running to authenticate one.
     fn actor(&self) -> AuditActor {
         let command = match self.cause {
-            EpochCause::Recovered => "recover",
-            EpochCause::Restored => "snapshot restore",
+            NewEpochReason::Recovered => "recover",
+            NewEpochReason::Restored => "snapshot restore",
         };
         AuditActor {
             token_id: None,
@@ -86,7 +86,7 @@ impl NewGroupOptions {
 /// lock. The change is atomic, even across a crash.
 pub(super) async fn create_group(
     data_dir: &Path,
-    mut base: InheritedState,
+    mut base: NewGroupInitialState,
     options: NewGroupOptions,
 ) -> Result<NewGroup, OfflineError> {
     let group_id = Uuid::new_v4();

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use krakend_domain::EpochCause;
+use krakend_domain::NewEpochReason;
 use uuid::Uuid;
 
 use super::{
@@ -46,7 +46,7 @@ pub async fn recover(
     let options = NewGroupOptions {
         manager_id: report.manager_id,
         node: locked.node,
-        cause: EpochCause::Recovered,
+        cause: NewEpochReason::Recovered,
         epoch: None,
         message,
         user: user.into(),

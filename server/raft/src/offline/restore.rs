@@ -2,13 +2,13 @@
 
 use std::{fs, path::Path};
 
-use krakend_domain::EpochCause;
+use krakend_domain::NewEpochReason;
 use krakend_storage::{DataDirLock, LogPosition};
 use uuid::Uuid;
 
 use super::{
     BackupContents, NewGroup, OfflineError,
-    new_group::{InheritedState, NewGroupOptions, create_group},
+    new_group::{NewGroupInitialState, NewGroupOptions, create_group},
 };
 use crate::types::ManagerNode;
 
@@ -46,7 +46,7 @@ pub async fn restore(
         "restored from {name}: group {}, epoch {}, index {}, term {}",
         meta.group_id, meta.epoch, meta.index, meta.term
     );
-    let base = InheritedState {
+    let base = NewGroupInitialState {
         state: contents.state,
         position: LogPosition {
             term: meta.term,
@@ -57,7 +57,7 @@ pub async fn restore(
     let group_options = NewGroupOptions {
         manager_id: Uuid::new_v4(),
         node: options.node,
-        cause: EpochCause::Restored,
+        cause: NewEpochReason::Restored,
         epoch: options.epoch,
         message,
         user: options.user,

@@ -52,9 +52,9 @@ pub(crate) async fn spawn_background<T: Send + 'static>(
 }
 
 /// A tokio runtime dedicated to Raft.
-pub(crate) struct Pool(tokio::runtime::Runtime);
+pub(crate) struct RaftThreadPool(tokio::runtime::Runtime);
 
-impl Pool {
+impl RaftThreadPool {
     pub(crate) fn new(threads: usize, name: &str) -> io::Result<Self> {
         tokio::runtime::Builder::new_multi_thread()
             .worker_threads(threads)

@@ -272,12 +272,12 @@ impl AsyncRead for File {
 }
 
 /// A tokio runtime dedicated to Raft. In a simulation, tasks run in the manager's simulated process instead.
-pub(crate) enum Pool {
+pub(crate) enum RaftThreadPool {
     Real(tokio::runtime::Runtime),
     Simulated,
 }
 
-impl Pool {
+impl RaftThreadPool {
     pub(crate) fn new(threads: usize, name: &str) -> io::Result<Self> {
         if is_running() {
             return Ok(Self::Simulated);

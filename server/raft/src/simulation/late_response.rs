@@ -93,13 +93,16 @@ async fn scenario(dir: &Path) -> Result<(), &'static str> {
     Ok(())
 }
 
-type LinkSet = BTreeSet<(MachineId, MachineId)>;
+type NetworkLinkSet = BTreeSet<(MachineId, MachineId)>;
 
 /// Returns the links from `others` to `machine`, and the links between them in both directions.
-fn links(machine: &SimulatedMachine, others: &[&SimulatedMachine]) -> (LinkSet, LinkSet) {
+fn links(
+    machine: &SimulatedMachine,
+    others: &[&SimulatedMachine],
+) -> (NetworkLinkSet, NetworkLinkSet) {
     let machine = machine.machine_id();
     let machine_ids = others.iter().map(|it| it.machine_id());
-    let inbound: LinkSet = machine_ids.clone().map(|other| (other, machine)).collect();
+    let inbound: NetworkLinkSet = machine_ids.clone().map(|other| (other, machine)).collect();
     let outbound = machine_ids.map(|other| (machine, other));
     let both = outbound.chain(inbound.iter().copied()).collect();
     (inbound, both)

@@ -36,9 +36,9 @@ const START_TIME_MS: u64 = 1_800_000_000_000;
 
 /// A handle to a simulated machine. Clones refer to the same machine.
 #[derive(Clone)]
-pub(super) struct SimulatedMachine(Arc<MachineState>);
+pub(super) struct SimulatedMachine(Arc<SimulatedMachineState>);
 
-struct MachineState {
+struct SimulatedMachineState {
     machine_id: MachineId,
     /// The id of the manager on this machine. It changes with each wipe.
     id: Mutex<Uuid>,
@@ -91,7 +91,7 @@ impl SimulatedMachine {
     ) -> Self {
         let id = create_data_dir(&dir);
         world().net().listen(&address(machine_id), machine_id, None);
-        Self(Arc::new(MachineState {
+        Self(Arc::new(SimulatedMachineState {
             machine_id,
             id: Mutex::new(id),
             dir,

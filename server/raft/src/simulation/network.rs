@@ -403,7 +403,7 @@ async fn serve(
     }
 }
 
-enum StreamItem {
+enum SimulatedStreamFrame {
     Frame(Frame<Bytes>),
     End,
 }
@@ -411,7 +411,7 @@ enum StreamItem {
 struct PipeSender {
     link: NetworkLink,
     last: Duration,
-    items: mpsc::UnboundedSender<(Duration, StreamItem)>,
+    items: mpsc::UnboundedSender<(Duration, SimulatedStreamFrame)>,
 }
 
 struct PipeReceiver {
@@ -419,7 +419,7 @@ struct PipeReceiver {
     /// The earliest time of the next delivery. After a cut, TCP retransmits the first segment and waits for its acknowledgement
     /// before sending the rest.
     not_before: Duration,
-    items: mpsc::UnboundedReceiver<(Duration, StreamItem)>,
+    items: mpsc::UnboundedReceiver<(Duration, SimulatedStreamFrame)>,
 }
 
 fn pipe(link: NetworkLink) -> (PipeSender, PipeReceiver) {
@@ -442,9 +442,9 @@ async fn pump(mut sender: PipeSender, mut body: Body) {
     let world = world();
     loop {
         let (item, ends) = match body.frame().await {
-            Some(Ok(frame)) => (StreamItem::Frame(frame), false),
+            Some(Ok(frame)) => (SimulatedStreamFrame::Frame(frame), false),
             Some(Err(_)) => return,
-            None => (StreamItem::End, true),
+            None => (SimulatedStreamFrame::End, true),
         };
         let at = world.elapsed() + sender.link.latency(&world);
         sender.last = sender.last.max(at);
@@ -486,12 +486,12 @@ impl PipeReceiver {
                 () = link.broken(&world) => None,
             };
             match item {
-                Some(StreamItem::Frame(frame)) => {
+                Some(SimulatedStreamFrame::Frame(frame)) => {
                     let bytes = frame.data_ref().map_or(0, |it| it.len() as u64);
                     world.record("frame", &[link.from, link.to, bytes]);
                     Some((Ok(frame), Some((receiver, guard))))
                 }
-                Some(StreamItem::End) => None,
+                Some(SimulatedStreamFrame::End) => None,
                 None => Some((Err(broken()), None)),
             }
         })

@@ -5,7 +5,9 @@ use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt};
 use crate::data::{api, resource};
 use crate::pure::event::StatusMark;
 use crate::pure::rollout_controls::{self, RolloutControl};
-use crate::pure::rollout_view::{self, BatchColumn, BatchNodeRow, ComparisonLine, RolloutPlan};
+use crate::pure::rollout_view::{
+    self, BatchColumn, BatchNodeRow, CanaryComparisonRow, RolloutPlan,
+};
 use crate::pure::{clock, config_status};
 use crate::ui::button::{ActionButton, confirm_with_options, run_action};
 use crate::ui::cell;
@@ -216,7 +218,7 @@ fn row(row: BatchNodeRow) -> AnyView {
     .into_any()
 }
 
-fn line(line: ComparisonLine) -> AnyView {
+fn line(line: CanaryComparisonRow) -> AnyView {
     let metric = |[name, new, rest]: [String; 3]| {
         view! { <span>{name + " "} <b>{new + " "}</b> {rest}</span> }.into_any()
     };

@@ -71,12 +71,12 @@ pub fn DraftTextArea(store: AppStore, draft: EditorDraft) -> impl IntoView {
 }
 
 /// The marked lines, as (line number, index of the finding) pairs.
-type MarkedLines = Memo<Vec<(usize, usize)>>;
+type LinesWithFindings = Memo<Vec<(usize, usize)>>;
 
 /// Renders a marker at the vertical position of each marked line.
 fn marker_rows(
     draft: EditorDraft,
-    marks: MarkedLines,
+    marks: LinesWithFindings,
     row: fn(&str, &Finding) -> AnyView,
 ) -> impl IntoView {
     move || {
@@ -95,7 +95,7 @@ fn marker_rows(
 }
 
 /// Returns the finding on the caret's line, which screen readers announce when the caret gets there.
-fn finding_at_caret(draft: EditorDraft, marks: MarkedLines) -> Option<String> {
+fn finding_at_caret(draft: EditorDraft, marks: LinesWithFindings) -> Option<String> {
     let line = draft.cursor.get().0;
     let index = marks.with(|m| m.iter().find(|m| m.0 == line).map(|m| m.1))?;
     draft.check_result.with(|c| {

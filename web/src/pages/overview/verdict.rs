@@ -4,7 +4,7 @@ use crate::data::api::RequestError;
 use crate::data::store::{AppStore, RemoteData};
 use crate::pure::attention;
 use crate::pure::format;
-use crate::pure::verdict::{HealthVerdict, VerdictInputs, VerdictSeverity};
+use crate::pure::verdict::{HealthVerdict, HealthVerdictInputs, VerdictSeverity};
 use crate::ui::cell;
 use crate::ui::icon::{IconName, IconView};
 use crate::ui::mark::MarkIcon;
@@ -65,7 +65,7 @@ fn current_verdict(store: AppStore) -> Option<HealthVerdict> {
     let fleet = store.fleet_name.get();
     store.status.with(|status| {
         store.nodes.with(|nodes| {
-            Some(HealthVerdict::evaluate(&VerdictInputs {
+            Some(HealthVerdict::evaluate(&HealthVerdictInputs {
                 fleet: &fleet,
                 status: status.value.as_ref()?,
                 nodes: nodes.value.as_ref()?,

@@ -33,7 +33,7 @@ pub(crate) fn status() -> GroupStatus {
 }
 
 fn evaluate(status: &GroupStatus, nodes: &[Node]) -> HealthVerdict {
-    HealthVerdict::evaluate(&VerdictInputs {
+    HealthVerdict::evaluate(&HealthVerdictInputs {
         fleet: "default",
         status,
         nodes,
@@ -77,7 +77,7 @@ fn the_verdict_reports_the_rollout_phase_and_any_rollback() {
         ),
     ] {
         let nodes = nodes(switched);
-        let verdict = HealthVerdict::evaluate(&VerdictInputs {
+        let verdict = HealthVerdict::evaluate(&HealthVerdictInputs {
             fleet: "default",
             status: &status(),
             nodes: &nodes,
@@ -156,7 +156,7 @@ fn a_refusal_repeats_the_gateways_own_words() {
 #[test]
 fn nothing_is_called_serving_without_traffic() {
     let nodes = [node("a"), node("b")];
-    let verdict = HealthVerdict::evaluate(&VerdictInputs {
+    let verdict = HealthVerdict::evaluate(&HealthVerdictInputs {
         fleet: "default",
         status: &status(),
         nodes: &nodes,

@@ -3,7 +3,7 @@
 //! request that the rate counts, including a slow or redirected one.
 
 use super::significance::dispersion;
-use crate::rollout::RequestShare;
+use crate::rollout::RequestRatio;
 
 /// The z-score at which a higher failure rate on the switched nodes is confirmed, before the correction for multiple tests.
 const CONFIRMED_Z: f64 = 3.3;
@@ -55,21 +55,21 @@ pub(super) const MIN_BASELINE: u64 = 10;
 
 /// The measured rate, such as the 5xx rate, on the old and on the switched nodes in one interval.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct SharePair {
-    pub old: RequestShare,
-    pub new: RequestShare,
+pub(super) struct OldAndNewRatio {
+    pub old: RequestRatio,
+    pub new: RequestRatio,
 }
 
 /// A fraction of requests, such as the 5xx rate, over time: during the verification window and before it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ShareSeries {
-    pub intervals: Vec<SharePair>,
+pub(super) struct RatioTimeSeries {
+    pub intervals: Vec<OldAndNewRatio>,
     /// The switched nodes' failure rate in each minute before their switch, newest first.
-    pub past: Vec<RequestShare>,
+    pub past: Vec<RequestRatio>,
     /// The switched nodes' failure rate before the latest batch switched, when earlier batches already had the change.
-    pub latest_past: RequestShare,
+    pub latest_past: RequestRatio,
     /// The old nodes' failure rate before the latest batch switched.
-    pub peers_past: RequestShare,
+    pub peers_past: RequestRatio,
     /// Excludes this series from sums over several endpoints or backends. Set if it has retained pre-switch data that other
     /// series have dropped, because that data would become the baseline of the whole sum.
     pub skip_pooling: bool,
@@ -99,11 +99,11 @@ pub(super) enum FindingCertainty {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ShareIncrease {
+pub(super) struct RatioIncrease {
     pub certainty: FindingCertainty,
-    pub new: RequestShare,
+    pub new: RequestRatio,
     /// The rate that `new` was compared with: the higher of the old nodes' rate and the switched nodes' rate before their switch.
-    pub baseline: RequestShare,
+    pub baseline: RequestRatio,
 }
 
 /// Parameters that are common to all assessments of one judgement.
@@ -122,21 +122,21 @@ impl AssessmentContext {
     }
 }
 
-impl ShareSeries {
-    pub fn new_total(&self) -> RequestShare {
+impl RatioTimeSeries {
+    pub fn new_total(&self) -> RequestRatio {
         self.intervals.iter().map(|it| it.new).sum()
     }
 
-    pub fn old_total(&self) -> RequestShare {
+    pub fn old_total(&self) -> RequestRatio {
         self.intervals.iter().map(|it| it.old).sum()
     }
 
-    pub fn past_total(&self) -> RequestShare {
+    pub fn past_total(&self) -> RequestRatio {
         self.past.iter().copied().sum()
     }
 
     /// The sum of the last two intervals.
-    pub fn recent(&self) -> SharePair {
+    pub fn recent(&self) -> OldAndNewRatio {
         sum(&self.intervals[self.intervals.len().saturating_sub(2)..])
     }
 
@@ -145,12 +145,12 @@ impl ShareSeries {
             return;
         }
         self.intervals
-            .resize(other.intervals.len(), SharePair::default());
+            .resize(other.intervals.len(), OldAndNewRatio::default());
         for (sum, more) in self.intervals.iter_mut().zip(&other.intervals) {
             (sum.old, sum.new) = (sum.old + more.old, sum.new + more.new);
         }
         let minutes = self.past.len().max(other.past.len());
-        self.past.resize(minutes, RequestShare::default());
+        self.past.resize(minutes, RequestRatio::default());
         for (sum, more) in self.past.iter_mut().zip(&other.past) {
             *sum = *sum + *more;
         }
@@ -178,7 +178,7 @@ impl ShareSeries {
         let old = self.old_total();
         let lost = -old.excess_over(self.peers_past);
         let excess = overall.new.excess_over(overall.baseline);
-        let had_cases = |before: RequestShare| {
+        let had_cases = |before: RequestRatio| {
             before.z_score(overall.baseline) >= INCIDENT_Z
                 && before.fraction() >= overall.baseline.fraction().midpoint(overall.new.fraction())
         };
@@ -206,7 +206,7 @@ impl ShareSeries {
     }
 
     /// The switched nodes' failure rate in the minutes leading up to their switch.
-    pub fn at_switch(&self) -> RequestShare {
+    pub fn at_switch(&self) -> RequestRatio {
         self.relevant_past().iter().copied().sum()
     }
 
@@ -220,13 +220,13 @@ impl ShareSeries {
 
     /// Selects the pre-switch minutes to use as the baseline. Excludes an incident that is over and, if the failure rate rose
     /// before the switch, the minutes before that rise.
-    fn relevant_past(&self) -> &[RequestShare] {
+    fn relevant_past(&self) -> &[RequestRatio] {
         if self.has_past_incident() {
             return &[];
         }
         let total = self.past_total();
         let shifts = (1..self.past.len()).map(|minutes| {
-            let recent: RequestShare = self.past[..minutes].iter().copied().sum();
+            let recent: RequestRatio = self.past[..minutes].iter().copied().sum();
             (minutes, recent.z_score(total - recent))
         });
         let shift = shifts.max_by(|a, b| a.1.total_cmp(&b.1));
@@ -242,9 +242,9 @@ impl ShareSeries {
     }
 
     /// Whether a spike of failures just before the switch also hit the old nodes, which have since recovered.
-    /// [`ShareSeries::has_past_incident`] misses such a short outage, because the old nodes' earlier traffic is only available as
+    /// [`RatioTimeSeries::has_past_incident`] misses such a short outage, because the old nodes' earlier traffic is only available as
     /// one sum.
-    fn was_short_outage(&self, recent: RequestShare) -> bool {
+    fn was_short_outage(&self, recent: RequestRatio) -> bool {
         let (total, peers, old) = (self.past_total(), self.peers_past, self.old_total());
         let midpoint = (total - recent).fraction().midpoint(total.fraction());
         recent.fraction() >= GROSS_INCREASE
@@ -256,7 +256,7 @@ impl ShareSeries {
 
     /// Returns the intervals in which the old nodes had no spike of failures. Such a spike would mask a smaller regression on the
     /// switched nodes.
-    fn incident_free_intervals(&self) -> Vec<SharePair> {
+    fn incident_free_intervals(&self) -> Vec<OldAndNewRatio> {
         self.calm_indexes().map(|it| self.intervals[it]).collect()
     }
 
@@ -264,8 +264,8 @@ impl ShareSeries {
     pub fn calm_indexes(&self) -> impl Iterator<Item = usize> {
         let mut sorted: Vec<_> = self.intervals.iter().map(|it| it.old).collect();
         sorted.sort_by(|a, b| a.fraction().total_cmp(&b.fraction()));
-        let usual: RequestShare = sorted.iter().take(sorted.len().div_ceil(2)).copied().sum();
-        let is_incident_free = move |old: RequestShare| {
+        let usual: RequestRatio = sorted.iter().take(sorted.len().div_ceil(2)).copied().sum();
+        let is_incident_free = move |old: RequestRatio| {
             !old.has_odds_ratio(4.0, usual) || old.z_score(usual) < INCIDENT_Z
         };
         (0..self.intervals.len()).filter(move |it| is_incident_free(self.intervals[*it].old))
@@ -277,7 +277,7 @@ impl ShareSeries {
         &self,
         threshold: FindingThreshold,
         context: AssessmentContext,
-    ) -> Option<ShareIncrease> {
+    ) -> Option<RatioIncrease> {
         let intervals = self.incident_free_intervals();
         let past = self.relevant_past();
         if let Some(difference) = detect_collapse(&intervals, past, threshold, context) {
@@ -293,7 +293,7 @@ impl ShareSeries {
         } else {
             UNTOUCHED_Z
         };
-        let is_high = |pair: &SharePair| {
+        let is_high = |pair: &OldAndNewRatio| {
             pair.new.fraction() >= overall.baseline.fraction().midpoint(overall.new.fraction())
         };
         let began_with_switch = intervals
@@ -340,7 +340,7 @@ impl ShareSeries {
         } else {
             return None;
         };
-        Some(ShareIncrease {
+        Some(RatioIncrease {
             certainty,
             new: overall.new,
             baseline: overall.baseline,
@@ -351,14 +351,14 @@ impl ShareSeries {
 /// Detects a sudden, steep rise of the switched nodes' failure rate. Tests only the last intervals, because a long healthy period
 /// before them would make the rise look like noise.
 fn detect_collapse(
-    intervals: &[SharePair],
-    past: &[RequestShare],
+    intervals: &[OldAndNewRatio],
+    past: &[RequestRatio],
     threshold: FindingThreshold,
     context: AssessmentContext,
-) -> Option<ShareIncrease> {
+) -> Option<RatioIncrease> {
     let count = BURST_MS.div_ceil(context.interval_ms) as usize + 1;
     let last = &intervals[intervals.len().checked_sub(count)?..];
-    let is_collapsed = |it: &SharePair| {
+    let is_collapsed = |it: &OldAndNewRatio| {
         it.old.total > 0 && it.new.fraction() >= it.old.fraction() + COLLAPSE_INCREASE
     };
     if !threshold.is_touched || threshold.follows_clients || !last.iter().all(is_collapsed) {
@@ -370,7 +370,7 @@ fn detect_collapse(
     let is_confirmed = new.fraction() >= baseline.fraction() + COLLAPSE_INCREASE
         && new.excess_over(baseline) >= BLATANT_EXCESS
         && z >= INCIDENT_Z;
-    is_confirmed.then_some(ShareIncrease {
+    is_confirmed.then_some(RatioIncrease {
         certainty: FindingCertainty::Confirmed,
         new,
         baseline,
@@ -380,8 +380,8 @@ fn detect_collapse(
 /// The result of testing the switched nodes' failure rate against the old nodes' rate and against their own rate before the
 /// switch.
 struct SignificanceTest {
-    new: RequestShare,
-    baseline: RequestShare,
+    new: RequestRatio,
+    baseline: RequestRatio,
     /// The z-score under the assumption that requests fail independently.
     unadjusted_z: f64,
     z: f64,
@@ -391,18 +391,18 @@ impl SignificanceTest {
     /// Runs the test. Returns `None` unless the switched nodes' failure rate exceeds the baseline by as much as `threshold`
     /// requires.
     fn new(
-        intervals: &[SharePair],
-        past: &[RequestShare],
+        intervals: &[OldAndNewRatio],
+        past: &[RequestRatio],
         threshold: FindingThreshold,
     ) -> Option<Self> {
-        let SharePair { old, new } = sum(intervals);
-        let before: RequestShare = past.iter().copied().sum();
+        let OldAndNewRatio { old, new } = sum(intervals);
+        let before: RequestRatio = past.iter().copied().sum();
         let lowest = [old, before].into_iter().filter(|it| it.total > 0);
         let lowest = lowest.min_by(|a, b| a.fraction().total_cmp(&b.fraction()))?;
         let agree = old.z_score(before).max(before.z_score(old)) < SUPPORTING_Z;
         // Baselines that agree are pooled into one larger sample. A small baseline alone could never be exceeded significantly,
         // and would veto every finding.
-        let can_veto = |it: &RequestShare| {
+        let can_veto = |it: &RequestRatio| {
             let expected = it.total as f64 * (new.fraction() - lowest.fraction());
             it.total > 0 && (expected >= INFORMATIVE_EXCESS || (!agree && *it != lowest))
         };
@@ -445,15 +445,19 @@ impl SignificanceTest {
     }
 }
 
-fn sum(intervals: &[SharePair]) -> SharePair {
-    SharePair {
+fn sum(intervals: &[OldAndNewRatio]) -> OldAndNewRatio {
+    OldAndNewRatio {
         old: intervals.iter().map(|it| it.old).sum(),
         new: intervals.iter().map(|it| it.new).sum(),
     }
 }
 
 /// Removes the `length` adjacent intervals in which the switched nodes' failures exceed the baseline the most.
-fn without_worst(intervals: &[SharePair], baseline: RequestShare, length: usize) -> Vec<SharePair> {
+fn without_worst(
+    intervals: &[OldAndNewRatio],
+    baseline: RequestRatio,
+    length: usize,
+) -> Vec<OldAndNewRatio> {
     let stretches = intervals.windows(length).enumerate();
     let excesses = stretches.map(|(start, it)| (start, sum(it).new.excess_over(baseline)));
     let worst = excesses.max_by(|a, b| a.1.total_cmp(&b.1));

@@ -2,7 +2,7 @@
 //! cause.
 
 use super::assessment::{
-    FindingCertainty, FindingThreshold, MIN_BASELINE, ShareIncrease, ShareSeries,
+    FindingCertainty, FindingThreshold, MIN_BASELINE, RatioIncrease, RatioTimeSeries,
 };
 use super::statistics::{count_responses, is_rejection};
 use super::statuses::{
@@ -11,7 +11,7 @@ use super::statuses::{
 };
 use super::target::JudgeTarget;
 use super::{FindingCollector, JudgeInput, JudgeNote, volume};
-use crate::rollout::{FindingKind, FindingSubject, RequestShare, RolloutReason};
+use crate::rollout::{FindingKind, FindingSubject, RequestRatio, RolloutReason};
 use crate::series::PackedSeries;
 
 /// The status of a request whose client gave up.
@@ -34,7 +34,7 @@ pub(super) fn check(
         follows_clients: true,
         starts_at_switch: !are_mostly_abandoned(targets),
     };
-    let (mut pooled, mut pooled_targets) = (ShareSeries::default(), 0);
+    let (mut pooled, mut pooled_targets) = (RatioTimeSeries::default(), 0);
     for target in targets.iter().filter(|it| it.impact.is_changed) {
         if let Some(series) = judge_endpoint(input, target, threshold, findings) {
             pooled.add(&series);
@@ -59,17 +59,17 @@ pub(super) fn check(
 /// Whether most 4xx on the switched nodes are 499 (the client gave up). A node that stalls for a few seconds causes those too, so
 /// they must persist to become a finding.
 fn are_mostly_abandoned(targets: &[JudgeTarget<'_>]) -> bool {
-    let abandoned = |series: &PackedSeries<'_>| RequestShare {
+    let abandoned = |series: &PackedSeries<'_>| RequestRatio {
         count: count_responses(series, |it| it == CLIENT_CLOSED_STATUS),
         total: count_responses(series, |it| it / 100 == 4),
     };
     let shares = targets
         .iter()
         .map(|it| it.statistics.series(&abandoned).new_total());
-    shares.sum::<RequestShare>().fraction() > 0.5
+    shares.sum::<RequestRatio>().fraction() > 0.5
 }
 
-fn reason(subject: FindingSubject, found: ShareIncrease) -> RolloutReason {
+fn reason(subject: FindingSubject, found: RatioIncrease) -> RolloutReason {
     let (new, old) = (found.new, found.baseline);
     RolloutReason::ClientErrors { subject, new, old }
 }
@@ -81,7 +81,7 @@ fn judge_endpoint(
     target: &JudgeTarget<'_>,
     mut threshold: FindingThreshold,
     findings: &mut FindingCollector,
-) -> Option<ShareSeries> {
+) -> Option<RatioTimeSeries> {
     let impact = &target.impact;
     // Requests that got 5xx before a fix may legitimately get 4xx after it. Unrouted requests are exempt, because they get 5xx
     // only while a node starts.
@@ -94,7 +94,7 @@ fn judge_endpoint(
     // Ignore 429 unless the rate limit changed, so that a refilled quota does not affect the 4xx rate.
     let counts = |status: u64| status != 429 || impact.limit_changed;
     let share_of = |is_wanted: fn(u64) -> bool| {
-        move |cells: &PackedSeries<'_>| RequestShare {
+        move |cells: &PackedSeries<'_>| RequestRatio {
             count: count_responses(cells, |it| counts(it) && is_wanted(it)),
             total: count_responses(cells, counts),
         }
@@ -145,7 +145,7 @@ fn judge_added(input: &JudgeInput<'_>, target: &JudgeTarget<'_>, findings: &mut 
         let reason = RolloutReason::Errors {
             subject,
             new: unserved,
-            old: RequestShare::default(),
+            old: RequestRatio::default(),
         };
         let is_expected = target.is_expected(input, FindingKind::Errors);
         findings.add(reason, FindingCertainty::Confirmed, is_expected);
@@ -177,8 +177,8 @@ fn judge_admitted(
 
 /// The share of rejected handshakes and oversized headers among all requests. They belong to no endpoint, and ordinary 4xx would
 /// hide them.
-fn lockouts(targets: &[JudgeTarget<'_>]) -> ShareSeries {
-    let mut all = ShareSeries::default();
+fn lockouts(targets: &[JudgeTarget<'_>]) -> RatioTimeSeries {
+    let mut all = RatioTimeSeries::default();
     for target in targets {
         let can_lock_out = target.is_unrouted() && target.impact.listener_changed;
         let metric = status_share(|it| can_lock_out && matches!(it, 400 | 431));

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::Millis;
-use crate::rollout::{FindingSubject, RequestShare, RolloutReason};
+use crate::rollout::{FindingSubject, RequestRatio, RolloutReason};
 
 /// Response counts and latency of either the switched nodes or a baseline.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,13 +59,13 @@ pub enum JudgeNote {
     Expected(RolloutReason),
     FailsAlike {
         subject: FindingSubject,
-        new: RequestShare,
-        old: RequestShare,
+        new: RequestRatio,
+        old: RequestRatio,
     },
     /// Some requests to this endpoint fail, and there is no baseline to compare them with.
     NoBaseline {
         subject: FindingSubject,
-        new: RequestShare,
+        new: RequestRatio,
     },
     CheckPassed {
         name: String,
@@ -74,7 +74,7 @@ pub enum JudgeNote {
     /// The endpoint or backend has new failures but as many successes as usual, which points to a new client.
     AdditionalRequests {
         subject: FindingSubject,
-        new: RequestShare,
+        new: RequestRatio,
     },
 }
 

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use super::assessment::{FindingThreshold, MIN_BASELINE, ShareIncrease, ShareSeries};
-use super::statistics::{LatencyDistributions, ShareMetric, cache_misses, merged};
+use super::assessment::{FindingThreshold, MIN_BASELINE, RatioIncrease, RatioTimeSeries};
+use super::statistics::{LatencyDistributions, RatioMetric, cache_misses, merged};
 use super::statuses::{failed_calls, server_errors};
 use super::target::JudgeTarget;
 use super::{FindingCollector, JudgeInput};
-use crate::rollout::{FindingKind, FindingSubject, JUDGE_LEVEL, RequestShare, RolloutReason};
+use crate::rollout::{FindingKind, FindingSubject, JUDGE_LEVEL, RequestRatio, RolloutReason};
 use crate::series::{MergedSeries, PackedSeries};
 
 /// The percentiles to compare. The lower ones find a slowdown that a heavy tail or a small sample hides from the p99.
@@ -30,7 +30,7 @@ const MAX_REPAIR_ALLOWANCE: f64 = 0.2;
 
 /// One latency percentile of one endpoint, with and without the change.
 struct PercentileComparison {
-    series: ShareSeries,
+    series: RatioTimeSeries,
     /// The fraction of requests that may exceed the latency limit without causing a finding.
     floor: f64,
     new_ms: f64,
@@ -44,7 +44,7 @@ pub(super) fn check(
     findings: &mut FindingCollector,
 ) {
     let repaired_backends = repaired_backends(backends);
-    let mut pooled = PERCENTILES.map(|_| ShareSeries::default());
+    let mut pooled = PERCENTILES.map(|_| RatioTimeSeries::default());
     let (mut all_new, mut all_old, mut pooled_targets) =
         (MergedSeries::default(), MergedSeries::default(), 0);
     for target in targets {
@@ -150,13 +150,13 @@ fn repaired_requests(
 
 /// Returns how much the change has lowered the target's failure rate. Returns `None` unless the rate fell to a third, and by at
 /// least [`MIN_REPAIRED_SHARE`], compared with both the old nodes and the time before the switch.
-fn repaired_share(target: &JudgeTarget<'_>, failures: ShareMetric<'_>) -> Option<f64> {
+fn repaired_share(target: &JudgeTarget<'_>, failures: RatioMetric<'_>) -> Option<f64> {
     let series = target.statistics.series(failures);
     let new = series.new_total();
     let baselines = [series.old_total(), series.past_total()].into_iter();
     let baselines = baselines
         .filter(|it| it.total >= MIN_BASELINE)
-        .map(RequestShare::fraction);
+        .map(RequestRatio::fraction);
     let lowest = baselines.clone().reduce(f64::min)?;
     let highest = baselines.reduce(f64::max)?;
     let is_repaired = new.total >= MIN_BASELINE
@@ -212,7 +212,7 @@ fn measure(
             let latencies = merged([packed]);
             let total = latencies.latency_count();
             let count = total - latencies.cumulative(&[limit])[0];
-            RequestShare { count, total }
+            RequestRatio { count, total }
         })
     };
     let (old_ms, past_ms) = (baseline_of(old), baseline_of(past));
@@ -263,11 +263,11 @@ fn tail_share(percentile: u8) -> f64 {
 }
 
 fn assess(
-    series: &ShareSeries,
+    series: &RatioTimeSeries,
     floor: f64,
     is_touched: bool,
     findings: &FindingCollector,
-) -> Option<ShareIncrease> {
+) -> Option<RatioIncrease> {
     let threshold = FindingThreshold {
         odds: SLOW_ODDS,
         margin: 0.0,

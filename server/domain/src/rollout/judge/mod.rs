@@ -21,12 +21,12 @@ mod volume;
 
 use super::evidence::{ComparisonInterval, NodeObservation};
 use super::{
-    ChangeImpact, FindingKind, FindingSubject, JudgeOptions, RequestShare, Rollout, RolloutChange,
+    ChangeImpact, FindingKind, FindingSubject, JudgeOptions, RequestRatio, Rollout, RolloutChange,
     RolloutReason, TrafficHistory,
 };
 use crate::series::SeriesKind;
 use crate::{ClusterState, Millis};
-use assessment::{AssessmentContext, FindingCertainty, MIN_BASELINE, ShareSeries};
+use assessment::{AssessmentContext, FindingCertainty, MIN_BASELINE, RatioTimeSeries};
 pub use comparison::{
     ComparedEndpoint, ComparisonDetails, JudgeNote, ResponseMetrics, TrafficComparison,
 };
@@ -102,7 +102,7 @@ struct FindingCollector {
 
 impl FindingCollector {
     /// Sums the switched nodes' request counts in `series`, skipping the intervals that had a backend outage.
-    fn outside_outages(&self, series: &ShareSeries) -> RequestShare {
+    fn outside_outages(&self, series: &RatioTimeSeries) -> RequestRatio {
         let intervals = series.intervals.iter().zip(&self.outages);
         intervals.filter(|it| !it.1).map(|it| it.0.new).sum()
     }

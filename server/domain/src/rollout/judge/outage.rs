@@ -2,10 +2,10 @@
 //! not count as an outage.
 
 use super::JudgeInput;
-use super::assessment::{MIN_BASELINE, SharePair, ShareSeries};
+use super::assessment::{MIN_BASELINE, OldAndNewRatio, RatioTimeSeries};
 use super::statuses::{FAILING_SHARE, failed_alike, mostly_fails, server_errors};
 use super::target::JudgeTarget;
-use crate::rollout::{FindingKind, RequestShare, RolloutReason};
+use crate::rollout::{FindingKind, RequestRatio, RolloutReason};
 
 /// If this fraction of an endpoint's requests fails, its responses cannot show whether its new configuration works.
 const TOTAL_FAILURE_SHARE: f64 = 0.95;
@@ -16,7 +16,7 @@ pub(super) fn current(
     targets: &[JudgeTarget<'_>],
 ) -> Option<RolloutReason> {
     let pooled = pooled_errors(input, targets);
-    let SharePair { old, new } = pooled.recent();
+    let OldAndNewRatio { old, new } = pooled.recent();
     let old = if old.total >= MIN_BASELINE {
         old
     } else {
@@ -35,7 +35,7 @@ fn masking_outage(input: &JudgeInput<'_>, target: &JudgeTarget<'_>) -> Option<Ro
     }
     let series = target.failures(&server_errors);
     let (new, recent) = (series.new_total(), series.recent());
-    let is_dead = |it: RequestShare| it.total == 0 || it.fraction() >= TOTAL_FAILURE_SHARE;
+    let is_dead = |it: RequestRatio| it.total == 0 || it.fraction() >= TOTAL_FAILURE_SHARE;
     let has_worked = series
         .past
         .iter()
@@ -66,8 +66,8 @@ pub(super) fn by_interval(input: &JudgeInput<'_>, targets: &[JudgeTarget<'_>]) -
 fn pooled_errors<'t, 'a: 't>(
     input: &JudgeInput<'_>,
     targets: impl IntoIterator<Item = &'t JudgeTarget<'a>>,
-) -> ShareSeries {
-    let mut pooled = ShareSeries::default();
+) -> RatioTimeSeries {
+    let mut pooled = RatioTimeSeries::default();
     for target in targets {
         let series = target.failures(&server_errors);
         // Skip an endpoint that went down shortly before the rollout. Its earlier traffic is mostly healthy, which would make the
@@ -80,7 +80,7 @@ fn pooled_errors<'t, 'a: 't>(
     pooled
 }
 
-fn is_outage(pooled: &ShareSeries, now: SharePair) -> bool {
+fn is_outage(pooled: &RatioTimeSeries, now: OldAndNewRatio) -> bool {
     let past = pooled.past_total();
     // Do not assume a common outage if the switched nodes fail much less often than the old nodes, because the change may be the
     // fix.
@@ -89,7 +89,7 @@ fn is_outage(pooled: &ShareSeries, now: SharePair) -> bool {
     is_down(now.new, past) && is_shared
 }
 
-fn is_down(now: RequestShare, before: RequestShare) -> bool {
+fn is_down(now: RequestRatio, before: RequestRatio) -> bool {
     if before.total < MIN_BASELINE {
         return mostly_fails(now, MIN_BASELINE);
     }

@@ -7,9 +7,9 @@
 use std::iter::Sum;
 use std::ops::{Add, Sub};
 
-use crate::rollout::RequestShare;
+use crate::rollout::RequestRatio;
 
-impl RequestShare {
+impl RequestRatio {
     pub(in crate::rollout) fn fraction(self) -> f64 {
         self.count as f64 / self.total.max(1) as f64
     }
@@ -69,9 +69,9 @@ impl RequestShare {
 
 /// The overdispersion factor: how many times more these proportions vary than they would if requests failed independently
 /// (Pearson's statistic per degree of freedom). It is at least 1.
-pub(super) fn dispersion(shares: impl Iterator<Item = RequestShare> + Clone) -> f64 {
+pub(super) fn dispersion(shares: impl Iterator<Item = RequestRatio> + Clone) -> f64 {
     let shares = shares.filter(|it| it.total > 0);
-    let (count, mean) = (shares.clone().count(), shares.clone().sum::<RequestShare>());
+    let (count, mean) = (shares.clone().count(), shares.clone().sum::<RequestRatio>());
     let variance = mean.fraction() * (1.0 - mean.fraction());
     if count < 2 || variance == 0.0 {
         return 1.0;
@@ -80,7 +80,7 @@ pub(super) fn dispersion(shares: impl Iterator<Item = RequestShare> + Clone) -> 
     (squares.sum::<f64>() / (count - 1) as f64).max(1.0)
 }
 
-impl Add for RequestShare {
+impl Add for RequestRatio {
     type Output = Self;
 
     fn add(self, other: Self) -> Self {
@@ -91,7 +91,7 @@ impl Add for RequestShare {
     }
 }
 
-impl Sub for RequestShare {
+impl Sub for RequestRatio {
     type Output = Self;
 
     fn sub(self, other: Self) -> Self {
@@ -101,7 +101,7 @@ impl Sub for RequestShare {
     }
 }
 
-impl Sum for RequestShare {
+impl Sum for RequestRatio {
     fn sum<I: Iterator<Item = Self>>(shares: I) -> Self {
         shares.fold(Self::default(), Add::add)
     }
@@ -111,8 +111,8 @@ impl Sum for RequestShare {
 mod tests {
     use super::*;
 
-    fn share(count: u64, total: u64) -> RequestShare {
-        RequestShare { count, total }
+    fn share(count: u64, total: u64) -> RequestRatio {
+        RequestRatio { count, total }
     }
 
     #[test]

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use super::assessment::{SharePair, ShareSeries};
+use super::assessment::{OldAndNewRatio, RatioTimeSeries};
 use super::{JudgeInput, ResponseMetrics};
-use crate::rollout::RequestShare;
+use crate::rollout::RequestRatio;
 use crate::series::{MergedSeries, PackedSeries, PackedWindow, SeriesKind};
 
 /// With any useful cache, the request at this latency quantile is a cache hit.
@@ -34,7 +34,7 @@ pub(super) struct TargetStatistics<'a> {
 }
 
 /// A function that extracts a proportion of requests, such as the 5xx rate, from a statistics series.
-pub(super) type ShareMetric<'m> = &'m dyn Fn(&PackedSeries<'_>) -> RequestShare;
+pub(super) type RatioMetric<'m> = &'m dyn Fn(&PackedSeries<'_>) -> RequestRatio;
 
 /// The latency distributions of the switched nodes (`new`), the old nodes (`old`), and the switched nodes before their switch
 /// (`past`).
@@ -46,8 +46,8 @@ pub(super) struct LatencyDistributions {
 
 /// The share of cache misses that fail, without and with the change.
 pub(super) struct CacheMissFailures {
-    pub baseline: RequestShare,
-    pub new: RequestShare,
+    pub baseline: RequestRatio,
+    pub new: RequestRatio,
 }
 
 impl<'a> TargetStatistics<'a> {
@@ -134,13 +134,13 @@ impl<'a> TargetStatistics<'a> {
         self.all.iter().any(|it| !it.old.is_empty()) || self.past.iter().any(|it| !it.is_empty())
     }
 
-    pub fn series(&self, metric: ShareMetric<'_>) -> ShareSeries {
+    pub fn series(&self, metric: RatioMetric<'_>) -> RatioTimeSeries {
         self.series_of(&self.all, metric)
     }
 
     /// Returns a failure rate over time. Drops the pre-switch data if a failed rollout left the switched nodes broken, so that
     /// the damage does not become the next rollout's baseline.
-    pub fn failure_series(&self, metric: ShareMetric<'_>) -> ShareSeries {
+    pub fn failure_series(&self, metric: RatioMetric<'_>) -> RatioTimeSeries {
         let mut series = self.series(metric);
         let last = series.past.iter().find(|it| it.total > 0);
         let was_broken = last.is_some_and(|it| it.fraction() >= BROKEN_SHARE);
@@ -151,17 +151,21 @@ impl<'a> TargetStatistics<'a> {
     }
 
     /// Returns the rate that `metric` measures over time, excluding the warm-up period after the switch.
-    pub fn warm_series(&self, metric: ShareMetric<'_>) -> ShareSeries {
+    pub fn warm_series(&self, metric: RatioMetric<'_>) -> RatioTimeSeries {
         self.series_of(&self.warm, metric)
     }
 
-    fn series_of(&self, intervals: &[IntervalSeries<'_>], metric: ShareMetric<'_>) -> ShareSeries {
-        let share = |packed: &[PackedSeries<'_>]| packed.iter().map(metric).sum::<RequestShare>();
-        let pair = |it: &IntervalSeries<'_>| SharePair {
+    fn series_of(
+        &self,
+        intervals: &[IntervalSeries<'_>],
+        metric: RatioMetric<'_>,
+    ) -> RatioTimeSeries {
+        let share = |packed: &[PackedSeries<'_>]| packed.iter().map(metric).sum::<RequestRatio>();
+        let pair = |it: &IntervalSeries<'_>| OldAndNewRatio {
             old: share(&it.old),
             new: share(&it.new),
         };
-        let series = ShareSeries {
+        let series = RatioTimeSeries {
             intervals: intervals.iter().map(pair).collect(),
             past: self.past.iter().map(|it| share(it)).collect(),
             latest_past: share(&self.switched_past),
@@ -172,15 +176,15 @@ impl<'a> TargetStatistics<'a> {
         // than the rest, because an older version may have caused failures that all nodes had.
         if self.spans_versions && !series.was_above_peers() {
             let intervals = series.intervals;
-            return ShareSeries {
+            return RatioTimeSeries {
                 intervals,
-                ..ShareSeries::default()
+                ..RatioTimeSeries::default()
             };
         }
         series
     }
 
-    pub fn day_share(&self, metric: ShareMetric<'_>) -> RequestShare {
+    pub fn day_share(&self, metric: RatioMetric<'_>) -> RequestRatio {
         self.day.iter().map(metric).sum()
     }
 
@@ -199,16 +203,16 @@ impl<'a> TargetStatistics<'a> {
     }
 
     /// The share of failures among cache misses, which are distinguished from hits by their latency.
-    pub fn failures_of_misses(&self, metric: ShareMetric<'_>) -> CacheMissFailures {
+    pub fn failures_of_misses(&self, metric: RatioMetric<'_>) -> CacheMissFailures {
         let old = self.all.iter().flat_map(|it| &it.old);
         let baselines: Vec<_> = old.chain(self.past.iter().flatten()).collect();
         let hit_ms = merged(baselines.iter().copied()).quantile(HIT_QUANTILE);
         let among_misses = |packed: &[&PackedSeries<'_>]| {
-            let share: RequestShare = packed.iter().map(|it| metric(it)).sum();
+            let share: RequestRatio = packed.iter().map(|it| metric(it)).sum();
             let misses = hit_ms.map_or(0, |it| {
                 slower_than_hits(&merged(packed.iter().copied()), it)
             });
-            RequestShare {
+            RequestRatio {
                 count: share.count,
                 total: misses.max(share.count),
             }
@@ -221,10 +225,10 @@ impl<'a> TargetStatistics<'a> {
     }
 
     /// The share of cache misses among the switched nodes' requests, excluding the warm-up.
-    pub fn warm_misses(&self) -> RequestShare {
+    pub fn warm_misses(&self) -> RequestRatio {
         let LatencyDistributions { new, mut old, past } = self.latencies();
         old.merge(&past);
-        RequestShare {
+        RequestRatio {
             count: slower_than_hits(&new, old.quantile(HIT_QUANTILE).unwrap_or(0.0)),
             total: new.latency_count(),
         }

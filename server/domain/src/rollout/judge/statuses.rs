@@ -1,12 +1,12 @@
 //! Detects regressions in status codes: more 5xx, more redirects, and 401, 403 or 429 responses that have disappeared.
 
 use super::assessment::{
-    FindingCertainty, FindingThreshold, MIN_BASELINE, ShareIncrease, ShareSeries,
+    FindingCertainty, FindingThreshold, MIN_BASELINE, RatioIncrease, RatioTimeSeries,
 };
-use super::statistics::{CacheMissFailures, ShareMetric, count_responses, is_rejection};
+use super::statistics::{CacheMissFailures, RatioMetric, count_responses, is_rejection};
 use super::target::JudgeTarget;
 use super::{FindingCollector, JudgeInput, JudgeNote, volume};
-use crate::rollout::{FindingKind, FindingSubject, JUDGE_LEVEL, RequestShare, RolloutReason};
+use crate::rollout::{FindingKind, FindingSubject, JUDGE_LEVEL, RequestRatio, RolloutReason};
 use crate::series::PackedSeries;
 
 const ERROR_ODDS: f64 = 1.5;
@@ -33,7 +33,7 @@ const MIN_FAILURES: u64 = 5;
 /// A change has repaired an endpoint if this share of its requests succeeds instead of getting 4xx.
 const MIN_REPAIRED_SHARE: f64 = 0.2;
 
-pub(super) fn server_errors(series: &PackedSeries<'_>) -> RequestShare {
+pub(super) fn server_errors(series: &PackedSeries<'_>) -> RequestRatio {
     admitted_share(|it| it / 100 == 5)(series)
 }
 
@@ -41,16 +41,16 @@ pub(super) fn server_errors(series: &PackedSeries<'_>) -> RequestShare {
 /// never reach a backend, so a changed validator or rate limit must not affect the metric.
 pub(super) fn admitted_share(
     is_wanted: impl Fn(u64) -> bool,
-) -> impl Fn(&PackedSeries<'_>) -> RequestShare {
-    move |series| RequestShare {
+) -> impl Fn(&PackedSeries<'_>) -> RequestRatio {
+    move |series| RequestRatio {
         count: count_responses(series, |it| !is_rejection(it) && is_wanted(it)),
         total: count_responses(series, |it| !is_rejection(it)),
     }
 }
 
-pub(super) fn failed_calls(series: &PackedSeries<'_>) -> RequestShare {
+pub(super) fn failed_calls(series: &PackedSeries<'_>) -> RequestRatio {
     let counter = |id| series.counters().find(|it| it.0 == id).map_or(0, |it| it.1);
-    RequestShare {
+    RequestRatio {
         count: counter(PackedSeries::ERRORS).min(counter(PackedSeries::CALLS)),
         total: counter(PackedSeries::CALLS),
     }
@@ -58,8 +58,8 @@ pub(super) fn failed_calls(series: &PackedSeries<'_>) -> RequestShare {
 
 pub(super) fn status_share(
     is_wanted: impl Fn(u64) -> bool,
-) -> impl Fn(&PackedSeries<'_>) -> RequestShare {
-    move |series| RequestShare {
+) -> impl Fn(&PackedSeries<'_>) -> RequestRatio {
+    move |series| RequestRatio {
         count: count_responses(series, &is_wanted),
         total: count_responses(series, |_| true),
     }
@@ -70,11 +70,11 @@ pub(super) fn status_share(
 pub(super) fn check_errors(
     input: &JudgeInput<'_>,
     targets: &[JudgeTarget<'_>],
-    metric: ShareMetric<'_>,
+    metric: RatioMetric<'_>,
     pool: FindingSubject,
     findings: &mut FindingCollector,
 ) {
-    let threshold = |series: &ShareSeries, is_touched, floor| FindingThreshold {
+    let threshold = |series: &RatioTimeSeries, is_touched, floor| FindingThreshold {
         odds: if series.old_total().total >= MIN_BASELINE {
             ERROR_ODDS
         } else {
@@ -87,7 +87,7 @@ pub(super) fn check_errors(
         starts_at_switch: true,
     };
     let (mut pooled, mut pooled_targets, mut unjudged) =
-        (ShareSeries::default(), 0, RequestShare::default());
+        (RatioTimeSeries::default(), 0, RequestRatio::default());
     for target in targets {
         let (impact, subject) = (&target.impact, target.subject.clone());
         let mut series = target.failures(metric);
@@ -167,7 +167,7 @@ pub(super) fn check_errors(
         );
     }
     if !findings.has_baseline && mostly_fails(unjudged, MIN_BASELINE) {
-        let (subject, new, old) = (pool, unjudged, RequestShare::default());
+        let (subject, new, old) = (pool, unjudged, RequestRatio::default());
         findings.add(
             RolloutReason::Errors { subject, new, old },
             FindingCertainty::Confirmed,
@@ -187,7 +187,7 @@ fn repaired_client_errors(target: &JudgeTarget<'_>) -> Option<f64> {
         let baselines = [series.old_total(), series.past_total()].into_iter();
         let baselines = baselines.filter(|it| it.total >= MIN_BASELINE);
         Some(
-            baselines.map(RequestShare::fraction).reduce(f64::min)? - series.new_total().fraction(),
+            baselines.map(RequestRatio::fraction).reduce(f64::min)? - series.new_total().fraction(),
         )
     };
     let repaired = decrease(|it| it / 100 == 4)?.min(decrease(|it| it >= 400)?);
@@ -196,7 +196,7 @@ fn repaired_client_errors(target: &JudgeTarget<'_>) -> Option<f64> {
 
 /// Returns the baseline's failure share if requests fail everywhere: on the switched nodes, on the old nodes, and before the
 /// switch.
-pub(super) fn failed_alike(series: &ShareSeries) -> Option<RequestShare> {
+pub(super) fn failed_alike(series: &RatioTimeSeries) -> Option<RequestRatio> {
     let baselines = [series.old_total(), series.at_switch()];
     let mut baselines = baselines.into_iter().filter(|it| it.total >= MIN_BASELINE);
     let reference = baselines.clone().next().unwrap_or(baseline(series));
@@ -205,7 +205,7 @@ pub(super) fn failed_alike(series: &ShareSeries) -> Option<RequestShare> {
 }
 
 /// The share of failures to tolerate because a cold cache exposes backend failures that a warm one hides.
-pub(super) fn cold_cache_floor(target: &JudgeTarget<'_>, metric: ShareMetric<'_>) -> f64 {
+pub(super) fn cold_cache_floor(target: &JudgeTarget<'_>, metric: RatioMetric<'_>) -> f64 {
     if !target.impact.has_cache {
         return 0.0;
     }
@@ -222,15 +222,15 @@ pub(super) fn cold_cache_floor(target: &JudgeTarget<'_>, metric: ShareMetric<'_>
     (tolerated * new.total as f64 / requests as f64).min(MAX_COLD_SHARE)
 }
 
-pub(super) fn baseline(series: &ShareSeries) -> RequestShare {
+pub(super) fn baseline(series: &RatioTimeSeries) -> RequestRatio {
     series.old_total() + series.past_total()
 }
 
-fn is_failing(share: RequestShare) -> bool {
+fn is_failing(share: RequestRatio) -> bool {
     share.count >= MIN_FAILURES && share.fraction() >= FAILING_SHARE
 }
 
-pub(super) fn mostly_fails(share: RequestShare, min_requests: u64) -> bool {
+pub(super) fn mostly_fails(share: RequestRatio, min_requests: u64) -> bool {
     share.total >= min_requests && share.fraction() > 0.5
 }
 
@@ -252,7 +252,7 @@ pub(super) fn check_redirects(
         follows_clients: true,
         starts_at_switch: true,
     };
-    let mut test = |subject: FindingSubject, series: &ShareSeries, is_expected| {
+    let mut test = |subject: FindingSubject, series: &RatioTimeSeries, is_expected| {
         if let Some(found) = series.assess(threshold, findings.context) {
             let (new, old) = (found.new, found.baseline);
             findings.add(
@@ -263,7 +263,7 @@ pub(super) fn check_redirects(
         }
     };
     let redirected = admitted_share(|it| it / 100 == 3 && it != 304);
-    let mut pooled = ShareSeries::default();
+    let mut pooled = RatioTimeSeries::default();
     for target in targets
         .iter()
         .filter(|it| it.impact.is_changed && !it.impact.is_added)
@@ -328,8 +328,8 @@ pub(super) fn check_rejections_gone(
 /// three statuses, like the stored metrics, unless that sum has not fallen. Then they cover only the statuses that disappeared.
 fn reported_rejections(
     target: &JudgeTarget<'_>,
-    admitted: ShareIncrease,
-) -> (RequestShare, RequestShare) {
+    admitted: RatioIncrease,
+) -> (RequestRatio, RequestRatio) {
     let all = target.statistics.series(&status_share(is_rejection));
     let new = all.new_total();
     let mut baselines = [all.old_total(), all.past_total()].into_iter();

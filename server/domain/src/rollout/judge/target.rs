@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::JudgeInput;
-use super::assessment::{MIN_BASELINE, ShareSeries};
-use super::statistics::{ShareMetric, TargetStatistics, count_responses, is_rejection};
+use super::assessment::{MIN_BASELINE, RatioTimeSeries};
+use super::statistics::{RatioMetric, TargetStatistics, count_responses, is_rejection};
 use crate::rollout::impact::{UNKNOWN_IMPACT, backend_key};
-use crate::rollout::{EndpointImpact, FindingKind, FindingSubject, RequestShare, RolloutReason};
+use crate::rollout::{EndpointImpact, FindingKind, FindingSubject, RequestRatio, RolloutReason};
 use crate::series::{NO_ROUTE, PackedSeries, SeriesKind};
 
 /// If the fraction of 401, 403 and 429 responses exceeds a baseline's by this much, the remaining requests are no longer
@@ -27,13 +27,13 @@ pub(super) struct JudgeTarget<'a> {
     /// Whether the target is a backend of several endpoints.
     pub is_shared: bool,
     /// Set for a backend that takes over calls from other backends.
-    pub moved_calls: Option<MovedCalls<'a>>,
+    pub moved_calls: Option<ReroutedBackendCalls<'a>>,
     /// Whether the target is an endpoint whose changed access checks or rate limits reject clearly more requests.
     pub rejects_more: bool,
 }
 
 /// The backends between which a change moves calls.
-pub(super) struct MovedCalls<'a> {
+pub(super) struct ReroutedBackendCalls<'a> {
     /// The combined statistics of these backends, so that a call counts on old and switched nodes alike, whichever backend
     /// receives it.
     pub statistics: TargetStatistics<'a>,
@@ -113,7 +113,7 @@ impl<'a> JudgeTarget<'a> {
                 let others = moved.iter().filter_map(|it| by_key.get(it));
                 others.for_each(|it| statistics.merge(it));
                 let mut callers = moved.iter().filter_map(|it| callers.get(it));
-                MovedCalls {
+                ReroutedBackendCalls {
                     statistics,
                     has_other_callers: callers.any(|it| is_shared(it)),
                 }
@@ -166,7 +166,7 @@ impl<'a> JudgeTarget<'a> {
     ///
     /// If a new access check or rate limit rejects many requests, the rate is computed over all requests, because the rejected
     /// ones may all have succeeded before.
-    pub fn failures(&self, metric: ShareMetric<'_>) -> ShareSeries {
+    pub fn failures(&self, metric: RatioMetric<'_>) -> RatioTimeSeries {
         self.statistics.failure_series(&|packed| {
             let mut share = metric(packed);
             let is_retired = |name: &String| match packed.kind {
@@ -243,7 +243,7 @@ impl<'a> JudgeTarget<'a> {
 }
 
 fn rejects_more(statistics: &TargetStatistics<'_>) -> bool {
-    let series = statistics.series(&|packed: &PackedSeries<'_>| RequestShare {
+    let series = statistics.series(&|packed: &PackedSeries<'_>| RequestRatio {
         count: count_responses(packed, is_rejection),
         total: count_responses(packed, |_| true),
     });

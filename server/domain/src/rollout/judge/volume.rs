@@ -1,11 +1,11 @@
 //! Measures failures and responses relative to the nodes' total traffic. The failure rate of a single endpoint or backend can
 //! mislead when its request volume changes.
 
-use super::assessment::{MIN_BASELINE, ShareSeries};
-use super::statistics::{BROKEN_SHARE, ShareMetric, TargetStatistics, count_responses};
+use super::assessment::{MIN_BASELINE, RatioTimeSeries};
+use super::statistics::{BROKEN_SHARE, RatioMetric, TargetStatistics, count_responses};
 use super::statuses::failed_calls;
 use super::target::JudgeTarget;
-use crate::rollout::RequestShare;
+use crate::rollout::RequestRatio;
 use crate::series::PackedSeries;
 
 /// The z-score at which a backend counts as having more failures per gateway request than in its baselines.
@@ -24,13 +24,13 @@ const MIN_ADDITIONAL_FAILURES: f64 = 5.0;
 /// A count, such as a backend's failed calls, relative to all gateway requests: on the switched nodes and in each available
 /// baseline.
 struct RatesPerRequest {
-    new: RequestShare,
-    baselines: Vec<RequestShare>,
+    new: RequestRatio,
+    baselines: Vec<RequestRatio>,
 }
 
-fn responses(series: &PackedSeries<'_>) -> RequestShare {
+fn responses(series: &PackedSeries<'_>) -> RequestRatio {
     let total = count_responses(series, |_| true);
-    RequestShare {
+    RequestRatio {
         count: total,
         total,
     }
@@ -38,26 +38,30 @@ fn responses(series: &PackedSeries<'_>) -> RequestShare {
 
 fn rates(
     statistics: &TargetStatistics<'_>,
-    metric: ShareMetric<'_>,
+    metric: RatioMetric<'_>,
     totals: &TargetStatistics<'_>,
 ) -> RatesPerRequest {
     // Only the request totals are needed. Leave `count` at 0, because it would influence whether `series` retains the pre-switch
     // data.
-    let requests = totals.series(&|series| RequestShare {
+    let requests = totals.series(&|series| RequestRatio {
         count: 0,
         ..responses(series)
     });
     let counted = statistics.series(metric);
-    let rate = |select: fn(&ShareSeries) -> RequestShare| {
+    let rate = |select: fn(&RatioTimeSeries) -> RequestRatio| {
         let total = select(&requests).total;
-        RequestShare {
+        RequestRatio {
             count: select(&counted).count.min(total),
             total,
         }
     };
-    let baselines = [rate(ShareSeries::old_total), rate(ShareSeries::past_total)].into_iter();
+    let baselines = [
+        rate(RatioTimeSeries::old_total),
+        rate(RatioTimeSeries::past_total),
+    ]
+    .into_iter();
     RatesPerRequest {
-        new: rate(ShareSeries::new_total),
+        new: rate(RatioTimeSeries::new_total),
         baselines: baselines.filter(|it| it.total >= MIN_BASELINE).collect(),
     }
 }
@@ -78,7 +82,7 @@ pub(super) fn has_usual_failures(backend: &JudgeTarget<'_>, totals: &TargetStati
 
 fn has_more_failures(backend: &TargetStatistics<'_>, totals: &TargetStatistics<'_>) -> bool {
     let RatesPerRequest { new, baselines } = rates(backend, &failed_calls, totals);
-    let pooled: RequestShare = baselines.iter().copied().sum();
+    let pooled: RequestRatio = baselines.iter().copied().sum();
     let exceeds_each = baselines.iter().all(|it| new.fraction() > it.fraction());
     baselines.is_empty() || (exceeds_each && new.z_score(pooled) >= MORE_FAILURES_Z)
 }
@@ -87,7 +91,7 @@ fn has_more_failures(backend: &TargetStatistics<'_>, totals: &TargetStatistics<'
 fn has_fewer_calls(backend: &JudgeTarget<'_>, totals: &TargetStatistics<'_>) -> bool {
     let calls = |series: &PackedSeries<'_>| {
         let total = failed_calls(series).total;
-        RequestShare {
+        RequestRatio {
             count: total,
             total,
         }
@@ -95,7 +99,7 @@ fn has_fewer_calls(backend: &JudgeTarget<'_>, totals: &TargetStatistics<'_>) -> 
     let RatesPerRequest { new, baselines } = rates(&backend.statistics, &calls, totals);
     let usual = baselines
         .into_iter()
-        .map(RequestShare::fraction)
+        .map(RequestRatio::fraction)
         .reduce(f64::min);
     backend.impact.is_changed && usual.is_some_and(|it| new.fraction() < FEWER_CALLS_RATIO * it)
 }
@@ -113,7 +117,7 @@ pub(super) fn is_starved(endpoint: &JudgeTarget<'_>, totals: &TargetStatistics<'
     let RatesPerRequest { new, baselines } = rates(&endpoint.statistics, &responses, totals);
     let usual = baselines
         .into_iter()
-        .map(RequestShare::fraction)
+        .map(RequestRatio::fraction)
         .reduce(f64::min);
     let expected = usual.unwrap_or(0.0) * new.total as f64;
     expected >= MIN_EXPECTED_RESPONSES && (new.count as f64) < STARVED_RATIO * expected
@@ -122,8 +126,8 @@ pub(super) fn is_starved(endpoint: &JudgeTarget<'_>, totals: &TargetStatistics<'
 /// Whether the switched nodes still have their share of the fleet's successes, so that their new failures are additional
 /// requests, such as a scanner's. Clients that retry on the same node look the same, so this applies only if the change is an
 /// unlikely cause.
-pub(super) fn are_failures_additional(series: &ShareSeries) -> bool {
-    let successes = |it: RequestShare| it.inverted().count as f64;
+pub(super) fn are_failures_additional(series: &RatioTimeSeries) -> bool {
+    let successes = |it: RequestRatio| it.inverted().count as f64;
     let (new, old) = (series.new_total(), series.old_total());
     let references = [series.latest_past, series.peers_past, old];
     if references
@@ -133,7 +137,7 @@ pub(super) fn are_failures_additional(series: &ShareSeries) -> bool {
         return false;
     }
     let expected = successes(old) * successes(series.latest_past) / successes(series.peers_past);
-    let usual_odds = |it: RequestShare| it.count as f64 / successes(it);
+    let usual_odds = |it: RequestRatio| it.count as f64 / successes(it);
     let additional =
         new.count as f64 - expected * usual_odds(old).max(usual_odds(series.latest_past));
     let lost = expected - successes(new);

@@ -303,7 +303,7 @@ fn an_unreachable_check_pauses_until_it_responds_or_is_waived() {
 #[test]
 fn a_node_that_is_down_holds_no_rollout_for_a_second_deadline() {
     let policy = RolloutPolicy {
-        max_unavailable: Some(NodeAmount::Nodes(1)),
+        max_unavailable: Some(NodeCountOrPercent::Nodes(1)),
         ..canary_of_one()
     };
     let mut world = TestFleet::new(3, Some(policy));

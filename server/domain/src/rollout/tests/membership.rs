@@ -107,7 +107,7 @@ fn nodes_that_join_during_the_window_are_the_canarys_baseline() {
 #[test]
 fn a_killed_canary_fails_the_version_and_a_drained_one_is_replaced() {
     let twelve = RolloutPolicy {
-        canary: Some(CanarySelector::Size(NodeAmount::Nodes(12))),
+        canary: Some(CanarySelector::Size(NodeCountOrPercent::Nodes(12))),
         ..canary_of_one()
     };
     let mut world = TestFleet::with_pods(20, twelve);
@@ -212,7 +212,7 @@ proptest! {
     #[test]
     fn without_approval_no_more_than_the_canary_ever_switches(changes in prop::collection::vec((0..4_u8, 0..8_usize), 0..40)) {
         let policy = RolloutPolicy {
-            batches: Some(BatchSizes::Each(NodeAmount::Nodes(2))),
+            batches: Some(BatchSizes::Each(NodeCountOrPercent::Nodes(2))),
             ..with_approval()
         };
         let mut world = TestFleet::with_pods(5, policy);

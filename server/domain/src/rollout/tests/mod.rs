@@ -62,7 +62,7 @@ fn id(number: usize) -> NodeId {
 
 fn canary_of_one() -> RolloutPolicy {
     RolloutPolicy {
-        canary: Some(CanarySelector::Size(NodeAmount::Nodes(1))),
+        canary: Some(CanarySelector::Size(NodeCountOrPercent::Nodes(1))),
         verify_s: Some(60),
         ..RolloutPolicy::default()
     }

@@ -110,7 +110,7 @@ fn policies_are_read_as_people_type_them_and_wrong_ones_say_what_is_expected() {
 fn shares_are_formatted_with_suitable_precision() {
     let shares = [(41, 1_000), (2, 1_000), (1, 100_000), (0, 5), (5, 5)];
     let shares = shares.map(|(some, all)| {
-        RequestShare {
+        RequestRatio {
             count: some,
             total: all,
         }

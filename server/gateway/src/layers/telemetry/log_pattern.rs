@@ -20,7 +20,7 @@ pub struct LogPattern(Vec<LogPatternSegment>);
 enum LogPatternSegment {
     Text(String),
     Time(TimeFormat),
-    LogVariable(LogVariable, FieldWidth),
+    LogVariable(LogVariable, LogFieldWidth),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -39,7 +39,7 @@ enum LogVariable {
 
 /// The padding and truncation of a Go format verb such as `%-8.4s` or `%04d`.
 #[derive(Clone, Copy, Debug, Default)]
-struct FieldWidth {
+struct LogFieldWidth {
     is_left_aligned: bool,
     is_zero_padded: bool,
     min: usize,
@@ -224,11 +224,11 @@ fn parse_variable(name: &str, layout: &str) -> Result<LogPatternSegment, LogPatt
     };
     Ok(LogPatternSegment::LogVariable(
         variable,
-        FieldWidth::parse(layout),
+        LogFieldWidth::parse(layout),
     ))
 }
 
-impl FieldWidth {
+impl LogFieldWidth {
     fn parse(layout: &str) -> Self {
         let verb = |it: char| it.is_ascii_alphabetic();
         let flags = layout.trim_end_matches(verb);
@@ -237,7 +237,7 @@ impl FieldWidth {
             Some((min, max)) => (min, Some(max.parse().unwrap_or(0))),
             None => (numbers, None),
         };
-        FieldWidth {
+        LogFieldWidth {
             is_left_aligned: flags.starts_with('-'),
             is_zero_padded: min.starts_with('0'),
             min: min.parse().unwrap_or(0).min(MAX_WIDTH),

@@ -52,13 +52,13 @@ pub struct DiffQuery {
     /// `hidden`: one sees where secrets differ, and not what they are. Viewers never see them
     #[serde(default)]
     #[param(inline)]
-    secrets: Secrets,
+    secrets: SecretVisibility,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 #[schema(default = "shown")]
-enum Secrets {
+enum SecretVisibility {
     #[default]
     Shown,
     Hidden,
@@ -97,7 +97,8 @@ pub async fn between(
         fleet,
         from,
         to: Some(to),
-        hides_secrets: caller.role == TokenRole::Viewer || query.secrets == Secrets::Hidden,
+        hides_secrets: caller.role == TokenRole::Viewer
+            || query.secrets == SecretVisibility::Hidden,
         shows_files: caller.role != TokenRole::Viewer,
     };
     Ok(json_response(
@@ -116,7 +117,7 @@ pub async fn between(
     params(
         common::Fleet,
         ("from" = Option<u64>, Query, description = "Version; the serving one by default"),
-        ("secrets" = inline(Option<Secrets>), Query, description = "`hidden`: one sees where secrets differ, and not what they are. Viewers never see them"),
+        ("secrets" = inline(Option<SecretVisibility>), Query, description = "`hidden`: one sees where secrets differ, and not what they are. Viewers never see them"),
         common::Timeout,
     ),
     request_body(content = inline(common::ConfigurationSchema), description = "A KrakenD configuration, version 3 or 4"),
@@ -153,7 +154,7 @@ pub async fn against(
         fleet,
         from,
         to: None,
-        hides_secrets: query.secrets == Secrets::Hidden,
+        hides_secrets: query.secrets == SecretVisibility::Hidden,
         shows_files: true,
     };
     let diff = run_blocking(move || request.compare(old, new)).await?;

@@ -34,7 +34,7 @@ fn role_schema() -> Object {
 
 /// One target with its labels, as Prometheus reads it.
 #[derive(Debug, PartialEq, Eq, Serialize, ToSchema)]
-struct Target {
+struct PrometheusTarget {
     #[schema(value_type = Vec<String>)]
     targets: [String; 1],
     labels: BTreeMap<&'static str, String>,
@@ -47,7 +47,7 @@ struct Target {
     path = "/v1/discovery/prometheus",
     operation_id = "discover_prometheus",
     params(DiscoveryQuery, common::Read),
-    responses((status = 200, body = inline(Vec<Target>), description = "Targets with labels")),
+    responses((status = 200, body = inline(Vec<PrometheusTarget>), description = "Targets with labels")),
     security(("bearer" = ["viewer"])),
 )]
 pub async fn prometheus(
@@ -81,8 +81,11 @@ pub async fn prometheus(
 
 /// The managers' scrape targets. All are assumed to use this manager's scheme (`http` or `https`), because the others' schemes
 /// are unknown.
-fn manager_targets(state: &ClusterState, scheme: &'static str) -> impl Iterator<Item = Target> {
-    state.managers().map(move |manager| Target {
+fn manager_targets(
+    state: &ClusterState,
+    scheme: &'static str,
+) -> impl Iterator<Item = PrometheusTarget> {
+    state.managers().map(move |manager| PrometheusTarget {
         targets: [manager.http_address.clone()],
         labels: BTreeMap::from([
             ("__scheme__", scheme.into()),
@@ -93,13 +96,16 @@ fn manager_targets(state: &ClusterState, scheme: &'static str) -> impl Iterator<
     })
 }
 
-fn node_targets(state: &ClusterState, fleet: Option<&str>) -> impl Iterator<Item = Target> {
+fn node_targets(
+    state: &ClusterState,
+    fleet: Option<&str>,
+) -> impl Iterator<Item = PrometheusTarget> {
     let nodes = state.nodes();
     let nodes = nodes.filter(|node| node.state != NodeState::Removed);
     let nodes = nodes.filter(move |node| fleet.is_none_or(|fleet| fleet == node.fleet.as_str()));
     nodes.filter_map(|node| {
         let address = state.metrics_address(node.id)?;
-        can_be_scraped(address, node).then(|| Target {
+        can_be_scraped(address, node).then(|| PrometheusTarget {
             targets: [address.to_owned()],
             labels: BTreeMap::from([
                 ("role", "node".into()),

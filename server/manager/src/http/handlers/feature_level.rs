@@ -28,7 +28,7 @@ use crate::http::{
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Raise {
+struct RaiseFeatureLevelRequest {
     level: u32,
 }
 
@@ -73,7 +73,7 @@ pub async fn show(
     path = "/v1/feature-level",
     operation_id = "post_feature_level",
     params(common::Write),
-    request_body(content = inline(Raise)),
+    request_body(content = inline(RaiseFeatureLevelRequest)),
     responses((status = 200, body = api::FeatureLevelRaised)),
     security(("bearer" = ["admin"])),
 )]
@@ -83,7 +83,7 @@ pub async fn raise(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let params: Raise = parse_json(&body, "{\"level\": NUMBER}")?;
+    let params: RaiseFeatureLevelRequest = parse_json(&body, "{\"level\": NUMBER}")?;
     let command = Command::RaiseFeatureLevel {
         level: params.level,
         by: caller.name.clone(),

@@ -37,7 +37,7 @@ use crate::{
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Create {
+struct CreateJoinTokenRequest {
     #[serde(default = "default_fleet")]
     #[schema(pattern = "^[a-z][a-z0-9-]{0,62}$", default = "default")]
     fleet: String,
@@ -70,7 +70,7 @@ fn default_uses() -> u32 {
     path = "/v1/join-tokens",
     operation_id = "post_join_tokens",
     params(common::Write),
-    request_body(content = inline(Create), description = "Fleet, lifetime, uses"),
+    request_body(content = inline(CreateJoinTokenRequest), description = "Fleet, lifetime, uses"),
     responses((status = 201, body = api::NewJoinToken), (status = 404)),
     security(("bearer" = ["admin"])),
 )]
@@ -80,7 +80,8 @@ pub async fn create(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let params: Create = parse_json(&body, "{\"fleet\"?, \"ttl_s\"?, \"max_uses\"?}")?;
+    let params: CreateJoinTokenRequest =
+        parse_json(&body, "{\"fleet\"?, \"ttl_s\"?, \"max_uses\"?}")?;
     let fleet = parse_fleet_name(&params.fleet)?;
     if !(1..=100_000).contains(&params.max_uses) {
         return Err(ApiError::bad_request(

@@ -36,7 +36,7 @@ const MAX_LISTED_NODES: usize = 20;
 
 #[derive(Deserialize, Default, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Install {
+struct InstallGossipKeyRequest {
     /// Whether packets are encrypted, too
     #[serde(default)]
     #[schema(default = false)]
@@ -101,7 +101,7 @@ fn keyring_status(api: &ApiContext, state: &ClusterState) -> api::KeyringStatus 
     path = "/v1/keyring",
     operation_id = "post_keyring",
     params(common::Write),
-    request_body(content = inline(Option<Install>)),
+    request_body(content = inline(Option<InstallGossipKeyRequest>)),
     responses((status = 201, body = api::GossipKeyInstalled)),
     security(("bearer" = ["admin"])),
 )]
@@ -111,8 +111,8 @@ pub async fn install(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let params: Install = if body.is_empty() {
-        Install::default()
+    let params: InstallGossipKeyRequest = if body.is_empty() {
+        InstallGossipKeyRequest::default()
     } else {
         super::tokens::parse_json(&body, "{\"encrypt\"?: true}")?
     };

@@ -30,7 +30,7 @@ use crate::{
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Install {
+struct InstallLicenseRequest {
     /// The licence as it was issued: a compact JWS
     token: String,
 }
@@ -70,7 +70,7 @@ pub async fn show(
     path = "/v1/license",
     operation_id = "put_license",
     params(common::Write),
-    request_body(content = inline(Install), description = "Compact JWS"),
+    request_body(content = inline(InstallLicenseRequest), description = "Compact JWS"),
     responses((status = 200, body = krakend_api::License)),
     security(("bearer" = ["admin"])),
 )]
@@ -108,7 +108,7 @@ pub async fn install(
     post,
     path = "/v1/license/verify",
     operation_id = "post_license_verify",
-    request_body(content = inline(Install), description = "Compact JWS"),
+    request_body(content = inline(InstallLicenseRequest), description = "Compact JWS"),
     responses((status = 200, body = krakend_api::License)),
     security(("bearer" = ["viewer"])),
 )]
@@ -137,7 +137,7 @@ pub async fn check(
     Ok(Json(body).into_response())
 }
 
-fn parse_body(body: &[u8]) -> Result<Install, ApiError> {
+fn parse_body(body: &[u8]) -> Result<InstallLicenseRequest, ApiError> {
     serde_json::from_slice(body).map_err(|error| {
         ApiError::bad_request(
             "malformed",

@@ -37,7 +37,7 @@ const MAX_LISTED_NODES: usize = 20;
 
 #[derive(Deserialize, Default, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Rotate {
+struct RotateSecretRequest {
     /// Name of a secret; the newest where it is absent
     #[schema(pattern = "^[0-9a-f]{16}$")]
     to: Option<String>,
@@ -231,7 +231,7 @@ fn describe_step(step: &SecretRotationStep) -> String {
     path = "/v1/secret/rotate",
     operation_id = "post_secret_rotate",
     params(common::Write),
-    request_body(content = inline(Option<Rotate>)),
+    request_body(content = inline(Option<RotateSecretRequest>)),
     responses((status = 200, body = api::SecretInUse), (status = 404)),
     security(("bearer" = ["admin"])),
 )]
@@ -241,8 +241,8 @@ pub async fn rotate(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let params: Rotate = if body.is_empty() {
-        Rotate::default()
+    let params: RotateSecretRequest = if body.is_empty() {
+        RotateSecretRequest::default()
     } else {
         super::tokens::parse_json(&body, "{\"to\"?: NAME}")?
     };

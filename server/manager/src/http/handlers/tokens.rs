@@ -42,7 +42,7 @@ const MAX_SCOPE_FLEETS: usize = 100;
 /// Name, role, and what narrows them
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Create {
+struct CreateTokenRequest {
     #[schema(min_length = 1, max_length = 100)]
     name: String,
     role: api::Role,
@@ -136,7 +136,7 @@ fn to_api_token(
 }
 
 /// Validates the requested fleet restrictions and rate limits. Returns `None` if there are none.
-fn parse_scope(params: &Create) -> Result<Option<TokenScope>, ApiError> {
+fn parse_scope(params: &CreateTokenRequest) -> Result<Option<TokenScope>, ApiError> {
     let limits = [params.requests_per_s, params.concurrent];
     if params.fleets.is_empty() && limits == [None, None] {
         return Ok(None);
@@ -167,7 +167,7 @@ fn parse_scope(params: &Create) -> Result<Option<TokenScope>, ApiError> {
     path = "/v1/tokens",
     operation_id = "post_tokens",
     params(common::Write),
-    request_body(content = inline(Create)),
+    request_body(content = inline(CreateTokenRequest)),
     responses((status = 201, body = api::Token), (status = 404)),
     security(("bearer" = ["admin"])),
 )]
@@ -177,7 +177,7 @@ pub async fn create(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let params: Create = parse_json(
+    let params: CreateTokenRequest = parse_json(
         &body,
         "{\"name\", \"role\": viewer|operator|admin, \"ttl_s\"?, \"fleets\"?, \"requests_per_s\"?, \"concurrent\"?}",
     )?;
@@ -366,7 +366,9 @@ mod tests {
     fn a_whole_number_may_have_a_point_and_any_other_may_not() {
         let parse_ttl = |ttl: &str| {
             let body = format!("{{\"name\": \"a\", \"role\": \"viewer\", \"ttl_s\": {ttl}}}");
-            parse_json::<Create>(body.as_bytes(), "").ok()?.ttl_s
+            parse_json::<CreateTokenRequest>(body.as_bytes(), "")
+                .ok()?
+                .ttl_s
         };
         assert_eq!((parse_ttl("60"), parse_ttl("60.0")), (Some(60), Some(60)));
         assert_eq!(parse_ttl("6e1"), Some(60));

@@ -66,13 +66,13 @@ impl BloomFilterParams {
 /// A Bloom filter of revoked claims, whose entries expire as its partitions rotate.
 pub struct RotatingBloomFilter {
     pub params: BloomFilterParams,
-    partitions: ArcSwap<FilterPartitions>,
+    partitions: ArcSwap<BloomFilterPartitions>,
     /// Earlier filters with other parameters, each with the time at which it can be dropped.
     predecessors: ArcSwap<Vec<(Arc<RotatingBloomFilter>, Instant)>>,
 }
 
 #[derive(Clone)]
-struct FilterPartitions {
+struct BloomFilterPartitions {
     rotated_at: Instant,
     /// The previous, current and next partition.
     bits: [AtomicBitSet; 3],
@@ -87,7 +87,7 @@ impl RotatingBloomFilter {
         predecessors: Vec<Arc<RotatingBloomFilter>>,
         now: Instant,
     ) -> Self {
-        let partitions = FilterPartitions {
+        let partitions = BloomFilterPartitions {
             rotated_at: now,
             bits: [
                 params.empty_partition(),
@@ -124,7 +124,7 @@ impl RotatingBloomFilter {
     }
 
     /// Merges another filter with the same parameters, which was received `age` before `now`. Returns this filter's fill ratio.
-    pub fn merge(&self, other: &gob::PartitionBits, age: Duration, now: Instant) -> f64 {
+    pub fn merge(&self, other: &gob::BloomFilterBits, age: Duration, now: Instant) -> f64 {
         let partitions = self.partitions_at(now);
         for (partition, other) in partitions
             .bits
@@ -177,7 +177,7 @@ impl RotatingBloomFilter {
     }
 
     /// Returns the partitions at `now`. Rotation is lazy: the first caller after the `ttl` has elapsed performs it.
-    fn partitions_at(&self, now: Instant) -> Arc<FilterPartitions> {
+    fn partitions_at(&self, now: Instant) -> Arc<BloomFilterPartitions> {
         let partitions = self.partitions.load_full();
         let rotations = self.rotations(now.saturating_duration_since(partitions.rotated_at));
         if rotations == 0 {
@@ -187,7 +187,7 @@ impl RotatingBloomFilter {
             Some(partition) => partition.clone(),
             None => self.params.empty_partition(),
         };
-        let rotated = Arc::new(FilterPartitions {
+        let rotated = Arc::new(BloomFilterPartitions {
             rotated_at: partitions.rotated_at
                 + Duration::from_secs(rotations as u64 * self.params.ttl.as_secs()),
             bits: [partition(0), partition(1), partition(2)],

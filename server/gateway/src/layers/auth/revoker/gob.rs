@@ -11,13 +11,13 @@ use super::hashing::BloomHashScheme;
 const MAX_OVERHEAD_BYTES: u64 = 64 * 1024;
 
 /// The bits of the three partitions, with the least significant bit of each byte first.
-pub type PartitionBits = [Vec<u8>; 3];
+pub type BloomFilterBits = [Vec<u8>; 3];
 
 /// Decodes a filter, which must have these parameters.
 pub fn decode_filter(
     compressed: &[u8],
     params: &BloomFilterParams,
-) -> Result<PartitionBits, &'static str> {
+) -> Result<BloomFilterBits, &'static str> {
     const MALFORMED: &str = "this is not a KrakenD filter";
     let limit = 3 * (params.bits / 8) + MAX_OVERHEAD_BYTES;
     let mut stream = Vec::new();
@@ -31,7 +31,7 @@ pub fn decode_filter(
     let mut filter = GobReader(&stream).value().ok_or(MALFORMED)?;
     let mut partition = || {
         let inner = filter.field()?.bytes()?;
-        DecodedPartition::decode(GobReader(inner).value()?)
+        DecodedBloomFilter::decode(GobReader(inner).value()?)
     };
     let partitions =
         [partition(), partition(), partition()].map(|partition| partition.ok_or(MALFORMED));
@@ -46,16 +46,16 @@ pub fn decode_filter(
 
 const MISMATCH: &str = "the filter does not match that of auth/revoker";
 
-struct DecodedPartition {
+struct DecodedBloomFilter {
     bits: Vec<u8>,
     length: u64,
     hashes: u64,
     hashing: Option<BloomHashScheme>,
 }
 
-impl DecodedPartition {
+impl DecodedBloomFilter {
     fn decode(mut value: GobReader<'_>) -> Option<Self> {
-        Some(DecodedPartition {
+        Some(DecodedBloomFilter {
             bits: value.field()?.bytes()?.to_vec(),
             length: value.field()?.uint()?,
             hashes: value.field()?.uint()?,

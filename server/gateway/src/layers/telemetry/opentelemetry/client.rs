@@ -13,7 +13,7 @@ use super::attributes::{self, STAGE, STATUS};
 use super::body_read::{BodyReadObserver, BodyReadSeries};
 use super::call_context::{BackendCallContext, ConnectionTimings};
 use super::instruments::{OtelInstruments, RequestSizeInstrument, SeriesCache};
-use super::options::BackendSignalOptions;
+use super::options::BackendTelemetrySelection;
 use super::server::common_attributes;
 use super::trace::RequestTracer;
 use crate::client::{BackendBody, BackendCallError};
@@ -29,7 +29,7 @@ pub struct HttpClientTelemetry {
 pub struct HttpClientMetrics {
     pub instruments: Arc<OtelInstruments>,
     pub attributes: Vec<KeyValue>,
-    pub options: BackendSignalOptions,
+    pub options: BackendTelemetrySelection,
     pub series_cache: SeriesCache<HttpClientSeries>,
     /// The series for bodies that were read completely, and for those that were cut short.
     pub body_read_series: [OnceLock<BodyReadSeries>; 2],
@@ -38,7 +38,7 @@ pub struct HttpClientMetrics {
 pub struct HttpClientTracing {
     pub tracing: Arc<RequestTracer>,
     pub attributes: Vec<KeyValue>,
-    pub options: BackendSignalOptions,
+    pub options: BackendTelemetrySelection,
 }
 
 /// The series for one host and response status, which is 0 if there was no response. Instruments that may never be used are bound

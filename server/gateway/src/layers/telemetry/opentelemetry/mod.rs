@@ -31,7 +31,7 @@ pub use self::client::HttpClientTelemetry;
 use self::client::{HttpClientMetrics, HttpClientTracing};
 use self::instruments::{OtelInstruments, SeriesCache};
 use self::metric_store::{MetricStore, PrometheusPage};
-use self::options::{BackendSignalOptions, OtelOptions, StaticAttribute};
+use self::options::{BackendTelemetrySelection, OtelOptions, StaticAttribute};
 use self::server::{RouteTag, ServerTelemetryLayer};
 use self::stages::{StageDurations, StageSpans, StageTelemetryLayer};
 use self::trace::RequestTracer;
@@ -229,8 +229,9 @@ impl OpenTelemetry {
     ) -> Option<Arc<HttpClientTelemetry>> {
         let options = self.backend_options(backend);
         let attributes = attributes::for_backend(endpoint, backend);
-        let is_enabled =
-            |detail: &BackendSignalOptions| detail.instruments_requests() && !self.skips(endpoint);
+        let is_enabled = |detail: &BackendTelemetrySelection| {
+            detail.instruments_requests() && !self.skips(endpoint)
+        };
         let instruments = self.instruments.as_ref();
         let metrics = instruments.filter(|_| is_enabled(&options.metrics));
         let metrics = metrics.map(|instruments| HttpClientMetrics {

@@ -90,14 +90,14 @@ pub struct OtelStageOptions {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct OtelBackendOptions {
-    pub metrics: BackendSignalOptions,
-    pub traces: BackendSignalOptions,
+    pub metrics: BackendTelemetrySelection,
+    pub traces: BackendTelemetrySelection,
 }
 
 /// Selects a backend's metrics or traces. If the section is absent, every measurement is enabled; otherwise only those that it
 /// sets.
 #[derive(Clone, Debug, Deserialize)]
-pub struct BackendSignalOptions {
+pub struct BackendTelemetrySelection {
     #[serde(default)]
     pub disable_stage: bool,
     #[serde(default)]
@@ -121,9 +121,9 @@ pub struct StaticAttribute {
     pub value: String,
 }
 
-impl Default for BackendSignalOptions {
+impl Default for BackendTelemetrySelection {
     fn default() -> Self {
-        BackendSignalOptions {
+        BackendTelemetrySelection {
             disable_stage: false,
             round_trip: true,
             read_payload: true,
@@ -135,7 +135,7 @@ impl Default for BackendSignalOptions {
     }
 }
 
-impl BackendSignalOptions {
+impl BackendTelemetrySelection {
     /// Whether HTTP requests to the backend are instrumented. As in KrakenD, either option enables that, but body reads need
     /// `read_payload`.
     pub fn instruments_requests(&self) -> bool {

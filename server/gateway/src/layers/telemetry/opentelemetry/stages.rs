@@ -38,16 +38,16 @@ pub struct StageSpans {
 }
 
 #[derive(Clone, Copy)]
-struct StageOutcome {
+struct ProxyStageOutcome {
     is_complete: bool,
     is_error: bool,
     is_canceled: bool,
 }
 
-impl StageOutcome {
+impl ProxyStageOutcome {
     /// A call without a result was cancelled by its client.
     fn from_result(result: Option<&Result<ProxyResponse, BackendCallError>>) -> Self {
-        StageOutcome {
+        ProxyStageOutcome {
             is_complete: matches!(result, Some(Ok(response)) if response.is_complete),
             is_error: match result {
                 Some(Ok(response)) => !response.errors.is_empty(),
@@ -68,7 +68,7 @@ impl StageDurations {
         }
     }
 
-    fn record(&self, seconds: f64, outcome: StageOutcome) {
+    fn record(&self, seconds: f64, outcome: ProxyStageOutcome) {
         let flags = [outcome.is_complete, outcome.is_error, outcome.is_canceled];
         let index = flags
             .iter()
@@ -138,7 +138,7 @@ impl StageSpans {
         }
         span.set_attribute(KeyValue::new(
             "complete",
-            StageOutcome::from_result(result).is_complete,
+            ProxyStageOutcome::from_result(result).is_complete,
         ));
         span.end();
     }
@@ -158,7 +158,7 @@ impl StageCallGuard<'_> {
         if let Some(durations) = &self.stage.durations {
             durations.record(
                 self.started.elapsed().as_secs_f64(),
-                StageOutcome::from_result(result),
+                ProxyStageOutcome::from_result(result),
             );
         }
         if let (Some(spans), Some(context)) = (&self.stage.spans, &self.context) {

@@ -68,7 +68,7 @@ pub fn to_api_report(report: &ConfigReport) -> api::Checked {
 /// The answer of a check that found no error.
 #[derive(Serialize, ToSchema)]
 #[serde(untagged)]
-pub enum Answer {
+pub enum CheckOutput {
     List(Vec<api::Finding>),
     WithSummary(api::Checked),
 }
@@ -76,9 +76,9 @@ pub enum Answer {
 pub fn check_response(report: &ConfigReport, query: &CheckQuery) -> Response {
     let checked = to_api_report(report);
     let body = if query.summary {
-        Answer::WithSummary(checked)
+        CheckOutput::WithSummary(checked)
     } else {
-        Answer::List(checked.findings)
+        CheckOutput::List(checked.findings)
     };
     Json(body).into_response()
 }

@@ -208,7 +208,7 @@ pub async fn show(
     params(common::Fleet, findings::CheckQuery, AdmissionQuery),
     request_body(content = inline(common::ConfigurationSchema), description = "A KrakenD configuration, version 3 or 4"),
     responses(
-        (status = 200, body = inline(findings::Answer), description = "It would be taken; warnings, if any"),
+        (status = 200, body = inline(findings::CheckOutput), description = "It would be taken; warnings, if any"),
         (status = 409),
         (status = 500),
         (status = 504),

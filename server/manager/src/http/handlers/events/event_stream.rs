@@ -59,19 +59,19 @@ pub fn stream(
         loop {
             changes.borrow_and_update();
             match next_step(&api, &subscriber, after) {
-                StreamStep::Events(chunk, last) => {
+                EventStreamStep::Events(chunk, last) => {
                     after = last;
                     if !chunk.is_empty() {
                         yield Ok(chunk);
                     }
                     continue;
                 }
-                StreamStep::FinalMessage(chunk) => {
+                EventStreamStep::FinalMessage(chunk) => {
                     yield Ok(chunk);
                     return;
                 }
-                StreamStep::End => return,
-                StreamStep::Wait => {}
+                EventStreamStep::End => return,
+                EventStreamStep::Wait => {}
             }
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
@@ -88,7 +88,7 @@ pub fn stream(
     }
 }
 
-enum StreamStep {
+enum EventStreamStep {
     Events(Bytes, (u64, u32)),
     /// A last message to send before the stream ends.
     FinalMessage(Bytes),
@@ -98,22 +98,22 @@ enum StreamStep {
 
 /// Decides what to send next. The result holds no reference to the cluster state, so a slow subscriber does not keep an old state
 /// alive.
-fn next_step(api: &ApiContext, subscriber: &EventSubscriber, after: (u64, u32)) -> StreamStep {
+fn next_step(api: &ApiContext, subscriber: &EventSubscriber, after: (u64, u32)) -> EventStreamStep {
     // A quarantined manager ends the stream. The subscriber can resume on another manager.
     let Ok(StateView { state, .. }) = read::local_view(api) else {
-        return StreamStep::End;
+        return EventStreamStep::End;
     };
     if !subscriber.caller.is_valid(api, &state) {
-        return StreamStep::End;
+        return EventStreamStep::End;
     }
     if cannot_resume(&state, after) {
         increment(&api.shared.counters.streams_gone);
         let problem = events_gone_error(&state, after.0).0;
-        return StreamStep::FinalMessage(sse_message("gone", None, &problem).into());
+        return EventStreamStep::FinalMessage(sse_message("gone", None, &problem).into());
     }
     match encode_chunk(state.events_after(after), &subscriber.filter) {
-        Some((text, last)) => StreamStep::Events(text.into(), last),
-        None => StreamStep::Wait,
+        Some((text, last)) => EventStreamStep::Events(text.into(), last),
+        None => EventStreamStep::Wait,
     }
 }
 

@@ -253,7 +253,7 @@ pub fn events_gone_error(state: &ClusterState, after: u64) -> ApiError {
 
 #[cfg(test)]
 mod tests {
-    use krakend_domain::{Command, EpochCause, GatewayKind, NewEpoch};
+    use krakend_domain::{Command, GatewayKind, NewEpoch, NewEpochReason};
 
     use super::*;
     use crate::test_support::TestGroup;
@@ -267,7 +267,7 @@ mod tests {
         group.apply(Command::BeginEpoch(NewEpoch {
             group_id: uuid::Uuid::from_u128(99),
             epoch: 2,
-            cause: EpochCause::Restored,
+            cause: NewEpochReason::Restored,
             manager_id: uuid::Uuid::from_u128(1),
             message: "restored".into(),
         }));

@@ -38,7 +38,7 @@ use crate::{
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Add {
+struct AddManagerRequest {
     /// Seconds for which the token is good
     #[serde(default = "default_ttl")]
     #[schema(minimum = 1, maximum = 31622400, default = 3600)]
@@ -47,7 +47,7 @@ struct Add {
 
 #[derive(Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Transfer {
+struct TransferLeadershipRequest {
     /// Name or id of a manager; the one whose log reaches furthest where it is absent
     to: Option<String>,
 }
@@ -58,7 +58,7 @@ struct Transfer {
     path = "/v1/managers",
     operation_id = "post_managers",
     params(common::Write),
-    request_body(content = inline(Option<Add>), description = "Lifetime"),
+    request_body(content = inline(Option<AddManagerRequest>), description = "Lifetime"),
     responses((status = 201, body = api::ManagerInvitation)),
     security(("bearer" = ["admin"])),
 )]
@@ -69,7 +69,7 @@ pub async fn add(
     body: Bytes,
 ) -> Result<Response, ApiError> {
     let body = if body.is_empty() { "{}".into() } else { body };
-    let params: Add = parse_json(&body, "{\"ttl_s\"?}")?;
+    let params: AddManagerRequest = parse_json(&body, "{\"ttl_s\"?}")?;
     let spec = JoinTokenSpec {
         role: JoinRole::Manager,
         fleet: FleetName::default_fleet(),
@@ -158,7 +158,7 @@ pub async fn promote(
     operation_id = "post_leadership",
     params(common::Write),
     request_body(
-        content = inline(Option<Transfer>),
+        content = inline(Option<TransferLeadershipRequest>),
         description = "Name or id; absent: of the voters that answer the one that is furthest",
     ),
     responses((status = 200, body = api::LeadershipTransfer), (status = 404)),
@@ -170,8 +170,8 @@ pub async fn transfer(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let Transfer { to } = if body.is_empty() {
-        Transfer::default()
+    let TransferLeadershipRequest { to } = if body.is_empty() {
+        TransferLeadershipRequest::default()
     } else {
         parse_json(&body, "{\"to\"?: name or id of a manager}")?
     };

@@ -12,8 +12,8 @@ use axum::{
 use krakend_api as api;
 use krakend_domain::{
     ClusterState, FleetName, LatencySketch, MINUTE_MS, MergedSeries, NodeId, NodeRow, NodeState,
-    PackedSeries, SampleSummary, StatisticsQuery as ParsedQuery, StatisticsResult, StepTotals,
-    TimeSeriesRow, TotalsRow, WatchTopic, query_statistics,
+    PackedSeries, SampleSummary, StatisticsQuery as ParsedQuery, StatisticsResult, TimeSeriesRow,
+    TimeStepTotals, TotalsRow, WatchTopic, query_statistics,
 };
 
 use crate::{
@@ -131,7 +131,7 @@ pub fn to_api_statistics(
 ) -> api::Statistics {
     let (now_requests_per_s, now_errors_per_s, now_sketch) =
         current_rates_for(state, &query.fleet, query.node, now);
-    let progress = ReportingProgress::for_query(state, query);
+    let progress = NodeStatisticsProgress::for_query(state, query);
     let has_timeouts = match query.node {
         Some(node) => counts_timeouts(state, node),
         None => state.counts_timeouts(&query.fleet),
@@ -276,9 +276,9 @@ fn endpoint_series(row: &TimeSeriesRow) -> api::EndpointSeries {
 }
 
 /// For each node that should report: when it joined, and the time up to which it has reported.
-struct ReportingProgress(Vec<(u64, u64)>);
+struct NodeStatisticsProgress(Vec<(u64, u64)>);
 
-impl ReportingProgress {
+impl NodeStatisticsProgress {
     fn for_query(state: &ClusterState, query: &ParsedQuery) -> Self {
         let nodes = state.nodes();
         let nodes = nodes.filter(|node| {
@@ -301,10 +301,10 @@ impl ReportingProgress {
 }
 
 fn statistics_point(
-    progress: &ReportingProgress,
+    progress: &NodeStatisticsProgress,
     start_ms: u64,
     step_ms: u64,
-    step: &StepTotals,
+    step: &TimeStepTotals,
     now: u64,
 ) -> api::StatisticsPoint {
     let end_ms = start_ms + step_ms;
