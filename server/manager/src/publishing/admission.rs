@@ -14,7 +14,7 @@ use krakend_gateway::{
 };
 use tokio::task::spawn_blocking;
 
-use super::{AdmissionError, ExternalCheckContext, PublishError, validate_document};
+use super::{AdmissionContext, AdmissionError, PublishError, validate_document};
 use crate::{
     document::{parse_manifest, raw_document},
     nodes::required_capabilities,
@@ -26,7 +26,7 @@ const MAX_LISTED_NODES: usize = 10;
 const MAX_LISTED_FINDINGS: usize = 200;
 
 /// Runs all checks on a document that is to be published. Returns its warnings and its digest.
-pub async fn admit<C: ExternalCheckContext>(
+pub async fn admit<C: AdmissionContext>(
     context: &C,
     fleet: &FleetName,
     body: &Bytes,
@@ -72,7 +72,7 @@ fn running_nodes<'s>(
     nodes.filter(|node| matches!(node.state, NodeState::Active | NodeState::Unreachable))
 }
 
-async fn require_capabilities<C: ExternalCheckContext>(
+async fn require_capabilities<C: AdmissionContext>(
     context: &C,
     fleet: &FleetName,
     body: &Bytes,

@@ -10,7 +10,7 @@ use super::PublishError;
 use crate::{nodes::NodeServiceContext, propose::CommittedWrite};
 
 /// The read access that is needed to check a document.
-pub trait ExternalCheckContext {
+pub trait AdmissionContext {
     type Error;
 
     fn group(&self) -> &GroupHandle;
@@ -22,7 +22,7 @@ pub trait ExternalCheckContext {
 }
 
 /// The write access that is needed to publish a document on behalf of a caller.
-pub trait PublishContext: ExternalCheckContext {
+pub trait PublishContext: AdmissionContext {
     /// Fails if the caller may not propose `command`.
     fn authorize(
         &self,

@@ -6,7 +6,7 @@ use tokio::task::JoinError;
 
 use crate::document::DocumentError;
 
-/// Why a check or a publication failed. `E` is the error of the caller's [`ExternalCheckContext`](super::ExternalCheckContext).
+/// Why a check or a publication failed. `E` is the error of the caller's [`AdmissionContext`](super::AdmissionContext).
 #[derive(Debug, thiserror::Error)]
 pub enum PublishError<E> {
     #[error(transparent)]

@@ -20,7 +20,7 @@ use uuid::Uuid;
 use crate::{document, propose::CommittedWrite};
 
 pub use admission::admit;
-pub use context::{ExternalCheckContext, PublishContext};
+pub use context::{AdmissionContext, PublishContext};
 pub use error::{AdmissionError, PublishError};
 pub use validation::{require_fleet, validate_document};
 

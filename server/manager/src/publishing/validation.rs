@@ -7,7 +7,7 @@ use krakend_gateway::{CheckStrictness, ConfigReport, Finding, FindingSeverity};
 use serde_json::Value;
 use tokio::task::spawn_blocking;
 
-use super::{ExternalCheckContext, PublishError};
+use super::{AdmissionContext, PublishError};
 use crate::{
     document::{LARGE_DOCUMENT_BYTES, canonical_digest, parse_manifest},
     nodes,
@@ -115,7 +115,7 @@ fn all_have_fc_enable(state: &ClusterState, fleet: &FleetName) -> bool {
     nodes.peek().is_some() && nodes.all(|node| has_fc_enable(node.id))
 }
 
-async fn validate_with_rules<C: ExternalCheckContext>(
+async fn validate_with_rules<C: AdmissionContext>(
     context: &C,
     fleet: &FleetName,
     rules: ValidationRules,
@@ -160,7 +160,7 @@ async fn validate_with_rules<C: ExternalCheckContext>(
 }
 
 /// Runs KrakenD's own check on one of the fleet's nodes and merges the result into the report.
-async fn run_krakend_check<C: ExternalCheckContext>(
+async fn run_krakend_check<C: AdmissionContext>(
     context: &C,
     fleet: &FleetName,
     body: &[u8],
@@ -188,7 +188,7 @@ pub fn require_fleet(state: &ClusterState, fleet: &FleetName) -> Result<(), Comm
 
 /// Validates a document and returns its report and digest. A rejection is confirmed against the group's latest state, because
 /// this manager may be lagging or may have been offline.
-pub async fn validate_document<C: ExternalCheckContext>(
+pub async fn validate_document<C: AdmissionContext>(
     context: &C,
     fleet: &FleetName,
     body: &[u8],

@@ -18,7 +18,7 @@ use crate::{
     },
     nodes::NodeServiceContext,
     propose::CommittedWrite,
-    publishing::{ExternalCheckContext, PublishContext, PublishError},
+    publishing::{AdmissionContext, PublishContext, PublishError},
 };
 
 /// The context of a request that checks a document. With a [`Writer`], it can also publish.
@@ -59,7 +59,7 @@ impl<'a> RequestContext<'a> {
     }
 }
 
-impl<W> ExternalCheckContext for RequestContext<'_, W> {
+impl<W> AdmissionContext for RequestContext<'_, W> {
     type Error = ApiError;
 
     fn group(&self) -> &GroupHandle {
