@@ -161,7 +161,11 @@ pub(super) fn judge(input: &JudgeInput<'_>) -> RolloutJudgement {
     // Requests from scanners and misdirected probes are no evidence about the version's endpoints.
     let routed = endpoints.iter().filter(|it| !it.is_unrouted());
     let judged: u64 = routed.map(|it| it.statistics.new_requests()).sum();
-    let quiet = judged < min_requests || !has_baseline;
+    // Traffic under earlier versions only shows how the switched nodes differ from the old ones, so alone it is no baseline.
+    let lacks_old_nodes = input.history.spans_versions
+        && old.requests < MIN_BASELINE.min(min_requests)
+        && !input.rollout.is_watched();
+    let quiet = judged < min_requests || !has_baseline || lacks_old_nodes;
     let verdict = verdict(input, &endpoints, &findings, quiet);
     let mut notes = findings.notes;
     if let Some(reason) = findings.suspected.filter(|_| findings.confirmed.is_none()) {

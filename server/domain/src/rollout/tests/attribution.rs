@@ -263,3 +263,19 @@ fn clients_that_give_up_count_only_if_that_outlasts_a_stall() {
         assert_eq!(fleet.rollout().phase, phase, "{}", fleet.reason());
     }
 }
+
+#[test]
+fn a_canary_with_only_earlier_versions_to_compare_with_is_not_judged() {
+    let only_canary =
+        |node: usize, _| TestTraffic::new(&[("/orders", 200, 200)][..usize::from(node == 0)]);
+    let mut fleet = TestFleet::new(3, Some(canary_of_one()));
+    fleet.run_each(180, only_canary);
+    for (content, is_judged) in [(2, true), (3, false)] {
+        fleet
+            .publish(content, RolloutOptions::default())
+            .expect("published");
+        fleet.run_each(70, only_canary);
+        assert_eq!(fleet.rollout().phase == RolloutPhase::Complete, is_judged);
+        assert_eq!(fleet.rollout().waits_for_traffic(), !is_judged);
+    }
+}
