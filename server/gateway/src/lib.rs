@@ -28,6 +28,7 @@ mod send_buffer;
 mod server;
 mod statistics;
 mod tls;
+mod yield_budget;
 
 pub use client::{ConnectionPool, HttpExchangeError, RequestBody, ResponseBody};
 pub use config::{

@@ -13,9 +13,12 @@ use super::connection::ResponseBody;
 use super::outgoing::OutgoingBody;
 use crate::exchange::BodyError;
 use crate::server::UpgradedConnection;
+use crate::yield_budget::YieldBudget;
 
 /// The compressed bytes that are decoded in one step. This is small, because the output may be a thousand times larger.
 const DECOMPRESS_CHUNK_BYTES: usize = 4 * 1024;
+/// The number of bytes that are decompressed before the task yields to other requests.
+const SLICE_BYTES: usize = 256 * 1024;
 
 /// The body of a backend's response.
 #[derive(Debug)]
@@ -42,6 +45,7 @@ pub struct GzipDecoder {
     compressed: Bytes,
     decoder: MultiGzDecoder<Vec<u8>>,
     state: GzipDecoderState,
+    budget: YieldBudget<SLICE_BYTES>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -59,6 +63,7 @@ impl BackendBody {
             compressed: Bytes::new(),
             decoder: MultiGzDecoder::new(Vec::new()),
             state: GzipDecoderState::Empty,
+            budget: YieldBudget::default(),
         }))
     }
 
@@ -154,6 +159,7 @@ impl Body for BackendBody {
 impl GzipDecoder {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         loop {
+            ready!(self.budget.poll_proceed(cx));
             match self.next_chunk() {
                 Ok(chunk) if chunk.is_empty() => {}
                 Ok(chunk) => return Poll::Ready(Some(Ok(Frame::data(chunk)))),
@@ -192,6 +198,7 @@ impl GzipDecoder {
             // Without a flush, the decoder would hold back a stream's latest event until the next one arrives.
             self.decoder.flush()?;
         }
+        self.budget.consume(self.decoder.get_ref().len());
         Ok(std::mem::take(self.decoder.get_mut()).into())
     }
 }

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use flate2::Compression;
@@ -19,11 +19,14 @@ use crate::config::GzipProfile;
 use crate::content_coding;
 use crate::header_values::{first_text, has_token, is_event_stream, items};
 use crate::memory_budget::MemoryReservation;
+use crate::yield_budget::YieldBudget;
 
 /// A smaller body is not compressed, because it fits into one packet anyway.
 const MIN_BYTES: u64 = 1_024;
 /// The number of input bytes that are compressed before the task yields to other requests.
-const SLICE_BYTES: usize = 32 * 1024;
+const SLICE_BYTES: usize = 4 * 1024;
+/// Compressed data is sent in frames of at least this size, unless the backend pauses.
+const FRAME_BYTES: usize = 32 * 1024;
 /// The memory for the window and the tables of one encoder.
 const ENCODER_BYTES: usize = 320 * 1024;
 /// The media subtypes that are compressed in addition to `text/*`. Images, archives and the like are compressed already.
@@ -50,7 +53,7 @@ pub struct GzipBody {
     uncompressed: Bytes,
     /// Whether the encoder holds input that the client cannot decode yet.
     is_unflushed: bool,
-    must_yield: bool,
+    budget: YieldBudget<SLICE_BYTES>,
     _memory: MemoryReservation,
 }
 
@@ -103,7 +106,7 @@ impl GzipLayer {
                 encoder: Some(GzEncoder::new(Vec::new(), self.level)),
                 uncompressed: Bytes::new(),
                 is_unflushed: false,
-                must_yield: false,
+                budget: YieldBudget::default(),
                 _memory: memory,
             })
         })
@@ -155,16 +158,14 @@ impl GzipBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         while let Some(encoder) = &mut self.encoder {
-            if std::mem::take(&mut self.must_yield) {
-                cx.waker().wake_by_ref();
-                return Poll::Pending;
-            }
+            ready!(self.budget.poll_proceed(cx));
             if !self.uncompressed.is_empty() {
                 let slice = self
                     .uncompressed
                     .split_to(self.uncompressed.len().min(SLICE_BYTES));
                 encoder.write_all(&slice).map_err(BodyError::Compression)?;
-                (self.is_unflushed, self.must_yield) = (true, slice.len() == SLICE_BYTES);
+                self.is_unflushed = true;
+                self.budget.consume(slice.len());
             } else {
                 match Pin::new(&mut self.inner).poll_frame(cx)? {
                     Poll::Ready(Some(frame)) => {
@@ -181,7 +182,7 @@ impl GzipBody {
                     Poll::Pending => return Poll::Pending,
                 }
             }
-            if encoder.get_ref().len() >= SLICE_BYTES {
+            if encoder.get_ref().len() >= FRAME_BYTES {
                 return Poll::Ready(Some(Ok(Frame::data(
                     std::mem::take(encoder.get_mut()).into(),
                 ))));
