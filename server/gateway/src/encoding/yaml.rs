@@ -94,7 +94,7 @@ fn has_items(value: &LazyJson) -> bool {
     match value {
         LazyJson::Array(items) => !items.is_empty(),
         LazyJson::Raw(text) => text.first() == Some(&b'[') && text.len() > 2,
-        LazyJson::JsonObject(_) | LazyJson::Float(_) => false,
+        LazyJson::Object(_) | LazyJson::Float(_) => false,
     }
 }
 

@@ -8,6 +8,10 @@ use futures::future::{BoxFuture, join_all};
 use super::{NextProxy, Proxy, ProxyRequest, ProxyResponse};
 use crate::client::BackendCallError;
 use crate::json::{JsonObject, LazyJson};
+use crate::offload;
+
+/// Larger responses are merged on a blocking thread, because splitting them into members takes milliseconds.
+const MAX_INLINE_BYTES: usize = 256 * 1024;
 
 /// Calls all backends concurrently. If their responses have the same member, the backend that comes later in the configuration
 /// wins.
@@ -37,7 +41,7 @@ impl ParallelMerge {
         let calls = self.backends.iter().map(|it| it.call(request.copy()));
         let mut merged = ResponseMerger::default();
         for part in join_all(calls).await {
-            merged.add(part);
+            merged.add(part).await;
         }
         merged.finish(self.backends.len())
     }
@@ -61,7 +65,20 @@ pub struct ResponseMerger {
 }
 
 impl ResponseMerger {
-    pub fn add(&mut self, part: Result<ProxyResponse, BackendCallError>) {
+    pub async fn add(&mut self, part: Result<ProxyResponse, BackendCallError>) {
+        let is_large = |it: &ProxyResponse| matches!(&it.data, LazyJson::Raw(text) if text.len() > MAX_INLINE_BYTES);
+        if self.response.is_none() || !self.response.iter().chain(&part).any(is_large) {
+            return self.add_inline(part);
+        }
+        let mut merger = std::mem::take(self);
+        let merging = offload::run(move || {
+            merger.add_inline(part);
+            merger
+        });
+        *self = Box::pin(merging).await;
+    }
+
+    fn add_inline(&mut self, part: Result<ProxyResponse, BackendCallError>) {
         let mut part = match part {
             Ok(part) => part,
             Err(error) => return self.errors.push(error),
@@ -83,14 +100,14 @@ impl ResponseMerger {
             members.extend(added)
         }
         // This drops the headers: they belong to a single backend, so a merged response has none.
-        *merged = ProxyResponse::from_data(LazyJson::JsonObject(members));
+        *merged = ProxyResponse::from_data(LazyJson::Object(members));
         merged.is_complete = is_complete && have_data;
     }
 
     /// The members that have been merged so far.
     pub fn members(&self) -> Option<&JsonObject> {
         match &self.response.as_ref()?.data {
-            LazyJson::JsonObject(members) => Some(members),
+            LazyJson::Object(members) => Some(members),
             _ => None,
         }
     }

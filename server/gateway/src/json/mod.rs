@@ -29,7 +29,7 @@ pub enum LazyJson {
     /// Any value, serialised as Go's encoder would write it.
     Raw(Bytes),
     /// An object that has been expanded into its members.
-    JsonObject(JsonObject),
+    Object(JsonObject),
     /// An array that has been expanded into its items.
     Array(Vec<LazyJson>),
     /// A number from a script or the configuration, as JSON text. KrakenD holds these as floats, whereas it keeps numbers from
@@ -94,7 +94,7 @@ impl LazyJson {
     }
 
     pub fn is_object(&self) -> bool {
-        matches!(self, LazyJson::JsonObject(_)) || self.begins_with(b'{')
+        matches!(self, LazyJson::Object(_)) || self.begins_with(b'{')
     }
 
     pub fn is_array(&self) -> bool {
@@ -105,7 +105,7 @@ impl LazyJson {
     pub fn has_members(&self) -> bool {
         match self {
             LazyJson::Raw(text) => text.first() == Some(&b'{') && text.len() > 2,
-            LazyJson::JsonObject(members) => !members.is_empty(),
+            LazyJson::Object(members) => !members.is_empty(),
             LazyJson::Array(_) | LazyJson::Float(_) => false,
         }
     }
@@ -155,7 +155,7 @@ impl LazyJson {
     /// Expands an object into its members; `None` for any other value.
     pub fn into_object(self) -> Option<JsonObject> {
         match self {
-            LazyJson::JsonObject(members) => Some(members),
+            LazyJson::Object(members) => Some(members),
             LazyJson::Raw(text) if text.first() == Some(&b'{') => Some(text::members(&text)),
             _ => None,
         }
@@ -174,10 +174,10 @@ impl LazyJson {
     pub fn object_mut(&mut self) -> Option<&mut JsonObject> {
         if self.begins_with(b'{') {
             let members = std::mem::replace(self, NULL).into_object();
-            *self = LazyJson::JsonObject(members.unwrap_or_default());
+            *self = LazyJson::Object(members.unwrap_or_default());
         }
         match self {
-            LazyJson::JsonObject(members) => Some(members),
+            LazyJson::Object(members) => Some(members),
             _ => None,
         }
     }
@@ -212,7 +212,7 @@ impl LazyJson {
     fn write(&self, out: &mut Vec<u8>) {
         match self {
             LazyJson::Raw(text) | LazyJson::Float(text) => out.extend_from_slice(text),
-            LazyJson::JsonObject(members) => {
+            LazyJson::Object(members) => {
                 out.push(b'{');
                 for (index, (name, value)) in members.iter().enumerate() {
                     if index > 0 {
@@ -246,6 +246,6 @@ impl PartialEq for LazyJson {
 
 impl From<JsonObject> for LazyJson {
     fn from(members: JsonObject) -> Self {
-        LazyJson::JsonObject(members)
+        LazyJson::Object(members)
     }
 }

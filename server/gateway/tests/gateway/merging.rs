@@ -79,3 +79,18 @@ async fn every_backend_gets_the_client_s_body() {
         ]
     );
 }
+
+#[tokio::test]
+async fn large_responses_merge_like_small_ones() {
+    let backend = MockBackend::start().await;
+    let padding = "x".repeat(1 << 20);
+    let large = serde_json::json!({"padding": padding, "from": "large"});
+    backend.stub("/large", 200, "application/json", &large.to_string());
+    backend.stub("/small", 200, "application/json", r#"{"from": "small"}"#);
+    let endpoint = r#"{"endpoint": "/a", "timeout": "1m", "backend": [{"url_pattern": "/large"}, {"url_pattern": "/small"}]}"#;
+    let merged = TestGateway::start(&backend, endpoint)
+        .get("/a")
+        .await
+        .json();
+    assert!(merged == serde_json::json!({"padding": padding, "from": "small"}));
+}

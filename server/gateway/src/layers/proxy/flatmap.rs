@@ -193,7 +193,7 @@ impl LazyJsonNode {
             (_, true) => LazyJson::Array(children.map(|(_, it)| it.into_json()).collect()),
             (_, false) => {
                 let members = children.map(|(name, it)| (name, it.into_json()));
-                LazyJson::JsonObject(members.collect::<JsonObject>())
+                LazyJson::Object(members.collect::<JsonObject>())
             }
         }
     }

@@ -211,7 +211,7 @@ impl SequentialProxy {
                 // Nothing has been merged yet, so the client gets this error.
                 Err(error) if responses.is_empty() => return Err(error),
                 Err(error) => {
-                    merged.add(Err(error));
+                    merged.add(Err(error)).await;
                     break;
                 }
             };
@@ -226,7 +226,7 @@ impl SequentialProxy {
             } else {
                 LazyJson::null()
             };
-            merged.add(Ok(response));
+            merged.add(Ok(response)).await;
             if !is_complete {
                 break;
             }

@@ -154,7 +154,7 @@ pub fn with_go_floats(value: &Value) -> LazyJson {
             let members = members.iter();
             let members =
                 members.map(|(name, value)| (name.as_str().into(), with_go_floats(value)));
-            LazyJson::JsonObject(members.collect())
+            LazyJson::Object(members.collect())
         }
         other => LazyJson::from_serializable(other),
     }

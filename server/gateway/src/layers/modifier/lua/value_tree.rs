@@ -217,7 +217,7 @@ impl ValueTree {
             ValueNode::Table(table) => {
                 let members = self.tables.get(*table).into_iter().flatten();
                 let members = members.map(|(name, node)| Ok((name.clone(), inner(node)?)));
-                LazyJson::JsonObject(members.collect::<Result<JsonObject, _>>()?)
+                LazyJson::Object(members.collect::<Result<JsonObject, _>>()?)
             }
             ValueNode::ListSlice(list) if list.is_null => LazyJson::null(),
             ValueNode::ListSlice(list) => {
