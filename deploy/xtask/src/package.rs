@@ -3,7 +3,6 @@
 mod debian;
 mod files;
 mod libraries;
-mod manual;
 mod release;
 
 use std::fmt::Write;

@@ -111,6 +111,6 @@ async fn metrics(State(board): StatusApiState) -> impl IntoResponse {
     let content_type = "text/plain; version=0.0.4";
     (
         [(header::CONTENT_TYPE, content_type)],
-        crate::metrics::page(&board),
+        crate::metrics::render(&board),
     )
 }

@@ -8,6 +8,7 @@ mod environment;
 mod file;
 mod input;
 mod list;
+pub mod manual;
 mod nearest;
 mod secret;
 mod text;

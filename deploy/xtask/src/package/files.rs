@@ -6,7 +6,6 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use super::manual;
 use super::release::{ReleaseMetadata, capture_stdout};
 use crate::run;
 
@@ -136,18 +135,11 @@ pub fn populate(
     tree.write(&changelog, changes)?;
     tree.compress(&changelog)?;
 
-    let (pages, completions) = match &*name {
-        "krakend-node" => manual::from_help(&program, &name)?,
-        _ => (
-            generate_man_pages(&program, tree)?,
-            generate_completions(&program)?,
-        ),
-    };
-    for (page, text) in pages {
+    for (page, text) in generate_man_pages(&program, tree)? {
         tree.write(&format!("usr/share/man/man1/{page}"), text)?;
     }
     tree.compress("usr/share/man")?;
-    for (shell, script) in completions {
+    for (shell, script) in generate_completions(&program)? {
         let path = match shell {
             "zsh" => format!("zsh/vendor-completions/_{name}"),
             "fish" => format!("fish/vendor_completions.d/{name}.fish"),
@@ -171,7 +163,7 @@ fn comment_out(example: &str) -> String {
 }
 
 /// Generated file contents, each paired with the name of its manual page or shell.
-pub type NamedTexts<N> = Vec<(N, String)>;
+type NamedTexts<N> = Vec<(N, String)>;
 
 /// Runs the binary's `man` command and returns the pages that it wrote.
 fn generate_man_pages(program: &Path, tree: &PackageTree) -> Result<NamedTexts<String>> {

@@ -4,20 +4,9 @@ use super::bins::{SketchBins, bin_value_ms, extract_bins, key_above};
 use super::packed::{PackedSeries, SeriesValues, read_body};
 use crate::{EndpointSample, LatencySketch};
 
-/// Upper bounds of the histogram buckets, as a label in seconds and as milliseconds. They are the defaults of Prometheus client
-/// libraries.
-const HISTOGRAM_BOUNDS: [(&str, f64); 11] = [
-    ("0.005", 5.0),
-    ("0.01", 10.0),
-    ("0.025", 25.0),
-    ("0.05", 50.0),
-    ("0.1", 100.0),
-    ("0.25", 250.0),
-    ("0.5", 500.0),
-    ("1.0", 1_000.0),
-    ("2.5", 2_500.0),
-    ("5.0", 5_000.0),
-    ("10.0", 10_000.0),
+/// Upper bounds of the histogram buckets. They are the defaults of Prometheus client libraries.
+const HISTOGRAM_BOUNDS_MS: [f64; 11] = [
+    5.0, 10.0, 25.0, 50.0, 100.0, 250.0, 500.0, 1_000.0, 2_500.0, 5_000.0, 10_000.0,
 ];
 
 /// The sum of one series over many windows, in a layout that makes adding fast.
@@ -186,14 +175,21 @@ impl MergedSeries {
         None
     }
 
-    /// The buckets of a Prometheus histogram: `le` in seconds, and how many latencies are at most that.
-    pub fn histogram(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        let counts = self.cumulative(&HISTOGRAM_BOUNDS.map(|(_, ms)| ms));
-        let finite = HISTOGRAM_BOUNDS
-            .into_iter()
-            .map(|(text, _)| text)
-            .zip(counts);
-        finite.chain([("+Inf", self.latency_count())])
+    /// The buckets of a Prometheus histogram: each upper bound in seconds, with the number of latencies between it and the
+    /// previous bound. The last bound is infinite.
+    pub fn histogram_buckets(&self) -> Vec<(f64, u64)> {
+        let bounds = HISTOGRAM_BOUNDS_MS.into_iter().map(|ms| ms / 1000.0);
+        let cumulative = bounds.zip(self.cumulative(&HISTOGRAM_BOUNDS_MS));
+        let mut previous = 0;
+        cumulative
+            .chain([(f64::INFINITY, self.latency_count())])
+            .map(|(bound, count)| (bound, count - std::mem::replace(&mut previous, count)))
+            .collect()
+    }
+
+    /// The sum of all latencies in seconds.
+    pub fn sum_seconds(&self) -> f64 {
+        self.sum_us as f64 / 1_000_000.0
     }
 
     /// For each of the ascending `bounds_ms`, the number of latencies at or below it, accurate to the width of a bin.

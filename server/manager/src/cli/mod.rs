@@ -119,7 +119,7 @@ pub enum CliCommand {
     /// Print the completion script of a shell, for example `completion bash > /etc/bash_completion.d/krakend-cm`
     Completion {
         /// Shell that the script is for
-        shell: clap_complete::Shell,
+        shell: krakend_settings::manual::Shell,
     },
     /// Write manual pages, one for each command
     Man {

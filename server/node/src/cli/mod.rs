@@ -13,9 +13,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use krakend_log::{console, print_stderr};
-use krakend_settings::{variables, without_empty_variables};
+use krakend_settings::{manual, variables, without_empty_variables};
 
 use crate::runtime::ConfigOverrides;
 use crate::settings::{InvalidSettingsError, NodeSettings, PartialSettings};
@@ -87,6 +87,17 @@ enum NodeCommand {
     Leave(LeaveArgs),
     /// Show the version
     Version,
+    /// Print the completion script of a shell, for example `completion bash > /etc/bash_completion.d/krakend-node`
+    Completion {
+        /// Shell that the script is for
+        shell: manual::Shell,
+    },
+    /// Write manual pages, one for each command
+    Man {
+        /// Directory to write them into; created if missing
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+    },
 }
 
 #[derive(clap::Args)]
@@ -180,6 +191,15 @@ fn run_as_node(arguments: &[OsString], tokio: &tokio::runtime::Runtime) -> ExitC
         Some(NodeCommand::Leave(leave)) => tokio.block_on(leave_cluster(leave)),
         Some(NodeCommand::Version) => {
             print_output(format_args!("krakend-node {}", env!("CARGO_PKG_VERSION")))
+        }
+        Some(NodeCommand::Completion { shell }) => {
+            print_output(manual::completion_script(NodeCli::command(), shell))
+        }
+        Some(NodeCommand::Man { directory }) => {
+            match manual::write_pages(NodeCli::command(), &directory) {
+                Ok(pages) => print_output(format_args!("{pages} pages in {}", directory.display())),
+                Err(error) => fail(&error.into()),
+            }
         }
     }
 }
@@ -300,4 +320,23 @@ fn fail(error: &anyhow::Error) -> ExitCode {
     });
     print_stderr!("krakend-node: {}", krakend_log::redact(&text));
     ExitCode::from(EXIT_FAILURE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_command_has_a_page_and_is_completed() {
+        let dir = tempfile::tempdir().unwrap();
+        manual::write_pages(NodeCli::command(), dir.path()).unwrap();
+        for (page, text) in [("krakend-node", "seed"), ("krakend-node-leave", "seat")] {
+            let found = std::fs::read_to_string(dir.path().join(format!("{page}.1"))).unwrap();
+            assert!(found.contains(text), "{page}");
+        }
+        for shell in [manual::Shell::Bash, manual::Shell::Zsh, manual::Shell::Fish] {
+            let script = manual::completion_script(NodeCli::command(), shell);
+            assert!(script.contains("members"), "{shell}");
+        }
+    }
 }

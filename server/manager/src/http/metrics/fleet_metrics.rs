@@ -1,11 +1,17 @@
 //! Exports the fleets' traffic as monotonic counters and histograms. Every manager reports the same values, so queries should
 //! take the `max` across managers.
 
-use std::fmt::Write;
+use std::fmt::{self, Write};
 
 use krakend_domain::{
     ClusterState, FleetRecord, MergedSeries, PackedSeries, PackedWindow, SeriesKey, SeriesKind,
     WindowTier,
+};
+use prometheus_client::{
+    collector::Collector,
+    encoding::{DescriptorEncoder, EncodeCounterValue, NoLabelSet, text::encode},
+    metrics::MetricType,
+    registry::Registry,
 };
 
 use crate::http::alarms::ejected_hosts;
@@ -13,8 +19,25 @@ use crate::http::alarms::ejected_hosts;
 /// Maximum number of endpoints and backends that are exported, across all fleets.
 const MAX_SERIES: usize = 10_000;
 
+const PREFIX: &str = "krakend_cluster";
+
+type Labels = Vec<(&'static str, String)>;
+
+/// The values of one scrape.
+#[derive(Debug)]
+struct FleetCollector {
+    fleets: Vec<FleetTotals>,
+    /// The number of nodes that have ejected each backend host.
+    ejections: Vec<(Labels, usize)>,
+    statistics_bytes: u64,
+    statistics_max_bytes: u64,
+    windows: u64,
+    evicted_windows: u64,
+}
+
+#[derive(Debug)]
 struct FleetTotals {
-    fleet: String,
+    labels: Labels,
     restarts: u64,
     cpu_ms: u64,
     total: MergedSeries,
@@ -23,8 +46,9 @@ struct FleetTotals {
     counts_timeouts: bool,
 }
 
+#[derive(Debug)]
 struct LabelledSeries {
-    labels: String,
+    labels: Labels,
     merged: MergedSeries,
 }
 
@@ -34,17 +58,12 @@ pub fn append(page: &mut String, state: &ClusterState) {
     if page.ends_with(end) {
         page.truncate(page.len() - end.len());
     }
-    let mut remaining_series = MAX_SERIES;
-    let fleets: Vec<FleetTotals> = state
-        .fleets()
-        .filter_map(|fleet| fleet_totals(state, fleet, &mut remaining_series))
-        .collect();
-    write_fleet_families(page, &fleets);
-    write_endpoint_families(page, &fleets);
-    write_backend_families(page, &fleets);
-    write_ejection_family(page, state);
-    write_statistics_families(page, state);
-    page.push_str(end);
+    let collector = FleetCollector::from_state(state);
+    // Writing into a string cannot fail.
+    let _ = collector.write_summaries(page);
+    let mut registry = Registry::with_prefix(PREFIX);
+    registry.register_collector(Box::new(collector));
+    let _ = encode(page, &registry);
 }
 
 /// Sums the fleet's running total and the minute windows that have not been folded into it yet.
@@ -67,7 +86,7 @@ fn fleet_totals(
     let all: PackedWindow = all?;
     let header = all.header();
     let mut out = FleetTotals {
-        fleet: fleet.name.to_string(),
+        labels: vec![("fleet", fleet.name.to_string())],
         restarts: header.restarts,
         cpu_ms: header.cpu_ms,
         total: MergedSeries::default(),
@@ -86,39 +105,225 @@ fn fleet_totals(
             continue;
         }
         *remaining_series -= 1;
-        let (first, second) = (
-            escape_label_value(cells.first),
-            escape_label_value(cells.second),
-        );
-        let fleet = &out.fleet;
-        match cells.kind {
-            SeriesKind::Endpoint => out.endpoints.push(LabelledSeries {
-                labels: format!("fleet=\"{fleet}\",endpoint=\"{first}\",method=\"{second}\""),
-                merged,
-            }),
-            _ => out.backends.push(LabelledSeries {
-                labels: format!("fleet=\"{fleet}\",host=\"{first}\",url_pattern=\"{second}\""),
-                merged,
-            }),
-        }
+        let (list, first, second) = match cells.kind {
+            SeriesKind::Endpoint => (&mut out.endpoints, "endpoint", "method"),
+            _ => (&mut out.backends, "host", "url_pattern"),
+        };
+        let mut labels = out.labels.clone();
+        labels.extend([(first, cells.first.into()), (second, cells.second.into())]);
+        list.push(LabelledSeries { labels, merged });
     }
     Some(out)
 }
 
-fn write_ejection_family(page: &mut String, state: &ClusterState) {
-    let name = "backend_host_ejected_nodes";
-    write_family_header(
-        page,
-        name,
-        "gauge",
-        "Nodes that send no requests to this backend host, because it fails",
-    );
-    for (fleet, hosts) in ejected_hosts::by_fleet(state) {
-        for (host, ejections) in hosts {
-            let labels = format!("fleet=\"{fleet}\",host=\"{}\"", escape_label_value(host));
-            write_sample(page, name, &labels, ejections.len());
+impl Collector for FleetCollector {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        self.encode_fleets(&mut encoder)?;
+        self.encode_endpoints(&mut encoder)?;
+        self.encode_backends(&mut encoder)?;
+        self.encode_statistics(&mut encoder)
+    }
+}
+
+impl FleetCollector {
+    fn from_state(state: &ClusterState) -> Self {
+        let mut remaining_series = MAX_SERIES;
+        let fleets = state.fleets();
+        let fleets = fleets.filter_map(|fleet| fleet_totals(state, fleet, &mut remaining_series));
+        let mut ejections = Vec::new();
+        for (fleet, hosts) in ejected_hosts::by_fleet(state) {
+            for (host, nodes) in hosts {
+                let labels = vec![("fleet", fleet.to_string()), ("host", host.to_string())];
+                ejections.push((labels, nodes.len()));
+            }
+        }
+        Self {
+            fleets: fleets.collect(),
+            ejections,
+            statistics_bytes: state.series_bytes(),
+            statistics_max_bytes: state.series_meta().max_bytes,
+            windows: state.series_count() as u64,
+            evicted_windows: state.series_meta().evicted,
         }
     }
+
+    fn endpoints(&self) -> impl Iterator<Item = &LabelledSeries> {
+        self.fleets.iter().flat_map(|fleet| &fleet.endpoints)
+    }
+
+    fn backends(&self) -> impl Iterator<Item = &LabelledSeries> {
+        self.fleets.iter().flat_map(|fleet| &fleet.backends)
+    }
+
+    fn encode_fleets(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let fleets = || self.fleets.iter();
+        // Unlike endpoints, fleets export zero counts too, so that their graphs start at zero.
+        let requests = fleets().flat_map(|it| status_classes(&it.labels, &it.total));
+        let help = "Requests that the fleet's gateways have answered, by class of status.";
+        encode_counters(encoder, "fleet_requests", help, requests)?;
+        let bytes = fleets().map(|it| (it.labels.clone(), it.total.bytes_sent()));
+        let help = "Bytes of the bodies of answers.";
+        encode_counters(encoder, "fleet_response_bytes", help, bytes)?;
+        let restarts = fleets().map(|it| (it.labels.clone(), it.restarts));
+        let help = "Gateways that died and were started again.";
+        encode_counters(encoder, "fleet_gateway_restarts", help, restarts)?;
+        let seconds = fleets().map(|it| (it.labels.clone(), it.cpu_ms as f64 / 1000.0));
+        let help = "Processor time of nodes and gateways.";
+        encode_counters(encoder, "fleet_cpu_seconds", help, seconds)?;
+
+        let name = "fleet_request_duration_seconds";
+        let help = "From a request's head to the end of its answer, within 1 %.";
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
+        for FleetTotals { labels, total, .. } in fleets() {
+            family
+                .encode_family(labels)?
+                .encode_histogram::<NoLabelSet>(
+                    total.sum_seconds(),
+                    total.latency_count(),
+                    &total.histogram_buckets(),
+                    None,
+                )?;
+        }
+        Ok(())
+    }
+
+    fn encode_endpoints(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let requests = self
+            .endpoints()
+            .flat_map(|it| status_classes(&it.labels, &it.merged));
+        let requests = requests.filter(|(_, count)| *count > 0);
+        let help = "Requests by endpoint, method and class of status.";
+        encode_counters(encoder, "endpoint_requests", help, requests)?;
+        let bytes = self
+            .endpoints()
+            .map(|it| (it.labels.clone(), it.merged.bytes_sent()));
+        let help = "Bytes of the bodies of answers by endpoint and method.";
+        encode_counters(encoder, "endpoint_response_bytes", help, bytes)
+    }
+
+    fn encode_backends(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let counts = |id| {
+            self.backends()
+                .map(move |it| (it.labels.clone(), it.merged.counter(id)))
+        };
+        let help = "Calls of backends.";
+        encode_counters(encoder, "backend_calls", help, counts(PackedSeries::CALLS))?;
+        let help = "Calls of backends without a usable answer, time-outs included.";
+        encode_counters(
+            encoder,
+            "backend_errors",
+            help,
+            counts(PackedSeries::ERRORS),
+        )?;
+        // If the gateway does not count timeouts, omit the sample rather than report zero.
+        let timeouts = self.fleets.iter().flat_map(|fleet| {
+            fleet.backends.iter().filter_map(|it| {
+                Some((
+                    it.labels.clone(),
+                    it.merged.timeouts(fleet.counts_timeouts)?,
+                ))
+            })
+        });
+        let help = "Calls of backends that ran out of time.";
+        encode_counters(encoder, "backend_timeouts", help, timeouts)?;
+
+        let name = "backend_host_ejected_nodes";
+        let help = "Nodes that send no requests to this backend host, because it fails.";
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for (labels, nodes) in &self.ejections {
+            family.encode_family(labels)?.encode_gauge(nodes)?;
+        }
+        Ok(())
+    }
+
+    fn encode_statistics(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        for (name, help, value) in [
+            (
+                "statistics_bytes",
+                "Room that the windows of statistics take.",
+                self.statistics_bytes,
+            ),
+            (
+                "statistics_max_bytes",
+                "Room that they may take.",
+                self.statistics_max_bytes,
+            ),
+            ("statistics_windows", "Windows of statistics.", self.windows),
+        ] {
+            encoder
+                .encode_descriptor(name, help, None, MetricType::Gauge)?
+                .encode_gauge(&value)?;
+        }
+        let name = "statistics_windows_evicted";
+        let help = "Windows that went before their time for lack of room.";
+        encoder
+            .encode_descriptor(name, help, None, MetricType::Counter)?
+            .encode_counter::<NoLabelSet, _, u64>(&self.evicted_windows, None)
+    }
+
+    fn write_summaries(&self, page: &mut String) -> fmt::Result {
+        let help = "Latency by endpoint and method.";
+        write_summary(
+            page,
+            "endpoint_request_duration_seconds",
+            help,
+            self.endpoints(),
+        )?;
+        let help = "Latency of backends.";
+        write_summary(page, "backend_call_duration_seconds", help, self.backends())
+    }
+}
+
+fn encode_counters<V: EncodeCounterValue>(
+    encoder: &mut DescriptorEncoder<'_>,
+    name: &str,
+    help: &str,
+    samples: impl Iterator<Item = (Labels, V)>,
+) -> fmt::Result {
+    let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+    for (labels, value) in samples {
+        family
+            .encode_family(&labels)?
+            .encode_counter::<NoLabelSet, _, u64>(&value, None)?;
+    }
+    Ok(())
+}
+
+/// The request counts of the status classes 1xx to 5xx, each with a `code` label added.
+fn status_classes(labels: &Labels, merged: &MergedSeries) -> [(Labels, u64); 5] {
+    [1, 2, 3, 4, 5].map(|class| {
+        let mut labels = labels.clone();
+        labels.push(("code", format!("{class}xx")));
+        (labels, merged.class(class))
+    })
+}
+
+/// Writes a summary without quantiles. `prometheus-client` has no summary type.
+fn write_summary<'s>(
+    page: &mut String,
+    name: &str,
+    help: &str,
+    series: impl Iterator<Item = &'s LabelledSeries>,
+) -> fmt::Result {
+    writeln!(page, "# HELP {PREFIX}_{name} {help}")?;
+    writeln!(page, "# TYPE {PREFIX}_{name} summary")?;
+    for LabelledSeries { labels, merged } in series {
+        let labels = labels
+            .iter()
+            .map(|(label, value)| format!("{label}=\"{}\"", escape_label_value(value)));
+        let labels = labels.collect::<Vec<_>>().join(",");
+        writeln!(
+            page,
+            "{PREFIX}_{name}_sum{{{labels}}} {}",
+            merged.sum_seconds()
+        )?;
+        writeln!(
+            page,
+            "{PREFIX}_{name}_count{{{labels}}} {}",
+            merged.latency_count()
+        )?;
+    }
+    Ok(())
 }
 
 /// Escapes a label value as OpenMetrics requires.
@@ -126,205 +331,6 @@ fn escape_label_value(text: &str) -> String {
     text.replace('\\', "\\\\")
         .replace('"', "\\\"")
         .replace('\n', "\\n")
-}
-
-fn write_family_header(page: &mut String, name: &str, kind: &str, help: &str) {
-    // Writing into a string cannot fail.
-    let _ = writeln!(page, "# HELP krakend_cluster_{name} {help}.");
-    let _ = writeln!(page, "# TYPE krakend_cluster_{name} {kind}");
-}
-
-fn write_sample(page: &mut String, name: &str, labels: &str, value: impl std::fmt::Display) {
-    let labels = if labels.is_empty() {
-        String::new()
-    } else {
-        format!("{{{labels}}}")
-    };
-    let _ = writeln!(page, "krakend_cluster_{name}{labels} {value}");
-}
-
-fn write_status_classes(page: &mut String, name: &str, labels: &str, merged: &MergedSeries) {
-    for class in 1..=5 {
-        let count = merged.class(class);
-        // Zero counts are omitted for endpoints but exported for fleets, so that fleet graphs start at zero.
-        if count > 0 || !labels.contains("endpoint=") {
-            write_sample(page, name, &format!("{labels},code=\"{class}xx\""), count);
-        }
-    }
-}
-
-fn write_fleet_families(page: &mut String, fleets: &[FleetTotals]) {
-    let label = |it: &FleetTotals| format!("fleet=\"{}\"", it.fleet);
-    write_family_header(
-        page,
-        "fleet_requests",
-        "counter",
-        "Requests that the fleet's gateways have answered, by class of status",
-    );
-    for it in fleets {
-        write_status_classes(page, "fleet_requests_total", &label(it), &it.total);
-    }
-    let name = "fleet_response_bytes";
-    write_family_header(page, name, "counter", "Bytes of the bodies of answers");
-    for it in fleets {
-        write_sample(
-            page,
-            &format!("{name}_total"),
-            &label(it),
-            it.total.bytes_sent(),
-        );
-    }
-    write_family_header(
-        page,
-        "fleet_request_duration_seconds",
-        "histogram",
-        "From a request's head to the end of its answer, within 1 %",
-    );
-    let name = "fleet_request_duration_seconds";
-    for it in fleets {
-        for (bound, count) in it.total.histogram() {
-            let labels = format!("{},le=\"{bound}\"", label(it));
-            write_sample(page, &format!("{name}_bucket"), &labels, count);
-        }
-        write_sum_and_count(page, name, &label(it), &it.total);
-    }
-    write_family_header(
-        page,
-        "fleet_gateway_restarts",
-        "counter",
-        "Gateways that died and were started again",
-    );
-    for it in fleets {
-        write_sample(
-            page,
-            "fleet_gateway_restarts_total",
-            &label(it),
-            it.restarts,
-        );
-    }
-    write_family_header(
-        page,
-        "fleet_cpu_seconds",
-        "counter",
-        "Processor time of nodes and gateways",
-    );
-    for it in fleets {
-        let seconds = it.cpu_ms as f64 / 1000.0;
-        write_sample(page, "fleet_cpu_seconds_total", &label(it), seconds);
-    }
-}
-
-fn write_sum_and_count(page: &mut String, name: &str, labels: &str, merged: &MergedSeries) {
-    let seconds = merged.sum_us as f64 / 1_000_000.0;
-    write_sample(page, &format!("{name}_sum"), labels, seconds);
-    write_sample(
-        page,
-        &format!("{name}_count"),
-        labels,
-        merged.latency_count(),
-    );
-}
-
-fn write_endpoint_families(page: &mut String, fleets: &[FleetTotals]) {
-    let all = || fleets.iter().flat_map(|it| &it.endpoints);
-    write_family_header(
-        page,
-        "endpoint_requests",
-        "counter",
-        "Requests by endpoint, method and class of status",
-    );
-    for it in all() {
-        write_status_classes(page, "endpoint_requests_total", &it.labels, &it.merged);
-    }
-    let name = "endpoint_response_bytes";
-    write_family_header(
-        page,
-        name,
-        "counter",
-        "Bytes of the bodies of answers by endpoint and method",
-    );
-    for it in all() {
-        write_sample(
-            page,
-            &format!("{name}_total"),
-            &it.labels,
-            it.merged.bytes_sent(),
-        );
-    }
-    let name = "endpoint_request_duration_seconds";
-    write_family_header(page, name, "summary", "Latency by endpoint and method");
-    for it in all() {
-        write_sum_and_count(page, name, &it.labels, &it.merged);
-    }
-}
-
-fn write_backend_families(page: &mut String, fleets: &[FleetTotals]) {
-    let all = || {
-        let fleets = fleets.iter();
-        fleets.flat_map(|fleet| fleet.backends.iter().map(move |it| (fleet, it)))
-    };
-    for (name, id, help) in [
-        ("backend_calls", PackedSeries::CALLS, "Calls of backends"),
-        (
-            "backend_errors",
-            PackedSeries::ERRORS,
-            "Calls of backends without a usable answer, time-outs included",
-        ),
-        (
-            "backend_timeouts",
-            PackedSeries::TIMEOUTS,
-            "Calls of backends that ran out of time",
-        ),
-    ] {
-        write_family_header(page, name, "counter", help);
-        for (fleet, it) in all() {
-            // If the gateway does not count timeouts, omit the sample rather than report zero.
-            let count = if id == PackedSeries::TIMEOUTS {
-                it.merged.timeouts(fleet.counts_timeouts)
-            } else {
-                Some(it.merged.counter(id))
-            };
-            if let Some(count) = count {
-                write_sample(page, &format!("{name}_total"), &it.labels, count);
-            }
-        }
-    }
-    let name = "backend_call_duration_seconds";
-    write_family_header(page, name, "summary", "Latency of backends");
-    for (_, it) in all() {
-        write_sum_and_count(page, name, &it.labels, &it.merged);
-    }
-}
-
-fn write_statistics_families(page: &mut String, state: &ClusterState) {
-    let meta = state.series_meta();
-    for (name, help, value) in [
-        (
-            "statistics_bytes",
-            "Room that the windows of statistics take",
-            state.series_bytes(),
-        ),
-        (
-            "statistics_max_bytes",
-            "Room that they may take",
-            meta.max_bytes,
-        ),
-        (
-            "statistics_windows",
-            "Windows of statistics",
-            state.series_count() as u64,
-        ),
-    ] {
-        write_family_header(page, name, "gauge", help);
-        write_sample(page, name, "", value);
-    }
-    write_family_header(
-        page,
-        "statistics_windows_evicted",
-        "counter",
-        "Windows that went before their time for lack of room",
-    );
-    write_sample(page, "statistics_windows_evicted_total", "", meta.evicted);
 }
 
 #[cfg(test)]

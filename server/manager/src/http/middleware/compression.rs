@@ -3,6 +3,9 @@
 //! Only buffered responses to reads are compressed; streams pass through unchanged. Responses to writes are never compressed,
 //! because they can hold a secret next to caller-chosen text (a login, or a new token and its name), and the compressed length
 //! would reveal how much the two have in common (BREACH).
+//!
+//! tower-http's compression layer would change the responses: it drops `Content-Length`, keeps a strong ETag on both encodings,
+//! and compresses on the thread that serves other connections.
 
 use std::io::Write;
 
