@@ -12,7 +12,7 @@ mod tree;
 
 pub use format::{ConfigFormat, FormatError};
 pub use migrate::{MigrateError, MigratedFile, migrate, migrate_settings};
-pub use namespaces::{ALIASES, is_protecting, short_namespace};
+pub use namespaces::{ALIASES, ENTERPRISE, WITHOUT_ALIAS, is_protecting, short_namespace};
 pub use protection::missing_protections;
 pub use syntax::SyntaxVersion;
 pub use translate::{

@@ -1,4 +1,4 @@
-//! The names of the namespaces in `extra_config`.
+//! The names of all namespaces that KrakenD's editions read in `extra_config`.
 
 /// Short names, each with the long name that KrakenD 2 also accepts. The long names mix `github.com` and `github_com`.
 pub static ALIASES: [(&str, &str); 34] = [
@@ -96,6 +96,68 @@ pub static ALIASES: [(&str, &str); 34] = [
         "github.com/devopsfaith/krakend-lua/proxy/backend",
     ),
     ("modifier/martian", "github.com/devopsfaith/krakend-martian"),
+];
+
+/// The community edition's namespaces that have no long name, plus two documentation namespaces that every edition accepts.
+pub static WITHOUT_ALIAS: [&str; 9] = [
+    "backend/http/client",
+    "qos/ratelimit/router",
+    "qos/ratelimit/proxy",
+    "telemetry/opentelemetry",
+    "async/kafka",
+    "backend/pubsub/publisher/kafka",
+    "backend/pubsub/subscriber/kafka",
+    "documentation/openapi",
+    "documentation/postman",
+];
+
+/// The Enterprise edition's namespaces, as listed in KrakenD's published schema.
+pub static ENTERPRISE: [&str; 45] = [
+    "ai/llm",
+    "ai/mcp",
+    "auth/api-keys",
+    "auth/aws-sigv4",
+    "auth/basic",
+    "auth/gcp",
+    "auth/ntlm",
+    "backend/conditional",
+    "backend/grpc",
+    "backend/soap",
+    "backend/static-filesystem",
+    "generator/openapi",
+    "governance/processors",
+    "governance/quota",
+    "grpc",
+    "modifier/body-generator",
+    "modifier/jmespath",
+    "modifier/request-body-extractor",
+    "modifier/request-body-extractor/early",
+    "modifier/request-body-generator",
+    "modifier/response-body",
+    "modifier/response-body-generator",
+    "modifier/response-headers",
+    "plugin/middleware",
+    "qos/circuit-breaker/http",
+    "qos/ratelimit/router/redis",
+    "qos/ratelimit/service",
+    "qos/ratelimit/service/redis",
+    "qos/ratelimit/tiered",
+    "redis",
+    "security/policies",
+    "server/static-filesystem",
+    "server/virtualhost",
+    "telemetry/ganalytics",
+    "telemetry/instana",
+    "telemetry/moesif",
+    "telemetry/newrelic",
+    "telemetry/opentelemetry-security",
+    "validation/response-json-schema",
+    "websocket",
+    "workflow",
+    "github_com/devopsfaith/krakend-swagger",
+    "github_com/devopsfaith/krakend-apikeys",
+    "github_com/devopsfaith/krakend-instana",
+    "github.com/devopsfaith/krakend-websocket",
 ];
 
 /// Prefixes of the namespaces that decide which requests get through, or how many.

@@ -5,26 +5,15 @@
 
 use std::sync::LazyLock;
 
-use krakend_document::{ALIASES, SyntaxVersion, is_protecting, short_namespace};
+use krakend_document::{
+    ALIASES, ENTERPRISE, SyntaxVersion, WITHOUT_ALIAS, is_protecting, short_namespace,
+};
 
 use super::linter::{ConfigLinter, ConfigObject, is_comment, is_zero_value};
 use super::suggest::did_you_mean;
 use super::{old_names, protections, synonyms, tls_keys};
 use crate::layers::failover::NAMESPACE as FAILOVER;
 use crate::layers::ignored_by_community_edition;
-
-/// The community edition's namespaces that have no long name, plus two documentation namespaces that every edition accepts.
-static WITHOUT_ALIAS: [&str; 9] = [
-    "backend/http/client",
-    "qos/ratelimit/router",
-    "qos/ratelimit/proxy",
-    "telemetry/opentelemetry",
-    "async/kafka",
-    "backend/pubsub/publisher/kafka",
-    "backend/pubsub/subscriber/kafka",
-    "documentation/openapi",
-    "documentation/postman",
-];
 
 /// The levels at which KrakenD reads a namespace, by name prefix. The first match wins.
 static LEVELS: [(&str, &str); 22] = [
@@ -50,55 +39,6 @@ static LEVELS: [(&str, &str); 22] = [
     ("security/http", "the service"),
     ("validation/cel", "an endpoint or a backend"),
     ("validation/json-schema", "an endpoint"),
-];
-
-/// The Enterprise edition's namespaces, as listed in KrakenD's published schema.
-static ENTERPRISE: [&str; 45] = [
-    "ai/llm",
-    "ai/mcp",
-    "auth/api-keys",
-    "auth/aws-sigv4",
-    "auth/basic",
-    "auth/gcp",
-    "auth/ntlm",
-    "backend/conditional",
-    "backend/grpc",
-    "backend/soap",
-    "backend/static-filesystem",
-    "generator/openapi",
-    "governance/processors",
-    "governance/quota",
-    "grpc",
-    "modifier/body-generator",
-    "modifier/jmespath",
-    "modifier/request-body-extractor",
-    "modifier/request-body-extractor/early",
-    "modifier/request-body-generator",
-    "modifier/response-body",
-    "modifier/response-body-generator",
-    "modifier/response-headers",
-    "plugin/middleware",
-    "qos/circuit-breaker/http",
-    "qos/ratelimit/router/redis",
-    "qos/ratelimit/service",
-    "qos/ratelimit/service/redis",
-    "qos/ratelimit/tiered",
-    "redis",
-    "security/policies",
-    "server/static-filesystem",
-    "server/virtualhost",
-    "telemetry/ganalytics",
-    "telemetry/instana",
-    "telemetry/moesif",
-    "telemetry/newrelic",
-    "telemetry/opentelemetry-security",
-    "validation/response-json-schema",
-    "websocket",
-    "workflow",
-    "github_com/devopsfaith/krakend-swagger",
-    "github_com/devopsfaith/krakend-apikeys",
-    "github_com/devopsfaith/krakend-instana",
-    "github.com/devopsfaith/krakend-websocket",
 ];
 
 /// Prefixes of the Enterprise namespaces that do not affect responses to clients.
