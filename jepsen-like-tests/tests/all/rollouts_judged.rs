@@ -155,11 +155,18 @@ async fn a_backend_that_is_slow_for_the_canary_alone_halts_the_rollout_until_som
 async fn a_backend_that_fails_for_everybody_pauses_the_rollout_and_does_not_fail_it() -> Result<()>
 {
     let fleet = TestFleet::start(1).await?;
-    let _clients = LoadClients::start(&fleet.pool, &[USERS]);
-    fleet.backend.set_failing(true);
+    // An outage that begins before the switch does not block a rollout. So the baseline is healthy, and the window gets no
+    // traffic until the backend fails.
+    let clients = LoadClients::start(&fleet.pool, &[USERS]);
+    clients.wait_for_responses(300).await?;
+    let responses = clients.stop().await;
+    fleet.wait_for_counted_requests(responses).await?;
     fleet
         .publish(&fleet.document("innocent"), "--canary 1 --verify 3s", 0)
         .await?;
+    fleet.wait_for_phase("verifying").await?;
+    fleet.backend.set_failing(true);
+    let _clients = LoadClients::start(&fleet.pool, &[USERS]);
     let paused = fleet.wait_for_phase("paused").await?;
     ensure!(paused["reason"]["kind"] == "backend", "{paused}");
     ensure!(

@@ -104,9 +104,17 @@ async fn the_leader_writes_backups_keeps_the_newest_and_says_when_it_cannot() ->
     );
 
     std::fs::rename(&backups, backups.with_extension("away"))?;
-    let failing = wait_for_backup_alarm(&cluster, Some("backup-failing")).await?;
-    let message = failing["message"].as_str().unwrap_or_default();
-    assert!(message.contains("backups is not a directory"), "{message}");
+    // A backup that was being written during the rename fails with another error, so wait for the next attempt.
+    until("the alarm names the directory", TIMEOUT, || async {
+        let failing = wait_for_backup_alarm(&cluster, Some("backup-failing")).await?;
+        let message = failing["message"].as_str().unwrap_or_default();
+        Ok(if message.contains("backups is not a directory") {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(message.to_owned())
+        })
+    })
+    .await?;
     let log = std::fs::read_to_string(cluster.managers[first].log_path())?;
     assert!(log.contains("no backup was written"));
     let metrics = HttpRequest::get("/metrics")

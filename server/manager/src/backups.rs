@@ -173,15 +173,15 @@ fn write_file(
 
 /// Returns the names of the backups in `dir`, oldest first. Other files are ignored.
 fn list_backups(dir: &Path) -> std::io::Result<Vec<String>> {
-    let mut list_backups = Vec::new();
+    let mut names = Vec::new();
     for entry in fs::read_dir(dir)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
         if name.starts_with(PREFIX) && name.ends_with(SUFFIX) {
-            list_backups.push(name);
+            names.push(name);
         }
     }
-    list_backups.sort();
-    Ok(list_backups)
+    names.sort();
+    Ok(names)
 }
 
 /// Removes all but the newest `keep` backups, and returns those of groups outside `lineage`. These are never removed: if the

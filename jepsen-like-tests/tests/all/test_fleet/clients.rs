@@ -35,7 +35,7 @@ struct ClientCounters {
 
 pub struct LoadClients {
     counters: Arc<ClientCounters>,
-    _tasks: JoinSet<()>,
+    tasks: JoinSet<()>,
 }
 
 impl LoadClients {
@@ -46,10 +46,13 @@ impl LoadClients {
                 tasks.spawn(run_client(node, *behaviour, counters.clone()));
             }
         }
-        Self {
-            counters,
-            _tasks: tasks,
-        }
+        Self { counters, tasks }
+    }
+
+    /// Stops the clients, and returns the number of successful responses.
+    pub async fn stop(mut self) -> u64 {
+        self.tasks.shutdown().await;
+        self.counters.responses.load(Ordering::Relaxed)
     }
 
     pub fn failures(&self) -> Vec<String> {

@@ -129,6 +129,22 @@ impl TestFleet {
         .await
     }
 
+    /// Waits until the fleet's statistics include at least this many requests.
+    pub async fn wait_for_counted_requests(&self, requests: u64) -> Result<()> {
+        until("the requests are counted", TIMEOUT, || async {
+            let statistics = self.get("/v1/statistics?range_s=3600").await?;
+            let endpoints = statistics["endpoints"].as_array().context("endpoints")?;
+            let counts = endpoints.iter().filter_map(|it| it["requests"].as_u64());
+            let counted: u64 = counts.sum();
+            Ok(if counted >= requests {
+                PollResult::Ready(())
+            } else {
+                PollResult::Pending(format!("{counted} of {requests}"))
+            })
+        })
+        .await
+    }
+
     /// Returns the version that each node itself reports as applied, in ascending order.
     pub async fn serving_versions(&self) -> Result<Vec<u64>> {
         let mut versions = Vec::new();
