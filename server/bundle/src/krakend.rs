@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{TemplateLayout, bundle_relative_path};
 
 /// Appears in the output of `version` when `krakend` is a link to the node binary, and not a real KrakenD.
-pub const STAND_IN_MARKER: &str = "krakend-node";
+pub const COMPAT_SHIM_MARKER: &str = "krakend-node";
 const PROCESS_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -44,8 +44,9 @@ pub fn find_krakend(preferred: Option<&Path>) -> Option<PathBuf> {
     let mut candidates = preferred.map(Path::to_path_buf).into_iter().chain(on_path);
     candidates.find(|program| {
         let output = run(Command::new(program).arg("version"));
-        output
-            .is_ok_and(|text| text.contains("KrakenD Version:") && !text.contains(STAND_IN_MARKER))
+        output.is_ok_and(|text| {
+            text.contains("KrakenD Version:") && !text.contains(COMPAT_SHIM_MARKER)
+        })
     })
 }
 

@@ -35,7 +35,7 @@ use super::{
 };
 use default_version::number_or_newest;
 use publish::{PostPublishArgs, format_diff, print_report, secrets_parameter};
-use publish_command::{AdoptArgs, PublishArgs};
+use publish_command::{AdoptNodeConfigArgs, PublishArgs};
 pub use source::BundleFileValidator;
 use source::ConfigSourceArgs;
 
@@ -48,7 +48,7 @@ pub enum ConfigCommand {
     Publish(PublishArgs),
     /// Publish the configuration that a node has and its fleet has not: its file where somebody changed it by hand, its own before the
     /// fleet's first version
-    Adopt(AdoptArgs),
+    Adopt(AdoptNodeConfigArgs),
     /// Check a configuration without publishing it
     Check {
         /// The configuration, or its directory; `-` reads standard input

@@ -46,7 +46,7 @@ pub struct ClientOptions {
     )]
     pub output: OutputFormat,
     #[arg(skip)]
-    pub flags: CommandLineOverrides,
+    pub flags: ExplicitFlags,
     /// From the environment.
     #[arg(skip)]
     pub token: Option<String>,
@@ -56,7 +56,7 @@ impl ClientOptions {
     /// Adds what clap does not fill in: which values came as flags, and the token in the environment.
     pub fn complete(&mut self, matches: &ArgMatches) {
         let is_flag = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
-        self.flags = CommandLineOverrides {
+        self.flags = ExplicitFlags {
             server: is_flag("server"),
             token_file: is_flag("token_file"),
             ca_file: is_flag("ca_file"),
@@ -69,7 +69,7 @@ impl ClientOptions {
 
 /// Records which [`ClientOptions`] were given on the command line. Any others that are set came from the environment.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct CommandLineOverrides {
+pub struct ExplicitFlags {
     pub server: bool,
     pub token_file: bool,
     pub ca_file: bool,

@@ -9,7 +9,7 @@ use crate::{
     AuditActor, BackupReport, ClusterIncident, Digest, ExternalCheck, FileDrift, FleetName,
     GatewayKind, GossipKeyId, GossipKeyRecord, INCIDENT_LEVEL, JUDGE_LEVEL, JoinTokenRecord,
     JudgeOptions, JudgeSettings, LicenseRecord, ManagerChange, ManagerId, Millis, NewEpoch,
-    NodeCertificate, NodeId, NodeLabels, NodeProfile, NodeState, PROFILE_LEVEL, RELEASED_LEVEL,
+    NodeCertificateInfo, NodeId, NodeLabels, NodeProfile, NodeState, PROFILE_LEVEL, RELEASED_LEVEL,
     ROLLOUT_LEVEL, RolloutAction, RolloutOptions, RolloutPolicy, RolloutStep, SampleStreamId,
     SecretId, StatisticsSample, TokenId, TokenRecord, TokenScope, UploadChunk,
 };
@@ -170,7 +170,7 @@ pub enum Command {
     /// Records which group secret's CA signed a node's certificate, and when it expires.
     RecordCertificate {
         node_id: NodeId,
-        certificate: NodeCertificate,
+        certificate: NodeCertificateInfo,
     },
     /// Records the result of a manager verifying the installed licence with its own key.
     ReportLicense {

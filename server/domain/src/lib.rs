@@ -57,7 +57,7 @@ pub use license::{
     LicenseState, LicenseStatus, LicenseTracking, NOTICE_DAYS, format_date,
 };
 pub use life_cycle::{
-    FlapHistory, GossipLiveness, LifeCycleSettings, NodeLiveness, plan_life_cycle,
+    FlapHistory, GossipLiveness, NodeLifeCycleTimeouts, NodeLiveness, plan_life_cycle,
 };
 pub use lineage::{FormerGroup, NewEpoch, NewEpochReason};
 pub use managers::{
@@ -81,21 +81,21 @@ pub use rollout::{
     FleetJudgeConfig, JUDGE_LEVEL, JudgeNote, JudgeOptions, JudgeSettings, JudgeVerdict,
     LowTrafficAction, MAX_EXTERNAL_CHECKS, MEMBERSHIP_LEVEL, NodeCountOrPercent, NodeLabels,
     NodeOrder, NodeRef, Observations, PolicyError, ROLLOUT_LEVEL, ReportedSample, RequestRatio,
-    ResponseMetrics, Rollout, RolloutAction, RolloutBatch, RolloutChange, RolloutEvidence,
-    RolloutFreeze, RolloutJudgement, RolloutOptions, RolloutPhase, RolloutPlan, RolloutPolicy,
-    RolloutReason, RolloutRules, RolloutStep, TrafficComparison, TrafficHistory, WATCH_MS,
-    is_label_key, next_step, plan_batches,
+    ResponseMetrics, Rollout, RolloutAction, RolloutBatch, RolloutChange, RolloutFreeze,
+    RolloutJudgement, RolloutOptions, RolloutPhase, RolloutPlan, RolloutPolicy, RolloutReason,
+    RolloutRules, RolloutStep, RolloutWindowStatistics, TrafficComparison, TrafficHistory,
+    WATCH_MS, is_label_key, next_step, plan_batches,
 };
 pub use secret::{
-    CertificateLifetime, ManagerSecrets, NodeCertificate, SecretDependents, SecretId, SecretRecord,
-    SecretRotationStep, next_secret_step, voters_without,
+    ActiveSecretRecord, CertificateLifetime, ManagerSecrets, NodeCertificateInfo, SecretDependents,
+    SecretId, SecretRotationStep, next_secret_step, voters_without,
 };
 pub use series::{
-    DEFAULT_STATISTICS_BYTES, ErrorRow, HOUR_MS, LiveSample, LiveSeries, LiveSteps,
-    MIN_STATISTICS_BYTES, MINUTE_MS, MergedSeries, NodeRow, OTHER_SERIES, PackedSeries,
-    PackedWindow, ProcessUsage, QueryError, RowSortOrder, SeriesKey, SeriesKind, SeriesMeta,
-    StatisticsQuery, StatisticsResult, TimeSeriesRow, TimeStepTotals, TotalsRow, WindowHeader,
-    WindowTier, plan_step, query_statistics,
+    DEFAULT_STATISTICS_BYTES, ErrorStatusCount, HOUR_MS, LiveSample, LiveSeries,
+    LiveStatisticsSnapshot, MIN_STATISTICS_BYTES, MINUTE_MS, MergedSeries, NodeRow, OTHER_SERIES,
+    PackedSeries, PackedWindow, ProcessUsage, QueryError, RowSortOrder, SeriesKey, SeriesKind,
+    SeriesMeta, StatisticsQuery, StatisticsResult, TimeSeriesRow, TimeStepTotals, TotalsRow,
+    WindowHeader, WindowTier, plan_step, query_statistics,
 };
 pub use serving::{SERVING_LEVEL, VersionHistory, VersionStatus};
 pub use sketch::{EncodedSketch, LatencySketch};

@@ -6,7 +6,7 @@ use crate::{ClusterState, Command, Millis, NodeId, NodeRecord, NodeState};
 
 /// The timeouts for the transitions of a node's life cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LifeCycleSettings {
+pub struct NodeLifeCycleTimeouts {
     /// How long a node may be silent before it is marked unreachable, if gossip does not know it or this leader has never had
     /// contact with it.
     pub silent_ms: u64,
@@ -18,7 +18,7 @@ pub struct LifeCycleSettings {
     pub blocked_ms: u64,
 }
 
-impl Default for LifeCycleSettings {
+impl Default for NodeLifeCycleTimeouts {
     fn default() -> Self {
         Self {
             silent_ms: 10_000,
@@ -121,7 +121,7 @@ const MAX_FLAP_DELAY_MS: u64 = 60_000;
 
 /// How long a flapping node must be silent to be marked unreachable: 0 for the first flaps, then 2, 4, 8 s and so on, capped at
 /// one minute and at half the grace period.
-fn flap_delay_ms(flaps: u32, settings: &LifeCycleSettings) -> u64 {
+fn flap_delay_ms(flaps: u32, settings: &NodeLifeCycleTimeouts) -> u64 {
     let Some(excess) = flaps.checked_sub(UNDAMPED_FLAPS) else {
         return 0;
     };
@@ -137,7 +137,7 @@ pub fn plan_life_cycle(
     state: &ClusterState,
     observed: &BTreeMap<NodeId, NodeLiveness>,
     now: Millis,
-    settings: &LifeCycleSettings,
+    settings: &NodeLifeCycleTimeouts,
 ) -> Vec<Command> {
     let step = |node: &NodeRecord| {
         let liveness = observed.get(&node.id).copied().unwrap_or_default();
@@ -183,7 +183,7 @@ fn next_transition(
     node: &NodeRecord,
     liveness: NodeLiveness,
     now: Millis,
-    settings: &LifeCycleSettings,
+    settings: &NodeLifeCycleTimeouts,
 ) -> Option<Command> {
     let alive = liveness.has_session || liveness.gossip.is_alive();
     let in_state_ms = now.saturating_sub(node.state_since_ms);
@@ -231,7 +231,7 @@ fn next_transition(
 
 /// Whether a node has been silent long enough to be marked unreachable. A new leader gives nodes time to reconnect regardless of
 /// gossip, because some nodes have a session but no gossip.
-fn is_unreachable(liveness: NodeLiveness, settings: &LifeCycleSettings) -> bool {
+fn is_unreachable(liveness: NodeLiveness, settings: &NodeLifeCycleTimeouts) -> bool {
     let flap_delay_ms = flap_delay_ms(liveness.flaps, settings);
     let is_down_in_gossip = matches!(
         liveness.gossip,
@@ -247,7 +247,7 @@ fn is_unreachable(liveness: NodeLiveness, settings: &LifeCycleSettings) -> bool 
 
 /// Whether a node has been silent long enough to be marked down. Any contact restarts the grace period. For the time before this
 /// leader's election, the caller relies on the timestamp in the state.
-fn is_silent_past_grace(liveness: NodeLiveness, settings: &LifeCycleSettings) -> bool {
+fn is_silent_past_grace(liveness: NodeLiveness, settings: &NodeLifeCycleTimeouts) -> bool {
     let threshold_ms = if liveness.ever_seen {
         settings.grace_ms
     } else {
@@ -288,7 +288,7 @@ fn next_gossip_report(
     node: &NodeRecord,
     liveness: NodeLiveness,
     was_blocked: bool,
-    settings: &LifeCycleSettings,
+    settings: &NodeLifeCycleTimeouts,
 ) -> Option<Command> {
     let blocked = if was_blocked {
         // A leader that has not seen the node in gossip yet leaves it marked as blocked.

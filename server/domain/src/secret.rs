@@ -37,7 +37,7 @@ impl FromStr for SecretId {
 /// Identifies the group secret used for signing, sealing and issuing certificates. Other secrets that the managers have are still
 /// accepted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SecretRecord {
+pub struct ActiveSecretRecord {
     /// `None` until the group records a choice. Until then, each manager uses its oldest secret.
     pub in_use: Option<SecretId>,
     pub since_ms: Millis,
@@ -46,7 +46,7 @@ pub struct SecretRecord {
     pub former: Vec<SecretId>,
 }
 
-impl SecretRecord {
+impl ActiveSecretRecord {
     const MAX_FORMER: usize = 8;
 
     /// Returns the record after a rotation to the secret `id`.
@@ -64,7 +64,7 @@ impl SecretRecord {
 
 /// The issuer and expiry of a node's certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeCertificate {
+pub struct NodeCertificateInfo {
     /// The group secret whose CA signed the certificate.
     pub secret: SecretId,
     pub not_after_ms: Millis,

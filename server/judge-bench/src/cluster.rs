@@ -7,9 +7,9 @@ use bytes::Bytes;
 use krakend_domain::{
     ChangeImpact, ClusterState, Command, Digest, EndpointImpact, FEATURE_LEVEL, FleetName,
     LicenseClaims, LicenseRecord, LiveSample, LiveSeries, LogEntry, Millis, NodeId, NodeProfile,
-    NodeRegistration, NodeState, Observations, ReportedSample, Rollout, RolloutEvidence,
-    RolloutJudgement, RolloutOptions, SampleStreamId, StatisticsSample, TokenRecord, TokenRole,
-    TrafficHistory, VersionPublication, next_step,
+    NodeRegistration, NodeState, Observations, ReportedSample, Rollout, RolloutJudgement,
+    RolloutOptions, RolloutWindowStatistics, SampleStreamId, StatisticsSample, TokenRecord,
+    TokenRole, TrafficHistory, VersionPublication, next_step,
 };
 use uuid::Uuid;
 
@@ -28,7 +28,7 @@ pub struct SimulatedCluster<'s> {
     live: LiveSeries,
     impact: ChangeImpact,
     history: TrafficHistory,
-    evidence: Option<RolloutEvidence>,
+    evidence: Option<RolloutWindowStatistics>,
     judgement: Option<RolloutJudgement>,
 }
 
@@ -180,12 +180,13 @@ impl<'s> SimulatedCluster<'s> {
         let Some(rollout) = self.rollout().cloned() else {
             return false;
         };
-        let is_stale = |it: &mut RolloutEvidence| !rollout.is_judged() || !it.is_for(&rollout);
+        let is_stale =
+            |it: &mut RolloutWindowStatistics| !rollout.is_judged() || !it.is_for(&rollout);
         if self.evidence.take_if(is_stale).is_some() {
             self.judgement = None;
         }
         if rollout.is_judged() {
-            let begin = || RolloutEvidence::new(&self.state, &rollout, START_MS);
+            let begin = || RolloutWindowStatistics::new(&self.state, &rollout, START_MS);
             let evidence = self.evidence.get_or_insert_with(begin);
             evidence.track_new_nodes(&self.state, &rollout, self.now);
             if evidence.advance(&self.state, self.now) {
@@ -200,7 +201,7 @@ impl<'s> SimulatedCluster<'s> {
             judgement: self.judgement.as_ref(),
             checks: &BTreeMap::new(),
             leading_since_ms: START_MS,
-            grace_ms: krakend_domain::LifeCycleSettings::default().grace_ms,
+            grace_ms: krakend_domain::NodeLifeCycleTimeouts::default().grace_ms,
         };
         let Some(step) = next_step(&rollout, &self.state, &observed, self.now) else {
             return false;

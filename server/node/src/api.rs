@@ -29,7 +29,7 @@ pub struct ApiBindError {
 /// Binds the API port and serves it until the process exits. Returns the bound address.
 pub async fn start(
     listen: SocketAddr,
-    board: Arc<StatusReporter>,
+    reporter: Arc<StatusReporter>,
 ) -> Result<SocketAddr, ApiBindError> {
     let bind_error = |source| ApiBindError { listen, source };
     let listener = TcpListener::bind(listen).await.map_err(bind_error)?;
@@ -40,14 +40,14 @@ pub async fn start(
         .route("/metrics", get(metrics))
         .route(
             "/v1/status",
-            get(|State(board): StatusApiState| async move { Json(board.json()) }),
+            get(|State(reporter): StatusApiState| async move { Json(reporter.json()) }),
         )
         .route(
             "/v1/members",
-            get(|State(board): StatusApiState| async move { Json(board.members()) }),
+            get(|State(reporter): StatusApiState| async move { Json(reporter.members()) }),
         )
         .layer(middleware::from_fn(track_request))
-        .with_state(board);
+        .with_state(reporter);
     let limited_listener = LimitedListener(listener, ConnectionLimiter::from_open_file_limit());
     let service = router.into_make_service_with_connect_info::<ClientConnectionInfo>();
     tokio::spawn(async move {
@@ -93,11 +93,11 @@ async fn track_request(
     next.run(request).await
 }
 
-async fn readiness(State(board): StatusApiState) -> impl IntoResponse {
-    if board.runtime.is_draining() {
+async fn readiness(State(reporter): StatusApiState) -> impl IntoResponse {
+    if reporter.runtime.is_draining() {
         return (StatusCode::SERVICE_UNAVAILABLE, "the node is draining\n");
     }
-    if board.runtime.is_ready() {
+    if reporter.runtime.is_ready() {
         (StatusCode::OK, "ready\n")
     } else {
         (
@@ -107,10 +107,10 @@ async fn readiness(State(board): StatusApiState) -> impl IntoResponse {
     }
 }
 
-async fn metrics(State(board): StatusApiState) -> impl IntoResponse {
+async fn metrics(State(reporter): StatusApiState) -> impl IntoResponse {
     let content_type = "text/plain; version=0.0.4";
     (
         [(header::CONTENT_TYPE, content_type)],
-        crate::metrics::render(&board),
+        crate::metrics::render(&reporter),
     )
 }

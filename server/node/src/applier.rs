@@ -18,7 +18,7 @@ use tonic::transport::Channel;
 
 use crate::bundles::{BundleResolver, ResolvedVersion};
 use crate::keyed_digest;
-use crate::orders::{DesiredVersion, NodeOrder, OrderAction, OrderState, decide};
+use crate::orders::{ApplierState, DesiredVersion, NodeOrder, OrderAction, decide};
 use crate::runtime::{AppliedConfig, ApplyError, EngineKind, GatewayRuntime};
 use crate::store::{LastGoodVersion, NodeStore, StoreError};
 pub use prepare::PrepareError;
@@ -37,7 +37,7 @@ struct PendingOrder {
 pub struct OrderApplier {
     store: Arc<NodeStore>,
     runtime: Arc<dyn GatewayRuntime>,
-    state: Mutex<OrderState>,
+    state: Mutex<ApplierState>,
     pending: watch::Sender<Option<PendingOrder>>,
     acknowledgements: watch::Sender<Option<Acknowledgement>>,
     bundles: BundleResolver,
@@ -87,7 +87,7 @@ impl OrderApplier {
         runtime: Arc<dyn GatewayRuntime>,
         bundles: BundleResolver,
     ) -> Result<Self, StoreError> {
-        let state = OrderState {
+        let state = ApplierState {
             newest: store.newest_order()?,
             last_good: store.last_good()?,
             serving: false,
@@ -425,7 +425,7 @@ impl OrderApplier {
         }));
     }
 
-    fn state(&self) -> MutexGuard<'_, OrderState> {
+    fn state(&self) -> MutexGuard<'_, ApplierState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -74,7 +74,7 @@ impl ResolvedVersion {
     ///
     /// # Errors
     /// Returns the reason why the edit cannot be made publishable.
-    pub fn restore(&self, mut edited: Vec<u8>) -> Result<Vec<u8>, RestoreEditError> {
+    pub fn restore(&self, mut edited: Vec<u8>) -> Result<Vec<u8>, RestorePlaceholdersError> {
         if let Some(resolved) = &self.resolved {
             edited = resolved.restore_references(&edited)?;
         }
@@ -88,7 +88,7 @@ impl ResolvedVersion {
 
 /// Why an edited document cannot be made publishable.
 #[derive(Debug, thiserror::Error)]
-pub enum RestoreEditError {
+pub enum RestorePlaceholdersError {
     #[error(transparent)]
     References(#[from] RestoreReferencesError),
     #[error(transparent)]

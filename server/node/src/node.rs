@@ -86,7 +86,7 @@ async fn run_with_notifier(
     let work_dir = store.path("gateway");
     let applier = Arc::new(OrderApplier::new(store.clone(), runtime.clone(), bundles)?);
     let totals = Arc::new(TrafficTotals::default());
-    let board = Arc::new(StatusReporter::new(
+    let reporter = Arc::new(StatusReporter::new(
         settings.clone(),
         runtime.clone(),
         applier.clone(),
@@ -98,9 +98,9 @@ async fn run_with_notifier(
     // Set the node's id before the API starts, so that even the first status response shows whose lease it reports.
     let cluster_state = loaded.as_ref().filter(|_| has_managers);
     if let Some(enrollment) = cluster_state.and_then(|it| it.identity.enrolled.as_ref()) {
-        board.new_enrollment(enrollment);
+        reporter.new_enrollment(enrollment);
     }
-    api::start(settings.api_listen, board.clone()).await?;
+    api::start(settings.api_listen, reporter.clone()).await?;
     let operations = Arc::new(NodeOperations::open(
         &store,
         runtime.clone(),
@@ -131,9 +131,9 @@ async fn run_with_notifier(
         reconnect: session,
     };
     tokio::spawn(reload.run(hangups));
-    notifier.status(&board.status_line());
+    notifier.status(&reporter.status_line());
     notifier.ready();
-    let systemd_task = tokio::spawn(notify_systemd(notifier.clone(), board.clone()));
+    let systemd_task = tokio::spawn(notify_systemd(notifier.clone(), reporter.clone()));
     let StartupState { identity, requests } = match loaded {
         Some(loaded) => loaded,
         None => {
@@ -170,7 +170,7 @@ async fn run_with_notifier(
         runtime: runtime.clone(),
         spool,
         applier: applier.clone(),
-        status: board.clone(),
+        status: reporter.clone(),
         lease: lease.clone(),
         phase: phases,
         reconnect,
@@ -255,7 +255,7 @@ async fn run_with_notifier(
     };
     // Leave gossip even if a leader confirmed the goodbye. Members then need not detect a failure, and if there is no leader, the
     // next one learns of the departure from gossip.
-    let gossip_confirmed = match board.gossip() {
+    let gossip_confirmed = match reporter.gossip() {
         Some(gossip) if is_permanent => gossip.leave_permanently(GOSSIP_LEAVE_TIMEOUT).await,
         Some(gossip) => gossip.leave(GOSSIP_LEAVE_TIMEOUT).await,
         None => false,
@@ -328,7 +328,7 @@ fn describe_shutdown(
 }
 
 /// Sends watchdog pings to systemd, and the status line whenever it changes.
-async fn notify_systemd(notifier: Arc<SystemdNotifier>, board: Arc<StatusReporter>) {
+async fn notify_systemd(notifier: Arc<SystemdNotifier>, reporter: Arc<StatusReporter>) {
     let watchdog_interval = notifier.watchdog_interval();
     let mut ticks = tokio::time::interval(
         watchdog_interval
@@ -338,10 +338,10 @@ async fn notify_systemd(notifier: Arc<SystemdNotifier>, board: Arc<StatusReporte
     let mut last_line = String::new();
     loop {
         ticks.tick().await;
-        if watchdog_interval.is_some() && board.is_alive() {
+        if watchdog_interval.is_some() && reporter.is_alive() {
             notifier.ping_watchdog();
         }
-        let line = board.status_line();
+        let line = reporter.status_line();
         if line != last_line {
             notifier.status(&line);
             last_line = line;

@@ -62,7 +62,7 @@ impl NodeOrder {
 
 /// The node's state against which a new order is evaluated.
 #[derive(Clone, Debug)]
-pub struct OrderState {
+pub struct ApplierState {
     /// The id of the newest order ever accepted.
     pub newest: OrderId,
     pub last_good: Option<LastGoodVersion>,
@@ -98,7 +98,7 @@ pub enum OrderAction {
 }
 
 /// Chooses the action for an order from an authenticated session.
-pub fn decide(order: &NodeOrder, state: &OrderState) -> OrderAction {
+pub fn decide(order: &NodeOrder, state: &ApplierState) -> OrderAction {
     if order.id < state.newest {
         return OrderAction::Ignore;
     }
@@ -151,7 +151,7 @@ mod tests {
         }
     }
 
-    fn state(newest: OrderId, digest: u8) -> OrderState {
+    fn state(newest: OrderId, digest: u8) -> ApplierState {
         let good = LastGoodVersion {
             epoch: newest.epoch,
             generation: newest.generation,
@@ -161,7 +161,7 @@ mod tests {
             rendered: Digest([0; 32]),
             engine: None,
         };
-        OrderState {
+        ApplierState {
             newest,
             last_good: (digest > 0).then_some(good),
             serving: digest > 0,

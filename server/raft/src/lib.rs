@@ -26,9 +26,9 @@ pub use error::{FormGroupError, MembershipError, OpenError, ProposeError, ReadEr
 pub use feature_level::{FeatureLevelError, check_level, supported_level};
 pub use group::{
     Alarm, AlarmKind, AppliedProposal, ClockReading, ClockStatus, DiskProbe, DiskSettings,
-    DiskStats, GroupConfig, GroupHandle, GroupStatus, LeadershipConfirmations, LeadershipStatus,
-    MEMBERSHIP_CHANGE_TIMEOUT, MemberStatus, RaftRole, RelayError, RelayHandler, ReplicationLag,
-    SnapshotSettings, SnapshotStats, StateView,
+    DiskStats, GroupConfig, GroupHandle, GroupStatus, LeadershipConfirmationCounts,
+    LeadershipStatus, MEMBERSHIP_CHANGE_TIMEOUT, MemberStatus, RaftRole, RelayError, RelayHandler,
+    ReplicationLag, SnapshotSettings, SnapshotStats, StateView,
 };
 #[doc(hidden)]
 pub use krakend_storage::failpoint;

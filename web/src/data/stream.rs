@@ -18,11 +18,11 @@ use crate::pure::series::LiveMetrics;
 #[derive(Deserialize)]
 struct LiveMessage {
     nodes: Option<NodeList>,
-    statistics: LiveStatistics,
+    statistics: LiveMetricsPayload,
 }
 
 #[derive(Deserialize)]
-struct LiveStatistics {
+struct LiveMetricsPayload {
     now_requests_per_s: Option<f64>,
     now_errors_per_s: Option<f64>,
     #[serde(default)]

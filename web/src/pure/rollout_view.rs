@@ -24,7 +24,7 @@ const MIN_RESPONSE_DIFFERENCE: f64 = 4.0;
 /// The fields of a `StagedRollout` that the view needs in addition to its summary. Deserialising the flattened type itself would
 /// add a second parser to the binary.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-pub struct RolloutPlan {
+pub struct RolloutDetails {
     pub rules: RolloutPlanRules,
     pub urgent: Option<String>,
     pub batch: u32,
@@ -144,7 +144,7 @@ pub fn elapsed_text(rollout: &RolloutSummary, now_ms: i64) -> String {
     }
 }
 
-impl RolloutPlan {
+impl RolloutDetails {
     /// Formats the number of nodes at each step, across all batches.
     #[must_use]
     pub fn counts(&self, phase: RolloutPhase) -> String {

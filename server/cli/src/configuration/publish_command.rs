@@ -51,7 +51,7 @@ pub struct PublishArgs {
 }
 
 #[derive(clap::Args)]
-pub struct AdoptArgs {
+pub struct AdoptNodeConfigArgs {
     /// Name, id, or the first digits of the id
     node: String,
     /// Description for the list of versions [default: names the node]
@@ -181,7 +181,7 @@ impl PublishArgs {
     }
 }
 
-impl AdoptArgs {
+impl AdoptNodeConfigArgs {
     pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         let node = node_lookup::find(client, &self.node).await?;
         let fleet = node.fleet.as_str();

@@ -73,12 +73,12 @@ fn parse_variable(text: &str) -> Result<(String, String), String> {
 
 /// A configuration document, and the contents of the files that it references.
 #[derive(Debug, Default)]
-pub struct ConfigSource {
+pub struct ConfigWithFiles {
     pub document: Vec<u8>,
     contents: BTreeMap<String, Vec<u8>>,
 }
 
-impl ConfigSource {
+impl ConfigWithFiles {
     fn add(&mut self, content: Vec<u8>) -> FileRef {
         let file = FileRef::from_content(&content);
         self.contents.insert(file.sha256.clone(), content);
@@ -148,7 +148,7 @@ impl ConfigSource {
 struct ConfigDraft {
     text: String,
     manifest: BundleManifest,
-    source: ConfigSource,
+    source: ConfigWithFiles,
     notes: Vec<String>,
 }
 
@@ -159,7 +159,7 @@ impl ConfigSourceArgs {
         path: &Path,
         fleet: &str,
         output: OutputFormat,
-    ) -> anyhow::Result<ConfigSource> {
+    ) -> anyhow::Result<ConfigWithFiles> {
         let draft = if path.is_dir() {
             self.read_directory(client, fleet, path, &self.find_main_file(path)?)
                 .await?
@@ -182,9 +182,9 @@ impl ConfigSourceArgs {
                     && !has_secrets
                     && ConfigFormat::from_path(path) == ConfigFormat::Json
                 {
-                    return Ok(ConfigSource {
+                    return Ok(ConfigWithFiles {
                         document,
-                        ..ConfigSource::default()
+                        ..ConfigWithFiles::default()
                     });
                 }
                 self.plain_draft(path, text, has_secrets)?
@@ -252,7 +252,7 @@ impl ConfigSourceArgs {
         main: &str,
     ) -> anyhow::Result<ConfigDraft> {
         let text = read_limited_text(&dir.join(main))?;
-        let mut source = ConfigSource::default();
+        let mut source = ConfigWithFiles::default();
         let specs = read_specs(dir, &mut source)?;
         let mut spec_texts = source
             .contents
@@ -385,7 +385,7 @@ async fn require_bundle_support(client: &ApiClient, fleet: &str) -> anyhow::Resu
 fn referenced_files(
     dir: &Path,
     document: &str,
-    source: &mut ConfigSource,
+    source: &mut ConfigWithFiles,
     notes: &mut Vec<String>,
 ) -> anyhow::Result<BTreeMap<String, FileRef>> {
     let mut referenced = BTreeMap::new();
@@ -411,7 +411,10 @@ fn referenced_files(
     Ok(files)
 }
 
-fn read_specs(dir: &Path, source: &mut ConfigSource) -> anyhow::Result<BTreeMap<String, FileRef>> {
+fn read_specs(
+    dir: &Path,
+    source: &mut ConfigWithFiles,
+) -> anyhow::Result<BTreeMap<String, FileRef>> {
     let names = if dir.join(SPECS_DIR).is_dir() {
         list_files(dir, SPECS_DIR)?
     } else {

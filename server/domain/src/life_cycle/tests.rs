@@ -19,8 +19,8 @@ fn id(number: u128) -> NodeId {
     NodeId(Uuid::from_u128(number))
 }
 
-fn settings() -> LifeCycleSettings {
-    LifeCycleSettings::default()
+fn settings() -> NodeLifeCycleTimeouts {
+    NodeLifeCycleTimeouts::default()
 }
 
 /// A cluster state with a licence for [`MAX_NODES`] nodes.

@@ -90,7 +90,7 @@ pub struct ReportedSample<'a> {
 
 /// The statistics collected during one verification window of a rollout.
 #[derive(Clone, Debug)]
-pub struct RolloutEvidence {
+pub struct RolloutWindowStatistics {
     /// Identifies the window by rollout id and start time.
     window: (u64, Millis),
     since_ms: Millis,
@@ -106,7 +106,7 @@ pub struct RolloutEvidence {
     interval_ms: u64,
 }
 
-impl RolloutEvidence {
+impl RolloutWindowStatistics {
     /// Starts collecting for the rollout's current window, or for the part of it since this leader was elected.
     pub fn new(state: &ClusterState, rollout: &Rollout, leading_since_ms: Millis) -> Self {
         let since_ms = rollout.since_ms.max(leading_since_ms);

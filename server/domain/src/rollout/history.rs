@@ -10,7 +10,7 @@ use super::batches::ZONE;
 use super::judge::total_requests;
 use super::{Rollout, RolloutBatch, RolloutPhase};
 use crate::series::{
-    HOUR_MS, LiveSteps, MINUTE_MS, PackedWindow, SeriesKey, WindowTier, align_down,
+    HOUR_MS, LiveStatisticsSnapshot, MINUTE_MS, PackedWindow, SeriesKey, WindowTier, align_down,
 };
 use crate::{ClusterState, Millis, NodeId};
 
@@ -31,7 +31,7 @@ const MAX_REREAD_NODES: usize = 100;
 
 /// One node's totals before its switch.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct NodeHistory {
+pub(super) struct NodeBaselineTotals {
     pub requests: u64,
     pub covered_ms: u64,
     pub restarts: u64,
@@ -54,7 +54,7 @@ pub struct TrafficHistory {
     /// Whether one of the nodes took part in a failed rollout since the last completed one. It may still be broken, because a
     /// rollback does not restore secrets.
     pub(super) follows_failed_attempt: bool,
-    pub(super) nodes: BTreeMap<NodeId, NodeHistory>,
+    pub(super) nodes: BTreeMap<NodeId, NodeBaselineTotals>,
     /// The whole fleet's traffic before the latest batch, and the switched nodes' part of it. The difference is the old nodes'
     /// traffic.
     pub(super) fleet: PackedWindow,
@@ -66,7 +66,7 @@ pub struct TrafficHistory {
 struct HistoryReader<'a> {
     state: &'a ClusterState,
     rollout: &'a Rollout,
-    live: Option<&'a LiveSteps>,
+    live: Option<&'a LiveStatisticsSnapshot>,
 }
 
 /// The time ranges whose traffic counts towards the baseline.
@@ -83,7 +83,12 @@ struct BaselineMinute {
 
 impl TrafficHistory {
     /// Adds the nodes that have switched since the last call.
-    pub fn update(&mut self, state: &ClusterState, rollout: &Rollout, live: Option<&LiveSteps>) {
+    pub fn update(
+        &mut self,
+        state: &ClusterState,
+        rollout: &Rollout,
+        live: Option<&LiveStatisticsSnapshot>,
+    ) {
         let switched = rollout.members().filter(|it| it.ordered.is_some());
         let switched: BTreeSet<_> = switched.map(|it| it.id).collect();
         if self.nodes.keys().any(|id| !switched.contains(id)) {
@@ -134,9 +139,9 @@ impl TrafficHistory {
         let attempted = reader.nodes_of_failed_attempts();
         for (id, ordered_ms) in added {
             let windows = reader.windows(&minutes, Some(id));
-            let totals = NodeHistory {
+            let totals = NodeBaselineTotals {
                 was_idle: reader.was_idle(id, ordered_ms),
-                ..NodeHistory::from_windows(&windows)
+                ..NodeBaselineTotals::from_windows(&windows)
             };
             self.nodes.insert(id, totals);
             self.follows_failed_attempt |= attempted.contains(&id);
@@ -166,7 +171,7 @@ impl TrafficHistory {
     }
 }
 
-impl NodeHistory {
+impl NodeBaselineTotals {
     fn from_windows(windows: &[PackedWindow]) -> Self {
         windows.iter().fold(Self::default(), |sum, window| {
             let header = window.header();
@@ -261,7 +266,9 @@ impl HistoryReader<'_> {
 
     /// Whether statistics exist for the period: it spans a whole stored minute, or whole samples that this leader has in memory.
     fn has_samples(&self, period: &Range<Millis>) -> bool {
-        let live_from_ms = self.live.map_or(Millis::MAX, LiveSteps::complete_from_ms);
+        let live_from_ms = self
+            .live
+            .map_or(Millis::MAX, LiveStatisticsSnapshot::complete_from_ms);
         period.start.next_multiple_of(MINUTE_MS) + MINUTE_MS <= period.end
             || period.end.saturating_sub(period.start.max(live_from_ms)) >= MIN_OWN_PAST_MS
     }
@@ -296,7 +303,7 @@ impl HistoryReader<'_> {
         let peers = nodes.filter(|it| it.id != id && self.state.label(it.id, ZONE) == Some(zone));
         let histories = peers.map(|it| self.windows(minutes, Some(it.id)));
         let mut histories = histories.take(MAX_SUBSTITUTES);
-        histories.find(|it| NodeHistory::from_windows(it).requests > 0)
+        histories.find(|it| NodeBaselineTotals::from_windows(it).requests > 0)
     }
 
     fn day(&self) -> PackedWindow {

@@ -22,7 +22,7 @@ impl BatchMember {
 
 /// The position of a member within a rollout's batches.
 #[derive(Clone, Copy)]
-struct MemberSlot {
+struct BatchPosition {
     batch: usize,
     index: usize,
 }
@@ -126,7 +126,7 @@ impl Rollout {
 
     /// Picks a node from a later batch to replace a member that left this batch. The last unswitched node is left as a baseline,
     /// unless the batch would be empty.
-    fn spare_for(&self, state: &ClusterState, batch: usize) -> Option<MemberSlot> {
+    fn spare_for(&self, state: &ClusterState, batch: usize) -> Option<BatchPosition> {
         let is_empty = self.batches[batch].members().next().is_none();
         let vacancy = self.batches[batch]
             .members
@@ -158,7 +158,7 @@ impl Rollout {
     }
 
     /// The members of the batches after `batch` that have not been instructed to switch yet.
-    fn later_members(&self, batch: usize) -> impl Iterator<Item = (MemberSlot, &BatchMember)> {
+    fn later_members(&self, batch: usize) -> impl Iterator<Item = (BatchPosition, &BatchMember)> {
         self.slots(batch + 1)
             .filter(|(_, it)| !it.excluded && it.ordered.is_none())
     }
@@ -167,17 +167,17 @@ impl Rollout {
         &self,
         is_wanted: impl Fn(&BatchMember) -> bool,
         first: usize,
-    ) -> Option<MemberSlot> {
+    ) -> Option<BatchPosition> {
         self.slots(first)
             .find(|(_, it)| is_wanted(it))
             .map(|(slot, _)| slot)
     }
 
-    fn slots(&self, first: usize) -> impl Iterator<Item = (MemberSlot, &BatchMember)> {
+    fn slots(&self, first: usize) -> impl Iterator<Item = (BatchPosition, &BatchMember)> {
         let batches = self.batches.iter().enumerate().skip(first);
         batches.flat_map(|(batch, it)| {
             let members = it.members.iter().enumerate();
-            members.map(move |(index, member)| (MemberSlot { batch, index }, member))
+            members.map(move |(index, member)| (BatchPosition { batch, index }, member))
         })
     }
 }

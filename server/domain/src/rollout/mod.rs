@@ -28,7 +28,7 @@ use crate::{ClusterState, Digest, FleetName, GatewayKind, Millis, NodeId, NodeRe
 
 pub(crate) use batches::policy as effective_policy;
 pub use batches::{RolloutPlan, plan_batches};
-pub use evidence::{ReportedSample, RolloutEvidence};
+pub use evidence::{ReportedSample, RolloutWindowStatistics};
 pub use external_check::{
     CheckCredential, CheckKind, CheckOutcome, CheckResult, ExternalCheck, FleetJudgeConfig,
     MAX_EXTERNAL_CHECKS,
@@ -79,7 +79,7 @@ pub struct NodeOrder {
 
 /// The version and gateway assigned to each node of a fleet that has had a staged rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct FleetOrders {
+pub(crate) struct FleetVersionAssignments {
     /// The fleet-wide version assignment, for every node without an entry in `nodes`.
     pub base: NodeOrder,
     /// Per-node overrides. An entry is removed only when `base` gets a newer generation, because its node would otherwise ignore

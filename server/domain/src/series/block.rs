@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::compact::{ShapeDictionary, add_total, compact, header_of, packed_len, restore};
+use super::compact::{SeriesDescriptorTable, add_total, compact, header_of, packed_len, restore};
 use super::merged::MergedSeries;
 use super::{PackedWindow, SeriesKey, WindowHeader};
 use crate::NodeId;
@@ -26,11 +26,11 @@ pub(super) struct WindowBlock {
     pub bytes: Box<[u8]>,
     /// The table of series names and counter ids that the compacted windows refer to by index. Shared with the previous block if
     /// possible.
-    pub shapes: Arc<ShapeDictionary>,
+    pub shapes: Arc<SeriesDescriptorTable>,
 }
 
 /// A reference to a stored statistics window, either uncompacted (`Open`) or compacted into a block.
-pub(crate) enum WindowRef<'a> {
+pub(crate) enum StoredWindowRef<'a> {
     Open(&'a PackedWindow),
     Compacted(CompactedWindow<'a>),
 }
@@ -42,7 +42,7 @@ pub(crate) struct CompactedWindow<'a> {
     index: usize,
 }
 
-impl WindowRef<'_> {
+impl StoredWindowRef<'_> {
     pub fn packed(&self) -> PackedWindow {
         match self {
             Self::Open(window) => (*window).clone(),
@@ -71,7 +71,8 @@ impl WindowBlock {
     /// their series.
     pub fn new(windows: &[(SeriesKey, PackedWindow)], previous: Option<&Self>) -> Self {
         let shapes = previous.map_or_else(Arc::default, |block| block.shapes.clone());
-        let shapes = ShapeDictionary::covering(windows.iter().map(|(_, window)| window), &shapes);
+        let shapes =
+            SeriesDescriptorTable::covering(windows.iter().map(|(_, window)| window), &shapes);
         let (mut offsets, mut bytes) = (Vec::with_capacity(windows.len()), Vec::new());
         for (_, window) in windows {
             offsets.push(bytes.len() as u32);
@@ -184,9 +185,9 @@ fn exact_size_copy(bytes: &[u8]) -> Box<[u8]> {
 
 impl WindowBlockSlice {
     /// The window at this index of the block.
-    pub fn window_ref(&self, index: usize) -> WindowRef<'_> {
+    pub fn window_ref(&self, index: usize) -> StoredWindowRef<'_> {
         let block = self.block.as_ref();
-        WindowRef::Compacted(CompactedWindow { block, index })
+        StoredWindowRef::Compacted(CompactedWindow { block, index })
     }
 
     /// The remaining windows with their keys. `first` is the key of the first one.

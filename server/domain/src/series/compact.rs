@@ -20,7 +20,7 @@ const RAW_HEADER_BYTES: usize = 5;
 
 /// The parts of a series that repeat across windows: its kind, names and counter ids.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct SeriesShape {
+struct SeriesDescriptor {
     kind: SeriesKind,
     first: Box<str>,
     second: Box<str>,
@@ -31,15 +31,15 @@ struct SeriesShape {
 /// A table of series descriptions (kind, names and counter ids), so that compacted windows can refer to them by index. Sorted
 /// like the series in a window.
 #[derive(Debug, Default)]
-pub(super) struct ShapeDictionary(Vec<SeriesShape>);
+pub(super) struct SeriesDescriptorTable(Vec<SeriesDescriptor>);
 
-impl SeriesShape {
+impl SeriesDescriptor {
     fn key(&self) -> (SeriesKind, &str, &str, &[u64]) {
         (self.kind, &self.first, &self.second, &self.ids)
     }
 }
 
-impl ShapeDictionary {
+impl SeriesDescriptorTable {
     /// Returns a dictionary with the names and counter ids of every series in `windows`. Reuses `previous` if it already has them
     /// all.
     pub fn covering<'w>(
@@ -56,7 +56,7 @@ impl ShapeDictionary {
                 match previous.find(&series, &ids, next) {
                     Some(index) => next = index + 1,
                     None => {
-                        new.insert(SeriesShape {
+                        new.insert(SeriesDescriptor {
                             kind: series.kind,
                             first: series.first.into(),
                             second: series.second.into(),
@@ -89,7 +89,7 @@ impl ShapeDictionary {
 }
 
 /// Encodes a window in the compact form.
-pub(super) fn compact(window: &PackedWindow, shapes: &ShapeDictionary) -> Vec<u8> {
+pub(super) fn compact(window: &PackedWindow, shapes: &SeriesDescriptorTable) -> Vec<u8> {
     // Most windows shrink to less than half their size.
     let mut out = BitWriter::with_capacity(window.0.len() / 2);
     let written = write(window, shapes, &mut out).map(|()| out.finish());
@@ -104,7 +104,7 @@ pub(super) fn compact(window: &PackedWindow, shapes: &ShapeDictionary) -> Vec<u8
 }
 
 /// Decodes the window at the start of `bytes`. Other windows may follow it.
-pub(super) fn restore(bytes: &[u8], shapes: &ShapeDictionary) -> PackedWindow {
+pub(super) fn restore(bytes: &[u8], shapes: &SeriesDescriptorTable) -> PackedWindow {
     let Some(mut reader) = CompactedWindowReader::new(bytes, shapes) else {
         return read_raw(bytes);
     };
@@ -127,7 +127,7 @@ pub(super) fn restore(bytes: &[u8], shapes: &ShapeDictionary) -> PackedWindow {
 /// Adds a window's total series to `merged` without restoring the window, and returns the window's header.
 pub(super) fn add_total(
     bytes: &[u8],
-    shapes: &ShapeDictionary,
+    shapes: &SeriesDescriptorTable,
     merged: &mut MergedSeries,
 ) -> WindowHeader {
     let Some(mut reader) = CompactedWindowReader::new(bytes, shapes) else {
@@ -152,13 +152,13 @@ pub(super) fn add_total(
 }
 
 /// Reads only the window's header.
-pub(super) fn header_of(bytes: &[u8], shapes: &ShapeDictionary) -> WindowHeader {
+pub(super) fn header_of(bytes: &[u8], shapes: &SeriesDescriptorTable) -> WindowHeader {
     let reader = CompactedWindowReader::new(bytes, shapes);
     reader.map_or_else(|| read_raw(bytes).header(), |reader| reader.header)
 }
 
 /// The window's size in bytes before compaction.
-pub(super) fn packed_len(bytes: &[u8], shapes: &ShapeDictionary) -> u64 {
+pub(super) fn packed_len(bytes: &[u8], shapes: &SeriesDescriptorTable) -> u64 {
     let reader = CompactedWindowReader::new(bytes, shapes);
     reader.map_or_else(|| read_raw(bytes).len(), |reader| reader.length)
 }
@@ -171,7 +171,7 @@ fn read_raw(bytes: &[u8]) -> PackedWindow {
 }
 
 /// Returns `None` if the window cannot be compacted, for example because its series or bins are not sorted.
-fn write(window: &PackedWindow, shapes: &ShapeDictionary, out: &mut BitWriter) -> Option<()> {
+fn write(window: &PackedWindow, shapes: &SeriesDescriptorTable, out: &mut BitWriter) -> Option<()> {
     out.write_bits(0, 1);
     out.write_delta(window.len());
     let header = window.header();
@@ -228,7 +228,7 @@ type DecodedSeriesValues = SeriesValues<Vec<(u64, u64)>, Vec<(i64, u64)>>;
 /// Reads one window series by series.
 struct CompactedWindowReader<'a> {
     bits: BitReader<'a>,
-    shapes: &'a ShapeDictionary,
+    shapes: &'a SeriesDescriptorTable,
     /// The window's size in bytes before compaction.
     length: u64,
     header: WindowHeader,
@@ -238,7 +238,7 @@ struct CompactedWindowReader<'a> {
 
 impl<'a> CompactedWindowReader<'a> {
     /// Returns `None` for a window that is stored without compaction.
-    fn new(bytes: &'a [u8], shapes: &'a ShapeDictionary) -> Option<Self> {
+    fn new(bytes: &'a [u8], shapes: &'a SeriesDescriptorTable) -> Option<Self> {
         let mut bits = BitReader::new(bytes);
         if bits.read_bits(1) != 0 {
             return None;
@@ -262,14 +262,14 @@ impl<'a> CompactedWindowReader<'a> {
     }
 
     /// Advances to the next series and returns its kind, names and counter ids.
-    fn next_shape(&mut self) -> Option<&'a SeriesShape> {
+    fn next_shape(&mut self) -> Option<&'a SeriesDescriptor> {
         self.remaining = self.remaining.checked_sub(1)?;
         let index = self.next + self.bits.read_gamma() as usize;
         self.next = index + 1;
         self.shapes.0.get(index)
     }
 
-    fn next_series(&mut self, body: &mut DecodedSeriesValues) -> Option<&'a SeriesShape> {
+    fn next_series(&mut self, body: &mut DecodedSeriesValues) -> Option<&'a SeriesDescriptor> {
         let shape = self.next_shape()?;
         let bits = &mut self.bits;
         body.counters.clear();

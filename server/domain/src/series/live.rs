@@ -44,7 +44,7 @@ pub struct LiveSeries {
     complete_from_ms: Millis,
     max_bytes: u64,
     bytes: u64,
-    steps: BTreeMap<(Millis, FleetName), Arc<LiveStep>>,
+    steps: BTreeMap<(Millis, FleetName), Arc<LiveStatisticsInterval>>,
     /// The last sequence number of each stream, and when it was received.
     last_received: BTreeMap<(NodeId, SampleStreamId), (u64, Millis)>,
 }
@@ -108,9 +108,9 @@ impl LiveSeries {
     }
 
     /// A copy-on-write snapshot of all ten-second statistics of a fleet.
-    pub fn steps_of(&self, fleet: &FleetName) -> LiveSteps {
+    pub fn steps_of(&self, fleet: &FleetName) -> LiveStatisticsSnapshot {
         let steps = self.steps.iter().filter(|((_, name), _)| name == fleet);
-        LiveSteps {
+        LiveStatisticsSnapshot {
             complete_from_ms: self.complete_from_ms,
             steps: steps
                 .map(|((time_ms, _), it)| (*time_ms, it.clone()))
@@ -119,11 +119,11 @@ impl LiveSeries {
     }
 
     /// A copy-on-write snapshot of the ten-second statistics for the query's fleet and time range.
-    pub fn steps(&self, query: &StatisticsQuery) -> LiveSteps {
+    pub fn steps(&self, query: &StatisticsQuery) -> LiveStatisticsSnapshot {
         let steps = self.steps.iter().filter(|((start, fleet), _)| {
             (query.from_ms..query.to_ms).contains(start) && *fleet == query.fleet
         });
-        LiveSteps {
+        LiveStatisticsSnapshot {
             complete_from_ms: self.complete_from_ms,
             steps: steps
                 .map(|((time_ms, _), it)| (*time_ms, it.clone()))
@@ -134,7 +134,7 @@ impl LiveSeries {
 
 /// One fleet's statistics over ten seconds.
 #[derive(Clone, Debug, Default)]
-struct LiveStep {
+struct LiveStatisticsInterval {
     fleet: PackedWindow,
     interner: NameInterner,
     /// Each node's window, with series names replaced by interned ids.
@@ -142,7 +142,7 @@ struct LiveStep {
     nodes_bytes: u64,
 }
 
-impl LiveStep {
+impl LiveStatisticsInterval {
     fn add(&mut self, node_id: NodeId, sample: &PackedWindow) {
         self.fleet = self.fleet.merge(sample);
         let sample = self.interner.intern_names(sample);
@@ -160,12 +160,12 @@ impl LiveStep {
 
 /// A snapshot of the leader's in-memory ten-second statistics for one fleet, on which a query can run.
 #[derive(Clone, Debug)]
-pub struct LiveSteps {
+pub struct LiveStatisticsSnapshot {
     complete_from_ms: Millis,
-    steps: Vec<(Millis, Arc<LiveStep>)>,
+    steps: Vec<(Millis, Arc<LiveStatisticsInterval>)>,
 }
 
-impl LiveSteps {
+impl LiveStatisticsSnapshot {
     /// Runs the query, after moving the start of its range to where the data is complete.
     pub fn run_query(&self, state: &ClusterState, query: &mut StatisticsQuery) -> StatisticsResult {
         let from = self.complete_from_ms.next_multiple_of(query.step_ms);

@@ -38,8 +38,8 @@ use uuid::Uuid;
 
 use crate::{FleetName, Millis, NodeId};
 
-pub(crate) use block::WindowRef;
-pub use live::{LiveSample, LiveSeries, LiveSteps};
+pub(crate) use block::StoredWindowRef;
+pub use live::{LiveSample, LiveSeries, LiveStatisticsSnapshot};
 pub use merged::MergedSeries;
 pub(crate) use packed::SeriesName;
 pub use packed::{PackedSeries, PackedWindow, SeriesKind, WindowHeader};
@@ -47,7 +47,7 @@ pub use query::{
     QueryError, RowSortOrder, StatisticsQuery, StatisticsResult, TimeStepTotals, plan_step,
     query_statistics,
 };
-pub use query_rows::{ErrorRow, NodeRow, ProcessUsage, TimeSeriesRow, TotalsRow};
+pub use query_rows::{ErrorStatusCount, NodeRow, ProcessUsage, TimeSeriesRow, TotalsRow};
 pub(crate) use window_store::WindowStore;
 
 /// Length of the live windows, which cover the last few minutes.

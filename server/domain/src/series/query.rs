@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 
 use super::query_rows::{
-    ErrorRow, NodeRow, ProcessUsage, RowAccumulator, TimeSeriesRow, TotalsRow, matches_backend,
-    node_rows, process_usage, request_count, sum_headers, time_series, top_errors,
+    ErrorStatusCount, NodeRow, ProcessUsage, RowAccumulator, TimeSeriesRow, TotalsRow,
+    matches_backend, node_rows, process_usage, request_count, sum_headers, time_series, top_errors,
 };
 use super::source::QueryWindowLookup;
 use super::{
-    HOUR_MS, LIVE_WINDOW_MS, MINUTE_MS, MergedSeries, SeriesKind, WindowHeader, WindowRef,
+    HOUR_MS, LIVE_WINDOW_MS, MINUTE_MS, MergedSeries, SeriesKind, StoredWindowRef, WindowHeader,
     align_down,
 };
 use crate::{ClusterState, FleetName, Millis, NodeId};
@@ -96,7 +96,7 @@ pub struct StatisticsResult {
     pub series_step_ms: u64,
     pub endpoint_series: Vec<TimeSeriesRow>,
     pub backend_series: Vec<TimeSeriesRow>,
-    pub top_errors: Vec<ErrorRow>,
+    pub top_errors: Vec<ErrorStatusCount>,
     pub process: Vec<(Millis, ProcessUsage)>,
     /// The time from which endpoint and backend details are available. Set for queries about one node, and for queries on the
     /// leader's live statistics.
@@ -270,7 +270,7 @@ fn add_steps(source: &QueryWindowLookup<'_>, result: &mut StatisticsResult) {
     if query.is_filtered() {
         add_filtered_steps(source, &spans, result);
     } else {
-        let totals: Box<dyn Iterator<Item = (Millis, WindowRef<'_>)> + '_> =
+        let totals: Box<dyn Iterator<Item = (Millis, StoredWindowRef<'_>)> + '_> =
             if query.step_ms < source.min_window_ms() {
                 Box::new(source.live_totals())
             } else {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::query::{MAX_SERIES_STEPS, RowSortOrder, StatisticsQuery};
 use super::source::{QueryWindowLookup, TimestampedWindow};
 use super::{
-    HOUR_MS, MergedSeries, OTHER_SERIES, PackedSeries, SeriesKind, WindowHeader, WindowRef,
+    HOUR_MS, MergedSeries, OTHER_SERIES, PackedSeries, SeriesKind, StoredWindowRef, WindowHeader,
 };
 use crate::{Millis, NodeId};
 
@@ -31,7 +31,7 @@ pub struct TimeSeriesRow {
 
 /// The number of an endpoint's responses with one status of 400 or above.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ErrorRow {
+pub struct ErrorStatusCount {
     pub status: u64,
     pub endpoint: String,
     pub method: String,
@@ -194,14 +194,14 @@ fn failures(kind: SeriesKind, merged: &MergedSeries) -> u64 {
 }
 
 /// The most frequent statuses of 400 and above.
-pub(super) fn top_errors(rows: &RowAccumulator) -> Vec<ErrorRow> {
+pub(super) fn top_errors(rows: &RowAccumulator) -> Vec<ErrorStatusCount> {
     let mut out = Vec::new();
     for (kind, row) in &rows.all {
         if *kind != SeriesKind::Endpoint {
             continue;
         }
         let bad = row.merged.statuses().filter(|(code, _)| *code >= 400);
-        out.extend(bad.map(|(code, requests)| ErrorRow {
+        out.extend(bad.map(|(code, requests)| ErrorStatusCount {
             status: code,
             endpoint: row.first.clone(),
             method: row.second.clone(),
@@ -209,7 +209,7 @@ pub(super) fn top_errors(rows: &RowAccumulator) -> Vec<ErrorRow> {
         }));
     }
     out.sort_by(|a, b| {
-        let key = |row: &ErrorRow| (row.status, row.endpoint.clone(), row.method.clone());
+        let key = |row: &ErrorStatusCount| (row.status, row.endpoint.clone(), row.method.clone());
         b.requests
             .cmp(&a.requests)
             .then_with(|| key(a).cmp(&key(b)))
@@ -260,7 +260,7 @@ pub(super) fn node_rows(source: &QueryWindowLookup<'_>, max_detailed: usize) -> 
         .max(longest.unwrap_or(1));
     let buckets = vec![(0, 0); range_ms.div_ceil(bucket_ms) as usize];
     let mut rows: BTreeMap<NodeId, NodeRow> = BTreeMap::new();
-    let mut add = |id: NodeId, start_ms: Millis, window: &WindowRef<'_>| {
+    let mut add = |id: NodeId, start_ms: Millis, window: &StoredWindowRef<'_>| {
         let row = rows.entry(id).or_insert_with(|| NodeRow {
             id: Some(id),
             buckets: buckets.clone(),

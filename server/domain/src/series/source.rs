@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::{
     HOUR_MS, LIVE_WINDOW_MS, MINUTE_MS, PackedSeries, PackedWindow, SeriesKey, SeriesKind,
-    StatisticsQuery, WindowRef, WindowTier,
+    StatisticsQuery, StoredWindowRef, WindowTier,
 };
 use crate::{ClusterState, FleetName, Millis, NodeId};
 
@@ -93,14 +93,14 @@ impl<'a> QueryWindowLookup<'a> {
         tier: WindowTier,
         start_ms: Millis,
         node: Option<NodeId>,
-    ) -> Option<WindowRef<'_>> {
+    ) -> Option<StoredWindowRef<'_>> {
         let fleet = &self.query.fleet;
         let key = match node {
             Some(node) => SeriesKey::for_node(tier, start_ms, fleet, node),
             None => SeriesKey::for_fleet(tier, start_ms, fleet),
         };
         match self.live {
-            Some(live) => live.get(&key).map(WindowRef::Open),
+            Some(live) => live.get(&key).map(StoredWindowRef::Open),
             None => self.state.window_ref(&key),
         }
     }
@@ -126,7 +126,7 @@ impl<'a> QueryWindowLookup<'a> {
         &'b self,
         spans: &'b [(Millis, u64)],
         node: Option<NodeId>,
-    ) -> impl Iterator<Item = (Millis, WindowRef<'b>)> + 'b {
+    ) -> impl Iterator<Item = (Millis, StoredWindowRef<'b>)> + 'b {
         let read_span = move |(start_ms, length): &(Millis, u64)| {
             let window = self.window_ref(self.tier(*length, node.is_some()), *start_ms, node)?;
             Some((*start_ms, window))
@@ -169,7 +169,7 @@ impl<'a> QueryWindowLookup<'a> {
     }
 
     /// The fleet's ten-second totals from the replicated state.
-    pub fn live_totals(&self) -> impl Iterator<Item = (Millis, WindowRef<'_>)> {
+    pub fn live_totals(&self) -> impl Iterator<Item = (Millis, StoredWindowRef<'_>)> {
         let query = self.query;
         let windows = self
             .state
@@ -185,15 +185,16 @@ impl<'a> QueryWindowLookup<'a> {
         tier: WindowTier,
         from: Millis,
         to: Millis,
-    ) -> impl Iterator<Item = (NodeId, WindowRef<'_>)> {
+    ) -> impl Iterator<Item = (NodeId, StoredWindowRef<'_>)> {
         let first = SeriesKey::for_fleet(tier, from, &FleetName::lowest());
-        let windows: Box<dyn Iterator<Item = (SeriesKey, WindowRef<'_>)> + '_> = match self.live {
-            Some(live) => {
-                let windows = live.range(first..);
-                Box::new(windows.map(|(key, it)| (key.clone(), WindowRef::Open(it))))
-            }
-            None => Box::new(self.state.window_refs_from(tier, from)),
-        };
+        let windows: Box<dyn Iterator<Item = (SeriesKey, StoredWindowRef<'_>)> + '_> =
+            match self.live {
+                Some(live) => {
+                    let windows = live.range(first..);
+                    Box::new(windows.map(|(key, it)| (key.clone(), StoredWindowRef::Open(it))))
+                }
+                None => Box::new(self.state.window_refs_from(tier, from)),
+            };
         let fleet = &self.query.fleet;
         let windows = windows.take_while(move |(key, _)| key.start_ms < to);
         let node_windows = windows.filter(move |(key, _)| {

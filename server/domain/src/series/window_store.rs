@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
-use super::block::{WindowBlock, WindowBlockSlice, WindowRef};
+use super::block::{StoredWindowRef, WindowBlock, WindowBlockSlice};
 use super::{HOUR_MS, MINUTE_MS, PackedWindow, SeriesKey, WINDOW_OVERHEAD_BYTES, WindowTier};
 use crate::{FleetName, Millis, NodeId};
 
@@ -48,12 +48,15 @@ impl WindowStore {
     }
 
     /// A reference to the window, without decoding it.
-    pub fn window_ref(&self, key: &SeriesKey) -> Option<WindowRef<'_>> {
+    pub fn window_ref(&self, key: &SeriesKey) -> Option<StoredWindowRef<'_>> {
         let compacted = || {
             let (_, tail, index) = self.find_in_block(key)?;
             Some(tail.window_ref(index))
         };
-        self.open.get(key).map(WindowRef::Open).or_else(compacted)
+        self.open
+            .get(key)
+            .map(StoredWindowRef::Open)
+            .or_else(compacted)
     }
 
     /// Returns the window only if it is uncompacted, in which case its bytes are shared without copying.
@@ -100,7 +103,10 @@ impl WindowStore {
     }
 
     /// Iterates over the windows in key order, starting at `first`.
-    pub fn iter_from(&self, first: SeriesKey) -> impl Iterator<Item = (SeriesKey, WindowRef<'_>)> {
+    pub fn iter_from(
+        &self,
+        first: SeriesKey,
+    ) -> impl Iterator<Item = (SeriesKey, StoredWindowRef<'_>)> {
         let block = self.enclosing_block(&first);
         let block = block.map_or_else(|| first.clone(), |(key, _)| key.clone());
         let open = self.open.range(first.clone()..);
@@ -117,11 +123,11 @@ impl WindowStore {
             };
             if is_open_next {
                 open.next()
-                    .map(|(key, it)| (key.clone(), WindowRef::Open(it)))
+                    .map(|(key, it)| (key.clone(), StoredWindowRef::Open(it)))
             } else {
                 compacted
                     .next()
-                    .map(|(key, it)| (key, WindowRef::Compacted(it)))
+                    .map(|(key, it)| (key, StoredWindowRef::Compacted(it)))
             }
         })
     }

@@ -2,8 +2,8 @@
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{
-    CommandError, CommandOutput, EventKind, FormerGroup, ManagerId, NewEpoch, NewEpochReason,
-    RecordKey, SecretRecord,
+    ActiveSecretRecord, CommandError, CommandOutput, EventKind, FormerGroup, ManagerId, NewEpoch,
+    NewEpochReason, RecordKey,
 };
 
 impl ClusterState {
@@ -60,8 +60,8 @@ impl ApplyTransaction<'_> {
         self.state.meta.epoch = new.epoch;
         self.state.meta.leader = None;
         // Reset the secret in use. The state may predate the last rotation and refer to a secret that no longer exists.
-        if self.state.secret != SecretRecord::default() {
-            self.state.secret = SecretRecord::default();
+        if self.state.secret != ActiveSecretRecord::default() {
+            self.state.secret = ActiveSecretRecord::default();
             self.mark_changed(RecordKey::Secret);
         }
         self.remove_managers_except(new.manager_id);

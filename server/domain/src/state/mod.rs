@@ -56,17 +56,17 @@ use imbl::{OrdMap, OrdSet, Vector};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::rollout::FleetOrders;
+use crate::rollout::FleetVersionAssignments;
 use crate::series::WindowStore;
 use crate::{
-    ApplyOutcome, AuditAnchor, AuditRecord, BackupStatus, ClockRecord, ClusterEvent,
-    ClusterIncident, Command, CommandError, CommandOutput, Digest, DrainOrder, EventKind,
-    FileDrift, FleetName, FormerGroup, FormerNode, GatewayKind, GossipBlockage, GossipKeyring,
-    IdempotencyRecord, JoinTokenRecord, LicenseRecord, LicenseState, LicenseTracking, LogEntry,
-    ManagerId, ManagerRecord, Millis, NodeAddressChange, NodeCertificate, NodeId, NodeLabels,
-    NodeProfile, PendingUpload, Rollout, RolloutFreeze, RolloutOptions, RolloutPolicy,
-    SampleSummary, SecretRecord, SeriesMeta, TokenId, TokenRecord, TokenScope, TopicChanges,
-    VersionHistory, VersionRecord, WindowKey, statistics::LegacyNodeWindow,
+    ActiveSecretRecord, ApplyOutcome, AuditAnchor, AuditRecord, BackupStatus, ClockRecord,
+    ClusterEvent, ClusterIncident, Command, CommandError, CommandOutput, Digest, DrainOrder,
+    EventKind, FileDrift, FleetName, FormerGroup, FormerNode, GatewayKind, GossipBlockage,
+    GossipKeyring, IdempotencyRecord, JoinTokenRecord, LicenseRecord, LicenseState,
+    LicenseTracking, LogEntry, ManagerId, ManagerRecord, Millis, NodeAddressChange,
+    NodeCertificateInfo, NodeId, NodeLabels, NodeProfile, PendingUpload, Rollout, RolloutFreeze,
+    RolloutOptions, RolloutPolicy, SampleSummary, SeriesMeta, TokenId, TokenRecord, TokenScope,
+    TopicChanges, VersionHistory, VersionRecord, WindowKey, statistics::LegacyNodeWindow,
 };
 pub use bundle_files::StoredBundleFile;
 use node_table::NodeTable;
@@ -99,8 +99,8 @@ pub struct ClusterState {
     pub(crate) changes: TopicChanges,
     pub(crate) uploads: OrdMap<Uuid, PendingUpload>,
     pub(crate) upload_chunks: OrdMap<(Uuid, u32), Bytes>,
-    pub(crate) secret: SecretRecord,
-    pub(crate) certificates: OrdMap<NodeId, NodeCertificate>,
+    pub(crate) secret: ActiveSecretRecord,
+    pub(crate) certificates: OrdMap<NodeId, NodeCertificateInfo>,
     pub(crate) license_tracking: LicenseTracking,
     pub(crate) gossip_blockages: OrdMap<NodeId, GossipBlockage>,
     pub(crate) keyring: GossipKeyring,
@@ -126,7 +126,7 @@ pub struct ClusterState {
     pub(crate) incidents: OrdSet<ClusterIncident>,
     pub(crate) policies: OrdMap<FleetName, RolloutPolicy>,
     pub(crate) freezes: OrdMap<FleetName, RolloutFreeze>,
-    pub(crate) orders: OrdMap<FleetName, FleetOrders>,
+    pub(crate) orders: OrdMap<FleetName, FleetVersionAssignments>,
     pub(crate) rollouts: OrdMap<(FleetName, u64), Arc<Rollout>>,
     pub(crate) labels: OrdMap<NodeId, NodeLabels>,
     pub(crate) files: OrdMap<(FleetName, Digest), StoredBundleFile>,

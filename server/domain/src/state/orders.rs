@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::{ApplyTransaction, ClusterState};
-use crate::rollout::FleetOrders;
+use crate::rollout::FleetVersionAssignments;
 use crate::{
     BatchMember, FleetName, MEMBERSHIP_LEVEL, NodeId, NodeOrder, NodeRecord, RecordKey, Rollout,
     RolloutChange, VersionStatus,
@@ -41,14 +41,17 @@ impl ApplyTransaction<'_> {
     pub(super) fn change_orders(
         &mut self,
         fleet: &FleetName,
-        change: impl FnOnce(&mut FleetOrders, u64),
+        change: impl FnOnce(&mut FleetVersionAssignments, u64),
     ) -> u64 {
         let base = self.state.base_order(fleet);
         self.state.meta.generation += 1;
         let generation = self.state.meta.generation;
         let orders = self.state.orders.entry(fleet.clone());
         let nodes = Default::default();
-        change(orders.or_insert(FleetOrders { base, nodes }), generation);
+        change(
+            orders.or_insert(FleetVersionAssignments { base, nodes }),
+            generation,
+        );
         self.mark_changed(RecordKey::Orders(fleet.clone()));
         generation
     }

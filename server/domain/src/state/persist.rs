@@ -6,8 +6,8 @@ use super::ClusterState;
 use crate::record::{decode, encode};
 use crate::series::WINDOW_OVERHEAD_BYTES;
 use crate::{
-    AuditAnchor, BackupStatus, GossipKeyring, LicenseTracking, PackedWindow, RecordDecodeError,
-    RecordKey, SecretRecord, SeriesKey, SeriesMeta, WindowKey,
+    ActiveSecretRecord, AuditAnchor, BackupStatus, GossipKeyring, LicenseTracking, PackedWindow,
+    RecordDecodeError, RecordKey, SeriesKey, SeriesMeta, WindowKey,
 };
 
 impl ClusterState {
@@ -52,7 +52,7 @@ impl ClusterState {
             }
             // A value that still has its default is not stored as a record.
             RecordKey::Secret => {
-                (self.secret != SecretRecord::default()).then(|| encode(&self.secret))
+                (self.secret != ActiveSecretRecord::default()).then(|| encode(&self.secret))
             }
             RecordKey::Certificate(id) => self.certificates.get(id).map(encode),
             RecordKey::LicenseNotes => (self.license_tracking != LicenseTracking::default())

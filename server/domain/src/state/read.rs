@@ -7,11 +7,11 @@ use uuid::Uuid;
 
 use super::{ClusterMeta, ClusterState, FleetRecord};
 use crate::{
-    BackupStatus, ClockHold, ClusterEvent, Digest, FleetName, FormerGroup, GossipBlockage,
-    IdempotencyRecord, JoinTokenRecord, LicenseRecord, LicenseState, LicenseStatus,
-    LicenseTracking, ManagerId, ManagerRecord, Millis, NodeCertificate, NodeId, NodeRecord,
-    SampleSummary, SecretRecord, TokenId, TokenRecord, TokenRole, TokenScope, VersionRecord,
-    WatchTopic, advance_time,
+    ActiveSecretRecord, BackupStatus, ClockHold, ClusterEvent, Digest, FleetName, FormerGroup,
+    GossipBlockage, IdempotencyRecord, JoinTokenRecord, LicenseRecord, LicenseState, LicenseStatus,
+    LicenseTracking, ManagerId, ManagerRecord, Millis, NodeCertificateInfo, NodeId, NodeRecord,
+    SampleSummary, TokenId, TokenRecord, TokenRole, TokenScope, VersionRecord, WatchTopic,
+    advance_time,
 };
 
 impl ClusterState {
@@ -175,12 +175,12 @@ impl ClusterState {
     }
 
     /// Identifies the group secret in use.
-    pub fn secret(&self) -> &SecretRecord {
+    pub fn secret(&self) -> &ActiveSecretRecord {
         &self.secret
     }
 
     /// The certificate that a node is known to have.
-    pub fn certificate(&self, node_id: NodeId) -> Option<&NodeCertificate> {
+    pub fn certificate(&self, node_id: NodeId) -> Option<&NodeCertificateInfo> {
         self.certificates.get(&node_id)
     }
 

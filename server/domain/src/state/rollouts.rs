@@ -442,8 +442,12 @@ impl ApplyTransaction<'_> {
         if all.len() <= MAX_ROLLOUTS_PER_FLEET {
             return;
         }
-        let spares_barred = all.iter().filter(|it| it.barred).count() <= MAX_ROLLOUTS_PER_FLEET / 2;
-        let oldest = all.iter().rev().find(|it| !(it.barred && spares_barred));
+        let should_retain_barred =
+            all.iter().filter(|it| it.barred).count() <= MAX_ROLLOUTS_PER_FLEET / 2;
+        let oldest = all
+            .iter()
+            .rev()
+            .find(|it| !(it.barred && should_retain_barred));
         if let Some(id) = oldest.map(|it| it.id) {
             self.remove_rollout(fleet, id);
         }

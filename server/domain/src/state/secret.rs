@@ -1,7 +1,9 @@
 //! Records the id of the group secret in use, and which secret's CA signed each node's certificate.
 
 use super::ApplyTransaction;
-use crate::{CommandError, CommandOutput, EventKind, NodeCertificate, NodeId, RecordKey, SecretId};
+use crate::{
+    CommandError, CommandOutput, EventKind, NodeCertificateInfo, NodeId, RecordKey, SecretId,
+};
 
 impl ApplyTransaction<'_> {
     /// Switches to another group secret. The leader has already checked that every voter has it.
@@ -27,7 +29,7 @@ impl ApplyTransaction<'_> {
     pub(super) fn apply_record_certificate(
         &mut self,
         node_id: NodeId,
-        certificate: NodeCertificate,
+        certificate: NodeCertificateInfo,
     ) -> Result<CommandOutput, CommandError> {
         if !self.state.nodes.contains_key(&node_id) {
             return Err(CommandError::NoSuchNode(node_id));
@@ -47,7 +49,7 @@ mod tests {
 
     use crate::{
         ClusterState, Command, CommandError, CommandOutput, Digest, EventKind, LogEntry,
-        NodeCertificate, NodeId, SecretId, TokenRecord, TokenRole,
+        NodeCertificateInfo, NodeId, SecretId, TokenRecord, TokenRole,
     };
 
     fn bootstrapped() -> ClusterState {
@@ -123,7 +125,7 @@ mod tests {
         let mut state = bootstrapped();
         let record = Command::RecordCertificate {
             node_id: NodeId(Uuid::nil()),
-            certificate: NodeCertificate {
+            certificate: NodeCertificateInfo {
                 secret: SecretId([1; 8]),
                 not_after_ms: 1,
             },

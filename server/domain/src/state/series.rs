@@ -4,8 +4,8 @@
 use super::{ApplyTransaction, ClusterState};
 use crate::series::{
     FOLD_AFTER_MS, HOUR_MS, LIVE_WINDOW_MS, MAX_LATE_MINUTES, MIN_STATISTICS_BYTES, MINUTE_MS,
-    PROTECTED_RECENT_MS, PackedWindow, SeriesKey, SeriesMeta, WINDOW_OVERHEAD_BYTES, WindowRef,
-    WindowTier, align_down, effective_start_ms,
+    PROTECTED_RECENT_MS, PackedWindow, SeriesKey, SeriesMeta, StoredWindowRef,
+    WINDOW_OVERHEAD_BYTES, WindowTier, align_down, effective_start_ms,
 };
 use crate::{CommandError, CommandOutput, FleetName, Millis, NodeId, RecordKey};
 
@@ -312,7 +312,7 @@ impl ClusterState {
     }
 
     /// Like [`Self::series`], but borrows the stored form, for callers that do not need the whole window.
-    pub(crate) fn window_ref(&self, key: &SeriesKey) -> Option<WindowRef<'_>> {
+    pub(crate) fn window_ref(&self, key: &SeriesKey) -> Option<StoredWindowRef<'_>> {
         self.series.window_ref(key)
     }
 
@@ -341,7 +341,7 @@ impl ClusterState {
         &self,
         tier: WindowTier,
         start_ms: Millis,
-    ) -> impl Iterator<Item = (SeriesKey, WindowRef<'_>)> {
+    ) -> impl Iterator<Item = (SeriesKey, StoredWindowRef<'_>)> {
         let first = SeriesKey::for_fleet(tier, start_ms, &FleetName::lowest());
         let windows = self.series.iter_from(first);
         windows.take_while(move |(key, _)| key.tier == tier)

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::scripted::{assert_alike, outcomes, request};
+use crate::scripted::{assert_matches_krakend, outcomes, request};
 
 fn endpoint(method: &str, path: &str, options: Value) -> Value {
     json!({"endpoint": path, "method": method, "input_query_strings": ["*"], "input_headers": ["*"],
@@ -38,7 +38,7 @@ async fn queries_and_mutations_are_sent_alike() {
         "{} x",
     ];
     requests.extend(bodies.map(|body| request("POST", "/mutation/7", body)));
-    assert_alike(document, &requests).await;
+    assert_matches_krakend(document, &requests).await;
 }
 
 /// KrakenD builds the URL before it adds the operation to the query, so its backend gets no operation.

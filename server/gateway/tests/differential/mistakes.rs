@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::gateways::BACKEND;
-use crate::scripted::{assert_alike, request};
+use crate::scripted::{assert_matches_krakend, request};
 use crate::wire::RawRequest;
 
 fn endpoint(path: &str) -> Value {
@@ -18,7 +18,7 @@ fn get_requests(targets: &[&str]) -> Vec<RawRequest> {
 }
 
 /// Creates one endpoint from each set of overrides, and compares two requests to each endpoint.
-async fn assert_endpoints_alike(overrides: Vec<Value>) {
+async fn assert_endpoints_match_krakend(overrides: Vec<Value>) {
     let (mut endpoints, mut requests) = (Vec::new(), Vec::new());
     for (index, members) in overrides.into_iter().enumerate() {
         let path = format!("/{index}");
@@ -30,7 +30,7 @@ async fn assert_endpoints_alike(overrides: Vec<Value>) {
         endpoints.push(endpoint);
         requests.extend(get_requests(&[&path, &path]));
     }
-    assert_alike(json!({"endpoints": endpoints}), &requests).await;
+    assert_matches_krakend(json!({"endpoints": endpoints}), &requests).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -83,7 +83,7 @@ async fn odd_paths_and_skipped_methods_are_routed_alike() {
         ]
         .map(|(method, path)| request(method, path, "")),
     );
-    assert_alike(json!({"endpoints": endpoints}), &requests).await;
+    assert_matches_krakend(json!({"endpoints": endpoints}), &requests).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -107,7 +107,8 @@ async fn mistakes_in_backends_are_served_alike() {
         filter(json!([{"type": "move", "args": ["name", "a", "b"]}])),
         filter(json!({})),
     ];
-    assert_endpoints_alike(backends.map(|backend| json!({"backend": [backend]})).into()).await;
+    assert_endpoints_match_krakend(backends.map(|backend| json!({"backend": [backend]})).into())
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -131,7 +132,7 @@ async fn mistakes_in_options_of_endpoints_are_served_alike() {
         json!({"proxy": {"static": {"data": []}, "sequential": "true"}}),
         json!({"proxy": {"static": {"data": {"short": 1}}}, "github.com/devopsfaith/krakend/proxy": {"static": {"data": {"long": 1}}}}),
     ];
-    assert_endpoints_alike(
+    assert_endpoints_match_krakend(
         namespaces
             .map(|extra| json!({"extra_config": extra}))
             .into(),
@@ -153,7 +154,7 @@ async fn mistakes_in_the_service_are_served_alike() {
         json!({"router": {"auto_options": "true", "hide_version_header": true, "trusted_proxies": ["x"]}}),
     ] {
         let plugin = json!({"pattern": ".so", "folder": folder.path()});
-        assert_alike(
+        assert_matches_krakend(
             json!({"plugin": plugin, "extra_config": extra, "endpoints": [endpoint("/a")]}),
             &requests,
         )

@@ -54,7 +54,7 @@ pub async fn outcomes(
 }
 
 /// Fails unless both gateways respond alike, and call their backends alike.
-pub async fn assert_alike(document: Value, requests: &[RawRequest]) {
+pub async fn assert_matches_krakend(document: Value, requests: &[RawRequest]) {
     let outcomes = outcomes(document, requests).await.into_iter().zip(requests);
     let differences = outcomes.map(|((ours, theirs), request)| OutcomeDiff {
         request: request.clone(),

@@ -21,7 +21,7 @@ use std::{
 };
 
 use krakend_domain::{
-    Command, LifeCycleSettings, ManagerRecord, RELEASED_LEVEL, TokenRecord, plan_life_cycle,
+    Command, ManagerRecord, NodeLifeCycleTimeouts, RELEASED_LEVEL, TokenRecord, plan_life_cycle,
 };
 use krakend_gossip::{ClusterHint, GossipHandle, LeaderHint};
 use krakend_raft::{GroupHandle, LeadershipStatus, ProposeError, supported_level};
@@ -33,7 +33,7 @@ use crate::{
     nodes::SessionRegistry,
     propose::{PROPOSE_TIMEOUT, propose},
     settings::ManagerConfig,
-    trust::{SecretKeys, TrustStore},
+    trust::{DerivedSecretKeys, TrustStore},
 };
 use membership::MembershipReconciler;
 use node_observer::NodeObserver;
@@ -132,10 +132,10 @@ async fn run_leader_term(control: &Arc<ControlLoopContext>, term: u64, seeds: &m
     let mut pruner = VersionPruner::default();
     let mut next_tick = Instant::now() + TICK_INTERVAL;
     let mut leadership = control.group.leadership();
-    let settings = LifeCycleSettings {
+    let settings = NodeLifeCycleTimeouts {
         grace_ms: control.settings.grace_ms,
         reap_ms: control.settings.reap_ms,
-        ..LifeCycleSettings::default()
+        ..NodeLifeCycleTimeouts::default()
     };
     loop {
         let current = *leadership.borrow_and_update();
@@ -262,7 +262,7 @@ async fn raise_feature_level(control: &ControlLoopContext, bootstrapped: bool) -
     !bootstrapped
 }
 
-fn first_token(keys: &SecretKeys, group_id: uuid::Uuid) -> TokenRecord {
+fn first_token(keys: &DerivedSecretKeys, group_id: uuid::Uuid) -> TokenRecord {
     let text = keys.first_token_text(group_id);
     TokenRecord {
         id: group_id,

@@ -48,7 +48,7 @@ struct LivenessSignals {
     session: bool,
     gossip: GossipLiveness,
     /// Whether the goodbye in gossip announced a permanent departure.
-    left_for_good: bool,
+    left_permanently: bool,
     /// When the latest gossip probe that the node acknowledged was sent.
     acked_probe_at: Option<Instant>,
 }
@@ -86,7 +86,7 @@ impl NodeObserver {
                 since_ms: node.state_since_ms,
                 session: control.sessions.is_live(node.id),
                 gossip: gossip.unwrap_or(GossipLiveness::Unknown),
-                left_for_good: gossip == Some(GossipLiveness::Left)
+                left_permanently: gossip == Some(GossipLiveness::Left)
                     && control.gossip.has_left_permanently(node.id.0),
                 acked_probe_at: is_unreachable
                     .then(|| control.gossip.confirmed_alive_at(node.id.0))
@@ -132,7 +132,7 @@ impl LivenessHistory {
             since_ms,
             session,
             mut gossip,
-            left_for_good,
+            left_permanently,
             acked_probe_at: probe_acked,
         } = signals;
         let ms = |from: Instant, to: Instant| to.saturating_duration_since(from).as_millis() as u64;
@@ -178,7 +178,7 @@ impl LivenessHistory {
             silent_ms,
             ever_seen: self.last_alive.is_some(),
             left: gossip == GossipLiveness::Left && !self.outlived_goodbye && is_credible,
-            left_permanently: left_for_good,
+            left_permanently: left_permanently,
             responded: probe_acked,
             blocked_ms: self.blocked_since.map_or(0, |from| ms(from, now)),
             flaps: self.flaps.count(ms(since, now)),
@@ -240,7 +240,7 @@ mod tests {
                 since_ms: self.since_ms,
                 session,
                 gossip,
-                left_for_good: false,
+                left_permanently: false,
                 acked_probe_at: self.acked_probe_at,
             };
             self.history.observe(signals, self.now, self.since)
@@ -259,7 +259,7 @@ mod tests {
             since_ms: 0,
             session: false,
             gossip: GossipLiveness::Unknown,
-            left_for_good: false,
+            left_permanently: false,
             acked_probe_at: None,
         };
         for state in [NodeState::Active, NodeState::Unreachable, NodeState::Down] {

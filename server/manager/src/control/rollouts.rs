@@ -8,8 +8,8 @@ use std::{
 
 use krakend_domain::{
     BatchMember, ChangeImpact, ClusterState, Command, FleetName, Millis, NodeId, NodeState,
-    Observations, Rollout, RolloutChange, RolloutEvidence, RolloutJudgement, RolloutPhase,
-    RolloutStep, TrafficHistory, VersionRecord, WatchTopic, next_step,
+    Observations, Rollout, RolloutChange, RolloutJudgement, RolloutPhase, RolloutStep,
+    RolloutWindowStatistics, TrafficHistory, VersionRecord, WatchTopic, next_step,
 };
 use tokio::task::JoinSet;
 
@@ -150,7 +150,7 @@ impl LeaderTerm {
             let mut all = context.sessions.rollouts.evidence();
             let evidence = all.entry(rollout.fleet.clone()).or_insert_with(|| {
                 driver.judgement = None;
-                RolloutEvidence::new(state, rollout, self.since_ms)
+                RolloutWindowStatistics::new(state, rollout, self.since_ms)
             });
             let now = clock::group_time_ms(state);
             evidence.track_new_nodes(state, rollout, now);

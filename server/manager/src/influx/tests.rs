@@ -56,10 +56,10 @@ async fn handle_write(
 }
 
 /// A point's series and timestamp.
-type PointKey = (String, u64);
+type InfluxPointKey = (String, u64);
 
 /// Parses one line of the line protocol, splitting at unescaped spaces and commas.
-fn parse(line: &str) -> Result<(PointKey, BTreeMap<String, f64>), String> {
+fn parse(line: &str) -> Result<(InfluxPointKey, BTreeMap<String, f64>), String> {
     let mut parts = vec![String::new()];
     let mut escaped = false;
     for c in line.chars() {

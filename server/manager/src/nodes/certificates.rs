@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use krakend_domain::{
-    CertificateLifetime, ClusterState, Command, FleetName, NodeCertificate, NodeId, SecretId,
+    CertificateLifetime, ClusterState, Command, FleetName, NodeCertificateInfo, NodeId, SecretId,
 };
 use krakend_proto::{
     node as wire,
@@ -30,7 +30,7 @@ pub struct AuthenticatedNode {
     pub node_id: NodeId,
     /// The fleet that the node was enrolled in.
     pub fleet: FleetName,
-    pub certificate: NodeCertificate,
+    pub certificate: NodeCertificateInfo,
     expired: bool,
     /// The connection's remote address, which may be that of a NAT router.
     pub peer: Option<SocketAddr>,
@@ -123,7 +123,7 @@ fn verify_chain(
         Ok(CertifiedRole::Node(id, fleet)) => Ok(AuthenticatedNode {
             node_id: NodeId(id),
             fleet,
-            certificate: NodeCertificate {
+            certificate: NodeCertificateInfo {
                 secret,
                 not_after_ms: not_after_ms(leaf),
             },
@@ -212,7 +212,7 @@ pub fn verify_stored(
     context: &NodeServiceContext,
     node_id: NodeId,
     pem: &str,
-) -> Option<NodeCertificate> {
+) -> Option<NodeCertificateInfo> {
     use rustls::pki_types::pem::PemObject;
     let chain = CertificateDer::pem_slice_iter(pem.as_bytes());
     let chain: Vec<_> = chain.take(4).collect::<Result<_, _>>().ok()?;
@@ -224,7 +224,7 @@ pub fn verify_stored(
 pub async fn record(
     context: &NodeServiceContext,
     node_id: NodeId,
-    certificate: NodeCertificate,
+    certificate: NodeCertificateInfo,
 ) -> Result<(), Status> {
     let state = context.group.stale().state;
     if state.certificate(node_id) == Some(&certificate) {
@@ -257,7 +257,7 @@ pub async fn record_metrics_address(context: &NodeServiceContext, node_id: NodeI
 }
 
 /// Whether a node should fetch a new certificate.
-pub fn is_renewal_due(context: &NodeServiceContext, certificate: &NodeCertificate) -> bool {
+pub fn is_renewal_due(context: &NodeServiceContext, certificate: &NodeCertificateInfo) -> bool {
     let now_ms = clock::group_time_ms(&context.group.stale().state);
     let in_use: SecretId = context.trust.ring().in_use().id;
     certificate.secret != in_use
@@ -268,7 +268,10 @@ pub fn is_renewal_due(context: &NodeServiceContext, certificate: &NodeCertificat
 }
 
 /// Builds the message with the CAs and lease keys that a node should trust, and whether it should renew its certificate.
-pub fn trust_message(context: &NodeServiceContext, certificate: &NodeCertificate) -> wire::Trust {
+pub fn trust_message(
+    context: &NodeServiceContext,
+    certificate: &NodeCertificateInfo,
+) -> wire::Trust {
     let ring = context.trust.ring();
     let state = context.group.stale().state;
     let spread_ms = state.nodes().count() as u64 * RENEWAL_SPACING_MS;

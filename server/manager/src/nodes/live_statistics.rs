@@ -3,7 +3,8 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use krakend_domain::{
-    FleetName, LiveSample, LiveSeries, LiveSteps, NodeId, SampleStreamId, StatisticsQuery,
+    FleetName, LiveSample, LiveSeries, LiveStatisticsSnapshot, NodeId, SampleStreamId,
+    StatisticsQuery,
 };
 
 use crate::clock;
@@ -40,11 +41,11 @@ impl LiveStatistics {
     }
 
     /// Returns the ten-second steps needed to respond to `query`.
-    pub fn steps(&self, query: &StatisticsQuery) -> Option<LiveSteps> {
+    pub fn steps(&self, query: &StatisticsQuery) -> Option<LiveStatisticsSnapshot> {
         self.lock().as_ref().map(|series| series.steps(query))
     }
 
-    pub fn steps_of(&self, fleet: &FleetName) -> Option<LiveSteps> {
+    pub fn steps_of(&self, fleet: &FleetName) -> Option<LiveStatisticsSnapshot> {
         self.lock().as_ref().map(|series| series.steps_of(fleet))
     }
 

@@ -5,7 +5,7 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use krakend_domain::{FleetName, RolloutEvidence};
+use krakend_domain::{FleetName, RolloutWindowStatistics};
 
 use super::document_cache::DocumentCache;
 
@@ -13,13 +13,13 @@ use super::document_cache::DocumentCache;
 #[derive(Default)]
 pub struct SharedRolloutState {
     pub documents: DocumentCache,
-    evidence: Mutex<BTreeMap<FleetName, RolloutEvidence>>,
+    evidence: Mutex<BTreeMap<FleetName, RolloutWindowStatistics>>,
 }
 
 impl SharedRolloutState {
     /// Locks the evidence of the fleets whose rollout is being judged. Sessions add samples; the control loop creates, reads and
     /// removes the entries.
-    pub fn evidence(&self) -> MutexGuard<'_, BTreeMap<FleetName, RolloutEvidence>> {
+    pub fn evidence(&self) -> MutexGuard<'_, BTreeMap<FleetName, RolloutWindowStatistics>> {
         self.evidence.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -11,7 +11,7 @@ use super::{
 };
 
 /// Tracks whether a node without a session needs to be sent the serving version.
-pub(super) struct ServingVersionOffer {
+pub(super) struct ServingVersionTracker {
     node_id: NodeId,
     fleet: FleetName,
     is_supported: bool,
@@ -25,7 +25,7 @@ pub(super) struct ServingVersionOffer {
     knows_fleet_is_empty: bool,
 }
 
-impl ServingVersionOffer {
+impl ServingVersionTracker {
     pub fn new(node_id: NodeId, fleet: FleetName, hello: &wire::Hello) -> Self {
         let applied = hello.applied.as_ref();
         Self {

@@ -8,7 +8,8 @@ use std::{
 
 use futures::Stream;
 use krakend_domain::{
-    Command, Digest, NodeCapability, NodeCertificate, NodeId, NodeLabels, NodeProfile, WatchTopic,
+    Command, Digest, NodeCapability, NodeCertificateInfo, NodeId, NodeLabels, NodeProfile,
+    WatchTopic,
 };
 use krakend_proto::{
     digest_from, node as wire,
@@ -37,8 +38,8 @@ use super::{
     registration::{SessionAdmission, expect_registered, register},
     request_queue::NodeRequestQueue,
     seat_queue::{self, SeatWaitOutcome},
-    serving::ServingVersionOffer,
-    session_registry::{NodeLocation, SessionGuard, SessionInfo},
+    serving::ServingVersionTracker,
+    session_registry::{NodeAddresses, SessionGuard, SessionInfo},
     statistics::StatisticsReceiver,
 };
 use crate::propose::propose;
@@ -100,7 +101,7 @@ async fn run_session(
     }
     let (node_id, fleet) = (identity.node_id, identity.fleet.clone());
     let hello = receive_hello(&mut messages).await?;
-    let mut offer = ServingVersionOffer::new(node_id, fleet.clone(), &hello);
+    let mut offer = ServingVersionTracker::new(node_id, fleet.clone(), &hello);
     if !has_leader {
         offer.start_without_leader(context, out).await?;
     }
@@ -193,7 +194,7 @@ fn detect_duplicate_id(
     let gateway = sanitize(&hello.gateway_address, 255);
     if context
         .sessions
-        .record_run(node, run_id, &NodeLocation { gateway, peer })
+        .record_run(node, run_id, &NodeAddresses { gateway, peer })
         && let Some(duplicate) = context.sessions.duplicate_of(node)
     {
         let (node, [newest, other]) = (node.to_prefixed_string(), duplicate.addresses);
@@ -206,7 +207,7 @@ fn detect_duplicate_id(
 /// The node at the other end of a session.
 struct SessionNode {
     node_id: NodeId,
-    certificate: NodeCertificate,
+    certificate: NodeCertificateInfo,
     labels: NodeLabels,
     profile: NodeProfile,
 }

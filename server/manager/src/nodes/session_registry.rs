@@ -90,19 +90,19 @@ struct NodeProcessHistory {
 /// One run of a node process.
 struct NodeProcess {
     id: Uuid,
-    location: NodeLocation,
+    location: NodeAddresses,
 }
 
 /// The addresses that locate a node process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct NodeLocation {
+pub struct NodeAddresses {
     /// The gateway address that the node reports.
     pub gateway: String,
     /// The remote address of the node's session.
     pub peer: Option<SocketAddr>,
 }
 
-impl NodeLocation {
+impl NodeAddresses {
     /// Formats two locations distinguishably. Machines behind NAT may have the same private gateway address, in which case the
     /// remote addresses are added.
     fn format_pair(pair: [&Self; 2]) -> [String; 2] {
@@ -120,7 +120,7 @@ impl NodeProcessHistory {
         let previous = self.previous.as_ref()?;
         let duplicate = DuplicateNodeId {
             id,
-            addresses: NodeLocation::format_pair([&self.current.location, &previous.location]),
+            addresses: NodeAddresses::format_pair([&self.current.location, &previous.location]),
             age_ms: first.elapsed().as_millis() as u64,
         };
         (last.elapsed() < DUPLICATE_ID_TTL).then_some(duplicate)
@@ -171,7 +171,7 @@ pub struct SessionGuard<'a> {
 
 impl SessionRegistry {
     /// Records which process opens a session, and its location. Returns `true` when a duplicate id is newly detected.
-    pub fn record_run(&self, node_id: NodeId, run: Uuid, location: &NodeLocation) -> bool {
+    pub fn record_run(&self, node_id: NodeId, run: Uuid, location: &NodeAddresses) -> bool {
         let mut runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner);
         if runs.len() >= MAX_RUN_HISTORIES {
             runs.retain(|_, it| it.updated_at.elapsed() < RUN_HISTORY_TTL);
@@ -345,8 +345,8 @@ impl Drop for SessionGuard<'_> {
 mod tests {
     use super::*;
 
-    fn location(gateway: &str, port: u16) -> NodeLocation {
-        NodeLocation {
+    fn location(gateway: &str, port: u16) -> NodeAddresses {
+        NodeAddresses {
             gateway: gateway.into(),
             peer: Some(SocketAddr::from(([203, 0, 113, 1], port))),
         }

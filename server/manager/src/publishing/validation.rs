@@ -15,7 +15,7 @@ use crate::{
 
 /// Which gateway's validation rules apply to a fleet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ValidationRules {
+enum ValidationTarget {
     /// KrakenD's own check, which runs on the nodes, decides.
     Krakend,
     /// Features that the embedded gateway does not support are rejected.
@@ -26,7 +26,7 @@ enum ValidationRules {
     Either,
 }
 
-impl ValidationRules {
+impl ValidationTarget {
     fn for_fleet(state: &ClusterState, fleet: &FleetName) -> Self {
         let nodes = state.nodes_of(fleet);
         let nodes = nodes.filter(|node| node.state != NodeState::Removed);
@@ -66,14 +66,14 @@ impl ValidationRules {
 /// Validates a document whose placeholders are filled in on the nodes, which check the result themselves. Drops the findings
 /// about values for which `is_placeholder` is true.
 fn validate_with_placeholders(
-    rules: ValidationRules,
+    rules: ValidationTarget,
     body: &[u8],
     is_placeholder: &dyn Fn(&str) -> bool,
 ) -> (ConfigReport, Option<Value>) {
     let strictness = match rules {
-        ValidationRules::Embedded => CheckStrictness::Strict,
-        ValidationRules::Both => CheckStrictness::Mixed,
-        ValidationRules::Krakend | ValidationRules::Either => CheckStrictness::Lenient,
+        ValidationTarget::Embedded => CheckStrictness::Strict,
+        ValidationTarget::Both => CheckStrictness::Mixed,
+        ValidationTarget::Krakend | ValidationTarget::Either => CheckStrictness::Lenient,
     };
     let (mut report, value) = krakend_gateway::check_new_before_krakend(body, strictness);
     if let Some(root) = &value {
@@ -118,7 +118,7 @@ fn all_have_fc_enable(state: &ClusterState, fleet: &FleetName) -> bool {
 async fn validate_with_rules<C: AdmissionContext>(
     context: &C,
     fleet: &FleetName,
-    rules: ValidationRules,
+    rules: ValidationTarget,
     body: &[u8],
 ) -> Result<(ConfigReport, Digest), PublishError<C::Error>> {
     let manifest = parse_manifest(body)?;
@@ -148,8 +148,8 @@ async fn validate_with_rules<C: AdmissionContext>(
         _ => check(body),
     };
     // KrakenD accepting the document must not override an error from the embedded gateway.
-    let needs_krakend_check = rules == ValidationRules::Krakend
-        || (rules == ValidationRules::Both && !report.has_errors());
+    let needs_krakend_check = rules == ValidationTarget::Krakend
+        || (rules == ValidationTarget::Both && !report.has_errors());
     if digest.is_some() && is_plain && needs_krakend_check {
         report = run_krakend_check(context, fleet, body, report).await?;
     }
@@ -194,7 +194,7 @@ pub async fn validate_document<C: AdmissionContext>(
     body: &[u8],
 ) -> Result<(ConfigReport, Digest), PublishError<C::Error>> {
     let rules = |state: &ClusterState| {
-        require_fleet(state, fleet).map(|()| ValidationRules::for_fleet(state, fleet))
+        require_fleet(state, fleet).map(|()| ValidationTarget::for_fleet(state, fleet))
     };
     let local_rules = context.group().inspect(rules).ok();
     let validated = match local_rules {
@@ -236,34 +236,35 @@ mod tests {
         let fleet = FleetName::default_fleet();
         let mut group = TestGroup::bootstrapped(GatewayKind::Krakend);
         assert_eq!(
-            ValidationRules::for_fleet(&group.state, &fleet),
-            ValidationRules::Krakend
+            ValidationTarget::for_fleet(&group.state, &fleet),
+            ValidationTarget::Krakend
         );
         group.apply(Command::LeaveNode {
             node_id: NODE,
             hold_seat: false,
         });
         assert_eq!(
-            ValidationRules::for_fleet(&group.state, &fleet),
-            ValidationRules::Either
+            ValidationTarget::for_fleet(&group.state, &fleet),
+            ValidationTarget::Either
         );
         for gateway in [GatewayKind::Embedded, GatewayKind::Krakend] {
             declare(&mut group, gateway);
-            let (report, value) = ValidationRules::for_fleet(&group.state, &fleet).validate(PLUGIN);
+            let (report, value) =
+                ValidationTarget::for_fleet(&group.state, &fleet).validate(PLUGIN);
             assert_eq!(value.is_some(), gateway == GatewayKind::Krakend, "{report}");
         }
         // The gateway that the nodes actually run overrides the declared one.
         let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
         declare(&mut group, GatewayKind::Krakend);
         assert_eq!(
-            ValidationRules::for_fleet(&group.state, &fleet),
-            ValidationRules::Embedded
+            ValidationTarget::for_fleet(&group.state, &fleet),
+            ValidationTarget::Embedded
         );
     }
 
     #[test]
     fn embedded_gateway_errors_are_warnings_while_the_gateway_is_undeclared() {
-        let (report, value) = ValidationRules::Either.validate(PLUGIN);
+        let (report, value) = ValidationTarget::Either.validate(PLUGIN);
         assert!(value.is_some() && !report.has_errors(), "{report}");
         let plugin = report
             .findings
@@ -275,7 +276,7 @@ mod tests {
                 .message
                 .starts_with("for nodes with a KrakenD only: ")
         );
-        let (report, value) = ValidationRules::Either.validate(b"{\"version\": 2}");
+        let (report, value) = ValidationTarget::Either.validate(b"{\"version\": 2}");
         assert!(value.is_none() && report.has_errors());
     }
 }

@@ -57,14 +57,14 @@ pub fn gossip_ring(ring: &SecretRing, keyring: &GossipKeyring) -> anyhow::Result
 
 #[cfg(test)]
 mod tests {
-    use krakend_domain::{GossipKeyId, GossipKeyRecord, SecretRecord};
+    use krakend_domain::{ActiveSecretRecord, GossipKeyId, GossipKeyRecord};
 
     use super::*;
     use crate::trust::GroupSecret;
 
     fn ring() -> SecretRing {
         let secret = GroupSecret::parse(&"a".repeat(64), "the test").expect("a secret");
-        SecretRing::new(vec![secret], &SecretRecord::default()).expect("a ring")
+        SecretRing::new(vec![secret], &ActiveSecretRecord::default()).expect("a ring")
     }
 
     fn installed(ring: &SecretRing, byte: u8) -> GossipKeyRecord {

@@ -5,7 +5,7 @@ use std::fmt;
 use krakend_domain::{AuditRecord, ClusterState, Digest, Millis, TokenId};
 use sha2::{Digest as _, Sha256};
 
-use super::{SecretKeys, SecretRing};
+use super::{DerivedSecretKeys, SecretRing};
 use crate::clock::rfc3339;
 
 /// Only this many recent revocations are searched, because the token text must be derived again for each.
@@ -28,7 +28,7 @@ impl InvalidTokenReason {
             return Self::Expired(at);
         }
         let is_presented = |id: TokenId| {
-            let derives = |keys: &SecretKeys| {
+            let derives = |keys: &DerivedSecretKeys| {
                 let texts = [keys.token_text(id), keys.first_token_text(id)];
                 texts.iter().any(|text| digest(text.as_bytes()) == *sha256)
             };
@@ -89,8 +89,8 @@ impl fmt::Display for InvalidTokenReason {
 #[cfg(test)]
 mod tests {
     use krakend_domain::{
-        AuditActor, AuditChannel, Command, FleetName, GatewayKind, JoinRole, JoinTokenRecord,
-        SecretRecord,
+        ActiveSecretRecord, AuditActor, AuditChannel, Command, FleetName, GatewayKind, JoinRole,
+        JoinTokenRecord,
     };
     use uuid::Uuid;
 
@@ -100,7 +100,7 @@ mod tests {
     #[test]
     fn a_revocation_is_revealed_only_to_the_holder_of_the_join_token() {
         let secret = GroupSecret::parse(&"a".repeat(64), "the test").expect("a secret");
-        let ring = SecretRing::new(vec![secret], &SecretRecord::default()).expect("a ring");
+        let ring = SecretRing::new(vec![secret], &ActiveSecretRecord::default()).expect("a ring");
         let token = ring.in_use().join_token(Uuid::from_u128(8));
         let (id, secret_sha256) = (token.id, token.secret_sha256());
         let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);

@@ -7,7 +7,7 @@ use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 use zeroize::Zeroizing;
 
-use super::SecretKeys;
+use super::DerivedSecretKeys;
 
 /// A join token as issued to an operator. The state stores only the SHA-256 of its secret.
 pub struct JoinToken {
@@ -19,7 +19,7 @@ pub struct JoinToken {
 
 impl JoinToken {
     /// Derives the token's secret from the group secret and the id, so that a retried request gets the same token.
-    pub fn derive(keys: &SecretKeys, id: Uuid) -> Self {
+    pub fn derive(keys: &DerivedSecretKeys, id: Uuid) -> Self {
         Self {
             id,
             secret: keys.secret.derive("join-token", id.as_bytes()),

@@ -23,5 +23,5 @@ pub use invalid_token::InvalidTokenReason;
 pub use join_token::JoinToken;
 pub use lease::LeaseSigner;
 pub use secret::{GroupSecret, GroupSecretError, MAX_SECRETS};
-pub use secret_ring::{SecretKeys, SecretRing};
+pub use secret_ring::{DerivedSecretKeys, SecretRing};
 pub use store::{MissingSecretError, TrustStore, joined_ids, missing_secret_message, run};

@@ -2,21 +2,21 @@
 
 use std::sync::Arc;
 
-use krakend_domain::{SecretId, SecretRecord};
+use krakend_domain::{ActiveSecretRecord, SecretId};
 use uuid::Uuid;
 use zeroize::Zeroizing;
 
 use super::{GroupCa, GroupSecret, JoinToken, LeaseSigner};
 
 /// One group secret with the keys derived from it.
-pub struct SecretKeys {
+pub struct DerivedSecretKeys {
     pub id: SecretId,
     pub secret: GroupSecret,
     pub ca: GroupCa,
     pub lease_signer: LeaseSigner,
 }
 
-impl SecretKeys {
+impl DerivedSecretKeys {
     fn new(secret: GroupSecret) -> Result<Self, rcgen::Error> {
         Ok(Self {
             id: secret.id(),
@@ -57,7 +57,7 @@ impl SecretKeys {
 /// The secrets that this manager holds. One is in use: it signs, seals and certifies. All are accepted.
 pub struct SecretRing {
     /// The secrets in file order, newest first. Never empty.
-    entries: Vec<Arc<SecretKeys>>,
+    entries: Vec<Arc<DerivedSecretKeys>>,
     in_use: usize,
     certifier: usize,
 }
@@ -70,10 +70,13 @@ impl std::fmt::Debug for SecretRing {
 
 impl SecretRing {
     /// Builds the ring from the secrets, newest first, and the group's record of which one is in use.
-    pub fn new(secrets: Vec<GroupSecret>, record: &SecretRecord) -> Result<Self, rcgen::Error> {
+    pub fn new(
+        secrets: Vec<GroupSecret>,
+        record: &ActiveSecretRecord,
+    ) -> Result<Self, rcgen::Error> {
         let entries = secrets
             .into_iter()
-            .map(|it| SecretKeys::new(it).map(Arc::new));
+            .map(|it| DerivedSecretKeys::new(it).map(Arc::new));
         let entries = entries.collect::<Result<Vec<_>, _>>()?;
         if entries.is_empty() {
             return Err(rcgen::Error::KeyGenerationUnavailable);
@@ -83,7 +86,7 @@ impl SecretRing {
 
     /// If the group names no secret, or one that this manager lacks, the oldest is used, because the other managers are known to
     /// have it.
-    fn from_entries(entries: Vec<Arc<SecretKeys>>, record: &SecretRecord) -> Self {
+    fn from_entries(entries: Vec<Arc<DerivedSecretKeys>>, record: &ActiveSecretRecord) -> Self {
         let found = entries.iter().position(|it| Some(it.id) == record.in_use);
         let in_use = found.unwrap_or(entries.len().saturating_sub(1));
         let in_use_id = entries[in_use].id;
@@ -98,31 +101,31 @@ impl SecretRing {
     }
 
     /// Returns the same secrets with their roles reassigned according to `record`.
-    pub fn with_record(&self, record: &SecretRecord) -> Self {
+    pub fn with_record(&self, record: &ActiveSecretRecord) -> Self {
         Self::from_entries(self.entries.clone(), record)
     }
 
     /// The secret whose CA signs manager certificates: the upcoming secret if there is one, otherwise the one in use. The other
     /// CAs cross-sign it, so that a manager without that secret still trusts it. A newer CA never cross-signs an older one,
     /// because the holder of a removed secret could then still issue trusted certificates.
-    pub fn certifier(&self) -> &SecretKeys {
+    pub fn certifier(&self) -> &DerivedSecretKeys {
         &self.entries[self.certifier]
     }
 
     /// All secrets except the certifier. Their CAs cross-sign the certifier's CA.
-    pub fn cross_signers(&self) -> impl Iterator<Item = &SecretKeys> {
+    pub fn cross_signers(&self) -> impl Iterator<Item = &DerivedSecretKeys> {
         let others = self.entries.iter().enumerate();
         let others = others.filter(|(index, _)| *index != self.certifier);
         others.map(|(_, it)| it.as_ref())
     }
 
     /// The secret currently used for signing, sealing and issuing certificates.
-    pub fn in_use(&self) -> &SecretKeys {
+    pub fn in_use(&self) -> &DerivedSecretKeys {
         &self.entries[self.in_use]
     }
 
     /// All secrets, starting with the one in use.
-    pub fn all(&self) -> impl Iterator<Item = &SecretKeys> {
+    pub fn all(&self) -> impl Iterator<Item = &DerivedSecretKeys> {
         let others = self.entries.iter().enumerate();
         let others = others.filter(|(index, _)| *index != self.in_use);
         std::iter::once(self.in_use()).chain(others.map(|(_, it)| it.as_ref()))
@@ -161,18 +164,18 @@ mod tests {
         GroupSecret::parse(&digit.repeat(64), "the test").expect("a secret")
     }
 
-    fn record(in_use: &GroupSecret, former: &[&GroupSecret]) -> SecretRecord {
-        SecretRecord {
+    fn record(in_use: &GroupSecret, former: &[&GroupSecret]) -> ActiveSecretRecord {
+        ActiveSecretRecord {
             in_use: Some(in_use.id()),
             former: former.iter().map(|it| it.id()).collect(),
-            ..SecretRecord::default()
+            ..ActiveSecretRecord::default()
         }
     }
 
     #[test]
     fn the_oldest_secret_is_used_until_the_group_names_one() {
         let (old, new) = (secret("a"), secret("b"));
-        let unset = SecretRecord::default();
+        let unset = ActiveSecretRecord::default();
         let ring = SecretRing::new(vec![new.clone(), old.clone()], &unset).expect("a ring");
         assert_eq!(ring.in_use().id, old.id());
         assert_eq!(ring.newest(), new.id());
@@ -187,7 +190,7 @@ mod tests {
     #[test]
     fn managers_are_certified_by_the_secret_to_come_and_never_by_a_former_one() {
         let (old, new) = (secret("a"), secret("b"));
-        let certifier = |order: &[&GroupSecret], record: &SecretRecord| {
+        let certifier = |order: &[&GroupSecret], record: &ActiveSecretRecord| {
             let secrets = order.iter().map(|it| (*it).clone()).collect();
             SecretRing::new(secrets, record)
                 .expect("a ring")

@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::Context;
-use krakend_domain::{CertificateLifetime, SecretId, SecretRecord};
+use krakend_domain::{ActiveSecretRecord, CertificateLifetime, SecretId};
 use krakend_gossip::GossipHandle;
 use krakend_proto::tls::{ClientAuthMode, ReloadableTls, TlsMaterial, TrustedTime};
 use krakend_raft::GroupHandle;
@@ -79,7 +79,7 @@ impl TrustStore {
         file: Option<PathBuf>,
         lifetime: CertificateLifetime,
     ) -> anyhow::Result<Self> {
-        let ring = SecretRing::new(secrets, &SecretRecord::default())
+        let ring = SecretRing::new(secrets, &ActiveSecretRecord::default())
             .context("deriving the group's authority")?;
         let time = GroupClock::default();
         let material = tls_material(&ring, Uuid::new_v4(), NO_EXPIRY_MS)?;
@@ -373,13 +373,13 @@ mod tests {
     fn managers_in_every_phase_of_a_rotation_trust_each_other() {
         let (old, new) = (secret("a"), secret("b"));
         let both = vec![new.clone(), old.clone()];
-        let previous = SecretRecord::default();
-        let after = SecretRecord {
+        let previous = ActiveSecretRecord::default();
+        let after = ActiveSecretRecord {
             in_use: Some(new.id()),
             former: vec![old.id()],
-            ..SecretRecord::default()
+            ..ActiveSecretRecord::default()
         };
-        let ring = |secrets: &[GroupSecret], record: &SecretRecord| {
+        let ring = |secrets: &[GroupSecret], record: &ActiveSecretRecord| {
             SecretRing::new(secrets.to_vec(), record).expect("a ring")
         };
         let phases = [

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use krakend_bundle::krakend::STAND_IN_MARKER;
+use krakend_bundle::krakend::COMPAT_SHIM_MARKER;
 use krakend_gateway::GATEWAY_VERSION;
 use krakend_log::{console, print_stderr};
 
@@ -96,7 +96,7 @@ pub fn is_link(program: &OsString) -> bool {
 pub fn version() -> ExitCode {
     print_stderr!("KrakenD Version: {GATEWAY_VERSION}");
     print_stderr!(
-        "Go Version: none ({STAND_IN_MARKER} {})",
+        "Go Version: none ({COMPAT_SHIM_MARKER} {})",
         env!("CARGO_PKG_VERSION")
     );
     print_stderr!("Glibc Version: none");

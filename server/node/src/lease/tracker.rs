@@ -12,7 +12,7 @@ use super::{
     persist_interval_ms,
 };
 use crate::disk::DiskMutex;
-use crate::store::{LeaseIssuer, NodeEnrollment, NodeStore};
+use crate::store::{IssuingGroupId, NodeEnrollment, NodeStore};
 
 /// Clock adjustments and offsets below this threshold are not logged.
 const CLOCK_WARNING_THRESHOLD_MS: u64 = 60_000;
@@ -200,7 +200,7 @@ impl LeaseTracker {
         enrollment: &NodeEnrollment,
         claims: &LeaseClaims,
     ) -> Result<(), LeaseRejectedError> {
-        let group = LeaseIssuer {
+        let group = IssuingGroupId {
             id: claims.group_id.clone(),
             epoch: claims.epoch,
         };

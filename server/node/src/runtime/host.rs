@@ -17,7 +17,7 @@ use super::public_port::PublicPort;
 use super::switch::EngineSwitch;
 use super::{
     ActiveEngine, AppliedConfig, ApplyError, CompareError, ComparisonResult, ConfigOverrides,
-    ConfigRefusedError, EngineKind, EngineSelection, GatewayRuntime, RecoverSourceError,
+    ConfigRefusedError, EngineKind, EngineSelection, GatewayRuntime, ReverseRenderError,
     RuntimeOptions, RuntimeStartError, preflight,
 };
 use crate::disk::run_blocking;
@@ -248,7 +248,7 @@ impl GatewayRuntime for EngineHost {
         &self,
         edited: Vec<u8>,
         source: Option<&[u8]>,
-    ) -> Result<Vec<u8>, RecoverSourceError> {
+    ) -> Result<Vec<u8>, ReverseRenderError> {
         match self.active_krakend() {
             Some(krakend) => krakend.recover_source(edited, source),
             None => Ok(edited),

@@ -231,7 +231,7 @@ pub trait GatewayRuntime: Send + Sync {
         &self,
         edited: Vec<u8>,
         source: Option<&[u8]>,
-    ) -> Result<Vec<u8>, RecoverSourceError>;
+    ) -> Result<Vec<u8>, ReverseRenderError>;
 
     /// Returns the digest of the rendered configuration being served, if any. It changes when a crashed gateway is restarted on
     /// other ports.
@@ -267,7 +267,7 @@ pub trait GatewayRuntime: Send + Sync {
 
 /// Why the gateway's file cannot be converted back into a source configuration.
 #[derive(Debug, Error)]
-pub enum RecoverSourceError {
+pub enum ReverseRenderError {
     #[error("the gateway's file is not a JSON object")]
     NotAnObject,
     #[error(transparent)]

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 pub use interface::{
     ActiveEngine, AppliedConfig, ApplyError, CompareError, ConfigRefusedError, EngineKind,
-    GatewayRuntime, RecoverSourceError,
+    GatewayRuntime, ReverseRenderError,
 };
 pub use krakend::ComparisonResult;
 pub(crate) use krakend::{KrakendBinary, kill_gateways};

@@ -122,7 +122,7 @@ pub enum RuntimeStartError {
     },
     /// The binary named `krakend` is `krakend-node` itself under another name.
     #[error("{} is krakend-node under another name, not a real KrakenD; set `krakend_bin`, or choose the embedded gateway", path.display())]
-    StandIn {
+    CompatShim {
         /// The path of the selected binary.
         path: PathBuf,
     },

@@ -67,12 +67,12 @@ pub struct NodeEnrollment {
     pub managers: Vec<String>,
     /// The group that issued the newest lease.
     #[serde(default)]
-    pub group: Option<LeaseIssuer>,
+    pub group: Option<IssuingGroupId>,
 }
 
 /// The manager group that issued a lease. A restore or a recovery gives it a new id and a newer epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LeaseIssuer {
+pub struct IssuingGroupId {
     pub id: String,
     pub epoch: u64,
 }
@@ -99,7 +99,7 @@ impl NodeEnrollment {
 
 /// The gossip key ring as it is stored on disk.
 #[derive(Serialize, Deserialize)]
-#[serde(from = "StoredKeys")]
+#[serde(from = "StoredGossipKeys")]
 pub struct GossipKeys {
     keys: Vec<[u8; 32]>,
     /// A bit mask in which bit n is set if packets under `keys[n]` are encrypted.
@@ -109,7 +109,7 @@ pub struct GossipKeys {
 /// The legacy and the current file format of the gossip keys.
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum StoredKeys {
+enum StoredGossipKeys {
     Plain(Vec<[u8; 32]>),
     Marked {
         keys: Vec<[u8; 32]>,
@@ -117,11 +117,11 @@ enum StoredKeys {
     },
 }
 
-impl From<StoredKeys> for GossipKeys {
-    fn from(stored: StoredKeys) -> Self {
+impl From<StoredGossipKeys> for GossipKeys {
+    fn from(stored: StoredGossipKeys) -> Self {
         let (keys, encrypting) = match stored {
-            StoredKeys::Plain(keys) => (keys, 0),
-            StoredKeys::Marked { keys, encrypting } => (keys, encrypting),
+            StoredGossipKeys::Plain(keys) => (keys, 0),
+            StoredGossipKeys::Marked { keys, encrypting } => (keys, encrypting),
         };
         Self { keys, encrypting }
     }

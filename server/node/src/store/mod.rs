@@ -20,7 +20,7 @@ use crate::disk::{self, DiskError, DiskMutex};
 pub(crate) use identity::new_key_file;
 #[cfg(test)]
 pub(crate) use identity::tests::enrollment as test_enrollment;
-pub use identity::{GossipKeys, LeaseIssuer, NodeEnrollment, NodeIdentity, REENROLL_ADVICE};
+pub use identity::{GossipKeys, IssuingGroupId, NodeEnrollment, NodeIdentity, REENROLL_ADVICE};
 pub use machine::MachineFingerprint;
 pub use orders::{DrainCommand, LastGoodVersion, OrderId};
 

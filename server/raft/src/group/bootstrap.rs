@@ -36,7 +36,7 @@ use super::{
 };
 use crate::{
     error::FormGroupError,
-    network::{GrantReply, GrantRequest, PeerRequestError, ProbeReply},
+    network::{BootstrapGrantRequest, GrantReply, PeerRequestError, ProbeReply},
     rt,
     types::{GroupMember, MemberId},
 };
@@ -119,7 +119,7 @@ impl GroupInner {
         probed: &ProbedPeers,
         grant: &MembershipGrant,
     ) -> Option<String> {
-        let request = GrantRequest {
+        let request = BootstrapGrantRequest {
             group_id: grant.group_id,
             initiator: grant.initiator,
             round: grant.round,
@@ -136,7 +136,7 @@ impl GroupInner {
         &self,
         peer: &str,
         target: &ProbeReply,
-        request: &GrantRequest,
+        request: &BootstrapGrantRequest,
     ) -> Option<String> {
         let response: Result<GrantReply, PeerRequestError> = self
             .peers
@@ -161,7 +161,7 @@ impl GroupInner {
         &self,
         peers: &[String],
         grant: &MembershipGrant,
-        request: &GrantRequest,
+        request: &BootstrapGrantRequest,
     ) -> bool {
         // Do not call back to the requester: it holds its `forming` lock, and the round number already shows which of its groups
         // is current.
@@ -184,7 +184,7 @@ impl GroupInner {
     }
 
     /// Promises to join the requested group, unless this manager has a conflicting group or grant.
-    pub(crate) async fn handle_grant(&self, request: GrantRequest) -> GrantReply {
+    pub(crate) async fn handle_grant(&self, request: BootstrapGrantRequest) -> GrantReply {
         let peers = self.forming.lock().await;
         let identity = self.local.identity();
         let me = own_grant_member(&identity);
@@ -288,7 +288,7 @@ fn decided_grant(identity: &ManagerIdentity) -> Option<&MembershipGrant> {
 /// persisted, and so is a grant for an earlier round of the same initiator.
 fn conflicting_grant<'a>(
     identity: &'a ManagerIdentity,
-    request: &GrantRequest,
+    request: &BootstrapGrantRequest,
 ) -> Option<&'a MembershipGrant> {
     bootstrap_grant(identity).filter(|grant| {
         grant.group_id != request.group_id

@@ -40,7 +40,7 @@ const REDIAL_DELAY: Duration = Duration::from_millis(500);
 /// Counts how often this manager confirmed its leadership, by method. Without these counters, a fast path that is never taken
 /// would go unnoticed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LeadershipConfirmations {
+pub struct LeadershipConfirmationCounts {
     /// Confirmations by the fast path, which checks the voters' current votes.
     pub by_votes: u64,
     /// Confirmations that fell back to a heartbeat round, because the fast path was inconclusive.
@@ -300,8 +300,8 @@ impl VoterConnections {
         counter.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(super) fn confirmations(&self) -> LeadershipConfirmations {
-        LeadershipConfirmations {
+    pub(super) fn confirmations(&self) -> LeadershipConfirmationCounts {
+        LeadershipConfirmationCounts {
             by_votes: self.by_votes.load(Ordering::Relaxed),
             by_heartbeats: self.by_heartbeats.load(Ordering::Relaxed),
         }

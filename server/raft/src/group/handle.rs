@@ -18,8 +18,8 @@ use uuid::Uuid;
 
 use super::{
     Alarm, AppliedProposal, ClockStatus, DiskStats, GroupConfig, GroupInner, GroupStatus,
-    LeadershipConfirmations, LeadershipStatus, RelayError, RelayHandler, ReplicationLag, StateView,
-    serve,
+    LeadershipConfirmationCounts, LeadershipStatus, RelayError, RelayHandler, ReplicationLag,
+    StateView, serve,
 };
 use crate::{
     error::{FormGroupError, MembershipError, OpenError, ProposeError, ReadError, ServeError},
@@ -258,7 +258,7 @@ impl GroupHandle {
     }
 
     /// Returns how often this manager has confirmed its leadership since startup.
-    pub fn confirmations(&self) -> LeadershipConfirmations {
+    pub fn confirmations(&self) -> LeadershipConfirmationCounts {
         self.inner.voter_connections.confirmations()
     }
 

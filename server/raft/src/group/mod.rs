@@ -33,7 +33,7 @@ mod status;
 
 pub use alarms::{Alarm, AlarmKind};
 pub use clock_skew::{ClockReading, ClockStatus};
-pub use confirm::LeadershipConfirmations;
+pub use confirm::LeadershipConfirmationCounts;
 pub use disk::{DiskProbe, DiskSettings, DiskStats, SnapshotStats};
 pub use handle::GroupHandle;
 pub use membership::MEMBERSHIP_CHANGE_TIMEOUT;

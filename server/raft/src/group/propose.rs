@@ -33,7 +33,7 @@ pub struct AppliedProposal {
 }
 
 /// The result of one attempt to propose a command.
-enum ProposeAttempt {
+enum ProposeAttemptOutcome {
     Done(Result<AppliedProposal, ProposeError>),
     /// Nothing was written. Another manager may be the leader.
     NotLeader,
@@ -59,17 +59,23 @@ impl GroupInner {
                 Box::pin(self.forward_proposal(&command, deadline, is_idempotent)).await
             };
             match attempt {
-                ProposeAttempt::Done(Err(error)) if error.is_indeterminate() && is_idempotent => {
+                ProposeAttemptOutcome::Done(Err(error))
+                    if error.is_indeterminate() && is_idempotent =>
+                {
                     failure = error;
                 }
                 // An earlier attempt may have been written, so the outcome stays indeterminate even though this attempt wrote
                 // nothing.
-                ProposeAttempt::Done(Err(ProposeError::Stopped)) if failure.is_indeterminate() => {
+                ProposeAttemptOutcome::Done(Err(ProposeError::Stopped))
+                    if failure.is_indeterminate() =>
+                {
                     return Err(failure);
                 }
-                ProposeAttempt::Done(result) => return result,
-                ProposeAttempt::Retryable(error) if !failure.is_indeterminate() => failure = error,
-                ProposeAttempt::Retryable(_) | ProposeAttempt::NotLeader => {}
+                ProposeAttemptOutcome::Done(result) => return result,
+                ProposeAttemptOutcome::Retryable(error) if !failure.is_indeterminate() => {
+                    failure = error
+                }
+                ProposeAttemptOutcome::Retryable(_) | ProposeAttemptOutcome::NotLeader => {}
             }
             if Instant::now() + RETRY_DELAY >= deadline {
                 return Err(failure);
@@ -90,9 +96,9 @@ impl GroupInner {
             return Err(ProposeError::NoLeader);
         }
         match self.propose_local(&command, deadline).await {
-            ProposeAttempt::Done(result) => result,
-            ProposeAttempt::Retryable(error) => Err(error),
-            ProposeAttempt::NotLeader => Err(ProposeError::NoLeader),
+            ProposeAttemptOutcome::Done(result) => result,
+            ProposeAttemptOutcome::Retryable(error) => Err(error),
+            ProposeAttemptOutcome::NotLeader => Err(ProposeError::NoLeader),
         }
     }
 
@@ -100,34 +106,36 @@ impl GroupInner {
     pub(crate) async fn handle_propose(&self, request: ProposeRequest) -> ProposeReply {
         let deadline = Instant::now() + Duration::from_millis(request.timeout_ms);
         ProposeReply(match self.propose_local(&request.command, deadline).await {
-            ProposeAttempt::Done(result) => result,
-            ProposeAttempt::Retryable(error) if is_retryable(&error) => Err(error),
-            ProposeAttempt::Retryable(_) | ProposeAttempt::NotLeader => Err(ProposeError::NoLeader),
+            ProposeAttemptOutcome::Done(result) => result,
+            ProposeAttemptOutcome::Retryable(error) if is_retryable(&error) => Err(error),
+            ProposeAttemptOutcome::Retryable(_) | ProposeAttemptOutcome::NotLeader => {
+                Err(ProposeError::NoLeader)
+            }
         })
     }
 
-    async fn propose_local(&self, command: &Command, deadline: Instant) -> ProposeAttempt {
+    async fn propose_local(&self, command: &Command, deadline: Instant) -> ProposeAttemptOutcome {
         if !self.is_leader() {
-            return ProposeAttempt::NotLeader;
+            return ProposeAttemptOutcome::NotLeader;
         }
         // Read the clock once, so that the skew check and the timestamp use the same value.
         let now_ms = self.local.clocks().now_ms();
         if let ClockVerdict::Skewed { ahead_ms } = self.clock_verdict(now_ms) {
             let off = clock_skew::format_offset(ahead_ms);
-            return ProposeAttempt::Retryable(ProposeError::ClockOff { off });
+            return ProposeAttemptOutcome::Retryable(ProposeError::ClockOff { off });
         }
         if let Err(error) = self.check_level(command) {
-            return ProposeAttempt::Done(Err(error));
+            return ProposeAttemptOutcome::Done(Err(error));
         }
         if let Err(error) = self.check_secret(command) {
-            return ProposeAttempt::Done(Err(error));
+            return ProposeAttemptOutcome::Done(Err(error));
         }
         if let Some(error) = self.reject_if_disk_low(command) {
-            return ProposeAttempt::Done(Err(error));
+            return ProposeAttemptOutcome::Done(Err(error));
         }
         let payload = match encode_payload(now_ms, command) {
             Ok(payload) => payload,
-            Err(error) => return ProposeAttempt::Done(Err(error)),
+            Err(error) => return ProposeAttemptOutcome::Done(Err(error)),
         };
         let started = Instant::now();
         let written = self.proposals.write(&self.raft, payload, deadline).await;
@@ -136,12 +144,12 @@ impl GroupInner {
         }
         match written {
             Err(ProposalTimeoutError::Withdrawn) => {
-                ProposeAttempt::Retryable(ProposeError::NotBegun)
+                ProposeAttemptOutcome::Retryable(ProposeError::NotBegun)
             }
             Err(ProposalTimeoutError::Submitted) => {
                 indeterminate("no answer before the deadline".into())
             }
-            Ok(Ok(Ok(output))) => ProposeAttempt::Done(match output.response {
+            Ok(Ok(Ok(output))) => ProposeAttemptOutcome::Done(match output.response {
                 ApplyResponse::Command(Ok(applied)) => Ok(AppliedProposal {
                     index: output.log_id.index,
                     term: output.log_id.leader_id.term,
@@ -169,9 +177,9 @@ impl GroupInner {
         command: &Command,
         deadline: Instant,
         is_idempotent: bool,
-    ) -> ProposeAttempt {
+    ) -> ProposeAttemptOutcome {
         let Some((leader, member)) = self.remote_leader() else {
-            return ProposeAttempt::NotLeader;
+            return ProposeAttemptOutcome::NotLeader;
         };
         let timeout = deadline.saturating_duration_since(Instant::now());
         let request = ProposeRequest {
@@ -199,10 +207,10 @@ impl GroupInner {
                 self.wait_for_local_apply(&attempt, deadline).await;
                 attempt
             }
-            Err(PeerRequestError::NotSent { .. }) => ProposeAttempt::NotLeader,
+            Err(PeerRequestError::NotSent { .. }) => ProposeAttemptOutcome::NotLeader,
             Err(error @ PeerRequestError::Rejected { .. }) => {
                 tracing::warn!(%error, "the leader refuses a proposal");
-                ProposeAttempt::NotLeader
+                ProposeAttemptOutcome::NotLeader
             }
             Err(error @ PeerRequestError::Unknown { .. }) => indeterminate(error.to_string()),
         }
@@ -211,10 +219,10 @@ impl GroupInner {
 
 impl GroupInner {
     /// Waits briefly until a forwarded entry is applied locally, so that a client can read its own write on this manager.
-    async fn wait_for_local_apply(&self, attempt: &ProposeAttempt, deadline: Instant) {
+    async fn wait_for_local_apply(&self, attempt: &ProposeAttemptOutcome, deadline: Instant) {
         let index = match attempt {
-            ProposeAttempt::Done(Ok(output)) => output.index,
-            ProposeAttempt::Done(Err(ProposeError::Rejected { index, .. })) => *index,
+            ProposeAttemptOutcome::Done(Ok(output)) => output.index,
+            ProposeAttemptOutcome::Done(Err(ProposeError::Rejected { index, .. })) => *index,
             _ => return,
         };
         let started = Instant::now();
@@ -239,12 +247,12 @@ fn encode_payload(now_ms: u64, command: &Command) -> Result<CommandPayload, Prop
     Ok(payload)
 }
 
-fn classify_reply(reply: ProposeReply) -> ProposeAttempt {
+fn classify_reply(reply: ProposeReply) -> ProposeAttemptOutcome {
     match reply.0 {
         // A stopping leader will have a successor, so retry.
-        Err(ProposeError::NoLeader | ProposeError::Stopped) => ProposeAttempt::NotLeader,
-        Err(error) if is_retryable(&error) => ProposeAttempt::Retryable(error),
-        result => ProposeAttempt::Done(result),
+        Err(ProposeError::NoLeader | ProposeError::Stopped) => ProposeAttemptOutcome::NotLeader,
+        Err(error) if is_retryable(&error) => ProposeAttemptOutcome::Retryable(error),
+        result => ProposeAttemptOutcome::Done(result),
     }
 }
 
@@ -256,14 +264,14 @@ fn is_retryable(error: &ProposeError) -> bool {
     )
 }
 
-fn classify_write_error(error: ClientWriteError<TypeConfig>) -> ProposeAttempt {
+fn classify_write_error(error: ClientWriteError<TypeConfig>) -> ProposeAttemptOutcome {
     match error {
-        ClientWriteError::ForwardToLeader(_) => ProposeAttempt::NotLeader,
+        ClientWriteError::ForwardToLeader(_) => ProposeAttemptOutcome::NotLeader,
         // The entry was appended before leadership was lost, so the next leader may still commit it.
         error => indeterminate(error.to_string()),
     }
 }
 
-fn indeterminate(reason: String) -> ProposeAttempt {
-    ProposeAttempt::Done(Err(ProposeError::Indeterminate { reason }))
+fn indeterminate(reason: String) -> ProposeAttemptOutcome {
+    ProposeAttemptOutcome::Done(Err(ProposeError::Indeterminate { reason }))
 }

@@ -131,7 +131,7 @@ pub(crate) struct ProbeReply {
 
 /// Requests a promise to join a group that is being bootstrapped.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct GrantRequest {
+pub(crate) struct BootstrapGrantRequest {
     pub group_id: Uuid,
     pub initiator: Uuid,
     pub round: u64,

@@ -28,8 +28,8 @@ pub(crate) use dialer::{PeerDialer, Transport};
 pub(crate) use factory::NetworkFactory;
 pub(crate) use local_manager::LocalManager;
 pub(crate) use message::{
-    ConfirmLeaderExitReply, ConfirmLeaderExitRequest, ConfirmLeaderRequest, FetchSnapshotRequest,
-    GrantReply, GrantRequest, JoinReply, JoinRequest, MemberProgress, MemberProgressReply,
+    BootstrapGrantRequest, ConfirmLeaderExitReply, ConfirmLeaderExitRequest, ConfirmLeaderRequest,
+    FetchSnapshotRequest, GrantReply, JoinReply, JoinRequest, MemberProgress, MemberProgressReply,
     MembershipChange, MembershipChangeReply, ProbeReply, ProbeRequest, ProcessRunId,
     ProposeRequest, ReadIndexReply, ReadIndexRequest, RelayReply, RelayRequest, ReplaceMemberReply,
     ReplaceMemberRequest, StateHashReply, StateHashRequest,

@@ -16,9 +16,10 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{
     message::{
-        ConfirmLeaderExitRequest, ConfirmLeaderRequest, FetchSnapshotRequest, GrantRequest,
-        JoinRequest, MembershipChange, ProbeRequest, ProcessRunId, ProposeRequest,
-        ReadIndexRequest, RelayRequest, ReplaceMemberRequest, SnapshotHeader, StateHashRequest,
+        BootstrapGrantRequest, ConfirmLeaderExitRequest, ConfirmLeaderRequest,
+        FetchSnapshotRequest, JoinRequest, MembershipChange, ProbeRequest, ProcessRunId,
+        ProposeRequest, ReadIndexRequest, RelayRequest, ReplaceMemberRequest, SnapshotHeader,
+        StateHashRequest,
     },
     receive_snapshot,
 };
@@ -346,7 +347,7 @@ impl ManagerPeer for PeerService {
     }
 
     async fn grant(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        let message: GrantRequest = self.decode_non_member(&request)?;
+        let message: BootstrapGrantRequest = self.decode_non_member(&request)?;
         self.reply(&self.inner.handle_grant(message).await)
     }
 

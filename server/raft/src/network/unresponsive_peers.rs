@@ -16,11 +16,11 @@ const EXPIRY: Duration = Duration::from_secs(15);
 /// The peers that have not responded to this manager's latest calls, with the errors. In a group without a leader, this is the
 /// only information about reachability.
 #[derive(Debug, Default)]
-pub(crate) struct UnresponsivePeers(Mutex<BTreeMap<MemberId, UnansweredCalls>>);
+pub(crate) struct UnresponsivePeers(Mutex<BTreeMap<MemberId, UnresponsivePeriod>>);
 
 /// The calls made to one peer since its last response.
 #[derive(Debug)]
-struct UnansweredCalls {
+struct UnresponsivePeriod {
     first: Instant,
     last: Instant,
     reason: Option<String>,
@@ -30,7 +30,7 @@ impl UnresponsivePeers {
     /// Records the start of a call to `peer`.
     pub(super) fn record_request(&self, peer: MemberId, now: Instant) {
         let mut calls = self.lock();
-        let calls = calls.entry(peer).or_insert(UnansweredCalls {
+        let calls = calls.entry(peer).or_insert(UnresponsivePeriod {
             first: now,
             last: now,
             reason: None,
@@ -60,7 +60,7 @@ impl UnresponsivePeers {
         Some(calls.reason.clone().unwrap_or_else(|| "no answer".into()))
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<MemberId, UnansweredCalls>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<MemberId, UnresponsivePeriod>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -209,13 +209,13 @@ impl NetworkLink {
 #[derive(Clone, Debug)]
 pub(crate) enum Transport {
     Real(Channel),
-    Simulated(AddressSource),
+    Simulated(PeerAddressFn),
 }
 
 #[derive(Clone)]
-pub(crate) struct AddressSource(Arc<dyn Fn() -> String + Send + Sync>);
+pub(crate) struct PeerAddressFn(Arc<dyn Fn() -> String + Send + Sync>);
 
-impl std::fmt::Debug for AddressSource {
+impl std::fmt::Debug for PeerAddressFn {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&(self.0)())
     }
@@ -223,7 +223,7 @@ impl std::fmt::Debug for AddressSource {
 
 impl Transport {
     pub(crate) fn simulated(address: impl Fn() -> String + Send + Sync + 'static) -> Self {
-        Self::Simulated(AddressSource(Arc::new(address)))
+        Self::Simulated(PeerAddressFn(Arc::new(address)))
     }
 
     pub(crate) async fn connected(address: String) -> Result<Self, BoxError> {

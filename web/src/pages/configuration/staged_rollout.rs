@@ -6,7 +6,7 @@ use crate::data::{api, resource};
 use crate::pure::event::StatusMark;
 use crate::pure::rollout_controls::{self, RolloutControl};
 use crate::pure::rollout_view::{
-    self, BatchColumn, BatchNodeRow, CanaryComparisonRow, RolloutPlan,
+    self, BatchColumn, BatchNodeRow, CanaryComparisonRow, RolloutDetails,
 };
 use crate::pure::{clock, config_status};
 use crate::ui::button::{ActionButton, confirm_with_options, run_action};
@@ -56,7 +56,7 @@ pub fn panel(store: AppStore, rollout: Memo<Option<RolloutSummary>>) -> AnyView 
     let rollout_text = move |text: &dyn Fn(&RolloutSummary) -> String| {
         rollout.with(|it| it.as_ref().map(text).unwrap_or_default())
     };
-    let plan = resource::polled::<RolloutPlan>(store, move || {
+    let plan = resource::polled::<RolloutDetails>(store, move || {
         rollout_text(&|it| store.fleet_path(&format!("rollouts/{}?consistency=stale", it.id)))
     });
     let counts = move |it: &RolloutSummary| {
@@ -157,7 +157,7 @@ fn button(
         .into_any()
 }
 
-fn body(rollout: &RolloutSummary, plan: &RolloutPlan, now_ms: i64) -> AnyView {
+fn body(rollout: &RolloutSummary, plan: &RolloutDetails, now_ms: i64) -> AnyView {
     let mark = match (config_status::phase(rollout.phase).0, &rollout.reason) {
         // Show a warning if there was a finding after the rollout completed.
         (StatusMark::Applied, Some(_)) => StatusMark::Unreachable,

@@ -7,7 +7,7 @@ use krakend_api::{
 };
 
 /// Builds a plan through JSON, as the browser receives it. The batches before `batch` have applied the change.
-fn plan(sizes: &[usize], batch: u32) -> RolloutPlan {
+fn plan(sizes: &[usize], batch: u32) -> RolloutDetails {
     let make_batch = |(index, size): (u32, &usize)| RolloutBatch {
         nodes: (0..*size)
             .map(|n| RolloutNode {
@@ -44,7 +44,7 @@ fn plan(sizes: &[usize], batch: u32) -> RolloutPlan {
     serde_json::from_str(&serde_json::to_string(&rollout).expect("JSON")).expect("a plan")
 }
 
-fn headers(plan: &RolloutPlan, phase: RolloutPhase) -> Vec<String> {
+fn headers(plan: &RolloutDetails, phase: RolloutPhase) -> Vec<String> {
     let columns = plan.columns(phase, 7_000).into_iter();
     columns
         .map(|c| format!("{}: {}", c.title, c.note))

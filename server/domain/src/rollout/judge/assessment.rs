@@ -24,9 +24,9 @@ const INCIDENT_Z: f64 = 4.0;
 /// To confirm a regression, the switched nodes must have at least this many more failures than the baseline rate predicts.
 const MIN_EXCESS: f64 = 5.0;
 /// When the verification window cannot be extended any more, the lower z-score `SUPPORTING_Z` confirms a regression that has this
-/// many more failures than predicted and an odds ratio of at least `BLATANT_ODDS`.
-const BLATANT_EXCESS: f64 = 20.0;
-const BLATANT_ODDS: f64 = 5.0;
+/// many more failures than predicted and an odds ratio of at least `MIN_SEVERE_ODDS_RATIO`.
+const MIN_SEVERE_EXCESS_FAILURES: f64 = 20.0;
+const MIN_SEVERE_ODDS_RATIO: f64 = 5.0;
 /// Minimum odds ratio for a finding if there is too little pre-switch traffic to show how much the nodes normally differ by zone
 /// and by client.
 const UNKNOWN_NODE_ODDS: f64 = 2.5;
@@ -257,11 +257,13 @@ impl RatioTimeSeries {
     /// Returns the intervals in which the old nodes had no spike of failures. Such a spike would mask a smaller regression on the
     /// switched nodes.
     fn incident_free_intervals(&self) -> Vec<OldAndNewRatio> {
-        self.calm_indexes().map(|it| self.intervals[it]).collect()
+        self.incident_free_indexes()
+            .map(|it| self.intervals[it])
+            .collect()
     }
 
     /// The indexes of the intervals in which the old nodes had no incident.
-    pub fn calm_indexes(&self) -> impl Iterator<Item = usize> {
+    pub fn incident_free_indexes(&self) -> impl Iterator<Item = usize> {
         let mut sorted: Vec<_> = self.intervals.iter().map(|it| it.old).collect();
         sorted.sort_by(|a, b| a.fraction().total_cmp(&b.fraction()));
         let usual: RequestRatio = sorted.iter().take(sorted.len().div_ceil(2)).copied().sum();
@@ -319,9 +321,11 @@ impl RatioTimeSeries {
         let is_ongoing = is_high(&self.recent());
         // A baseline with few requests caps the z-score, however many requests fail now. So the final test accepts a lower
         // z-score for an obvious regression.
-        let is_blatant =
-            excess >= BLATANT_EXCESS && overall.new.has_odds_ratio(BLATANT_ODDS, overall.baseline);
-        let required_z = if context.is_final_test && is_blatant {
+        let is_severe = excess >= MIN_SEVERE_EXCESS_FAILURES
+            && overall
+                .new
+                .has_odds_ratio(MIN_SEVERE_ODDS_RATIO, overall.baseline);
+        let required_z = if context.is_final_test && is_severe {
             SUPPORTING_Z
         } else if context.is_final_test || is_large {
             context.corrected(CONFIRMED_Z)
@@ -368,7 +372,7 @@ fn detect_collapse(
         new, baseline, z, ..
     } = SignificanceTest::new(last, past, threshold)?;
     let is_confirmed = new.fraction() >= baseline.fraction() + COLLAPSE_INCREASE
-        && new.excess_over(baseline) >= BLATANT_EXCESS
+        && new.excess_over(baseline) >= MIN_SEVERE_EXCESS_FAILURES
         && z >= INCIDENT_Z;
     is_confirmed.then_some(RatioIncrease {
         certainty: FindingCertainty::Confirmed,

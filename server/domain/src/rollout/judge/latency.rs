@@ -221,7 +221,11 @@ fn measure(
         let usual_ms = past_ms.filter(|it| *it < old_ms).or(old.quantile(0.5))?;
         let may_have_stalled = old_ms > input.options.settings.latency_limit_ms(usual_ms);
         let series = (target.impact.is_changed && may_have_stalled).then(|| exceeding(usual_ms))?;
-        baseline_of(&target.statistics.old_latencies_in(series.calm_indexes()))
+        baseline_of(
+            &target
+                .statistics
+                .old_latencies_in(series.incident_free_indexes()),
+        )
     };
     let old_ms = old_ms.map(|it| without_stalls(it).unwrap_or(it));
     let new_ms = new.quantile(level)?;

@@ -30,7 +30,7 @@ use assessment::{AssessmentContext, FindingCertainty, MIN_BASELINE, RatioTimeSer
 pub use comparison::{
     ComparedEndpoint, ComparisonDetails, JudgeNote, ResponseMetrics, TrafficComparison,
 };
-use statistics::TargetStatistics;
+use statistics::JudgeTargetStatistics;
 pub(super) use statistics::total_requests;
 use target::JudgeTarget;
 
@@ -152,7 +152,7 @@ impl JudgeInput<'_> {
 
 pub(super) fn judge(input: &JudgeInput<'_>) -> RolloutJudgement {
     let endpoints = JudgeTarget::endpoints(input);
-    let totals = TargetStatistics::collect(input, SeriesKind::Total).pop_first();
+    let totals = JudgeTargetStatistics::collect(input, SeriesKind::Total).pop_first();
     let totals = totals.unwrap_or_default().1;
     let [new, old, past] = totals.metrics();
     let min_requests = input.options.settings.min_requests();
@@ -197,7 +197,7 @@ pub(super) fn judge(input: &JudgeInput<'_>) -> RolloutJudgement {
 fn collect_findings(
     input: &JudgeInput<'_>,
     endpoints: &[JudgeTarget<'_>],
-    totals: &TargetStatistics<'_>,
+    totals: &JudgeTargetStatistics<'_>,
     has_baseline: bool,
 ) -> FindingCollector {
     let is_tested =

@@ -4,7 +4,7 @@ use super::assessment::FindingCertainty;
 use super::{JudgeInput, total_requests};
 use crate::rollout::RolloutReason;
 use crate::rollout::evidence::NodeObservation;
-use crate::rollout::history::NodeHistory;
+use crate::rollout::history::NodeBaselineTotals;
 
 const MIB: u64 = 1 << 20;
 /// A node without requests counts as idle only if it was expected to get at least this many.
@@ -15,7 +15,7 @@ const MIN_IDLE_MS: u64 = 55_000;
 /// After a rollout has completed, fewer crashes than this in the fleet are attributed to the machines rather than the version.
 const MIN_WATCHED_CRASHES: u64 = 3;
 
-fn history(input: &JudgeInput<'_>, node: &NodeObservation) -> NodeHistory {
+fn history(input: &JudgeInput<'_>, node: &NodeObservation) -> NodeBaselineTotals {
     let known = input.history.nodes.get(&node.node.id);
     known.copied().unwrap_or_default()
 }

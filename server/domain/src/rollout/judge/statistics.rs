@@ -22,7 +22,7 @@ struct IntervalSeries<'a> {
 
 /// The statistics of one endpoint, one backend, or all requests.
 #[derive(Clone, Default)]
-pub(super) struct TargetStatistics<'a> {
+pub(super) struct JudgeTargetStatistics<'a> {
     all: Vec<IntervalSeries<'a>>,
     warm: Vec<IntervalSeries<'a>>,
     past: Vec<Vec<PackedSeries<'a>>>,
@@ -45,12 +45,12 @@ pub(super) struct LatencyDistributions {
 }
 
 /// The share of cache misses that fail, without and with the change.
-pub(super) struct CacheMissFailures {
+pub(super) struct CacheMissFailureRatios {
     pub baseline: RequestRatio,
     pub new: RequestRatio,
 }
 
-impl<'a> TargetStatistics<'a> {
+impl<'a> JudgeTargetStatistics<'a> {
     /// Groups endpoints by path and method. Backends are grouped by URL pattern alone, because the change may replace their
     /// hosts.
     pub fn collect(input: &JudgeInput<'a>, kind: SeriesKind) -> BTreeMap<(&'a str, &'a str), Self> {
@@ -203,7 +203,7 @@ impl<'a> TargetStatistics<'a> {
     }
 
     /// The share of failures among cache misses, which are distinguished from hits by their latency.
-    pub fn failures_of_misses(&self, metric: RatioMetric<'_>) -> CacheMissFailures {
+    pub fn failures_of_misses(&self, metric: RatioMetric<'_>) -> CacheMissFailureRatios {
         let old = self.all.iter().flat_map(|it| &it.old);
         let baselines: Vec<_> = old.chain(self.past.iter().flatten()).collect();
         let hit_ms = merged(baselines.iter().copied()).quantile(HIT_QUANTILE);
@@ -218,7 +218,7 @@ impl<'a> TargetStatistics<'a> {
             }
         };
         let new: Vec<_> = self.all.iter().flat_map(|it| &it.new).collect();
-        CacheMissFailures {
+        CacheMissFailureRatios {
             baseline: among_misses(&baselines),
             new: among_misses(&new),
         }

@@ -3,7 +3,7 @@
 use super::assessment::{
     FindingCertainty, FindingThreshold, MIN_BASELINE, RatioIncrease, RatioTimeSeries,
 };
-use super::statistics::{CacheMissFailures, RatioMetric, count_responses, is_rejection};
+use super::statistics::{CacheMissFailureRatios, RatioMetric, count_responses, is_rejection};
 use super::target::JudgeTarget;
 use super::{FindingCollector, JudgeInput, JudgeNote, volume};
 use crate::rollout::{FindingKind, FindingSubject, JUDGE_LEVEL, RequestRatio, RolloutReason};
@@ -209,7 +209,7 @@ pub(super) fn cold_cache_floor(target: &JudgeTarget<'_>, metric: RatioMetric<'_>
     if !target.impact.has_cache {
         return 0.0;
     }
-    let CacheMissFailures { baseline, new } = target.statistics.failures_of_misses(metric);
+    let CacheMissFailureRatios { baseline, new } = target.statistics.failures_of_misses(metric);
     // Tolerate twice the baseline's failure rate among cache misses. If the baseline has no misses, that rate is taken as one
     // half (Laplace's rule).
     let tolerated = 2.0 * (baseline.count + 1) as f64 / (baseline.total + 2) as f64;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::JudgeInput;
 use super::assessment::{MIN_BASELINE, RatioTimeSeries};
-use super::statistics::{RatioMetric, TargetStatistics, count_responses, is_rejection};
+use super::statistics::{JudgeTargetStatistics, RatioMetric, count_responses, is_rejection};
 use crate::rollout::impact::{UNKNOWN_IMPACT, backend_key};
 use crate::rollout::{EndpointImpact, FindingKind, FindingSubject, RequestRatio, RolloutReason};
 use crate::series::{NO_ROUTE, PackedSeries, SeriesKind};
@@ -16,7 +16,7 @@ const MIN_REJECTION_INCREASE: f64 = 0.1;
 /// An endpoint or a backend that is judged.
 pub(super) struct JudgeTarget<'a> {
     pub subject: FindingSubject,
-    pub statistics: TargetStatistics<'a>,
+    pub statistics: JudgeTargetStatistics<'a>,
     pub impact: EndpointImpact,
     /// For an endpoint, its own path and method. For a backend, those of the endpoints that call it, limited to the ones that the
     /// change affects most.
@@ -36,7 +36,7 @@ pub(super) struct JudgeTarget<'a> {
 pub(super) struct ReroutedBackendCalls<'a> {
     /// The combined statistics of these backends, so that a call counts on old and switched nodes alike, whichever backend
     /// receives it.
-    pub statistics: TargetStatistics<'a>,
+    pub statistics: JudgeTargetStatistics<'a>,
     /// Whether the statistics also include calls that the change does not move.
     pub has_other_callers: bool,
 }
@@ -53,7 +53,7 @@ impl<'a> JudgeTarget<'a> {
         // Requests for a removed endpoint may be counted under the overflow series `(other)`. Skip that series if the publisher
         // declared all removals as intended.
         let skips_unnamed = !declared.is_empty() && !declared.contains(&false);
-        let all = TargetStatistics::collect(input, SeriesKind::Endpoint).into_iter();
+        let all = JudgeTargetStatistics::collect(input, SeriesKind::Endpoint).into_iter();
         let targets = all.filter_map(|((path, method), statistics)| {
             let impact = input.impact.for_endpoint(path, method);
             let is_skipped = (impact.is_removed && is_declared(path, method))
@@ -96,7 +96,7 @@ impl<'a> JudgeTarget<'a> {
     /// The backends, without those whose failures belong to excluded endpoints.
     pub fn backends(input: &JudgeInput<'a>) -> Vec<Self> {
         let (callers, retired) = (input.impact.callers(), retired_endpoints(input));
-        let all = TargetStatistics::collect(input, SeriesKind::Backend);
+        let all = JudgeTargetStatistics::collect(input, SeriesKind::Backend);
         let by_key = all.iter().map(|(name, it)| (backend_key(name.1), it));
         let by_key: BTreeMap<_, _> = by_key.collect();
         let targets = all.iter().map(|(&(_, pattern), statistics)| {
@@ -242,7 +242,7 @@ impl<'a> JudgeTarget<'a> {
     }
 }
 
-fn rejects_more(statistics: &TargetStatistics<'_>) -> bool {
+fn rejects_more(statistics: &JudgeTargetStatistics<'_>) -> bool {
     let series = statistics.series(&|packed: &PackedSeries<'_>| RequestRatio {
         count: count_responses(packed, is_rejection),
         total: count_responses(packed, |_| true),

@@ -2,7 +2,7 @@
 //! mislead when its request volume changes.
 
 use super::assessment::{MIN_BASELINE, RatioTimeSeries};
-use super::statistics::{BROKEN_SHARE, RatioMetric, TargetStatistics, count_responses};
+use super::statistics::{BROKEN_SHARE, JudgeTargetStatistics, RatioMetric, count_responses};
 use super::statuses::failed_calls;
 use super::target::JudgeTarget;
 use crate::rollout::RequestRatio;
@@ -23,7 +23,7 @@ const MIN_ADDITIONAL_FAILURES: f64 = 5.0;
 
 /// A count, such as a backend's failed calls, relative to all gateway requests: on the switched nodes and in each available
 /// baseline.
-struct RatesPerRequest {
+struct CountsPerRequest {
     new: RequestRatio,
     baselines: Vec<RequestRatio>,
 }
@@ -37,10 +37,10 @@ fn responses(series: &PackedSeries<'_>) -> RequestRatio {
 }
 
 fn rates(
-    statistics: &TargetStatistics<'_>,
+    statistics: &JudgeTargetStatistics<'_>,
     metric: RatioMetric<'_>,
-    totals: &TargetStatistics<'_>,
-) -> RatesPerRequest {
+    totals: &JudgeTargetStatistics<'_>,
+) -> CountsPerRequest {
     // Only the request totals are needed. Leave `count` at 0, because it would influence whether `series` retains the pre-switch
     // data.
     let requests = totals.series(&|series| RequestRatio {
@@ -60,7 +60,7 @@ fn rates(
         rate(RatioTimeSeries::past_total),
     ]
     .into_iter();
-    RatesPerRequest {
+    CountsPerRequest {
         new: rate(RatioTimeSeries::new_total),
         baselines: baselines.filter(|it| it.total >= MIN_BASELINE).collect(),
     }
@@ -69,7 +69,10 @@ fn rates(
 /// Whether a backend gets a different mix of calls than before, but no more failures per gateway request. Its usual failures,
 /// such as 404, are then a larger share only because healthy calls have gone, or because the failing calls have moved from
 /// another backend.
-pub(super) fn has_usual_failures(backend: &JudgeTarget<'_>, totals: &TargetStatistics<'_>) -> bool {
+pub(super) fn has_usual_failures(
+    backend: &JudgeTarget<'_>,
+    totals: &JudgeTargetStatistics<'_>,
+) -> bool {
     let Some(moved) = &backend.moved_calls else {
         let has_other_calls = backend.is_shared || has_fewer_calls(backend, totals);
         return has_other_calls && !has_more_failures(&backend.statistics, totals);
@@ -80,15 +83,18 @@ pub(super) fn has_usual_failures(backend: &JudgeTarget<'_>, totals: &TargetStati
     !may_be_hidden && !has_more_failures(&moved.statistics, totals)
 }
 
-fn has_more_failures(backend: &TargetStatistics<'_>, totals: &TargetStatistics<'_>) -> bool {
-    let RatesPerRequest { new, baselines } = rates(backend, &failed_calls, totals);
+fn has_more_failures(
+    backend: &JudgeTargetStatistics<'_>,
+    totals: &JudgeTargetStatistics<'_>,
+) -> bool {
+    let CountsPerRequest { new, baselines } = rates(backend, &failed_calls, totals);
     let pooled: RequestRatio = baselines.iter().copied().sum();
     let exceeds_each = baselines.iter().all(|it| new.fraction() > it.fraction());
     baselines.is_empty() || (exceeds_each && new.z_score(pooled) >= MORE_FAILURES_Z)
 }
 
 /// Whether the backend gets clearly fewer calls than before, as it does behind a new token check, rate limit or cache.
-fn has_fewer_calls(backend: &JudgeTarget<'_>, totals: &TargetStatistics<'_>) -> bool {
+fn has_fewer_calls(backend: &JudgeTarget<'_>, totals: &JudgeTargetStatistics<'_>) -> bool {
     let calls = |series: &PackedSeries<'_>| {
         let total = failed_calls(series).total;
         RequestRatio {
@@ -96,7 +102,7 @@ fn has_fewer_calls(backend: &JudgeTarget<'_>, totals: &TargetStatistics<'_>) -> 
             total,
         }
     };
-    let RatesPerRequest { new, baselines } = rates(&backend.statistics, &calls, totals);
+    let CountsPerRequest { new, baselines } = rates(&backend.statistics, &calls, totals);
     let usual = baselines
         .into_iter()
         .map(RequestRatio::fraction)
@@ -106,7 +112,7 @@ fn has_fewer_calls(backend: &JudgeTarget<'_>, totals: &TargetStatistics<'_>) -> 
 
 /// Whether a changed endpoint has far fewer responses than its baselines predict. Requests are counted when they end, so this is
 /// the only sign of a hanging endpoint until its timeout.
-pub(super) fn is_starved(endpoint: &JudgeTarget<'_>, totals: &TargetStatistics<'_>) -> bool {
+pub(super) fn is_starved(endpoint: &JudgeTarget<'_>, totals: &JudgeTargetStatistics<'_>) -> bool {
     // Preflights cannot hang, because the gateway responds to them itself. The requests of a removed endpoint move to another
     // route.
     let is_preflight = endpoint.endpoints.iter().all(|it| it.1 == "OPTIONS");
@@ -114,7 +120,7 @@ pub(super) fn is_starved(endpoint: &JudgeTarget<'_>, totals: &TargetStatistics<'
     if !endpoint.impact.is_changed || !can_hang {
         return false;
     }
-    let RatesPerRequest { new, baselines } = rates(&endpoint.statistics, &responses, totals);
+    let CountsPerRequest { new, baselines } = rates(&endpoint.statistics, &responses, totals);
     let usual = baselines
         .into_iter()
         .map(RequestRatio::fraction)

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::{LifeCycleSettings, NodeLiveness, plan_life_cycle};
+use crate::{NodeLifeCycleTimeouts, NodeLiveness, plan_life_cycle};
 
 fn with_approval() -> RolloutPolicy {
     RolloutPolicy {
@@ -168,7 +168,7 @@ fn a_killed_pod_is_removed_after_the_grace_period() {
         &world.state,
         &observed,
         world.now,
-        &LifeCycleSettings::default(),
+        &NodeLifeCycleTimeouts::default(),
     ) {
         world.apply_ok(step);
     }

@@ -40,7 +40,7 @@ struct TestFleet {
     now: Millis,
     leading_since_ms: Millis,
     grace_ms: u64,
-    evidence: Option<RolloutEvidence>,
+    evidence: Option<RolloutWindowStatistics>,
     judgement: Option<RolloutJudgement>,
     prepare_errors: BTreeMap<NodeId, String>,
     live: LiveSeries,
@@ -338,7 +338,8 @@ impl TestFleet {
             self.judgement = None;
         }
         if rollout.is_judged() {
-            let begin = || RolloutEvidence::new(&self.state, &rollout, self.leading_since_ms);
+            let begin =
+                || RolloutWindowStatistics::new(&self.state, &rollout, self.leading_since_ms);
             let evidence = self.evidence.get_or_insert_with(begin);
             evidence.track_new_nodes(&self.state, &rollout, self.now);
             if evidence.advance(&self.state, self.now) {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
-use crate::series::compact::{ShapeDictionary, compact, restore};
+use crate::series::compact::{SeriesDescriptorTable, compact, restore};
 use crate::series::merged::MergedSeries;
 use crate::series::tests::{backend, endpoint, id, sample};
 
@@ -186,6 +186,6 @@ fn open_windows_stay_within_the_limit_while_loading() {
 #[test]
 fn a_window_in_an_unknown_encoding_survives_compaction_unchanged() {
     let odd = PackedWindow(vec![9, 8, 7].into());
-    let shapes = ShapeDictionary::default();
+    let shapes = SeriesDescriptorTable::default();
     assert_eq!(restore(&compact(&odd, &shapes), &shapes), odd);
 }

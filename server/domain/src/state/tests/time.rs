@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    EventKind, GossipLiveness, LifeCycleSettings, MAX_JUMP_MS, NodeLiveness, plan_life_cycle,
+    EventKind, GossipLiveness, MAX_JUMP_MS, NodeLifeCycleTimeouts, NodeLiveness, plan_life_cycle,
 };
 
 const YEAR: u64 = 365 * 86_400_000;
@@ -57,7 +57,12 @@ fn plan(group: &TestCluster) -> Vec<Command> {
         observed.insert(id(1), alive);
     }
     let now = group.state.time_at(group.now);
-    plan_life_cycle(&group.state, &observed, now, &LifeCycleSettings::default())
+    plan_life_cycle(
+        &group.state,
+        &observed,
+        now,
+        &NodeLifeCycleTimeouts::default(),
+    )
 }
 
 #[test]

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use serde_json::{Map, Value};
 
-use crate::tls::{TlsConfigSection, TlsError, TlsProtocols, is_true, strings};
+use crate::tls::{TlsError, TlsMessageLabels, TlsProtocols, is_true, strings};
 
-const SIDE: TlsConfigSection = TlsConfigSection {
+const SIDE: TlsMessageLabels = TlsMessageLabels {
     name: "tls",
     peers: "clients",
 };

@@ -17,7 +17,7 @@ use super::{ApiContext, handlers::secret};
 use crate::{backups, clock, control, epoch, group_metrics};
 
 /// A manager whose alarms are listed.
-struct ManagerInfo {
+struct AlarmManagerInfo {
     name: String,
     id: Uuid,
     voter: bool,
@@ -53,7 +53,7 @@ pub fn all_alarms(api: &ApiContext, view: &StateView) -> Vec<api::Alarm> {
 pub fn manager_alarms(api: &ApiContext) -> Vec<api::Alarm> {
     let members = api.group.status().members.into_iter();
     let mut managers: Vec<_> = members
-        .map(|it| ManagerInfo {
+        .map(|it| AlarmManagerInfo {
             name: it.node.name,
             id: it.id,
             voter: it.voter,
@@ -62,7 +62,7 @@ pub fn manager_alarms(api: &ApiContext) -> Vec<api::Alarm> {
     let me = api.group.identity().manager_id;
     // A manager that is waiting to join is not a member yet, but must still show its own alarms.
     if !managers.iter().any(|it| it.id == me) {
-        managers.push(ManagerInfo {
+        managers.push(AlarmManagerInfo {
             name: api.settings.name.clone(),
             id: me,
             voter: false,
@@ -95,7 +95,7 @@ pub fn wrong_address_alarms(api: &ApiContext) -> impl Iterator<Item = api::Alarm
 /// Prefixes each reported alarm with its manager's name, unless the alarm is about nodes. Ignores reports from managers that are
 /// not in `managers`.
 fn with_manager_names(
-    managers: &[ManagerInfo],
+    managers: &[AlarmManagerInfo],
     reported: &group_metrics::alarm::AlarmsByManager,
 ) -> Vec<api::Alarm> {
     let mut alarms = Vec::new();
@@ -255,7 +255,7 @@ mod tests {
     /// Returns each alarm's kind and message when the given managers, out of four, report low disk space. The fourth is a
     /// learner.
     fn alarms_for(low_disks: &[u128]) -> Vec<(String, String)> {
-        let managers = [1, 2, 3, 4].map(|n| ManagerInfo {
+        let managers = [1, 2, 3, 4].map(|n| AlarmManagerInfo {
             name: format!("m{n}"),
             id: Uuid::from_u128(n),
             voter: n < 4,

@@ -50,7 +50,7 @@ pub fn redeem(
 
 #[cfg(test)]
 mod tests {
-    use krakend_domain::{Command, GatewayKind, SecretRecord, TokenRecord, TokenRole};
+    use krakend_domain::{ActiveSecretRecord, Command, GatewayKind, TokenRecord, TokenRole};
     use uuid::Uuid;
 
     use super::*;
@@ -66,7 +66,7 @@ mod tests {
     fn ring(digits: &[&str]) -> SecretRing {
         let secrets = digits.iter().map(|digit| digit.repeat(64));
         let secrets = secrets.map(|text| GroupSecret::parse(&text, "the test").expect("a secret"));
-        SecretRing::new(secrets.collect(), &SecretRecord::default()).expect("a ring")
+        SecretRing::new(secrets.collect(), &ActiveSecretRecord::default()).expect("a ring")
     }
 
     fn group() -> TestGroup {

@@ -31,7 +31,7 @@ use crate::{
         problem::ApiError,
         read, to_api, write,
     },
-    trust::{SecretKeys, SecretRing},
+    trust::{DerivedSecretKeys, SecretRing},
 };
 
 /// The purpose label from which the cookie's signing key is derived.
@@ -235,11 +235,12 @@ pub fn verify<'a>(ring: &SecretRing, purpose: &str, signed: &'a str) -> Option<&
     let (payload, tag) = signed.split_once('.')?;
     let tag = URL_SAFE_NO_PAD.decode(tag).ok()?;
     // Try every group secret, so that rotating the secret does not sign users out.
-    let is_signed_by = |keys: &SecretKeys| mac(keys, purpose, payload).verify_slice(&tag).is_ok();
+    let is_signed_by =
+        |keys: &DerivedSecretKeys| mac(keys, purpose, payload).verify_slice(&tag).is_ok();
     ring.all().any(is_signed_by).then_some(payload)
 }
 
-fn mac(keys: &SecretKeys, purpose: &str, payload: &str) -> Hmac<Sha256> {
+fn mac(keys: &DerivedSecretKeys, purpose: &str, payload: &str) -> Hmac<Sha256> {
     let key = keys.secret.derive(purpose, b"");
     // HMAC accepts keys of any length.
     let mut mac = Hmac::<Sha256>::new_from_slice(key.as_ref()).unwrap_or_else(|_| unreachable!());

@@ -22,8 +22,8 @@ use serde_json::Value;
 use utoipa::{IntoParams, ToSchema};
 
 use super::{
-    configuration::{self, RequestContext, check_document_size, parse_fleet_name},
-    staged::AttendedQuery,
+    configuration::{self, HttpPublishContext, check_document_size, parse_fleet_name},
+    staged::InteractiveQuery,
     tokens::parse_json,
 };
 use crate::{
@@ -140,7 +140,7 @@ pub async fn against(
         ));
     }
     check_document_size(&api, &body)?;
-    validate_document(&RequestContext::new(&api, &headers), &fleet, &body).await?;
+    validate_document(&HttpPublishContext::new(&api, &headers), &fleet, &body).await?;
     let new: Value = serde_json::from_slice(&body)
         .map_err(|error| ApiError::bad_request("malformed", error.to_string()))?;
     let view = linearizable(&api, request_deadline(&headers)?).await?;
@@ -245,7 +245,7 @@ fn version<'a>(
     post,
     path = "/v1/fleets/{fleet}/rollback",
     operation_id = "rollback",
-    params(common::Fleet, AttendedQuery, common::IfMatch, common::Write),
+    params(common::Fleet, InteractiveQuery, common::IfMatch, common::Write),
     request_body(content = api::RollbackRequest),
     responses((status = 201, body = api::Published, description = "Published"), (status = 410), (status = 500)),
     security(("bearer" = ["operator"])),
@@ -254,7 +254,7 @@ pub async fn rollback(
     State(api): State<Arc<ApiContext>>,
     RequireOperator(caller): RequireOperator,
     Path(fleet): Path<String>,
-    Query(attended): Query<AttendedQuery>,
+    Query(attended): Query<InteractiveQuery>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
@@ -264,7 +264,7 @@ pub async fn rollback(
     configuration::check_message_length(&params.message)?;
     let fingerprint: [&[u8]; 3] = [b"POST rollback", fleet.as_str().as_bytes(), &body];
     let caller = caller.with_action("rollback");
-    let context = RequestContext::new(&api, &headers).with_writer(&caller, &fingerprint);
+    let context = HttpPublishContext::new(&api, &headers).with_writer(&caller, &fingerprint);
     let result = match prepare_rollback(&api, &fleet, &headers, &caller.name, &params).await {
         Ok((publication, warnings)) => {
             let files = |state: &ClusterState| state.files_of(&fleet, params.to).map(<[_]>::to_vec);
@@ -312,7 +312,7 @@ async fn prepare_rollback(
     let (warnings, digest) = if state.rollback_target(fleet) == Some(old.number) {
         (ConfigReport::default(), old.digest)
     } else {
-        let context = RequestContext::new(api, headers);
+        let context = HttpPublishContext::new(api, headers);
         validate_document(&context, fleet, &raw_document(old)?).await?
     };
     let publication = VersionPublication {

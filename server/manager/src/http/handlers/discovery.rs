@@ -21,7 +21,7 @@ use crate::http::{
 /// Query of the discovery.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct DiscoveryQuery {
+pub struct ServiceDiscoveryQuery {
     #[param(schema_with = role_schema)]
     role: Option<String>,
     /// Only nodes of this fleet
@@ -46,14 +46,14 @@ struct PrometheusTarget {
     get,
     path = "/v1/discovery/prometheus",
     operation_id = "discover_prometheus",
-    params(DiscoveryQuery, common::Read),
+    params(ServiceDiscoveryQuery, common::Read),
     responses((status = 200, body = inline(Vec<PrometheusTarget>), description = "Targets with labels")),
     security(("bearer" = ["viewer"])),
 )]
 pub async fn prometheus(
     State(api): State<Arc<ApiContext>>,
     RequireViewer(_): RequireViewer,
-    Query(query): Query<DiscoveryQuery>,
+    Query(query): Query<ServiceDiscoveryQuery>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let (managers, nodes) = match query.role.as_deref() {

@@ -29,7 +29,7 @@ use crate::{
         read::{ReadOptions, json_response, read_state},
         write,
     },
-    trust::SecretKeys,
+    trust::DerivedSecretKeys,
 };
 
 /// Maximum number of nodes that are listed by name.
@@ -181,7 +181,7 @@ fn count_gossip_keys(state: &ClusterState, id: SecretId) -> usize {
 }
 
 /// Counts the join tokens that are still usable and pin this secret's CA.
-fn count_join_tokens(state: &ClusterState, keys: &SecretKeys) -> usize {
+fn count_join_tokens(state: &ClusterState, keys: &DerivedSecretKeys) -> usize {
     let now_ms = clock::group_time_ms(state);
     let usable = state.join_tokens().filter(|it| it.is_usable(now_ms));
     usable
@@ -190,7 +190,7 @@ fn count_join_tokens(state: &ClusterState, keys: &SecretKeys) -> usize {
 }
 
 /// API tokens whose text derives from this secret. They stay valid without it.
-fn count_api_tokens(state: &ClusterState, keys: &SecretKeys) -> usize {
+fn count_api_tokens(state: &ClusterState, keys: &DerivedSecretKeys) -> usize {
     let sha256 = |text: String| Digest(Sha256::digest(text.as_bytes()).into());
     let derived = state.tokens().filter(|token| {
         token.sha256 == sha256(keys.token_text(token.id))

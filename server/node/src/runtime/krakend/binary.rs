@@ -5,7 +5,7 @@ use std::process::{Output, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use krakend_bundle::krakend::STAND_IN_MARKER;
+use krakend_bundle::krakend::COMPAT_SHIM_MARKER;
 use tokio::process::Command;
 
 use super::document::KrakendDocument;
@@ -39,8 +39,8 @@ impl KrakendBinary {
         // KrakenD prints its version to standard error.
         let text = [output.stdout, output.stderr].concat();
         let text = String::from_utf8_lossy(&text);
-        if text.contains(STAND_IN_MARKER) {
-            return Err(RuntimeStartError::StandIn {
+        if text.contains(COMPAT_SHIM_MARKER) {
+            return Err(RuntimeStartError::CompatShim {
                 path: path.to_path_buf(),
             });
         }
@@ -66,7 +66,7 @@ impl KrakendBinary {
         for path in candidates.filter(|p| p.is_file()) {
             match Self::open(&path).await {
                 Ok(binary) => return Some(binary),
-                Err(RuntimeStartError::StandIn { .. }) => {}
+                Err(RuntimeStartError::CompatShim { .. }) => {}
                 Err(error) => tracing::warn!(%error, "skipping a krakend program"),
             }
         }
@@ -83,7 +83,9 @@ impl KrakendBinary {
             EngineSelection::Auto => Ok(Self::find(preferred).await),
             EngineSelection::Krakend(path) => match Self::open(path).await {
                 // A link to `krakend-node` may come before the real KrakenD on the PATH.
-                Err(error @ RuntimeStartError::StandIn { .. }) if path == Path::new("krakend") => {
+                Err(error @ RuntimeStartError::CompatShim { .. })
+                    if path == Path::new("krakend") =>
+                {
                     Self::find(None).await.map(Some).ok_or(error)
                 }
                 opened => opened.map(Some),

@@ -45,7 +45,7 @@ pub(crate) use relay::EmbeddedRevokerListener;
 use supervisor::KrakendSupervisor;
 
 use super::{
-    ActiveEngine, AppliedConfig, ApplyError, CompareError, RecoverSourceError, RuntimeOptions,
+    ActiveEngine, AppliedConfig, ApplyError, CompareError, ReverseRenderError, RuntimeOptions,
     RuntimeStartError,
 };
 use crate::disk::run_blocking;
@@ -185,7 +185,7 @@ impl KrakendGateway {
         &self,
         edited: Vec<u8>,
         source: Option<&[u8]>,
-    ) -> Result<Vec<u8>, RecoverSourceError> {
+    ) -> Result<Vec<u8>, ReverseRenderError> {
         let instance = self.supervisor.proxy.current();
         let (Some(instance), Some(source)) = (instance, source) else {
             return Ok(edited);

@@ -6,7 +6,7 @@ use super::counters::MetricsSource;
 use super::document::{KrakendDocument, ROUTER_NAMESPACES};
 use super::front_proxy::tls_termination;
 use super::listeners::{self, ExtraListener, METRICS, OPEN_TELEMETRY};
-use crate::runtime::RecoverSourceError;
+use crate::runtime::ReverseRenderError;
 
 /// KrakenD's idle timeout must exceed that of the front proxy's pool. Otherwise KrakenD could close a connection just as a
 /// request is sent on it.
@@ -173,10 +173,10 @@ pub(super) fn recover_source(
     current: &[u8],
     rendered: &[u8],
     source: &[u8],
-) -> Result<Vec<u8>, RecoverSourceError> {
+) -> Result<Vec<u8>, ReverseRenderError> {
     let value = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).ok();
     let current = value(current).filter(Value::is_object);
-    let current = current.ok_or(RecoverSourceError::NotAnObject)?;
+    let current = current.ok_or(ReverseRenderError::NotAnObject)?;
     let merged = merge(value(source), value(rendered).as_ref(), Some(&current));
     let mut bytes = serde_json::to_vec_pretty(&merged.unwrap_or_default())?;
     bytes.push(b'\n');

@@ -6,7 +6,7 @@ use krakend_domain::{
     AuditActor, AuditChannel, BackendSample, BackupReport, ClusterState, Command, Digest,
     EndpointSample, FileDrift, FleetName, GatewayKind, GossipKeyId, GossipKeyRecord, JoinRole,
     JoinTokenRecord, LatencySketch, LicenseClaims, LicenseRecord, ManagerId, ManagerRecord,
-    NodeCertificate, NodeId, NodeRegistration, NodeState, RecordKey, SampleStreamId, SecretId,
+    NodeCertificateInfo, NodeId, NodeRegistration, NodeState, RecordKey, SampleStreamId, SecretId,
     StatisticsSample, TokenRecord, TokenRole, TokenScope, UploadChunk, VersionPublication,
 };
 use uuid::Uuid;
@@ -446,7 +446,7 @@ fn first_node_commands() -> Vec<Command> {
     vec![
         Command::RecordCertificate {
             node_id,
-            certificate: NodeCertificate {
+            certificate: NodeCertificateInfo {
                 secret: SecretId([4; 8]),
                 not_after_ms: now_ms() + 86_400_000,
             },

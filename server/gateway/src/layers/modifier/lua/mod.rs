@@ -36,7 +36,7 @@ use context::{ScriptContext, ScriptResponse};
 pub use options::{check, check_endpoint};
 use script::{LuaScript, ScriptPhase, aborted_error};
 pub use syntax_check::check_files;
-use vm::ScriptKind;
+use vm::ScriptLayerKind;
 
 use crate::client::{BackendCallError, HttpClient};
 use crate::exchange::{
@@ -77,7 +77,7 @@ pub fn wrap_proxy(
     next: NextProxy,
     context: &BuildContext<'_>,
 ) -> Result<NextProxy, LayerBuildError> {
-    let script = LuaScript::load(options, ScriptKind::Proxy)?;
+    let script = LuaScript::load(options, ScriptLayerKind::Proxy)?;
     Ok(Arc::new(LuaProxyLayer {
         needs_request: script.options.has_post_phase() && script.options.mentions("request"),
         script,
@@ -153,7 +153,7 @@ pub fn wrap_responder(
     let timeouts = context.service.endpoints.iter().map(|it| it.timeout);
     let longest = || timeouts.fold(MIN_SERVICE_TIMEOUT, Duration::max);
     Ok(Arc::new(LuaEndpointLayer {
-        script: LuaScript::load(options, ScriptKind::Endpoint)?,
+        script: LuaScript::load(options, ScriptLayerKind::Endpoint)?,
         client: context.client.clone(),
         timeout: context.endpoint.map_or_else(longest, |it| it.timeout),
         is_endpoint_level: context.endpoint.is_some(),

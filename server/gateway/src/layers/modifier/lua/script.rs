@@ -10,7 +10,7 @@ use super::concurrency::{MAX_RUNNING, ScriptSlotGuard};
 use super::context::ScriptContext;
 use super::errors::rejection;
 use super::options::LuaScriptOptions;
-use super::vm::{LuaVm, ScriptKind};
+use super::vm::{LuaVm, ScriptLayerKind};
 use crate::client::BackendCallError;
 use crate::exchange::RejectionError;
 
@@ -19,7 +19,7 @@ const MAX_IDLE_VMS: usize = 64;
 
 pub struct LuaScript {
     pub options: LuaScriptOptions,
-    kind: ScriptKind,
+    kind: ScriptLayerKind,
     idle: Mutex<Vec<LuaVm>>,
     slots: Arc<Semaphore>,
 }
@@ -41,7 +41,7 @@ impl LuaScript {
     /// Loads and compiles the script. Fails if a file is missing or the code is not valid Lua.
     pub fn load(
         options: &serde_json::Value,
-        kind: ScriptKind,
+        kind: ScriptLayerKind,
     ) -> Result<Arc<Self>, ScriptLoadError> {
         let options = LuaScriptOptions::load(options)?;
         let first = LuaVm::new(&options, kind)?;

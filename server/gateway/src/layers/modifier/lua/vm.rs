@@ -24,7 +24,7 @@ const PRELUDE: &str = include_str!("prelude.lua");
 
 /// The kind of layer that a script runs in, which determines its globals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ScriptKind {
+pub enum ScriptLayerKind {
     /// Runs before an endpoint, and gets `ctx`.
     Endpoint,
     /// Runs around the backends, and gets `request` and `response`.
@@ -56,7 +56,7 @@ fn compile(lua: &Lua, code: &str) -> mlua::Result<Function> {
 
 impl LuaVm {
     /// Fails if a section of the script does not compile. The error names that section.
-    pub fn new(options: &LuaScriptOptions, kind: ScriptKind) -> Result<Self, ScriptLoadError> {
+    pub fn new(options: &LuaScriptOptions, kind: ScriptLayerKind) -> Result<Self, ScriptLoadError> {
         let libraries = if options.opens_libraries {
             StdLib::ALL_SAFE
         } else {
@@ -178,7 +178,7 @@ fn timeout_error() -> Error {
 }
 
 /// Registers the API that scripts use, and returns the function that creates fresh globals.
-fn install_api(lua: &Lua, kind: ScriptKind, opens_libraries: bool) -> mlua::Result<Function> {
+fn install_api(lua: &Lua, kind: ScriptLayerKind, opens_libraries: bool) -> mlua::Result<Function> {
     let globals = lua.globals();
     values::register(lua, &globals)?;
     http_response::register(lua, &globals)?;
@@ -188,8 +188,8 @@ fn install_api(lua: &Lua, kind: ScriptKind, opens_libraries: bool) -> mlua::Resu
         random::register(lua, &globals.get("math")?)?;
     }
     match kind {
-        ScriptKind::Endpoint => messages::register_context(lua, &globals)?,
-        ScriptKind::Proxy => messages::register_request_and_response(lua, &globals)?,
+        ScriptLayerKind::Endpoint => messages::register_context(lua, &globals)?,
+        ScriptLayerKind::Proxy => messages::register_request_and_response(lua, &globals)?,
     }
     globals.set("custom_error", lua.create_function(custom_error)?)?;
     let format_error = lua.create_function(|lua, value: Value| {

@@ -25,9 +25,9 @@ thread_local!(static ERROR_BYTES_LEFT: Cell<Option<usize>> = const { Cell::new(N
 struct TooManyErrors;
 
 /// Ends the counting of errors, also after an interrupt.
-struct ErrorLimitGuard;
+struct ErrorBytesBudgetGuard;
 
-impl Drop for ErrorLimitGuard {
+impl Drop for ErrorBytesBudgetGuard {
     fn drop(&mut self) {
         ERROR_BYTES_LEFT.set(None);
     }
@@ -35,7 +35,7 @@ impl Drop for ErrorLimitGuard {
 
 /// Returns `None` if the errors that `collect` finds in `body` take too much memory.
 pub(super) fn with_error_limit<T>(body: &Value, collect: impl FnOnce() -> T) -> Option<T> {
-    let _guard = ErrorLimitGuard;
+    let _guard = ErrorBytesBudgetGuard;
     ERROR_BYTES_LEFT.set(Some(MAX_ERROR_BYTES + size_of_copy(body)));
     interrupt::catch::<TooManyErrors, T>(collect)
 }

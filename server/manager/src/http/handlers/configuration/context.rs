@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// The context of a request that checks a document. With a [`Writer`], it can also publish.
-pub struct RequestContext<'a, W = ()> {
+pub struct HttpPublishContext<'a, W = ()> {
     api: &'a ApiContext,
     headers: &'a HeaderMap,
     writer: W,
@@ -34,7 +34,7 @@ pub struct Writer<'a> {
     fingerprint: &'a [&'a [u8]],
 }
 
-impl<'a> RequestContext<'a> {
+impl<'a> HttpPublishContext<'a> {
     pub fn new(api: &'a ApiContext, headers: &'a HeaderMap) -> Self {
         Self {
             api,
@@ -47,8 +47,8 @@ impl<'a> RequestContext<'a> {
         self,
         caller: &'a ApiCaller,
         fingerprint: &'a [&'a [u8]],
-    ) -> RequestContext<'a, Writer<'a>> {
-        RequestContext {
+    ) -> HttpPublishContext<'a, Writer<'a>> {
+        HttpPublishContext {
             api: self.api,
             headers: self.headers,
             writer: Writer {
@@ -59,7 +59,7 @@ impl<'a> RequestContext<'a> {
     }
 }
 
-impl<W> AdmissionContext for RequestContext<'_, W> {
+impl<W> AdmissionContext for HttpPublishContext<'_, W> {
     type Error = ApiError;
 
     fn group(&self) -> &GroupHandle {
@@ -75,7 +75,7 @@ impl<W> AdmissionContext for RequestContext<'_, W> {
     }
 }
 
-impl PublishContext for RequestContext<'_, Writer<'_>> {
+impl PublishContext for HttpPublishContext<'_, Writer<'_>> {
     fn authorize(
         &self,
         state: &ClusterState,

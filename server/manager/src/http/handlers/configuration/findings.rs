@@ -16,7 +16,7 @@ use crate::http::{ApiContext, problem::ApiError};
 /// Query of a check.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct CheckQuery {
+pub struct ConfigCheckQuery {
     /// With `true` the answer is an object, which has the findings by kind as well.
     #[serde(default)]
     #[param(default = false)]
@@ -73,7 +73,7 @@ pub enum CheckOutput {
     WithSummary(api::Checked),
 }
 
-pub fn check_response(report: &ConfigReport, query: &CheckQuery) -> Response {
+pub fn check_response(report: &ConfigReport, query: &ConfigCheckQuery) -> Response {
     let checked = to_api_report(report);
     let body = if query.summary {
         CheckOutput::WithSummary(checked)

@@ -44,7 +44,7 @@ use precondition::parse_precondition;
 
 pub use precondition::parse_if_match;
 
-pub use context::RequestContext;
+pub use context::HttpPublishContext;
 pub use response::publication_response;
 
 /// Largest request body that is read. The largest accepted document, `max_document_bytes`, is somewhat smaller.
@@ -69,7 +69,7 @@ pub struct PublishQuery {
 /// Query of a check and of a publication.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct AdmissionQuery {
+pub struct ConfigAdmissionQuery {
     /// Accept a protection that has no effect, such as a misspelt token check, although the fleet does not serve it yet
     #[serde(default)]
     #[param(default = false)]
@@ -79,14 +79,14 @@ pub struct AdmissionQuery {
 /// Query of the lists of versions and of rollouts.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct NewestFirstQuery {
+pub struct HistoryPageQuery {
     /// `next_cursor` of the page before
     cursor: Option<u64>,
     #[param(ignore)]
     limit: Option<usize>,
 }
 
-impl NewestFirstQuery {
+impl HistoryPageQuery {
     /// Returns one page of records, which must be sorted by descending number, and the cursor of the next page.
     pub fn page<R>(
         &self,
@@ -114,7 +114,7 @@ impl NewestFirstQuery {
     get,
     path = "/v1/fleets/{fleet}/versions",
     operation_id = "get_fleets_fleet_versions",
-    params(common::Fleet, NewestFirstQuery, common::Limit, common::Read),
+    params(common::Fleet, HistoryPageQuery, common::Limit, common::Read),
     responses(
         (
             status = 200, body = api::VersionList,
@@ -127,7 +127,7 @@ pub async fn list(
     State(api): State<Arc<ApiContext>>,
     RequireViewer(_): RequireViewer,
     Path(fleet): Path<String>,
-    Query(query): Query<NewestFirstQuery>,
+    Query(query): Query<HistoryPageQuery>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let fleet = parse_fleet_name(&fleet)?;
@@ -205,7 +205,7 @@ pub async fn show(
     post,
     path = "/v1/fleets/{fleet}/check",
     operation_id = "post_fleets_fleet_check",
-    params(common::Fleet, findings::CheckQuery, AdmissionQuery),
+    params(common::Fleet, findings::ConfigCheckQuery, ConfigAdmissionQuery),
     request_body(content = inline(common::ConfigurationSchema), description = "A KrakenD configuration, version 3 or 4"),
     responses(
         (status = 200, body = inline(findings::CheckOutput), description = "It would be taken; warnings, if any"),
@@ -219,15 +219,15 @@ pub async fn check(
     State(api): State<Arc<ApiContext>>,
     RequireOperator(_): RequireOperator,
     Path(fleet): Path<String>,
-    Query(query): Query<findings::CheckQuery>,
-    Query(admission): Query<AdmissionQuery>,
+    Query(query): Query<findings::ConfigCheckQuery>,
+    Query(admission): Query<ConfigAdmissionQuery>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
     let fleet = parse_fleet_name(&fleet)?;
     check_document_size(&api, &body)?;
     let expected = super::staged::judge::parse_expectations(query.expect.as_deref())?;
-    let context = RequestContext::new(&api, &headers);
+    let context = HttpPublishContext::new(&api, &headers);
     let (mut report, digest) =
         publishing::admit(&context, &fleet, &body, admission.allow_warnings).await?;
     findings::warn_of_failed_content(&api, &fleet, digest, &expected, &mut report);
@@ -248,7 +248,7 @@ pub async fn check(
     params(
         common::Fleet,
         PublishQuery,
-        AdmissionQuery,
+        ConfigAdmissionQuery,
         RolloutOptionsQuery,
         JudgeOptionsQuery,
         common::IfMatch,
@@ -265,7 +265,7 @@ pub async fn publish(
     RequireOperator(caller): RequireOperator,
     Path(fleet): Path<String>,
     Query(query): Query<PublishQuery>,
-    Query(admission): Query<AdmissionQuery>,
+    Query(admission): Query<ConfigAdmissionQuery>,
     Query(rollout_options): Query<RolloutOptionsQuery>,
     Query(judge_options): Query<JudgeOptionsQuery>,
     headers: HeaderMap,
@@ -290,7 +290,7 @@ pub async fn publish(
         &options_fingerprint,
     ];
     let fingerprint = &fingerprint[..if options_fingerprint.is_empty() { 5 } else { 6 }];
-    let context = RequestContext::new(&api, &headers).with_writer(&caller, fingerprint);
+    let context = HttpPublishContext::new(&api, &headers).with_writer(&caller, fingerprint);
     let request = PublishRequest {
         fleet: fleet.clone(),
         parent,

@@ -13,7 +13,7 @@ use uuid::Uuid;
 use crate::http::{ApiContext, problem::ApiError};
 
 /// A leadership transfer that was started with the same idempotency key, but whose result was not recorded.
-pub struct TransferIntent {
+pub struct PendingLeadershipTransfer {
     pub to: MemberStatus,
     /// Whether the target has been the leader since the transfer started.
     pub has_led: bool,
@@ -36,7 +36,7 @@ pub async fn find(
     api: &ApiContext,
     key: &str,
     deadline: Instant,
-) -> Result<Option<TransferIntent>, ApiError> {
+) -> Result<Option<PendingLeadershipTransfer>, ApiError> {
     let view = api.group.linearizable(deadline).await?;
     let Some(recorded) = view.state.idempotency_record(&intent_key(key)) else {
         return Ok(None);
@@ -45,7 +45,7 @@ pub async fn find(
     let to = members
         .into_iter()
         .find(|it| digest(it.id) == recorded.request);
-    Ok(to.map(|to| TransferIntent {
+    Ok(to.map(|to| PendingLeadershipTransfer {
         has_led: view.leader == Some(to.id) || has_led_since(&view.state, recorded.index, to.id),
         to,
     }))

@@ -24,7 +24,7 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::{
-    configuration::{NewestFirstQuery, parse_fleet_name},
+    configuration::{HistoryPageQuery, parse_fleet_name},
     tokens::parse_json,
 };
 use crate::{
@@ -51,7 +51,7 @@ const TOPICS: [WatchTopic; 2] = [WatchTopic::Fleets, WatchTopic::Nodes];
     get,
     path = "/v1/fleets/{fleet}/rollouts",
     operation_id = "list_rollouts",
-    params(common::Fleet, NewestFirstQuery, common::Limit, common::Read),
+    params(common::Fleet, HistoryPageQuery, common::Limit, common::Read),
     responses((status = 200, body = api::RolloutList)),
     security(("bearer" = ["viewer"])),
 )]
@@ -59,7 +59,7 @@ pub async fn list(
     State(api): State<Arc<ApiContext>>,
     RequireViewer(_): RequireViewer,
     Path(fleet): Path<String>,
-    Query(query): Query<NewestFirstQuery>,
+    Query(query): Query<HistoryPageQuery>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let fleet = parse_fleet_name(&fleet)?;
@@ -152,12 +152,12 @@ pub async fn begin(
 /// Who asks.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct AttendedQuery {
+pub struct InteractiveQuery {
     /// A person asks, whom a freeze does not stop. A browser's session always counts as one
     attended: Option<bool>,
 }
 
-impl AttendedQuery {
+impl InteractiveQuery {
     pub fn is_attended(&self, caller: &ApiCaller) -> bool {
         caller.origin.web || self.attended.unwrap_or(false)
     }
@@ -166,7 +166,7 @@ impl AttendedQuery {
 /// Query of a retry.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct AcceptFindingQuery {
+pub struct RetryRolloutQuery {
     /// The finding that stopped the rollout does not stop its retry
     accept: Option<bool>,
 }
@@ -185,7 +185,7 @@ pub struct AcceptFindingQuery {
         ("action" = inline(api::RolloutAction), Path, example = "pause"),
         RolloutOptionsQuery,
         JudgeOptionsQuery,
-        AcceptFindingQuery,
+        RetryRolloutQuery,
         common::Write,
     ),
     responses((status = 200, body = api::RolloutSummary)),
@@ -197,7 +197,7 @@ pub async fn steer(
     Path((fleet, id, verb)): Path<(String, u64, String)>,
     Query(rollout_options): Query<RolloutOptionsQuery>,
     Query(judge_options): Query<JudgeOptionsQuery>,
-    Query(accept): Query<AcceptFindingQuery>,
+    Query(accept): Query<RetryRolloutQuery>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     let fleet = parse_fleet_name(&fleet)?;
