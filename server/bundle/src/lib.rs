@@ -33,7 +33,7 @@ pub use flexible_config::{
 };
 pub use krakend_template::{RenderOptions, TemplateVariable, VariableUse};
 pub use layout::TemplateLayout;
-pub use manifest::{BundleManifest, FileRef, MANIFEST_KEY, MAX_BUNDLE_BYTES};
+pub use manifest::{BundleManifest, FileRef, MANIFEST_KEY, MAX_BUNDLE_BYTES, ManifestError};
 pub use node_dependent_findings::depends_on_node_values;
 pub use node_rendering::{NodeRendering, preview_digest, redact_secrets};
 pub use paths::{bundle_relative_path, for_each_file};
@@ -43,5 +43,5 @@ pub use references::{
 };
 pub use resolve::{NodeEnvironment, ResolvedDocument, VariableValue, resolve};
 pub use resolve_error::{ResolveError, RestoreReferencesError};
-pub use spec::{ActualResponse, TestSpec};
+pub use spec::{ActualResponse, SpecError, TestSpec};
 pub use template_record::TemplateRecord;

@@ -55,13 +55,24 @@ pub struct BundleManifest {
     pub render: Option<NodeRendering>,
 }
 
+/// A manifest that cannot be used.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ManifestError {
+    #[error("`{MANIFEST_KEY}` is not as `config publish DIR` writes it: {0}")]
+    Malformed(String),
+    #[error(
+        "the bundle has {files} files with {bytes} bytes; the limits are {MAX_FILES} and {MAX_BUNDLE_BYTES}: keep large files on the nodes"
+    )]
+    TooLarge { files: usize, bytes: u64 },
+}
+
 impl BundleManifest {
     /// Extracts the manifest from a document. Returns `None` for a plain document, and for input that is not a JSON object, which
     /// the gateway's check reports.
     ///
     /// # Errors
     /// The `@bundle` member is invalid.
-    pub fn from_document(document: &[u8]) -> Result<Option<Self>, String> {
+    pub fn from_document(document: &[u8]) -> Result<Option<Self>, ManifestError> {
         #[derive(Deserialize)]
         struct DocumentRoot {
             #[serde(rename = "@bundle")]
@@ -79,16 +90,14 @@ impl BundleManifest {
     ///
     /// # Errors
     /// The member is malformed, or the bundle exceeds a limit.
-    pub fn from_member(member: &Value) -> Result<Self, String> {
-        let invalid = |reason: String| {
-            format!("`{MANIFEST_KEY}` is not as `config publish DIR` writes it: {reason}")
-        };
-        let manifest = Self::deserialize(member).map_err(|error| invalid(error.to_string()))?;
+    pub fn from_member(member: &Value) -> Result<Self, ManifestError> {
+        let manifest = Self::deserialize(member)
+            .map_err(|error| ManifestError::Malformed(error.to_string()))?;
         let is_digest = |it: &str| {
             it.len() == 64 && it.bytes().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f'))
         };
         if let Some((name, _)) = manifest.all_files().find(|(_, it)| !is_digest(&it.sha256)) {
-            return Err(invalid(format!("{name:?} has no SHA-256")));
+            return Err(ManifestError::Malformed(format!("{name:?} has no SHA-256")));
         }
         manifest.check_size()?;
         Ok(manifest)
@@ -98,14 +107,14 @@ impl BundleManifest {
     ///
     /// # Errors
     /// The bundle has too many files, or too many bytes.
-    pub fn check_size(&self) -> Result<(), String> {
+    pub fn check_size(&self) -> Result<(), ManifestError> {
         let bytes = self
             .all_files()
             .fold(0, |sum: u64, (_, it)| sum.saturating_add(it.bytes));
         match self.all_files().count() {
-            files if files > MAX_FILES || bytes > MAX_BUNDLE_BYTES => Err(format!(
-                "the bundle has {files} files with {bytes} bytes; the limits are {MAX_FILES} and {MAX_BUNDLE_BYTES}: keep large files on the nodes"
-            )),
+            files if files > MAX_FILES || bytes > MAX_BUNDLE_BYTES => {
+                Err(ManifestError::TooLarge { files, bytes })
+            }
             _ => Ok(()),
         }
     }
@@ -187,6 +196,7 @@ mod tests {
             BundleManifest::from_member(
                 &serde_json::json!({"files": {"a": {"sha256": sha256, "bytes": bytes}}}),
             )
+            .map_err(|error| error.to_string())
         };
         assert!(parse(&"0".repeat(64), MAX_BUNDLE_BYTES).is_ok());
         assert!(parse(&"0".repeat(64), u64::MAX).is_err());

@@ -50,19 +50,32 @@ pub struct ActualResponse {
     pub body: Vec<u8>,
 }
 
+/// A test spec that cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum SpecError {
+    #[error("{0}; a spec is {{\"in\": {{\"url\": …}}, \"out\": {{\"status_code\": …}}}}")]
+    Malformed(serde_json::Error),
+    #[error("`next` is not supported: write each request as a spec of its own")]
+    UnsupportedNext,
+    #[error(
+        "{level} has the unknown key {key:?}, which would be ignored: use {known}, or begin a comment with @"
+    )]
+    UnknownKey {
+        level: &'static str,
+        key: String,
+        known: String,
+    },
+}
+
 impl TestSpec {
     /// Parses a spec, ignoring unknown keys.
     ///
     /// # Errors
     /// The spec is malformed, or uses `next`.
-    pub fn parse(text: &[u8]) -> Result<Self, String> {
-        let usage = "a spec is {\"in\": {\"url\": …}, \"out\": {\"status_code\": …}}";
-        let spec: Self =
-            serde_json::from_slice(text).map_err(|error| format!("{error}; {usage}"))?;
+    pub fn parse(text: &[u8]) -> Result<Self, SpecError> {
+        let spec: Self = serde_json::from_slice(text).map_err(SpecError::Malformed)?;
         match spec.next {
-            Some(_) => {
-                Err("`next` is not supported: write each request as a spec of its own".into())
-            }
+            Some(_) => Err(SpecError::UnsupportedNext),
             None => Ok(spec),
         }
     }
@@ -72,7 +85,7 @@ impl TestSpec {
     ///
     /// # Errors
     /// The spec is invalid, or has an unknown key.
-    pub fn parse_strict(text: &[u8]) -> Result<Self, String> {
+    pub fn parse_strict(text: &[u8]) -> Result<Self, SpecError> {
         let spec: Value = serde_json::from_slice(text).unwrap_or_default();
         let levels: [(&str, &Value, &[&str]); 3] = [
             (
@@ -93,9 +106,11 @@ impl TestSpec {
                 |key: &&String| !key.starts_with(['@', '$']) && !known.contains(&key.as_str());
             if let Some(key) = keys.find(is_unknown) {
                 let known = known.join(", ").replace(", next", "");
-                return Err(format!(
-                    "{level} has the unknown key {key:?}, which would be ignored: use {known}, or begin a comment with @"
-                ));
+                return Err(SpecError::UnknownKey {
+                    level,
+                    key: key.clone(),
+                    known,
+                });
             }
         }
         Self::parse(text)
@@ -230,7 +245,9 @@ mod tests {
     fn a_misspelt_key_is_refused_for_publishing_and_tolerated_in_stored_versions() {
         let spec = |out: Value| json!({"@note": "", "in": {"url": "/a"}, "out": out}).to_string();
         let misspelt = spec(json!({"status_code": 200, "headers": {"X-Must": "be"}}));
-        let error = TestSpec::parse_strict(misspelt.as_bytes()).expect_err("refused");
+        let error = TestSpec::parse_strict(misspelt.as_bytes())
+            .expect_err("refused")
+            .to_string();
         assert!(
             error.contains("`out` has the unknown key \"headers\""),
             "{error}"

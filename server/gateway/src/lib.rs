@@ -33,10 +33,10 @@ mod yield_budget;
 pub use client::{ConnectionPool, HttpExchangeError, RequestBody, ResponseBody};
 pub use config::{
     AllowList, BackendConfig, BackendEncoding, CATCH_ALL, CheckStrictness, ClientIpRules,
-    ConfigReport, EndpointConfig, Finding, FindingGroup, FindingSeverity, KrakendCheckResult,
-    MAX_DOCUMENT_BYTES, OutputEncoding, ServiceConfig, check, check_files, check_new,
-    check_new_before_krakend, coerce_like_krakend, dropped_protections, health_route, is_root_key,
-    may_have_wildcards, parse, parse_duration, parse_routes,
+    ConfigReport, EndpointConfig, Finding, FindingGroup, FindingSeverity, GoDurationError,
+    KrakendCheckResult, MAX_DOCUMENT_BYTES, OutputEncoding, ServiceConfig, check, check_files,
+    check_new, check_new_before_krakend, coerce_like_krakend, dropped_protections, health_route,
+    is_root_key, may_have_wildcards, parse, parse_duration, parse_routes,
 };
 pub use engine::{ApplyError, EjectedHost, Engine, RouteTable, open_websockets};
 pub use exchange::headers::{GATEWAY_VERSION, gateway_version, remove_connection_options};

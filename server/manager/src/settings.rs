@@ -273,8 +273,8 @@ impl PartialSettings {
     }
 }
 
-fn invalid_value(key: &'static str, value: &str, reason: String) -> SettingsError {
-    let value = value.into();
+fn invalid_value(key: &'static str, value: &str, reason: impl std::fmt::Display) -> SettingsError {
+    let (value, reason) = (value.into(), reason.to_string());
     SettingsError::Value { key, value, reason }
 }
 
@@ -304,7 +304,7 @@ fn certificate_life(configured: Option<u64>) -> Result<u64, SettingsError> {
         None => Ok(krakend_domain::CertificateLifetime::DEFAULT_MS),
         Some(seconds @ 15..=31_622_400) => Ok(seconds * 1000),
         Some(seconds) => {
-            let reason = "use 15 seconds to 366 days".into();
+            let reason = "use 15 seconds to 366 days";
             Err(invalid_value(
                 "certificate_life_s",
                 &seconds.to_string(),
@@ -348,7 +348,7 @@ fn check_group(expect: usize, peers: &[String], join: &[String]) -> Result<(), S
     }
     if !join.is_empty() && !peers.is_empty() {
         let reason = "use either `join` (a group that exists) or `peers` (a group to form)";
-        return Err(invalid_value("join", &join.join(","), reason.into()));
+        return Err(invalid_value("join", &join.join(","), reason));
     }
     Ok(())
 }

@@ -298,7 +298,8 @@ impl BundleResolver {
                 .map_err(|it| spec_refusal(it.text))?;
             Ok((
                 name.clone(),
-                TestSpec::parse(&filled.document).map_err(spec_refusal)?,
+                TestSpec::parse(&filled.document)
+                    .map_err(|error| spec_refusal(error.to_string()))?,
             ))
         });
         specs.collect()

@@ -14,9 +14,9 @@ mod secret;
 mod text;
 mod value;
 
-pub use address::{bind_address, host, host_and_port, listen_address};
+pub use address::{AddressError, bind_address, host, host_and_port, listen_address};
 pub use diagnostics::{InvalidSettingsError, SettingsDiagnostics, SettingsError};
-pub use duration::parse_duration;
+pub use duration::{DurationError, parse_duration};
 pub use environment::{variables, without_empty_variables};
 pub use input::{exists, is_stdio, read};
 pub use list::parse_list;

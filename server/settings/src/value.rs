@@ -46,7 +46,9 @@ pub fn texts<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<St
 pub fn socket_address<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<SocketAddr>, D::Error> {
-    deserializer.deserialize_option(ParsingVisitor(crate::bind_address))
+    deserializer.deserialize_option(ParsingVisitor(|text: &str| {
+        crate::bind_address(text).map_err(|error| error.to_string())
+    }))
 }
 
 /// Deserialises one of a flag's possible values, ignoring case.

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, ensure};
 use krakend_bundle::{
     BundleManifest, FileRef, MANIFEST_KEY, TemplateRecord, bundle_relative_path, preview_digest,
 };
@@ -107,7 +107,7 @@ async fn write_directory(
         "{} is not empty: name a new directory",
         dir.display()
     );
-    let mut manifest = BundleManifest::from_document(document).map_err(|reason| anyhow!(reason))?;
+    let mut manifest = BundleManifest::from_document(document)?;
     let mut files: Vec<(PathBuf, Vec<u8>)> = Vec::new();
     let sources = manifest.as_ref().map(|it| &it.sources);
     let is_edited = match sources.and_then(|it| it.get(TemplateRecord::FILE)) {

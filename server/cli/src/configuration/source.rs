@@ -196,7 +196,7 @@ impl ConfigSourceArgs {
             mut source,
             notes,
         } = draft;
-        manifest.check_size().map_err(|reason| anyhow!(reason))?;
+        manifest.check_size()?;
         if manifest != BundleManifest::default() {
             ensure!(
                 BundleManifest::from_document(text.as_bytes()) == Ok(None),

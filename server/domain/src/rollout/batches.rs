@@ -30,7 +30,8 @@ impl RolloutPlan {
 /// Plans the batches from the fleet's active nodes. `carried` lists the canaries of the superseded rollout, which go first.
 pub fn plan_batches(
     state: &ClusterState,
-    (fleet, change): (&FleetName, RolloutChange),
+    fleet: &FleetName,
+    change: RolloutChange,
     options: &RolloutOptions,
     carried: &[NodeId],
 ) -> RolloutPlan {

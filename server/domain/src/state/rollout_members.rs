@@ -11,7 +11,8 @@ impl ApplyTransaction<'_> {
             // No node has switched yet, so the batches can be planned again for the current fleet.
             let plan = plan_batches(
                 self.state,
-                (&rollout.fleet, rollout.change),
+                &rollout.fleet,
+                rollout.change,
                 &rollout.options,
                 &[],
             );

@@ -358,7 +358,7 @@ impl ApplyTransaction<'_> {
                 && (it.is_in_progress() || it.phase == RolloutPhase::Halted)
         });
         let canaries = unfinished.map(switched_canaries).unwrap_or_default();
-        let plan = plan_batches(self.state, (fleet, change), options, &canaries);
+        let plan = plan_batches(self.state, fleet, change, options, &canaries);
         let rollout = Rollout {
             fleet: fleet.clone(),
             id,

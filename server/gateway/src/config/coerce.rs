@@ -96,7 +96,7 @@ impl TypeCoercer<'_> {
                 let name = self.pointer.rsplit('/').next().unwrap_or_default();
                 let reason = match variable_in(raw) {
                     Some(variable) => variable.message(),
-                    None => reason,
+                    None => reason.to_string(),
                 };
                 let message = format!("{name:?}: {reason}");
                 self.linter

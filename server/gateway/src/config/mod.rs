@@ -46,7 +46,7 @@ pub(crate) use transport::{ClientTlsConfig, TransportConfig};
 
 pub use client_ip::ClientIpRules;
 pub use coerce::coerce_like_krakend;
-pub use duration::{parse_duration, parse_nanoseconds};
+pub use duration::{GoDurationError, parse_duration, parse_nanoseconds};
 pub(crate) use endpoint::METHODS;
 pub use exposed_routes::may_have_wildcards;
 pub use files::check_files;

@@ -111,7 +111,7 @@ impl KubernetesSecretsApi {
             variable("KUBERNETES_SERVICE_HOST")?,
             variable("KUBERNETES_SERVICE_PORT")?,
         );
-        let host = krakend_settings::host(&host).map_err(anyhow::Error::msg)?;
+        let host = krakend_settings::host(&host)?;
         let account = Path::new(SERVICE_ACCOUNT);
         let read = |name| {
             let text = std::fs::read_to_string(account.join(name));

@@ -97,7 +97,7 @@ async fn redeem_token(
         secret_sha256,
         node_id,
     };
-    match commit_enrollment(context, (token_id, secret_sha256), &request.nonce, command).await? {
+    match commit_enrollment(context, token_id, secret_sha256, &request.nonce, command).await? {
         CommandOutput::Enrolled { fleet } => Ok((node_id, fleet)),
         other => Err(Status::internal(format!("unexpected answer {other:?}"))),
     }
@@ -123,7 +123,7 @@ pub async fn enroll_manager(
         token_id,
         secret_sha256,
     };
-    commit_enrollment(context, (token_id, secret_sha256), &request.nonce, command).await?;
+    commit_enrollment(context, token_id, secret_sha256, &request.nonce, command).await?;
     tracing::info!("gave the group secret to a new manager, by join token {token_id}");
     let members = context.group.status().members;
     let ring = context.trust.ring();
@@ -183,7 +183,8 @@ async fn require_known_token(
 /// Proposes the enrolment and returns its result. A retry gets the result of the first attempt.
 async fn commit_enrollment(
     context: &NodeServiceContext,
-    token: (TokenId, Digest),
+    token_id: TokenId,
+    secret_sha256: Digest,
     nonce: &[u8],
     enroll: Command,
 ) -> Result<CommandOutput, Status> {
@@ -191,7 +192,9 @@ async fn commit_enrollment(
     let command = match nonce.len() {
         // Clients of an earlier release send no nonce.
         0 => enroll,
-        NONCE_BYTES => make_idempotent(context, token, nonce, deadline, enroll).await?,
+        NONCE_BYTES => {
+            make_idempotent(context, token_id, secret_sha256, nonce, deadline, enroll).await?
+        }
         _ => return Err(Status::invalid_argument("a nonce has 32 bytes")),
     };
     let denied = |rejected: CommandError| Status::permission_denied(rejected.to_string());
@@ -209,7 +212,8 @@ async fn commit_enrollment(
 /// was valid for this client, stores an idempotency key. Otherwise an unauthenticated caller could evict the keys of others.
 async fn make_idempotent(
     context: &NodeServiceContext,
-    (token_id, secret_sha256): (TokenId, Digest),
+    token_id: TokenId,
+    secret_sha256: Digest,
     nonce: &[u8],
     deadline: Instant,
     enroll: Command,

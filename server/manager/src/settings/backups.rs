@@ -40,7 +40,7 @@ pub(super) fn resolve(partial: &PartialSettings) -> Result<Option<BackupSettings
     };
     let interval = partial.backup_every.as_deref().unwrap_or("1h");
     let interval_s = parse_duration(interval)
-        .map_err(|reason| invalid("backup_every", interval.into(), &reason))?;
+        .map_err(|reason| invalid("backup_every", interval.into(), &reason.to_string()))?;
     if interval_s == 0 {
         return Err(invalid("backup_every", interval.into(), "use at least 1s"));
     }

@@ -64,8 +64,8 @@ pub(super) fn resolve(partial: &PartialSettings) -> Result<Option<InfluxSettings
         None => format!("{configured}&precision=ms"),
     };
     let interval = partial.influx_every.as_deref().unwrap_or("10s");
-    let interval_s =
-        parse_duration(interval).map_err(|reason| invalid("influx_every", interval, &reason))?;
+    let interval_s = parse_duration(interval)
+        .map_err(|reason| invalid("influx_every", interval, &reason.to_string()))?;
     if !(1..=3_600).contains(&interval_s) {
         return Err(invalid("influx_every", interval, "use 1s to 1h"));
     }

@@ -44,7 +44,7 @@ fn parse_interval(text: &str) -> Result<Duration, SettingsError> {
         value: text.into(),
         reason,
     };
-    match parse_duration(text).map_err(invalid)? {
+    match parse_duration(text).map_err(|error| invalid(error.to_string()))? {
         seconds if INTERVAL_S.contains(&seconds) => Ok(Duration::from_secs(seconds)),
         _ => Err(invalid("use 1s to 7d".into())),
     }

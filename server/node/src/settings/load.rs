@@ -117,7 +117,7 @@ impl PartialSettings {
         let gossip_advertise = gossip_advertise.map(|it| address("gossip_advertise", &it));
         let period = self.sample_period_s.unwrap_or(10);
         if period == 0 || 60 % period != 0 {
-            let reason = "it must divide a minute: 1, 2, 5, 10, 15, 20, 30 or 60".into();
+            let reason = "it must divide a minute: 1, 2, 5, 10, 15, 20, 30 or 60";
             let error = invalid_value("sample_period_s", &period.to_string(), reason);
             diagnostics.errors.push(error);
         }
@@ -176,7 +176,11 @@ impl PartialSettings {
     }
 }
 
-pub(super) fn invalid_value(key: &'static str, value: &str, reason: String) -> SettingsError {
-    let value = value.into();
+pub(super) fn invalid_value(
+    key: &'static str,
+    value: &str,
+    reason: impl std::fmt::Display,
+) -> SettingsError {
+    let (value, reason) = (value.into(), reason.to_string());
     SettingsError::Value { key, value, reason }
 }

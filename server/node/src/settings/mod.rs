@@ -61,7 +61,7 @@ pub(crate) fn parse_networks(
         load::invalid_value(
             "proxy_protocol_from",
             text,
-            "use addresses or networks such as 10.0.0.0/8".into(),
+            "use addresses or networks such as 10.0.0.0/8",
         )
     };
     items

@@ -6,7 +6,8 @@ fn plan(nodes: usize, policy: RolloutPolicy) -> (TestFleet, RolloutPlan) {
     let world = TestFleet::new(nodes, Some(policy));
     let plan = plan_batches(
         &world.state,
-        (&fleet(), RolloutChange::Version),
+        &fleet(),
+        RolloutChange::Version,
         &RolloutOptions::default(),
         &[],
     );

@@ -120,7 +120,7 @@ impl CorsPolicy {
             age => match parse_nanoseconds(age) {
                 Ok(age) => age / 1_000_000_000,
                 Err(reason) => {
-                    options.ignored("max_age", reason);
+                    options.ignored("max_age", reason.to_string());
                     0
                 }
             },

@@ -39,7 +39,8 @@ fn fleet_policy(state: &ClusterState, fleet: &FleetName) -> api::FleetPolicy {
     let plan = policy.map(|_| {
         plan_batches(
             state,
-            (fleet, RolloutChange::Version),
+            fleet,
+            RolloutChange::Version,
             &RolloutOptions::default(),
             &[],
         )
