@@ -4,7 +4,8 @@ use http::uri::PathAndQuery;
 
 use super::routes::MAX_PARAMETERS;
 
-/// The names of an endpoint's parameters, as KrakenD finds them: whole segments, or `anywhere` with `disable_rest`.
+/// Returns the parameter names in an endpoint path, as KrakenD finds them. A parameter must be a whole segment unless `anywhere` is
+/// set (`disable_rest`).
 pub fn parameters(path: &str, anywhere: bool) -> Vec<&str> {
     path.match_indices('{')
         .filter_map(|(open, _)| {

@@ -1,4 +1,4 @@
-//! Findings about protections that have no effect, and their identities.
+//! Reports protections (security settings) that have no effect, and gives each finding a stable identity.
 //!
 //! The gateway serves such a document as KrakenD does, but a manager rejects a publication that drops a further protection. To
 //! distinguish new findings from those that a fleet already has, an identity must survive reordering, reformatting and `config
@@ -109,7 +109,8 @@ impl ConfigLinter {
     }
 }
 
-/// Reports protecting namespaces inside the member `name`, which is not an `extra_config`. Returns whether there were any.
+/// Reports security namespaces that are misplaced under the member `name` instead of `extra_config`, and so have no effect. Returns
+/// whether there were any.
 pub fn check_nested(
     linter: &mut ConfigLinter,
     code: &'static str,

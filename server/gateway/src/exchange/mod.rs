@@ -84,7 +84,7 @@ pub struct ProxyRequest {
     pub url: Option<Uri>,
     /// The time at which the request times out.
     pub deadline: Instant,
-    /// Set for an attempt of a backend with failover, and for an upload behind a circuit breaker.
+    /// Tracks how far the backend call has got. Set only if the backend uses failover, or for an upload behind a circuit breaker.
     pub progress: Option<AttemptProgress>,
 }
 

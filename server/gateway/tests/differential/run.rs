@@ -110,7 +110,7 @@ pub async fn compare(
                 ours: all_ours[0].clone(),
                 theirs: all_theirs[0].clone(),
             };
-            let alike = |our_outcome: &RequestOutcome, their_outcome: &RequestOutcome| {
+            let outcomes_match = |our_outcome: &RequestOutcome, their_outcome: &RequestOutcome| {
                 let (ours, theirs) = (our_outcome.clone(), their_outcome.clone());
                 our_outcome == their_outcome
                     || OutcomeDiff {
@@ -125,7 +125,7 @@ pub async fn compare(
             if all_ours.iter().any(|our_outcome| {
                 all_theirs
                     .iter()
-                    .any(|their_outcome| alike(our_outcome, their_outcome))
+                    .any(|their_outcome| outcomes_match(our_outcome, their_outcome))
             }) {
                 break;
             }

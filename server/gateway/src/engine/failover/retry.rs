@@ -123,7 +123,8 @@ impl<'p> RetryState<'p> {
         let next = pool.choose(self.hosts, &self.tried, rand::random::<u32>() as usize);
         let is_reserved = std::mem::take(&mut self.is_retry_reserved);
         let next = next.filter(|_| is_retryable && (is_reserved || pool.withdraw(failed, failure)));
-        // If several hosts fail one request alike, the request is the likely cause.
+        // Count the failure against the host only if it is the sole suspect. If several hosts failed, the request is the likely
+        // cause.
         if let (None, [(suspect, failure)]) = (&next, &self.suspects[..]) {
             pool.record_failure(suspect, *failure, self.hosts);
         }

@@ -1,5 +1,5 @@
-//! Limits the threads that scripts occupy. A script that waits for the network gives its slot to another run, so that a slow server or
-//! a stalled upload holds up only its own request.
+//! Limits the threads that scripts occupy. A script that waits for the network gives its slot to another run, so that a slow server
+//! or a stalled upload holds up only its own request.
 
 use std::cell::RefCell;
 
@@ -11,8 +11,8 @@ use crate::cores::MAX_BLOCKING_THREADS;
 
 /// The number of slots (concurrent runs) per script, so that a script that never ends leaves threads for the others.
 pub const MAX_RUNNING: usize = 64;
-/// While [`IO_WAIT_PERMITS`] is exhausted, this many runs of each script may wait for I/O without releasing their slots. A script
-/// whose server is healthy needs few.
+/// While [`IO_WAIT_PERMITS`] is exhausted, this many runs of each script may wait for I/O without releasing their slots. A small
+/// limit suffices, because calls to a healthy upstream finish quickly.
 const MAX_WAITING_IN_SLOTS: usize = 8;
 /// Limits the runs that wait for I/O across all scripts, to leave blocking threads for DNS lookups and large bodies.
 static IO_WAIT_PERMITS: Semaphore = Semaphore::const_new(MAX_BLOCKING_THREADS / 2);

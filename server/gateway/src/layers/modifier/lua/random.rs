@@ -1,5 +1,5 @@
-//! Replaces `math.random`. Lua's uses the C library's generator, which has 31 bits, begins alike in every process, and is shared by
-//! all requests. Scripts make request ids with it.
+//! Replaces `math.random`. The built-in function uses the C library's generator, which has 31 bits, has the same seed in every
+//! process, and is shared by all requests. Scripts make request ids with it.
 
 use mlua::{Lua, Result, Table};
 

@@ -13,7 +13,7 @@ use super::vm::MAX_MEMORY_BYTES;
 
 /// Limits a pattern's length, because its parsed items take 50 times its size, outside Lua's memory limit.
 const MAX_PATTERN_BYTES: usize = 64 * 1024;
-/// Lua allows 200 nested calls, and so many of `gsub` would overflow a thread's stack.
+/// Maximum nesting depth of `gsub` calls. Lua's own limit of 200 would overflow the thread's stack.
 const MAX_NESTED_CALLS: usize = 64;
 const SPECIAL_BYTES: &[u8] = b"^$*+?.([%-";
 

@@ -91,7 +91,8 @@ pub fn check_files(options: &Value, read_file: ReadFileFn<'_>, diagnostics: &mut
             String::from_utf8_lossy(&content).into_owned(),
         ));
     }
-    // The files run as one chunk, so only that must compile. Compiling them one by one finds the file to blame.
+    // The files are concatenated into one chunk, so they need not compile individually. They are compiled one by one only to locate
+    // an error.
     let texts: Vec<_> = sources.iter().map(|(_, _, text)| text.as_str()).collect();
     let Some(combined_error) = compile_error(&texts.join("\n")) else {
         return;

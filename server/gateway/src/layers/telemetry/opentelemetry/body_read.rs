@@ -13,10 +13,10 @@ use super::client::{HttpClientMetrics, HttpClientTelemetry, HttpClientTracing};
 use crate::client::BodyObserver;
 
 pub struct BodyReadSeries {
-    size: BoundCounter<u64>,
-    sizes: BoundHistogram<u64>,
-    time: BoundCounter<f64>,
-    times: BoundHistogram<f64>,
+    size_counter: BoundCounter<u64>,
+    size_histogram: BoundHistogram<u64>,
+    duration_counter: BoundCounter<f64>,
+    duration_histogram: BoundHistogram<f64>,
 }
 
 /// Measures a response body as it is streamed.
@@ -99,16 +99,16 @@ impl HttpClientMetrics {
             let error = (!is_complete).then(|| KeyValue::new("error", "true"));
             let all = attributes::normalize(self.attributes.iter().cloned().chain(error));
             BodyReadSeries {
-                size: instruments.size.bind(&all),
-                sizes: instruments.sizes.bind(&all),
-                time: instruments.time.bind(&all),
-                times: instruments.times.bind(&all),
+                size_counter: instruments.size_counter.bind(&all),
+                size_histogram: instruments.size_histogram.bind(&all),
+                duration_counter: instruments.duration_counter.bind(&all),
+                duration_histogram: instruments.duration_histogram.bind(&all),
             }
         });
-        series.size.add(size);
-        series.sizes.record(size);
-        series.time.add(seconds);
-        series.times.record(seconds);
+        series.size_counter.add(size);
+        series.size_histogram.record(size);
+        series.duration_counter.add(seconds);
+        series.duration_histogram.record(seconds);
     }
 }
 

@@ -60,10 +60,10 @@ pub enum RequestSizeInstrument {
 
 /// The instruments for reading the bodies of backend responses.
 pub struct BodyReadInstruments {
-    pub size: Counter<u64>,
-    pub sizes: Histogram<u64>,
-    pub time: Counter<f64>,
-    pub times: Histogram<f64>,
+    pub size_counter: Counter<u64>,
+    pub size_histogram: Histogram<u64>,
+    pub duration_counter: Counter<f64>,
+    pub duration_histogram: Histogram<f64>,
 }
 
 impl OtelInstruments {
@@ -123,16 +123,16 @@ impl OtelInstruments {
                 tls: seconds("http.client.request.tls.duration", unit("s")),
             },
             body_read: BodyReadInstruments {
-                size: {
+                size_counter: {
                     let size = meter.u64_counter("http.client.response.read.size");
                     size.with_unit("b").build()
                 },
-                sizes: bytes("http.client.response.read.size-hist", "b"),
-                time: {
+                size_histogram: bytes("http.client.response.read.size-hist", "b"),
+                duration_counter: {
                     let time = meter.f64_counter("http.client.response.read.time");
                     time.with_unit("s").build()
                 },
-                times: seconds("http.client.response.read.time-hist", "s"),
+                duration_histogram: seconds("http.client.response.read.time-hist", "s"),
             },
         }
     }

@@ -1,7 +1,8 @@
 //! A JSON representation that bounds the validator's time and memory.
 //!
 //! A recursive `oneOf` can take time exponential in a body's depth. The validator also collects the errors of every branch before
-//! it returns the first, and copies the failing value into each. So every descent is a checkpoint, and every error is counted.
+//! it returns the first, and copies the failing value into each. So the limits are checked each time the validator enters a nested
+//! value, and each error counts against a memory budget.
 
 use std::borrow::Cow;
 use std::cell::Cell;
