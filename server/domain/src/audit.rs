@@ -76,11 +76,11 @@ pub struct AuditAnchor {
 /// An audit record's stored hash differs from the hash computed along the chain.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the record at log index {index} breaks the chain: its hash is {says}, expected {computed}"
+    "the record at log index {index} breaks the chain: its hash is {stored}, expected {computed}"
 )]
 pub struct AuditChainError {
     pub index: u64,
-    pub says: Digest,
+    pub stored: Digest,
     pub computed: Digest,
 }
 

@@ -120,8 +120,8 @@ pub enum CommandError {
         "this Idempotency-Key was used for another request (log index {index}): use a new key for a new request"
     )]
     IdempotencyKeyReused { index: u64 },
-    #[error("the limit of {limit} {what} is reached; remove some first")]
-    TooMany { what: String, limit: u64 },
+    #[error("the limit of {limit} {resource} is reached; remove some first")]
+    TooMany { resource: String, limit: u64 },
     #[error("this join token is for a {}, not for a {}: create one with `krakend-cluster-manager {}`", role_name(*.0), role_name(other_role(*.0)), match .0 { JoinRole::Node => "managers add", JoinRole::Manager => "token create-join" })]
     JoinTokenWrongRole(JoinRole),
     #[error("group id {0} has been used; a restore or a recovery takes a new one")]

@@ -165,7 +165,7 @@ impl<'a> TrafficCounts<'a> {
         count.successful() as f64 / self.covered_ms.max(1) as f64
     }
 
-    /// Whether many requests get 4xx that succeeded in `before`. Successes must drop too, because an attacker who guesses
+    /// Whether many requests that succeeded in `before` now get 4xx. Successes must drop too, because an attacker who guesses
     /// passwords or paths adds 4xx responses without reducing successes.
     fn rejects_more(&self, before: &Self, name: SeriesName<'_>, limits: &HealthLimits) -> bool {
         let Some(limit) = limits.individual_error_rate.filter(|limit| *limit > 0.0) else {
@@ -314,7 +314,7 @@ impl<'a> VersionTimeline<'a> {
             && calls(&self.recent) == 0
     }
 
-    /// The version with which steady traffic dropped, and the requests per minute before the drop.
+    /// The version after whose publication steady traffic dropped, and the requests per minute before the drop.
     pub fn traffic_drop(&self) -> Option<(u64, u64)> {
         let baseline = self.baseline.as_ref()?;
         let version = self.first_version_where(TrafficCounts::has_dropped);

@@ -192,7 +192,7 @@ mod tests {
             values in prop::collection::vec((0..4_u8, any::<u64>(), 0..64_u32), 0..200),
         ) {
             let values: Vec<_> = values.into_iter().map(|(code, value, less)| {
-                // A Rice code's length grows with the value above its low bits, so keep that value small.
+                // Rice coding writes the quotient in unary, so choose `low` such that the quotient has at most 6 bits.
                 let low = bit_length(value >> less).saturating_sub(6);
                 (code, value >> less, low)
             }).collect();

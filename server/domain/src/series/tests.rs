@@ -365,9 +365,9 @@ proptest! {
         let right = packed.iter().rev().fold(empty, |sum, it| it.merge(&sum));
         prop_assert_eq!(&left, &right);
         let (mut requests, mut measured) = (0, 0);
-        for cells in left.series().filter(|it| it.kind == SeriesKind::Endpoint) {
+        for series in left.series().filter(|it| it.kind == SeriesKind::Endpoint) {
             let mut merged = MergedSeries::default();
-            merged.add(&cells);
+            merged.add(&series);
             requests += merged.requests();
             measured += merged.latency_count();
         }
@@ -403,12 +403,12 @@ proptest! {
             .map(|(index, (kind, (first, second)))| ((*kind, first.as_str(), second.as_str()), index)).collect();
         let mut wanted = wanted;
         wanted.sort_unstable();
-        let key = |cells: &PackedSeries<'_>| (cells.kind, cells.first.to_owned(), cells.second.to_owned());
-        let found: Vec<_> = packed.select(&wanted).map(|(index, cells)| (index, key(&cells))).collect();
+        let key = |series: &PackedSeries<'_>| (series.kind, series.first.to_owned(), series.second.to_owned());
+        let found: Vec<_> = packed.select(&wanted).map(|(index, series)| (index, key(&series))).collect();
         let expected: Vec<_> = packed.series()
-            .filter_map(|cells| {
-                let index = wanted.iter().find(|it| it.0 == (cells.kind, cells.first, cells.second))?.1;
-                Some((index, key(&cells)))
+            .filter_map(|series| {
+                let index = wanted.iter().find(|it| it.0 == (series.kind, series.first, series.second))?.1;
+                Some((index, key(&series)))
             }).collect();
         prop_assert_eq!(found, expected);
     }

@@ -57,7 +57,7 @@ impl ClusterState {
             if computed != record.hash {
                 return Err(AuditChainError {
                     index: record.index,
-                    says: record.hash,
+                    stored: record.hash,
                     computed,
                 });
             }

@@ -79,7 +79,7 @@ impl ApplyTransaction<'_> {
             _ => return Ok(body),
         };
         Err(CommandError::TooMany {
-            what: resource.into(),
+            resource: resource.into(),
             limit,
         })
     }

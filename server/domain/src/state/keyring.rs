@@ -42,7 +42,7 @@ impl ApplyTransaction<'_> {
         }
         if ring.keys.len() >= GossipKeyring::MAX_KEYS {
             return Err(CommandError::TooMany {
-                what: "gossip keys".into(),
+                resource: "gossip keys".into(),
                 limit: GossipKeyring::MAX_KEYS as u64,
             });
         }

@@ -123,7 +123,7 @@ impl ApplyTransaction<'_> {
         }
         if self.state.fleets.len() >= MAX_FLEETS {
             return Err(CommandError::TooMany {
-                what: "fleets".into(),
+                resource: "fleets".into(),
                 limit: MAX_FLEETS as u64,
             });
         }

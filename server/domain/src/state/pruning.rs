@@ -91,8 +91,8 @@ impl ClusterState {
         is_unconfirmed.then(|| self.last_served_before(fleet, serving))?
     }
 
-    /// Returns the versions that must not be pruned: those that a node which is not removed serves, has refused or is ordered to
-    /// serve, and those that the fleet may roll back to.
+    /// Returns the versions that must not be pruned: rollback candidates, and any version served by, refused by or assigned to a
+    /// node. Removed nodes are ignored.
     fn needed_versions(&self, fleet: &FleetName) -> BTreeSet<u64> {
         let nodes = self.nodes_of(fleet);
         nodes

@@ -1,7 +1,7 @@
 //! Each fleet's serving version, and the history of the versions that it served.
 //!
-//! The newest version is only the parent of the next publication: it may be on a canary, rolled back or refused. Everything that
-//! compares, edits, rolls back or advises uses the serving version, which is also the one that a new node gets.
+//! The newest version is only the parent of the next publication: it may be on a canary, rolled back or refused. Diffs, edits,
+//! rollbacks and advice all use the serving version, which is also the one that a new node gets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -46,15 +46,17 @@ impl ApplyTransaction<'_> {
         if stale.is_empty() {
             return;
         }
-        // Readers add the minutes that are not aggregated yet to the all-time total, so series of those minutes that exceeded the
-        // series limit were already shown under `(other)`. Move them there permanently, or freeing slots would make that counter
-        // decrease.
+        // Queries merge unaggregated minutes into the all-time total, and count series over the limit as `(other)`. Store those
+        // series as `(other)` now; otherwise they would take the freed slots, and the `(other)` counter would decrease.
         let visible = open_minutes
             .iter()
             .fold(total.clone(), |sum, (_, it)| sum.merge(it));
-        let visible: BTreeSet<_> = visible.series().map(|cells| cells.key()).collect();
+        let visible: BTreeSet<_> = visible.series().map(|series| series.key()).collect();
         for (key, window) in &open_minutes {
-            if window.series().any(|cells| !visible.contains(&cells.key())) {
+            if window
+                .series()
+                .any(|series| !visible.contains(&series.key()))
+            {
                 let renamed = window.retain_series(|name| visible.contains(&name));
                 self.put_series(key.clone(), window.len(), renamed);
             }
@@ -95,7 +97,7 @@ impl ClusterState {
         if start_of(hours.last()) - start_of(hours.first()) < MIN_HISTORY_MS {
             return BTreeSet::new();
         }
-        let names = total.series().map(|cells| cells.key());
+        let names = total.series().map(|series| series.key());
         let names = names.filter(|name| name.0 != SeriesKind::Total && name.1 != OTHER_SERIES);
         let mut remaining: Vec<_> = names.enumerate().map(|(at, name)| (name, at)).collect();
         let mut seen = vec![false; remaining.len()];

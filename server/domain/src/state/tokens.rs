@@ -112,7 +112,7 @@ impl ApplyTransaction<'_> {
 
 fn too_many(resource: &str) -> CommandError {
     CommandError::TooMany {
-        what: resource.into(),
+        resource: resource.into(),
         limit: MAX_TOKENS as u64,
     }
 }

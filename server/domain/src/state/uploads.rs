@@ -34,7 +34,7 @@ impl ApplyTransaction<'_> {
         let bytes = chunk.bytes.len() as u64;
         if total + bytes > PendingUpload::MAX_TOTAL_BYTES {
             return Err(CommandError::TooMany {
-                what: "bytes of documents that are being published".into(),
+                resource: "bytes of documents that are being published".into(),
                 limit: PendingUpload::MAX_TOTAL_BYTES,
             });
         }

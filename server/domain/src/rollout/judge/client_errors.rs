@@ -94,9 +94,9 @@ fn judge_endpoint(
     // Ignore 429 unless the rate limit changed, so that a refilled quota does not affect the 4xx rate.
     let counts = |status: u64| status != 429 || impact.limit_changed;
     let share_of = |is_wanted: fn(u64) -> bool| {
-        move |cells: &PackedSeries<'_>| RequestRatio {
-            count: count_responses(cells, |it| counts(it) && is_wanted(it)),
-            total: count_responses(cells, counts),
+        move |series: &PackedSeries<'_>| RequestRatio {
+            count: count_responses(series, |it| counts(it) && is_wanted(it)),
+            total: count_responses(series, counts),
         }
     };
     let all = target.failures(&share_of(|it| it / 100 == 4));

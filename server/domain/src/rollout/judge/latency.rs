@@ -216,7 +216,8 @@ fn measure(
         })
     };
     let (old_ms, past_ms) = (baseline_of(old), baseline_of(past));
-    // A backend's stall of a few seconds sets the old nodes' p99 for the whole window, and would excuse a lasting slowdown.
+    // Exclude backend stalls from the baseline: a stall of a few seconds inflates the old nodes' p99 for the whole window, and
+    // would mask a lasting slowdown.
     let without_stalls = |old_ms: f64| {
         let usual_ms = past_ms.filter(|it| *it < old_ms).or(old.quantile(0.5))?;
         let may_have_stalled = old_ms > input.options.settings.latency_limit_ms(usual_ms);

@@ -3,7 +3,7 @@
 
 use super::JudgeInput;
 use super::assessment::{MIN_BASELINE, OldAndNewRatio, RatioTimeSeries};
-use super::statuses::{FAILING_SHARE, failed_alike, mostly_fails, server_errors};
+use super::statuses::{FAILING_SHARE, mostly_fails, preexisting_failure_ratio, server_errors};
 use super::target::JudgeTarget;
 use crate::rollout::{FindingKind, RequestRatio, RolloutReason};
 
@@ -72,7 +72,7 @@ fn pooled_errors<'t, 'a: 't>(
         let series = target.failures(&server_errors);
         // Skip an endpoint that went down shortly before the rollout. Its earlier traffic is mostly healthy, which would make the
         // outage look new.
-        let was_down = series.rose_before_switch() && failed_alike(&series).is_some();
+        let was_down = series.rose_before_switch() && preexisting_failure_ratio(&series).is_some();
         if !was_down && !target.is_expected(input, FindingKind::Errors) {
             pooled.add(&series);
         }

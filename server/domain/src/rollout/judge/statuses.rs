@@ -120,7 +120,7 @@ pub(super) fn check_errors(
                     is_expected,
                 );
             }
-        } else if let Some(old) = failed_alike(&series)
+        } else if let Some(old) = preexisting_failure_ratio(&series)
             .filter(|_| pool == FindingSubject::AllEndpoints && !target.has_retired_requests())
         {
             let subject = subject.clone();
@@ -196,7 +196,7 @@ fn repaired_client_errors(target: &JudgeTarget<'_>) -> Option<f64> {
 
 /// Returns the baseline's failure share if requests fail everywhere: on the switched nodes, on the old nodes, and before the
 /// switch.
-pub(super) fn failed_alike(series: &RatioTimeSeries) -> Option<RequestRatio> {
+pub(super) fn preexisting_failure_ratio(series: &RatioTimeSeries) -> Option<RequestRatio> {
     let baselines = [series.old_total(), series.at_switch()];
     let mut baselines = baselines.into_iter().filter(|it| it.total >= MIN_BASELINE);
     let reference = baselines.clone().next().unwrap_or(baseline(series));

@@ -17,7 +17,7 @@ const FEWER_CALLS_RATIO: f64 = 0.75;
 const STARVED_RATIO: f64 = 0.25;
 const MIN_EXPECTED_RESPONSES: f64 = 20.0;
 /// New failures are attributed to extra traffic, such as a scanner's, only if they amount to this fraction of the expected
-/// successes. Less is within the usual shifts of traffic between nodes.
+/// successes. A smaller increase can result from normal load-balancing variation.
 const MIN_ADDITIONAL_RATIO: f64 = 0.15;
 const MIN_ADDITIONAL_FAILURES: f64 = 5.0;
 
