@@ -67,7 +67,7 @@ impl RelayRequest {
             .await
             .map_err(|error| match error {
                 RelayError::NoLeader => NodeRequestError::Leader(error.to_string()),
-                RelayError::Unanswered(reason) => NodeRequestError::Leader(reason),
+                RelayError::NoResponse(reason) => NodeRequestError::Leader(reason),
             })?;
         postcard::from_bytes(&response).map_err(codec_error)?
     }
@@ -84,7 +84,8 @@ pub async fn call_leader(
     relayed.send(group, timeout).await.ok()
 }
 
-/// Has another manager, leader or not, verify a licence. Returns `None` in the same cases as [`call_leader`].
+/// Requests a licence verification from another manager, which need not be the leader. Returns `None` in the same cases as
+/// [`call_leader`].
 pub async fn request_license_vote(
     group: &GroupHandle,
     manager: ManagerId,

@@ -98,17 +98,17 @@ pub enum ProposeError {
     FeatureLevel { needs: u32, is: u32 },
     /// A voter is not known to support the requested feature level. Nothing was written.
     #[error(
-        "feature level {level} is not supported by {who}: upgrade it, or wait until it has answered"
+        "feature level {level} is not supported by {manager}: upgrade it, or wait until it has answered"
     )]
-    NotSupported { level: u32, who: String },
+    NotSupported { level: u32, manager: String },
     /// Disk space is too low for non-essential writes. Nothing was written.
     #[error("the group is read-only, so nothing was written: {reason}")]
     ReadOnly { reason: String },
     /// A voter is not known to hold the group secret. Nothing was written.
     #[error(
-        "the group secret {secret} is not held by {who}: put it into that manager's secret file as the first line, it is noticed within seconds; `krakend-cluster-manager secret status` shows who holds it"
+        "the group secret {secret} is not held by {manager}: put it into that manager's secret file as the first line, it is noticed within seconds; `krakend-cluster-manager secret status` shows manager holds it"
     )]
-    SecretNotHeld { secret: String, who: String },
+    SecretNotHeld { secret: String, manager: String },
     /// The proposal timed out before it was submitted to Raft. Nothing was written, and nothing will be.
     #[error(
         "timed out in the leader's queue, so nothing was written: the group is busy or waiting for a majority, retry with a longer timeout"
@@ -158,11 +158,11 @@ pub enum MembershipError {
     #[error("manager {id} is {behind} entries behind and has to catch up first")]
     CatchingUp { id: Uuid, behind: u64 },
     #[error(
-        "without manager {id} only {answering} of the {remaining} voters that remain would answer, and the group could not write any more: bring the others back, or remove a dead one first"
+        "without manager {id} only {reachable} of the {remaining} voters that remain would answer, and the group could not write any more: bring the others back, or remove a dead one first"
     )]
     QuorumAtRisk {
         id: Uuid,
-        answering: usize,
+        reachable: usize,
         remaining: usize,
     },
     #[error("the change was not confirmed in time, it may still happen: {0}")]

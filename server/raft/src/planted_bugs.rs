@@ -11,9 +11,9 @@ pub(crate) enum PlantedBug {
     /// Linearizable reads are served from the local state, without a read index.
     ReadWithoutReadIndex,
     /// Voters confirm a leader even after they have voted for another candidate.
-    VotesNotAsked,
+    ConfirmIgnoresVote,
     /// A leader trusts Raft's heartbeat round without verifying the voters' current votes.
-    HeartbeatsBelieved,
+    HeartbeatTrustedWithoutVotes,
     /// Every eighth entry is applied twice.
     ApplyTwice,
     /// Idempotency keys are ignored.
@@ -49,8 +49,8 @@ static ACTIVE_BUG: LazyLock<Option<PlantedBug>> = LazyLock::new(|| {
     let name = std::env::var("KRAKEND_PLANTED_BUG").ok()?;
     let bug = match name.as_str() {
         "read-without-read-index" => PlantedBug::ReadWithoutReadIndex,
-        "votes-not-asked" => PlantedBug::VotesNotAsked,
-        "heartbeats-believed" => PlantedBug::HeartbeatsBelieved,
+        "votes-not-asked" => PlantedBug::ConfirmIgnoresVote,
+        "heartbeats-believed" => PlantedBug::HeartbeatTrustedWithoutVotes,
         "apply-twice" => PlantedBug::ApplyTwice,
         "idempotency-forgotten" => PlantedBug::IdempotencyForgotten,
         "precondition-ignored" => PlantedBug::PreconditionIgnored,

@@ -1,4 +1,4 @@
-//! How members that moved find each other again: each announces its address, and asks for those of the others.
+//! Rediscovers members after an address change: each announces its own address and requests its peers' addresses.
 //!
 //! A new address is used only once the member has responded there. Otherwise a typo in `advertise` would cut a voter off, and
 //! another manager's address would get one of the two removed as replaced.

@@ -278,7 +278,8 @@ fn bootstrap_grant(identity: &ManagerIdentity) -> Option<&MembershipGrant> {
     (is_own && !grant.members.is_empty()).then_some(grant)
 }
 
-/// Returns the grant of a group that this manager initiated and must now start, because all members have granted it.
+/// Returns the bootstrap grant if this manager is the initiator and all members have promised to join. It must then start the
+/// group.
 fn decided_grant(identity: &ManagerIdentity) -> Option<&MembershipGrant> {
     identity.group_id?;
     bootstrap_grant(identity).filter(|it| it.initiator == identity.manager_id)

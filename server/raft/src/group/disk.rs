@@ -222,8 +222,7 @@ impl GroupInner {
         Some(ProposeError::ReadOnly { reason })
     }
 
-    /// Returns the rejection reason if the leader has enough disk space, but so many other voters do not that the rest are no
-    /// quorum.
+    /// Returns the rejection reason if the leader has enough disk space, but the voters with enough space do not form a quorum.
     fn low_disk_quorum_reason(&self) -> Option<String> {
         let low_disks = &self.local.low_disks;
         if !low_disks.is_any_low() {

@@ -138,8 +138,12 @@ impl GroupInner {
     }
 
     fn record_agreement(&self, index: u64, responders: &BTreeSet<MemberId>) {
-        let answers = responders.len();
-        tracing::debug!(index, answers, "the managers' states are the same");
+        let response_count = responders.len();
+        tracing::debug!(
+            index,
+            answers = response_count,
+            "the managers' states are the same"
+        );
         if all_voters_responded(responders, &self.voters()) {
             self.alarms.clear(AlarmKind::StatesDiffer);
         }

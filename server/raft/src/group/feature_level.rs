@@ -42,11 +42,11 @@ impl GroupInner {
         let members = self.status().members;
         let member = members.iter().find(|member| member.id == id.0);
         let name = member.map_or_else(|| id.to_string(), |member| member.node.name.clone());
-        let who = match supported.get(id) {
+        let manager = match supported.get(id) {
             Some(known) => format!("{name}, which supports {known}"),
             None => format!("{name}, as far as is known: it has not answered this leader"),
         };
-        Err(ProposeError::NotSupported { level, who })
+        Err(ProposeError::NotSupported { level, manager })
     }
 }
 

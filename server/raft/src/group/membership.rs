@@ -228,14 +228,14 @@ impl GroupInner {
             let members = self.status().members;
             let rest = members.iter().filter(|it| it.voter && it.id != id.0);
             let remaining = rest.clone().count();
-            let answering = rest.filter(|it| it.reachable == Some(true)).count();
-            if answering > remaining / 2 {
+            let reachable = rest.filter(|it| it.reachable == Some(true)).count();
+            if reachable > remaining / 2 {
                 return Ok(());
             }
             if Instant::now() >= deadline {
                 return Err(MembershipError::QuorumAtRisk {
                     id: id.0,
-                    answering,
+                    reachable,
                     remaining,
                 });
             }

@@ -95,12 +95,18 @@ mod tests {
             (TooLarge { bytes: 2, limit: 1 }, &[5, 2, 1]),
             (ClockOff { off: a() }, &[6, 1, b'a']),
             (FeatureLevel { needs: 2, is: 1 }, &[7, 2, 1]),
-            (NotSupported { level: 2, who: a() }, &[8, 2, 1, b'a']),
+            (
+                NotSupported {
+                    level: 2,
+                    manager: a(),
+                },
+                &[8, 2, 1, b'a'],
+            ),
             (ReadOnly { reason: a() }, &[9, 1, b'a']),
             (
                 SecretNotHeld {
                     secret: a(),
-                    who: b(),
+                    manager: b(),
                 },
                 &[10, 1, b'a', 1, b'b'],
             ),

@@ -231,7 +231,9 @@ impl GroupInner {
     /// only if a voter lacks the `Confirm` RPC.
     async fn verify_by_votes(&self, index: u64, timeout: Duration) -> ReadIndexOutcome {
         #[cfg(any(test, feature = "planted-bugs"))]
-        if crate::planted_bugs::is_active(crate::planted_bugs::PlantedBug::HeartbeatsBelieved) {
+        if crate::planted_bugs::is_active(
+            crate::planted_bugs::PlantedBug::HeartbeatTrustedWithoutVotes,
+        ) {
             return ReadIndexOutcome::Index(index);
         }
         match self.confirm_leadership(timeout).await {

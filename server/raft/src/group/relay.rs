@@ -30,7 +30,7 @@ pub enum RelayError {
     #[error("there is no leader at the moment")]
     NoLeader,
     #[error("the leader does not answer: {0}")]
-    Unanswered(String),
+    NoResponse(String),
 }
 
 impl GroupInner {
@@ -63,7 +63,7 @@ impl GroupInner {
         match response.await {
             Ok(RelayReply::Response(response)) => Ok(response),
             Ok(RelayReply::NotLeader) => Err(RelayError::NoLeader),
-            Err(error) => Err(RelayError::Unanswered(error.to_string())),
+            Err(error) => Err(RelayError::NoResponse(error.to_string())),
         }
     }
 

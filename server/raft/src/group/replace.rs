@@ -173,11 +173,11 @@ impl GroupInner {
     ) -> Result<(), MembershipError> {
         let others = voters.iter().filter(|id| **id != old);
         let remaining = others.clone().count();
-        let answering = others.filter(|id| self.is_reachable(**id)).count();
-        if answering <= voters.len() / 2 {
+        let reachable = others.filter(|id| self.is_reachable(**id)).count();
+        if reachable <= voters.len() / 2 {
             return Err(MembershipError::QuorumAtRisk {
                 id: old.0,
-                answering,
+                reachable,
                 remaining,
             });
         }

@@ -56,13 +56,13 @@ impl GroupInner {
         let Some(first) = missing.first() else {
             return Ok(());
         };
-        let who = match &first.secrets {
+        let manager = match &first.secrets {
             Some(_) => first.name.clone(),
             None => format!("{} (it has not answered this leader)", first.name),
         };
         Err(ProposeError::SecretNotHeld {
             secret: id.to_string(),
-            who,
+            manager,
         })
     }
 }

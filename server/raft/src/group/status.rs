@@ -115,7 +115,10 @@ impl GroupInner {
                     && membership.nodes().count() > 1
                     && !checks.has_passed(*id),
                 wrong_address: checks.failure(*id, rt::Instant::now()),
-                last_error: self.local.unanswered.reason(*id, rt::Instant::now()),
+                last_error: self
+                    .local
+                    .unresponsive_peers
+                    .reason(*id, rt::Instant::now()),
             }
         };
         GroupStatus {

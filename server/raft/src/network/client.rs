@@ -96,7 +96,7 @@ impl PeerConnection {
     {
         let sent_at = self.local.clocks().start_request();
         self.local
-            .unanswered
+            .unresponsive_peers
             .record_request(self.target, rt::Instant::now());
         let reply = rt::timeout(timeout, call(self.client()?, request))
             .await
@@ -358,7 +358,9 @@ fn unreachable_error(target: &MemberId, reason: &str) -> RpcError {
 /// Records a failed call and converts its status. A peer that is down or rejects this manager counts as unreachable, so that Raft
 /// backs off.
 fn status_to_error(local: &LocalManager, target: &MemberId, status: &Status) -> RpcError {
-    local.unanswered.record_failure(*target, status.message());
+    local
+        .unresponsive_peers
+        .record_failure(*target, status.message());
     let reason = format!("manager {target}: {}", status.message());
     match status.code() {
         Code::Unavailable => unreachable_error(target, status.message()),

@@ -55,7 +55,7 @@ pub(crate) struct LocalManager {
     /// The managers whose disk is nearly full.
     pub(crate) low_disks: LowDiskTracker,
     pub(super) rejection_log: RejectionLogThrottle,
-    pub(crate) unanswered: UnresponsivePeers,
+    pub(crate) unresponsive_peers: UnresponsivePeers,
     pub(crate) address_checks: AddressChecks,
 }
 
@@ -96,7 +96,7 @@ impl LocalManager {
             secrets: PeerSecretTracker::default(),
             low_disks: LowDiskTracker::default(),
             rejection_log: RejectionLogThrottle::default(),
-            unanswered: UnresponsivePeers::default(),
+            unresponsive_peers: UnresponsivePeers::default(),
             address_checks: AddressChecks::default(),
         }
     }
@@ -149,7 +149,7 @@ impl LocalManager {
 
     /// Records the clock, secrets, disk status and feature level that a peer's response reports.
     pub(crate) fn record_response(&self, sent_at: RequestSendTime, from: MemberId, reply: &Reply) {
-        self.unanswered.record_response(from);
+        self.unresponsive_peers.record_response(from);
         self.clocks.record_response(sent_at, from, reply.time_ms);
         self.secrets.record_response(from, &reply.secrets);
         self.low_disks.record_response(from, reply.disk_low);

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::group::LeadershipStatus;
 
-/// Longer than a group needs to elect a leader.
+/// Upper bound on the duration of an election.
 const ELECTION_WAIT: Duration = Duration::from_secs(3);
 
 const WRITE: PublishRequest = PublishRequest {

@@ -17,10 +17,10 @@ use crate::rt::Instant;
 
 /// Right after a divergence check has written its entry. The next check is four seconds later.
 const START_TIME: Duration = Duration::from_millis(4_500);
-/// Longer than a message and its fsync take on a link that is not slowed down.
+/// Time to wait for replication. It exceeds one message delivery plus fsync on a link that is not slowed down.
 const REPLICATION_WAIT: Duration = Duration::from_millis(80);
 const ELECTION_WAIT: Duration = Duration::from_secs(3);
-/// Longer than a leader waits for the voters to confirm its leadership.
+/// Time to wait for a leadership confirmation to time out.
 const CONFIRMATION_WAIT: Duration = Duration::from_millis(250);
 
 pub(super) fn run_with_late_response(seed: u64) -> SimulationOutcome {

@@ -172,12 +172,12 @@ mod planted {
     #[test]
     fn heartbeats_that_are_believed_are_found() {
         for seed in 0..5 {
-            SIMULATED_BUG.set(Some(PlantedBug::HeartbeatsBelieved));
+            SIMULATED_BUG.set(Some(PlantedBug::HeartbeatTrustedWithoutVotes));
             let outcome = run_with_late_response(seed);
             SIMULATED_BUG.set(None);
             let reason = outcome.result.expect_err("it is found");
             assert!(reason.starts_with("linearizable reads"), "{reason}");
-            println!("HeartbeatsBelieved is found with seed {seed}: {reason}");
+            println!("HeartbeatTrustedWithoutVotes is found with seed {seed}: {reason}");
         }
     }
 
@@ -198,7 +198,7 @@ mod planted {
 
     #[test]
     fn a_deposed_leader_that_is_confirmed_is_found() {
-        assert_found(PlantedBug::VotesNotAsked);
+        assert_found(PlantedBug::ConfirmIgnoresVote);
     }
 
     #[test]

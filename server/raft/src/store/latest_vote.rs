@@ -22,7 +22,7 @@ impl LatestVote {
     /// Whether this manager has voted neither in a later term than `term`, nor for a candidate other than `leader` in `term`.
     pub(crate) fn confirms_leader(&self, leader: MemberId, term: u64) -> bool {
         #[cfg(any(test, feature = "planted-bugs"))]
-        if crate::planted_bugs::is_active(crate::planted_bugs::PlantedBug::VotesNotAsked) {
+        if crate::planted_bugs::is_active(crate::planted_bugs::PlantedBug::ConfirmIgnoresVote) {
             return true;
         }
         self.lock().is_none_or(|vote| {

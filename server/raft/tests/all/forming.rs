@@ -100,7 +100,7 @@ async fn a_promise_stands_until_another_manager_answers_in_place_of_its_initiato
     for manager in &mut managers[1..] {
         forming.push(form(manager.start().await));
     }
-    // No group may form yet: manager 2 may already have started its group, and could return at the unresponsive address.
+    // No group must form while one address is down: the initiator (id 2) could be there, with its group already started.
     tokio::time::sleep(Duration::from_secs(2)).await;
     for manager in &managers[1..] {
         assert_eq!(manager.handle().group_id(), None);

@@ -248,7 +248,7 @@ async fn a_voter_that_the_rest_needs_is_not_removed() {
         matches!(
             error,
             MembershipError::QuorumAtRisk {
-                answering: 1,
+                reachable: 1,
                 remaining: 2,
                 ..
             }

@@ -23,7 +23,7 @@ async fn propose_secret(handle: &GroupHandle, id: SecretId) -> Result<(), Propos
 }
 
 fn is_not_held_by(result: &Result<(), ProposeError>, name: &str) -> bool {
-    matches!(result, Err(ProposeError::SecretNotHeld { who, .. }) if who.contains(name))
+    matches!(result, Err(ProposeError::SecretNotHeld { manager, .. }) if manager.contains(name))
 }
 
 async fn retry_until_used(handle: &GroupHandle, id: SecretId) {
