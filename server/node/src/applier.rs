@@ -246,9 +246,9 @@ impl OrderApplier {
         };
         match decision {
             OrderAction::Ignore => {
-                let seen = self.state().newest;
+                let newest_order = self.state().newest;
                 tracing::warn!(
-                    "ignoring an order of {}: already accepted one of {seen}",
+                    "ignoring an order of {}: already accepted one of {newest_order}",
                     order.id
                 );
             }

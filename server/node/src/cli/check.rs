@@ -16,7 +16,8 @@ use crate::local_config::{LocalConfig, replace_candidate_path};
 use crate::runtime::{ApplyError, ConfigOverrides, KrakendBinary};
 use crate::settings::GatewayChoice;
 
-/// Warnings about things that KrakenD's schema allows. They do not fail a lint, so a Dockerfile that lints with KrakenD keeps building.
+/// Warnings about things that KrakenD's schema allows. They do not fail a lint, so a Dockerfile that lints with KrakenD keeps
+/// building.
 const NOT_LINTED: [&str; 15] = [
     "bad-host",
     "doubtful-option",
@@ -48,31 +49,31 @@ pub struct CheckArgs {
     /// Show how the configuration is interpreted; repeat for more detail
     #[arg(short, long, action = clap::ArgAction::Count)]
     debug: u8,
-    /// Indentation of that output [default: a tab]
+    /// Indentation of the --debug output [default: a tab]
     #[arg(short, long, value_name = "TEXT", allow_hyphen_values = true)]
     indent: Option<String>,
-    /// Also fail on routes that conflict in KrakenD's router, and warn if the port is taken
+    /// Also fail on routes that conflict in KrakenD's router, and warn if the port is in use
     #[arg(short, long)]
     test_gin_routes: bool,
-    /// Also fail on unknown keys and invalid values, by the built-in rules
+    /// Also fail on unknown keys and invalid values, using the built-in rules
     #[arg(short, long, group = "linter")]
     lint: bool,
-    /// The same as --lint, which needs no network either
+    /// Same as --lint; neither needs network access
     #[arg(short = 'n', long, group = "linter")]
     lint_no_network: bool,
-    /// Also validate against this JSON Schema file; for a URL the built-in rules are used
+    /// Also validate against this JSON Schema file; if a URL is given, the built-in rules are used instead
     #[arg(short = 's', long, value_name = "FILE", group = "linter")]
     lint_schema: Option<String>,
-    /// Fail on every warning, including files that are missing
+    /// Fail on every warning, including missing files
     #[arg(long)]
     strict: bool,
-    /// Which gateway will serve the file; a real KrakenD checks it itself
+    /// Gateway to check the file for; the KrakenD binary runs its own check
     #[arg(long, env = "KRAKEND_NODE_GATEWAY", default_value = "embedded")]
     gateway: GatewayChoice,
-    /// The KrakenD program, where it is not on the PATH
+    /// Path to the KrakenD binary, if it is not on the PATH
     #[arg(long, value_name = "FILE", env = "KRAKEND_NODE_KRAKEND_BIN")]
     krakend_bin: Option<PathBuf>,
-    /// KrakenD ignores these.
+    /// Extra arguments, which are ignored as in KrakenD.
     #[arg(hide = true)]
     ignored: Vec<String>,
 }

@@ -24,10 +24,10 @@ pub struct CompareArgs {
     /// Seconds to run for [default: until Ctrl-C]
     #[arg(long, value_name = "SECONDS")]
     for_s: Option<u64>,
-    /// The settings file of the node [default: /etc/krakend/service.yml]
+    /// The node's settings file [default: /etc/krakend/service.yml]
     #[arg(long, value_name = "FILE", env = "KRAKEND_NODE_SETTINGS")]
     settings: Option<PathBuf>,
-    /// Its data directory, overriding the file
+    /// The node's data directory, overriding the settings file
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
 }

@@ -32,7 +32,7 @@ const SWITCHES: [&str; 8] = [
     "--lint-no-network",
 ];
 
-/// KrakenD's command line, served by the embedded gateway of krakend-node
+/// KrakenD-compatible command line for the embedded gateway of krakend-node
 #[derive(Parser)]
 #[command(name = "krakend")]
 pub struct KrakendCli {
@@ -48,12 +48,12 @@ pub enum KrakendCommand {
     Version,
 }
 
-/// The commands that both names have.
+/// The subcommands shared by `krakend` and `krakend-node`.
 #[derive(Subcommand)]
 pub enum GatewayCommand {
-    /// Run one gateway from a file, without cluster or settings, as `krakend run` does
+    /// Run a single gateway from a file, without a cluster or node settings, like `krakend run`
     Run(run::RunArgs),
-    /// Check a configuration file, as `krakend check` does
+    /// Check a configuration file, like `krakend check`
     #[command(visible_alias = "validate")]
     Check(check::CheckArgs),
     #[command(hide = true)]

@@ -32,14 +32,15 @@ const EXIT_INVALID_SETTINGS: u8 = 78;
 /// KrakenD's exit code for a bad flag or an unreadable configuration.
 const EXIT_KRAKEND_USAGE: u8 = 255;
 
-/// A KrakenD node: runs this machine's gateway, alone or in a cluster.
+/// A KrakenD node: runs this machine's gateway, standalone or in a cluster.
 ///
-/// Without a command it reads /etc/krakend/service.yml and runs. With a `seed` there (a manager's address) it joins the
-/// cluster, gets its configuration from there, and goes on serving when every manager is gone; it needs a join token,
-/// once: `krakend-cluster-manager token create-join`. Without a `seed` it needs a `config`, and stands alone.
+/// Without a command, reads /etc/krakend/service.yml and runs the node. If `seed` (a manager's address) is set, the node joins the
+/// cluster, gets its configuration from the managers, and keeps serving even if all of them are down. The first join needs a join
+/// token: `krakend-cluster-manager token create-join`. Without `seed`, the node runs standalone and needs `config`.
 ///
-/// Every key of the file is also a flag (below) and a variable (KRAKEND_NODE_<KEY>); a flag wins over a variable, a variable
-/// over the file. SIGTERM and SIGINT end open requests, say goodbye to the cluster, and keep the seat for five minutes.
+/// Every key of the file is also a flag (below) and an environment variable (KRAKEND_NODE_<KEY>); flags override variables, which
+/// override the file. On SIGTERM or SIGINT the node finishes open requests, announces its departure to the cluster, and keeps its
+/// seat for five minutes.
 #[derive(Parser)]
 #[command(
     name = "krakend-node",
@@ -53,7 +54,7 @@ struct NodeCli {
     /// Settings file [default: /etc/krakend/service.yml]
     #[arg(long, value_name = "FILE", env = "KRAKEND_NODE_SETTINGS")]
     settings: Option<PathBuf>,
-    /// Check the settings and exit with 0 or 78
+    /// Check the settings, and exit with 0 if they are valid or 78 if not
     #[arg(long)]
     check_settings: bool,
     #[command(flatten)]
@@ -70,31 +71,31 @@ fn parse<P: Parser>(arguments: &[OsString]) -> Result<P, clap::Error> {
 enum NodeCommand {
     #[command(flatten)]
     Gateway(GatewayCommand),
-    /// Show who this machine's node sees in the cluster; needs no manager
+    /// List the cluster members that the local node sees; needs no manager
     Members(QueryArgs),
-    /// Show this machine's node: managers, lease, limits, what it serves
+    /// Show the local node's status: managers, lease, limits and served configuration
     Status(QueryArgs),
-    /// Show how the embedded gateway would answer this node's own traffic
+    /// Compare the embedded gateway's responses with KrakenD's on this node's live traffic
     ///
-    /// KrakenD keeps serving. A share of the GET requests goes to the embedded gateway as well, and so to the backends once more; where the
-    /// answers differ is listed by endpoint.
+    /// KrakenD keeps serving. A percentage of the GET requests is also sent to the embedded gateway, so the backends receive those
+    /// requests twice. Differences between the responses are listed by endpoint.
     Compare(compare::CompareArgs),
     /// Leave the cluster permanently, free the seat and exit
     ///
-    /// Asks the node that runs on this machine. It stops its gateway as on SIGTERM, tells the leader, and exits; the seat
-    /// is free at once instead of after five minutes. When no leader answers, the other members hear of it through gossip,
-    /// and the next leader writes it. Started again, the node comes back under its id if there is a seat for it.
+    /// The node that runs on this machine stops its gateway as on SIGTERM, notifies the leader, and exits. Its seat is freed
+    /// immediately instead of after five minutes. If no leader responds, the departure spreads through gossip, and the next leader
+    /// records it. If the node is started again, it rejoins with the same id, provided that a seat is free.
     Leave(LeaveArgs),
     /// Show the version
     Version,
-    /// Print the completion script of a shell, for example `completion bash > /etc/bash_completion.d/krakend-node`
+    /// Print a shell completion script, for example `completion bash > /etc/bash_completion.d/krakend-node`
     Completion {
-        /// Shell that the script is for
+        /// Shell to generate the script for
         shell: manual::Shell,
     },
     /// Write manual pages, one for each command
     Man {
-        /// Directory to write them into; created if missing
+        /// Output directory; created if missing
         #[arg(value_name = "DIR")]
         directory: PathBuf,
     },
@@ -102,23 +103,23 @@ enum NodeCommand {
 
 #[derive(clap::Args)]
 struct LeaveArgs {
-    /// The settings file of the node that is to leave [default: /etc/krakend/service.yml]
+    /// The node's settings file [default: /etc/krakend/service.yml]
     #[arg(long, value_name = "FILE", env = "KRAKEND_NODE_SETTINGS")]
     settings: Option<PathBuf>,
-    /// Its data directory, overriding the file
+    /// The node's data directory, overriding the settings file
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
 }
 
 #[derive(clap::Args)]
 struct QueryArgs {
-    /// The node's own port [default: the `api_listen` of its settings, or 127.0.0.1:7080]
+    /// Address of the node's status API [default: `api_listen` from its settings, or 127.0.0.1:7080]
     #[arg(long, value_name = "HOST:PORT")]
     api: Option<SocketAddr>,
     /// The node's settings file [default: /etc/krakend/service.yml]
     #[arg(long, value_name = "FILE", env = "KRAKEND_NODE_SETTINGS")]
     settings: Option<PathBuf>,
-    /// As JSON
+    /// Print the output as JSON
     #[arg(long)]
     json: bool,
 }

@@ -30,19 +30,19 @@ pub struct RunArgs {
     /// The configuration file: JSON, YAML or TOML, or a template with FC_ENABLE=1
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Listen here, overriding the file and KRAKEND_PORT
+    /// Port to listen on, overriding the file and KRAKEND_PORT
     #[arg(short, long)]
     port: Option<u16>,
-    /// Open /__debug/, and log more
+    /// Enable the /__debug/ endpoint and more verbose logging
     #[arg(short, long, action = clap::ArgAction::Count)]
     debug: u8,
-    /// KrakenD ignores these.
+    /// Extra arguments, which are ignored as in KrakenD.
     #[arg(hide = true)]
     ignored: Vec<String>,
-    /// Which gateway to run
+    /// Gateway engine to run
     #[arg(long, env = "KRAKEND_NODE_GATEWAY", default_value = "embedded")]
     gateway: GatewayChoice,
-    /// The KrakenD program, where it is not on the PATH
+    /// Path to the KrakenD binary, if it is not on the PATH
     #[arg(long, value_name = "FILE", env = "KRAKEND_NODE_KRAKEND_BIN")]
     krakend_bin: Option<PathBuf>,
     /// Seconds for which the gateway fails its health check and keeps serving after SIGTERM
@@ -53,7 +53,7 @@ pub struct RunArgs {
         default_value_t = 0
     )]
     shutdown_delay_s: u64,
-    /// Addresses or networks of the load balancers that speak the PROXY protocol, such as 10.0.0.0/8
+    /// Addresses or networks of the load balancers that use the PROXY protocol, such as 10.0.0.0/8
     #[arg(
         long,
         value_name = "NETWORKS",

@@ -58,7 +58,7 @@ impl GossipMembership {
         )
         .await?;
         tracing::info!("gossip runs as {advertise}");
-        gossip.restore_down_members(&store.lost_members(clock::wall_ms()));
+        gossip.restore_down_members(&store.down_members(clock::wall_ms()));
         gossip.join(&store.members());
         let stop = CancellationToken::new();
         let (managers, manager_updates) = watch::channel(managers.to_vec());
@@ -128,14 +128,14 @@ async fn maintain(
 /// The addresses of the alive and the down members, as last persisted for the next start.
 struct PersistedMembers {
     alive: Vec<SocketAddr>,
-    lost: BTreeMap<Uuid, SocketAddr>,
+    down: BTreeMap<Uuid, SocketAddr>,
 }
 
 impl PersistedMembers {
     fn load(store: &NodeStore) -> Self {
         Self {
             alive: store.members(),
-            lost: addresses(&store.lost_members(clock::wall_ms())),
+            down: addresses(&store.down_members(clock::wall_ms())),
         }
     }
 
@@ -147,17 +147,17 @@ impl PersistedMembers {
             self.alive = alive;
         }
         let down = gossip.down_members();
-        let lost = addresses(&down);
-        if lost != self.lost {
-            store.set_lost_members(&down, clock::wall_ms())?;
-            self.lost = lost;
+        let down_addresses = addresses(&down);
+        if down_addresses != self.down {
+            store.set_down_members(&down, clock::wall_ms())?;
+            self.down = down_addresses;
         }
         Ok(())
     }
 }
 
-fn addresses(lost: &[DownMember]) -> BTreeMap<Uuid, SocketAddr> {
-    lost.iter().map(|it| (it.id, it.addr)).collect()
+fn addresses(down: &[DownMember]) -> BTreeMap<Uuid, SocketAddr> {
+    down.iter().map(|it| (it.id, it.addr)).collect()
 }
 
 /// Binds the gossip socket, and determines the address to advertise to other members.
@@ -259,12 +259,12 @@ mod tests {
         drop(ours);
 
         let ours = start_member(1).await;
-        ours.restore_down_members(&store.lost_members(clock::wall_ms()));
+        ours.restore_down_members(&store.down_members(clock::wall_ms()));
         assert_eq!(view(&ours), Some(MemberState::Down));
         let back = start_member(2).await;
         back.join(&[ours.identity().addr]);
         wait_until(|| view(&ours) == Some(MemberState::Alive)).await;
         persisted.write(&ours, &store).expect("written");
-        assert_eq!(store.lost_members(clock::wall_ms()), []);
+        assert_eq!(store.down_members(clock::wall_ms()), []);
     }
 }

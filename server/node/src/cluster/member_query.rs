@@ -25,9 +25,9 @@ pub async fn query_known_members(
     let ring = keys
         .ring()
         .ok_or_else(|| anyhow::anyhow!("the stored gossip keys are damaged"))?;
-    let lost = store.lost_members(clock::wall_ms());
-    let lost = lost.into_iter().map(|it| it.addr);
-    let persisted = store.members().into_iter().chain(lost);
+    let down = store.down_members(clock::wall_ms());
+    let down = down.into_iter().map(|it| it.addr);
+    let persisted = store.members().into_iter().chain(down);
     let members = persisted.choose_multiple(&mut rand::rng(), MAX_QUERIED_MEMBERS);
     if members.is_empty() {
         return Ok(ClusterHint::default());

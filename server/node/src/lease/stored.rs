@@ -39,10 +39,13 @@ pub enum LeaseRejectedError {
     Signature,
     #[error(transparent)]
     Claims(#[from] LeaseError),
-    #[error("the lease is for group {given}, and this node belongs to {ours}")]
-    OtherGroup { given: String, ours: String },
-    #[error("the lease is of epoch {given}, and this node has one of epoch {held}")]
-    OlderEpoch { given: u64, held: u64 },
+    #[error("the lease is for group {lease_group}, and this node belongs to {node_group}")]
+    OtherGroup {
+        lease_group: String,
+        node_group: String,
+    },
+    #[error("the lease is of epoch {lease_epoch}, and this node has one of epoch {stored_epoch}")]
+    OlderEpoch { lease_epoch: u64, stored_epoch: u64 },
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -113,15 +116,15 @@ impl StoredLease {
         };
         if claims.epoch < group.epoch {
             return Err(LeaseRejectedError::OlderEpoch {
-                given: claims.epoch,
-                held: group.epoch,
+                lease_epoch: claims.epoch,
+                stored_epoch: group.epoch,
             });
         }
         // A restore or a recovery changes the group's id, but always raises the epoch too.
         if claims.epoch == group.epoch && claims.group_id != group.id {
             return Err(LeaseRejectedError::OtherGroup {
-                given: claims.group_id,
-                ours: group.id.clone(),
+                lease_group: claims.group_id,
+                node_group: group.id.clone(),
             });
         }
         Ok(claims)

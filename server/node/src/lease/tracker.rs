@@ -144,8 +144,8 @@ impl LeaseTracker {
     /// Accepts a lease from a manager, and returns true if there was no valid lease before.
     ///
     /// `earliest_issue_boot_ms` is the boot clock time at which this node sent the last message that the manager received before
-    /// issuing the lease. Charging starts there, so time that the lease spent in a socket buffer while the machine was paused
-    /// counts too.
+    /// issuing the lease. The lease's lifetime is counted from that time, so it includes time spent in a socket buffer while the
+    /// machine was paused.
     pub fn accept(
         &self,
         enrollment: &NodeEnrollment,

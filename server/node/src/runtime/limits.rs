@@ -14,19 +14,19 @@ const MEMORY_LIMIT_FILES: [&str; 2] = [
     "/sys/fs/cgroup/memory/memory.limit_in_bytes",
 ];
 
-/// The limits as the operator set them.
+/// The limits that the operator configured.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::Args)]
 pub struct LimitSettings {
-    /// Client connections that are served at once [default: 10000]
+    /// Maximum number of concurrent client connections [default: 10000]
     #[arg(long, value_name = "NUMBER", env = "KRAKEND_NODE_MAX_CONNECTIONS")]
     pub max_connections: Option<NonZeroUsize>,
-    /// Largest body that is buffered [default: 67108864]
+    /// Maximum size of a buffered body [default: 67108864]
     #[arg(long, value_name = "BYTES", env = "KRAKEND_NODE_MAX_BODY_BYTES")]
     pub max_body_bytes: Option<NonZeroUsize>,
-    /// Memory for the buffers of all requests [default: 536870912, at most a third of a container's memory]
+    /// Memory limit for the buffers of all requests [default: 536870912, at most a third of a container's memory]
     #[arg(long, value_name = "BYTES", env = "KRAKEND_NODE_MAX_BUFFER_BYTES")]
     pub max_buffer_bytes: Option<NonZeroUsize>,
-    /// Seconds for which a client may read nothing of its response, or send nothing of its body [default: 60]
+    /// Timeout in seconds for a client that stops reading its response or sending its request body [default: 60]
     #[arg(long, value_name = "SECONDS", env = "KRAKEND_NODE_SEND_TIMEOUT_S")]
     pub send_timeout_s: Option<NonZeroU32>,
 }

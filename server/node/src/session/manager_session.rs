@@ -193,7 +193,7 @@ impl ManagerSession<'_> {
         state: &mut SessionState,
     ) -> Result<(), SessionEndReason> {
         match message {
-            Inbound::Welcome(welcome) => self.welcome(&welcome, state),
+            Inbound::Welcome(welcome) => self.handle_welcome(&welcome, state),
             // The free version ignores orders, except those for the serving version.
             Inbound::Desired(_) if !self.node.lease.check() => {}
             Inbound::Desired(desired) | Inbound::Serving(desired) => {
@@ -210,7 +210,8 @@ impl ManagerSession<'_> {
                 let stream = uuid_from("stream", &ack.stream);
                 let stream = stream.map_err(|error| SessionEndReason::Lost(error.to_string()))?;
                 self.node.spool.acknowledge(stream, ack.through_seq);
-                // After a partial commit, the same batch would be resent in a busy loop.
+                // End the session if the ack covers only part of the batch; otherwise the same batch would be resent in a busy
+                // loop.
                 if let Some((sent, through)) = state.in_flight.take()
                     && (sent != stream || ack.through_seq < through)
                 {
@@ -277,7 +278,7 @@ impl ManagerSession<'_> {
         state.send(Outbound::FileState(file.clone()))
     }
 
-    fn welcome(&mut self, welcome: &wire::Welcome, state: &mut SessionState) {
+    fn handle_welcome(&mut self, welcome: &wire::Welcome, state: &mut SessionState) {
         state.term = Some(welcome.term);
         self.selector.on_welcome();
         self.node.store.clear_copied_flag();

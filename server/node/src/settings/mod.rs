@@ -27,11 +27,12 @@ pub use krakend_settings::{InvalidSettingsError, SettingsError};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum GatewayChoice {
-    /// The engine that the fleet was changed to; otherwise a real KrakenD where there is one, else the embedded engine
+    /// The engine that the fleet was switched to, if any; otherwise the KrakenD binary if it is installed, or else the embedded
+    /// engine
     Auto,
-    /// A real KrakenD
+    /// The KrakenD binary
     Krakend,
-    /// The engine inside this program
+    /// The engine built into this program
     Embedded,
 }
 
@@ -69,31 +70,33 @@ pub(crate) fn parse_networks(
         .collect()
 }
 
-/// Settings as a file, the environment or flags give them; every key may be missing.
+/// Settings from one source: a file, the environment or flags. Every key is optional.
 #[derive(Clone, Debug, Default, Deserialize, clap::Args)]
 #[serde(deny_unknown_fields, default)]
 pub struct PartialSettings {
-    /// host:port of a manager or several (7000/tcp); names are resolved on each attempt. Without it the node stands alone
+    /// Addresses (host:port) of one or more managers (7000/tcp); names are resolved on each attempt. If unset, the node runs
+    /// standalone
     #[arg(long, value_name = "HOST:PORT")]
     #[serde(deserialize_with = "texts")]
     pub seed: Option<Vec<String>>,
-    /// Directory of identity, lease, last good configuration and waiting statistics; one for each node [default: /var/lib/krakend-node]
+    /// Directory for the node's identity, lease, last good configuration and unsent statistics; each node needs its own [default:
+    /// /var/lib/krakend-node]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// File with the join token, which is read only to enrol [default: /etc/krakend/join-token]
+    /// File with the join token, which is only read for enrolment [default: /etc/krakend/join-token]
     #[arg(long, value_name = "FILE")]
     pub join_token_file: Option<PathBuf>,
     /// File with the fleet's join secret, which is used in place of a join token [default: none]
     #[arg(long, value_name = "FILE")]
     pub join_secret_file: Option<PathBuf>,
-    /// Whether the node is gone for good once it stops, like a pod: it frees its seat, and leaves the lists [default: false]
+    /// Treat every stop as permanent, as for a pod: the node frees its seat and is removed from the node lists [default: false]
     #[arg(long, value_parser = BoolishValueParser::new())]
     #[serde(deserialize_with = "yes_or_no")]
     pub ephemeral: Option<bool>,
-    /// Name to show on the dashboard [default: the host's name]
+    /// Name to show on the dashboard [default: the host name]
     #[arg(long)]
     pub name: Option<String>,
-    /// Labels by which rollouts choose their canaries and people find nodes, such as zone=ams,rack=r12 [default: none]
+    /// Labels for selecting canaries and finding nodes, such as zone=ams,rack=r12 [default: none]
     #[arg(long, value_name = "KEY=VALUE")]
     #[serde(deserialize_with = "labels::deserialize")]
     pub labels: Option<Vec<String>>,
@@ -104,73 +107,76 @@ pub struct PartialSettings {
     /// Directory with one file for each ${secret:NAME} [default: systemd's credentials directory]
     #[arg(long, value_name = "DIR")]
     pub secrets_dir: Option<PathBuf>,
-    /// Address of gossip over UDP [default: 0.0.0.0:7000]
+    /// Listen address for gossip (UDP) [default: 0.0.0.0:7000]
     #[arg(long, value_name = "IP:PORT", value_parser = bind_address)]
     #[serde(deserialize_with = "socket_address")]
     pub gossip_listen: Option<SocketAddr>,
-    /// host:port at which others reach this node's gossip [default: this machine's address towards the managers]
+    /// Gossip address (host:port) to advertise to other members [default: the local address that is used to reach the managers]
     #[arg(long, value_name = "HOST:PORT")]
     pub gossip_advertise: Option<String>,
-    /// Which gateway to run [default: auto]
+    /// Gateway engine to run [default: auto]
     #[arg(long, ignore_case = true)]
     #[serde(deserialize_with = "choice")]
     pub gateway: Option<GatewayChoice>,
-    /// The krakend program [default: the one on the PATH]
+    /// Path to the KrakenD binary [default: krakend on the PATH]
     #[arg(long, value_name = "FILE")]
     pub krakend_bin: Option<PathBuf>,
-    /// The gateway's public address, overriding the configuration [default: its `listen_ip` and `port`, or port 8080 on every IPv4 and
-    /// IPv6 address]
+    /// The gateway's public address, overriding the configuration [default: its `listen_ip` and `port`, or port 8080 on every IPv4
+    /// and IPv6 address]
     #[arg(long, value_name = "IP:PORT", value_parser = bind_address)]
     #[serde(deserialize_with = "socket_address")]
     pub listen: Option<SocketAddr>,
-    /// krakend.json to serve until the fleet has a version; alone, the one to serve
+    /// krakend.json to serve until the fleet has a version; a standalone node always serves this file
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Whether an ephemeral node serves --config before a manager has answered; that file may be outdated [default: false]
+    /// Let an ephemeral node serve --config before a manager has responded, although that file may be outdated [default: false]
     #[arg(long, value_parser = BoolishValueParser::new())]
     #[serde(deserialize_with = "yes_or_no")]
     pub config_fallback: Option<bool>,
-    /// Address of /livez, /readyz, /metrics, /v1/status and /v1/members; keep it on loopback, it asks for no token [default: 127.0.0.1:7080]
+    /// Listen address for /livez, /readyz, /metrics, /v1/status and /v1/members; keep it on loopback, because it is unauthenticated
+    /// [default: 127.0.0.1:7080]
     #[arg(long, value_name = "IP:PORT", value_parser = bind_address)]
     #[serde(deserialize_with = "socket_address")]
     pub api_listen: Option<SocketAddr>,
-    /// Address on which balancers ask this node whether it takes traffic: HAProxy's agent-check (TCP) [default: none]
+    /// Listen address for HAProxy's agent-check (TCP), which reports whether this node takes traffic [default: none]
     #[arg(long, value_name = "IP:PORT", value_parser = bind_address)]
     #[serde(deserialize_with = "socket_address")]
     pub agent_check: Option<SocketAddr>,
-    /// Seconds of one statistics sample; must divide 60 [default: 10]
+    /// Statistics sampling period, in seconds; must divide 60 [default: 10]
     #[arg(long, value_name = "SECONDS")]
     pub sample_period_s: Option<u64>,
-    /// Seconds for which the node reports not ready and keeps serving after SIGTERM, so that balancers can take it out [default: 0]
+    /// Seconds for which the node reports not ready and keeps serving after SIGTERM, so that load balancers can remove it [default:
+    /// 0]
     #[arg(long, value_name = "SECONDS")]
     pub shutdown_delay_s: Option<u64>,
-    /// Seconds that open requests have when the node stops [default: 30]
+    /// Seconds to wait for open requests to finish when the node stops [default: 30]
     #[arg(long, value_name = "SECONDS")]
     pub shutdown_grace_s: Option<u64>,
-    /// Client connections that are served at once; further clients get 503 [default: 10000]
+    /// Maximum number of concurrent client connections; further clients get 503 [default: 10000]
     #[arg(long, value_name = "NUMBER")]
     pub max_connections: Option<NonZeroUsize>,
-    /// Largest request or response body that the embedded gateway buffers [default: 67108864]
+    /// Maximum size of a request or response body that the embedded gateway buffers [default: 67108864]
     #[arg(long, value_name = "BYTES")]
     pub max_body_bytes: Option<NonZeroUsize>,
-    /// Memory for the buffers of all requests; beyond it they get 503 [default: 536870912, at most a third of a container's memory]
+    /// Memory limit for the buffers of all requests; requests beyond it get 503 [default: 536870912, at most a third of a
+    /// container's memory]
     #[arg(long, value_name = "BYTES")]
     pub max_buffer_bytes: Option<NonZeroUsize>,
-    /// Seconds for which a client may read nothing of its response, or send nothing of its body [default: 60]
+    /// Timeout in seconds for a client that stops reading its response or sending its request body [default: 60]
     #[arg(long, value_name = "SECONDS")]
     pub send_timeout_s: Option<NonZeroU32>,
-    /// Addresses or networks of the load balancers that speak the PROXY protocol, such as 10.0.0.0/8 [default: none]
+    /// Addresses or networks of the load balancers that use the PROXY protocol, such as 10.0.0.0/8 [default: none]
     #[arg(long, value_name = "NETWORKS")]
     #[serde(deserialize_with = "texts")]
     pub proxy_protocol_from: Option<Vec<String>>,
-    /// Longest pause between two attempts to join, in seconds [default: 5]
+    /// Maximum delay between attempts to join, in seconds [default: 5]
     #[arg(long, value_name = "SECONDS")]
     pub retry_max_s: Option<u64>,
-    /// text or json [default: text]
+    /// Log format: text or json [default: text]
     #[arg(long, ignore_case = true)]
     #[serde(deserialize_with = "choice")]
     pub log_format: Option<LogFormat>,
-    /// error, warn, info, debug (or KrakenD's names), or a list of target=level [default: info]
+    /// Log level: error, warn, info, debug (or KrakenD's level names), or a list of target=level [default: info]
     #[arg(long, value_name = "LEVEL")]
     pub log_level: Option<String>,
 }

@@ -1,9 +1,9 @@
 //! The node's data directory, which holds its identity, the served version and its lease.
 
 pub(crate) mod checksummed;
+mod down_members;
 mod identity;
 mod load_identity;
-mod lost_members;
 mod machine;
 mod orders;
 

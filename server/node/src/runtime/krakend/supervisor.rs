@@ -275,8 +275,8 @@ impl KrakendSupervisor {
         if since.elapsed() >= STABLE_AFTER {
             self.consecutive_failures.store(0, Ordering::Relaxed);
         }
-        let how = status.map_or_else(|| "in an unknown way".to_owned(), |s| s.to_string());
-        tracing::error!(target: "gateway", pid = instance.process.pid, how, "the gateway died; starting it again");
+        let exit_status = status.map_or_else(|| "in an unknown way".to_owned(), |s| s.to_string());
+        tracing::error!(target: "gateway", pid = instance.process.pid, how = exit_status, "the gateway died; starting it again");
         // The future is boxed because `watch` and `restart_after_crash` are mutually recursive.
         let restart: std::pin::Pin<Box<dyn Future<Output = ()> + Send>> =
             Box::pin(self.restart_after_crash());
