@@ -20,13 +20,13 @@ const PAGE_SIZE: u32 = 500;
 
 #[derive(clap::Args, Clone, Default)]
 pub struct AuditFilter {
-    /// Only of this fleet
+    /// Only show records of this fleet
     #[arg(long)]
     fleet: Option<String>,
-    /// Only by this token or manager, by name
+    /// Only show records by the token or manager with this name
     #[arg(long)]
     actor: Option<String>,
-    /// Only this action, for example publish
+    /// Only show this action, for example publish
     #[arg(long)]
     action: Option<String>,
     /// Start time (RFC 3339), for example 2026-11-21T10:00:00Z
@@ -35,7 +35,7 @@ pub struct AuditFilter {
     /// End time (RFC 3339)
     #[arg(long)]
     to: Option<String>,
-    /// Only records that contain this text, ignoring case
+    /// Only show records that contain this text, ignoring case
     #[arg(short, long, value_name = "TEXT")]
     query: Option<String>,
 }
@@ -66,11 +66,11 @@ impl AuditFilter {
 
 #[derive(Subcommand)]
 pub enum AuditCommand {
-    /// List recent writes: who, what, before, after, from where
+    /// List recent writes with their actor, action, old and new values, and source address
     List {
         #[command(flatten)]
         filter: AuditFilter,
-        /// How many, at most 1,000
+        /// Number of records to list, at most 1,000
         #[arg(long, default_value_t = 50)]
         limit: u32,
         /// Follow new entries until Ctrl-C; with json, one object per line
@@ -79,7 +79,7 @@ pub enum AuditCommand {
         #[command(flatten)]
         watch: WatchArgs,
     },
-    /// Export the whole trail, oldest first, one JSON record per line, with the hashes that chain them
+    /// Export the whole audit trail with its hash chain, oldest first, one JSON record per line
     Export {
         #[command(flatten)]
         filter: AuditFilter,

@@ -14,7 +14,7 @@ use super::{
 pub enum ClockCommand {
     /// Show the group's time, any unconfirmed jump, and the skew between managers
     Status(WatchArgs),
-    /// Accept a forward jump as the group's time
+    /// Accept a forward clock jump as the group's time
     Confirm,
     /// Set the group's time to the leader's clock, even if that is earlier
     Reset,

@@ -22,7 +22,7 @@ pub enum OperatorCommand {
     ///
     /// Exits with 0 if it is healthy, 2 if something needs attention, and 1 if no manager is reachable.
     Status(watch::WatchArgs),
-    /// Managers of the group: list, add, remove, promote, transfer-leadership
+    /// Manage the group's managers: list, add, remove, promote, transfer-leadership
     #[command(args_conflicts_with_subcommands = true)]
     Managers {
         #[command(subcommand)]
@@ -30,10 +30,11 @@ pub enum OperatorCommand {
         #[command(flatten)]
         watch: watch::WatchArgs,
     },
-    /// Fleets, which are named sets of nodes that share one configuration: list, create, remove, policy, check, freeze, unfreeze, gateway
+    /// Manage fleets (named sets of nodes that share one configuration): list, create, remove, policy, check, freeze, unfreeze,
+    /// gateway
     #[command(subcommand)]
     Fleets(FleetsCommand),
-    /// Nodes, by name or id: list, show, drain, undrain, restart, remove, log
+    /// Manage nodes by name or id: list, show, drain, undrain, restart, remove, log
     #[command(args_conflicts_with_subcommands = true)]
     Nodes {
         #[command(subcommand)]
@@ -41,11 +42,11 @@ pub enum OperatorCommand {
         #[command(flatten)]
         list: nodes::NodeListArgs,
     },
-    /// Configuration versions: publish, adopt, check, list, show, diff, rollback, export, wait, migrate
+    /// Manage configuration versions: publish, adopt, check, list, show, diff, rollback, export, wait, migrate
     #[command(subcommand)]
     Config(configuration::ConfigCommand),
-    /// Show each node's progress with its fleet's newest version; staged rollouts: list, show, watch, pause, resume, approve,
-    /// abort, retry
+    /// Show each node's progress towards its fleet's newest version, or manage staged rollouts: list, show, watch, pause, resume,
+    /// approve, abort, retry
     #[command(args_conflicts_with_subcommands = true)]
     Rollout {
         #[command(subcommand)]
@@ -57,29 +58,29 @@ pub enum OperatorCommand {
     Events(events::EventsArgs),
     /// Show requests, errors, latency and bytes by endpoint, and calls by backend, for the last hour or another range
     Stats(stats::StatsArgs),
-    /// Tokens for people and programs: create, list, revoke; for nodes that join: create-join, list-join
+    /// Manage API tokens (create, list, revoke) and join tokens for nodes (create-join, list-join)
     #[command(subcommand)]
     Token(tokens::TokenCommand),
-    /// The group's time, and managers whose clocks are wrong: status, confirm, reset
+    /// Manage the group's time and find managers with a wrong clock: status, confirm, reset
     #[command(subcommand)]
     Clock(clock::ClockCommand),
-    /// Features to enable once all managers are upgraded: status, raise
+    /// Manage the feature level, which enables new features once all managers are upgraded: status, raise
     #[command(subcommand)]
     FeatureLevel(feature_level::FeatureLevelCommand),
-    /// The group secret and its rotation: status, rotate
+    /// Manage the group secret: status, rotate
     #[command(subcommand)]
     Secret(secret::GroupSecretCommand),
-    /// The keys that authenticate gossip: list, install, use, remove, without downtime
+    /// Manage the keys that authenticate gossip, without downtime: list, install, use, remove
     #[command(subcommand)]
     Keyring(keyring::KeyringCommand),
-    /// Who changed what: list, export, verify
+    /// Inspect the audit trail: list, export, verify
     #[command(subcommand)]
     Audit(audit::AuditCommand),
     /// Show a manager's recent log lines
     Log(logs::LogArgs),
     /// Show the log level of a manager or node, or change it until the next restart
     LogLevel(logs::LogLevelArgs),
-    /// Diagnostics for support: bundle
+    /// Collect diagnostics for support: bundle
     #[command(subcommand)]
     Debug(debug_archive::DebugCommand),
 }

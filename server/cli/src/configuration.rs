@@ -43,15 +43,15 @@ use source::ConfigSourceArgs;
 pub enum ConfigCommand {
     /// Publish a KrakenD configuration as the fleet's next version
     ///
-    /// It goes to all nodes at once, unless the fleet has a policy (`fleets policy`) or rollout flags are given. These change the
-    /// policy for this one publication.
+    /// The version is sent to all nodes at once, unless the fleet has a rollout policy (`fleets policy`) or rollout flags are
+    /// given. Rollout flags override the policy for this publication only.
     Publish(PublishArgs),
-    /// Publish the configuration that a node has and its fleet has not: its file where somebody changed it by hand, its own before the
-    /// fleet's first version
+    /// Publish a node's local configuration to its fleet: a manually edited file, or the node's own configuration if the fleet has
+    /// no version yet
     Adopt(AdoptNodeConfigArgs),
     /// Check a configuration without publishing it
     Check {
-        /// The configuration, or its directory; `-` reads standard input
+        /// Configuration file or directory; `-` reads standard input
         file: PathBuf,
         /// Fleet to use
         #[arg(long, default_value = "default")]
@@ -59,25 +59,25 @@ pub enum ConfigCommand {
         #[command(flatten)]
         reading: ConfigSourceArgs,
     },
-    /// Rewrite a file to syntax version 4, that of KrakenD 3, and say what changed; needs no manager
+    /// Rewrite a file to syntax version 4 (KrakenD 3) and list the changes; needs no manager
     Migrate(migrate::MigrateArgs),
-    /// Versions of a fleet, newest first
+    /// List a fleet's versions, newest first
     List {
         /// Fleet to use
         #[arg(long, default_value = "default")]
         fleet: String,
-        /// Only versions before this one
+        /// Only list versions before this one
         #[arg(long, value_name = "VERSION")]
         before: Option<u64>,
-        /// How many, at most 1,000
+        /// Number of versions to list, at most 1,000
         #[arg(long, default_value_t = 100)]
         limit: u32,
         #[command(flatten)]
         watch: WatchArgs,
     },
-    /// Print a version: its document, or with `--output json` all of it
+    /// Print a version's document; `--output json` includes its metadata
     Show {
-        /// Number of the version [default: the serving one]
+        /// Version number [default: the serving version]
         number: Option<u64>,
         /// Fleet to use
         #[arg(long, default_value = "default")]
@@ -85,10 +85,10 @@ pub enum ConfigCommand {
     },
     /// Compare two versions, or a version and a file, by endpoint and backend
     Diff {
-        /// Number of the old version; with --file it may be left out [default: the serving one]
+        /// Old version number; optional with --file [default: the serving version]
         #[arg(required_unless_present = "file")]
         from: Option<u64>,
-        /// Number of the new version [default: the newest]
+        /// New version number [default: the newest]
         #[arg(conflicts_with = "file")]
         to: Option<u64>,
         /// Compare with this file or directory instead of a version; `-` reads standard input
@@ -97,10 +97,10 @@ pub enum ConfigCommand {
         /// Fleet to use
         #[arg(long, default_value = "default")]
         fleet: String,
-        /// Show both documents line by line instead
+        /// Show a line-by-line diff of the documents instead
         #[arg(long)]
         unified: bool,
-        /// Show the values of secrets (operators only), not just where they differ
+        /// Show the values of secrets (operators only), not just which ones differ
         #[arg(long)]
         show_secrets: bool,
         #[command(flatten)]
@@ -108,16 +108,16 @@ pub enum ConfigCommand {
     },
     /// Publish an old version's content as a new version
     Rollback {
-        /// Number of the version to go back to [default: the last that served well; at a terminal it is asked for while the newest
-        /// serves well]
+        /// Version number to roll back to [default: the last healthy version; at a terminal, a number is required if the newest
+        /// version is healthy]
         to: Option<u64>,
         /// Fleet to use
         #[arg(long, default_value = "default")]
         fleet: String,
-        /// Description for the list of versions
+        /// Description to show in the version list
         #[arg(short, long, default_value = "", hide_default_value = true)]
         message: String,
-        /// Roll back even from a healthy version; there is never a prompt without a terminal
+        /// Roll back even if the newest version is healthy; only needed at a terminal
         #[arg(short, long)]
         yes: bool,
         #[command(flatten)]
@@ -125,7 +125,7 @@ pub enum ConfigCommand {
     },
     /// Write a version's document, byte for byte as it was published
     Export {
-        /// Number of the version [default: the serving one]
+        /// Version number [default: the serving version]
         number: Option<u64>,
         /// Fleet to use
         #[arg(long, default_value = "default")]
@@ -133,22 +133,22 @@ pub enum ConfigCommand {
         /// File to write [default: standard output]
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
-        /// Write it with its files or its template into this new directory
+        /// Write the version, with its files or its template, into this new directory
         #[arg(long, value_name = "DIR", conflicts_with = "file")]
         dir: Option<PathBuf>,
     },
     /// Wait until every running node of the fleet has applied a version
     ///
-    /// Exits with 0 when all have it, with 3 as soon as a gateway refuses it (the reason is printed), and with 4 when the
-    /// time is over. A staged rollout is followed to its end: 3 also when it is rolled back, halted or aborted, and 5 when
-    /// another publication takes its place.
+    /// Exits with 0 when all nodes have applied it, 3 as soon as a gateway refuses it (the reason is printed), and 4 on timeout.
+    /// For a staged rollout, waits until the rollout ends, and also exits with 3 if it is rolled back, halted or aborted, and with
+    /// 5 if another publication supersedes it.
     Wait {
-        /// Number of the version [default: the newest]
+        /// Version number [default: the newest]
         number: Option<u64>,
         /// Fleet to use
         #[arg(long, default_value = "default")]
         fleet: String,
-        /// How long to wait, for example 90s or 10m [default: no limit for a staged rollout, else 5m]
+        /// Maximum time to wait, for example 90s or 10m [default: no limit for a staged rollout, otherwise 5m]
         #[arg(long, value_name = "TIME", value_parser = parse_duration)]
         timeout: Option<u64>,
     },
@@ -294,7 +294,7 @@ impl ConfigCommand {
                 };
                 let body = serde_json::json!({ "to": to, "message": message });
                 // A version that never served is rolled out like a new one, which a freeze may stop.
-                let attended = if rollout::is_attended() {
+                let attended = if rollout::is_interactive_caller() {
                     "?attended=true"
                 } else {
                     ""

@@ -19,13 +19,13 @@ const PAGE_SIZE: u32 = 1_000;
 
 #[derive(clap::Args)]
 pub struct EventsArgs {
-    /// How many; the newest 5,000 are kept
+    /// Number of events to list; the newest 5,000 are retained
     #[arg(long, default_value_t = 20)]
     limit: u32,
-    /// Only this kind, for example node_down, or several separated by commas
+    /// Only show events of these kinds, separated by commas, for example node_down
     #[arg(long)]
     kind: Option<String>,
-    /// Only of this fleet
+    /// Only show events of this fleet
     #[arg(long)]
     fleet: Option<String>,
     /// Follow new events until Ctrl-C; with json, one object per line

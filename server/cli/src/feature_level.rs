@@ -14,11 +14,11 @@ const PATH: &str = "/v1/feature-level";
 
 #[derive(Subcommand)]
 pub enum FeatureLevelCommand {
-    /// The group's level, and what each manager supports
+    /// Show the group's feature level and the level that each manager supports
     Status(WatchArgs),
     /// Enable new features; managers can then no longer be downgraded to a version without them
     Raise {
-        /// The level [default: the highest that the answering manager supports]
+        /// Level to raise to [default: the highest that the responding manager supports]
         level: Option<u32>,
     },
 }

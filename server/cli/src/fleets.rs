@@ -19,11 +19,11 @@ use super::{
 
 #[derive(Subcommand)]
 pub enum FleetsCommand {
-    /// Fleets with their nodes, newest version, policy, freeze and rollout
+    /// List fleets with their nodes, newest version, policy, freeze and rollout
     List(WatchArgs),
-    /// Create a fleet; nodes join it with a join token that names it
+    /// Create a fleet; nodes join it with a join token for that fleet
     Create {
-        /// 1 to 63 lower-case letters, digits and hyphens, beginning with a letter
+        /// Fleet name: 1 to 63 lower-case letters, digits and hyphens, beginning with a letter
         name: String,
         /// Gateway to check configurations against until the fleet has nodes
         #[arg(long, value_enum)]
@@ -31,23 +31,23 @@ pub enum FleetsCommand {
     },
     /// Remove a fleet that has no nodes, with its versions and join tokens
     Remove {
-        /// Its name
+        /// Fleet name
         name: String,
     },
-    /// Show or change how a fleet's rollouts go: canary, batches, verification, what a failure does
+    /// Show or change a fleet's rollout policy: canary, batches, verification and action on failure
     ///
-    /// Without a word or flags it shows the policy, the freeze, and what a rollout would do. Flags change only what they name. A
-    /// rollout that is under way keeps the rules that it began with.
+    /// Without arguments, shows the policy, the freeze status, and the plan that a rollout would follow. Each flag changes only its
+    /// own setting. A rollout in progress keeps the policy that it started with.
     Policy(FleetPolicyArgs),
-    /// External checks, which a fleet's rollouts must pass: set, remove. `fleets policy` lists them
+    /// Manage the external checks that a fleet's rollouts must pass: set, remove. `fleets policy` lists them
     #[command(subcommand)]
     Check(ExternalCheckCommand),
-    /// Stop pipelines from starting rollouts; people at a terminal still can, and anybody can roll back
+    /// Block pipelines from starting rollouts; users at a terminal can still start them, and rollbacks are always allowed
     Freeze {
         /// Fleet to use
         #[arg(long, default_value = "default")]
         fleet: String,
-        /// Shown to whoever is refused
+        /// Reason to show when a request is rejected
         #[arg(
             long,
             value_name = "TEXT",
@@ -56,15 +56,15 @@ pub enum FleetsCommand {
         )]
         reason: String,
     },
-    /// Let pipelines start rollouts again
+    /// Allow pipelines to start rollouts again
     Unfreeze {
         /// Fleet to use
         #[arg(long, default_value = "default")]
         fleet: String,
     },
-    /// Change what serves a fleet's traffic, as its policy says, or else node after node
+    /// Switch a fleet to another gateway engine, following its rollout policy, or one node at a time if it has none
     Gateway {
-        /// What its nodes are to run
+        /// Gateway engine to switch to
         gateway: GatewayKindArg,
         /// Fleet to use
         #[arg(long, default_value = "default")]
@@ -76,12 +76,12 @@ pub enum FleetsCommand {
     },
 }
 
-/// What serves the traffic on nodes.
+/// The gateway engine that a fleet's nodes run.
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 pub enum GatewayKindArg {
-    /// A real KrakenD
+    /// The KrakenD binary
     Krakend,
-    /// The gateway inside krakend-node
+    /// The gateway built into krakend-node
     Embedded,
 }
 

@@ -20,25 +20,25 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Subcommand)]
 pub enum KeyringCommand {
-    /// The keys that gossip accepts, the one in use, and which nodes do not have the newest ring yet
+    /// List the accepted gossip keys, the key in use, and the nodes that do not have the newest keyring yet
     List(WatchArgs),
-    /// Add a key: all members accept it, none signs with it yet
+    /// Add a key that all members accept but do not sign with yet
     Install {
-        /// Packets under this key are encrypted, too (XChaCha20-Poly1305)
+        /// Also encrypt the packets that use this key (XChaCha20-Poly1305)
         #[arg(long)]
         encrypt: bool,
     },
-    /// Start signing with a key; waits until every running node holds it
+    /// Start signing with a key; waits until every running node has it
     Use {
-        /// Id from `keyring list`, or `initial`
+        /// Key id from `keyring list`, or `initial`
         key: String,
         /// Seconds to wait for nodes
         #[arg(long, value_name = "SECONDS", default_value_t = 30)]
         wait: u64,
     },
-    /// Remove a key; waits until every running node signs with the other one
+    /// Remove a key; waits until every running node signs with the key in use
     Remove {
-        /// Id from `keyring list`, or `initial`
+        /// Key id from `keyring list`, or `initial`
         key: String,
         /// Seconds to wait for nodes
         #[arg(long, value_name = "SECONDS", default_value_t = 30)]

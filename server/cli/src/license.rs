@@ -16,10 +16,10 @@ use super::{
 pub enum InstalledLicenseCommand {
     /// Install a licence
     Install {
-        /// File with the licence; `-` reads standard input
+        /// Licence file; `-` reads standard input
         file: PathBuf,
     },
-    /// Which licence is installed, until when, and how many seats are taken
+    /// Show the installed licence, its expiry, and the number of seats in use
     Show(watch::WatchArgs),
     /// Remove the licence; the free version's limits then apply
     Remove,
@@ -45,7 +45,7 @@ impl InstalledLicenseCommand {
     }
 }
 
-/// Asks a manager whether it would install the licence.
+/// Checks whether a manager would accept the licence, without installing it.
 pub async fn verify(client: &ApiClient, file: &Path, output: OutputFormat) -> anyhow::Result<()> {
     let license = send_license(client, Method::POST, "/v1/license/verify", file).await?;
     output.print(&license, tables::license)

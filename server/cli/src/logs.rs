@@ -20,7 +20,7 @@ const MAX_LINES: u32 = 2_000;
 
 #[derive(clap::Args)]
 pub struct LogArgs {
-    /// How many lines, at most 2,000
+    /// Number of lines to show, at most 2,000
     #[arg(short = 'n', long, default_value_t = 200)]
     lines: u32,
     /// Follow new entries until Ctrl-C; with json, one object per line
@@ -30,9 +30,9 @@ pub struct LogArgs {
 
 #[derive(clap::Args)]
 pub struct LogLevelArgs {
-    /// error, warn, info, debug, trace, or a list of target=level [default: show the current level]
+    /// Level to set: error, warn, info, debug, trace, or a list of target=level [default: show the current level]
     level: Option<String>,
-    /// A node, by name or id, instead of the manager
+    /// Apply to this node, by name or id, instead of the manager
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
     /// Reset to the level in the settings

@@ -14,9 +14,9 @@ use super::{
 
 #[derive(Subcommand)]
 pub enum ManagersCommand {
-    /// List managers with their roles and lag; the same as `managers` alone
+    /// List managers with their roles and lag; the same as `managers` without a subcommand
     List(WatchArgs),
-    /// Invite a new manager: prints what to put on its machine
+    /// Invite a new manager, and print the setup instructions for its machine
     Add {
         /// How long the invitation is valid, for example 1h
         #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration)]
@@ -24,17 +24,17 @@ pub enum ManagersCommand {
     },
     /// Remove a manager from the group, by name or id
     Remove {
-        /// Name or id
+        /// Manager name or id
         manager: String,
     },
     /// Promote a new manager to voter without waiting for it to be stable
     Promote {
-        /// Name or id
+        /// Manager name or id
         manager: String,
     },
     /// Make another manager the leader
     TransferLeadership {
-        /// Name or id [default: the most up-to-date one]
+        /// Name or id of the new leader [default: the most up-to-date manager]
         manager: Option<String>,
     },
 }

@@ -28,34 +28,35 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Subcommand)]
 pub enum NodesCommand {
-    /// Nodes with state, version and rate; the same as `nodes` alone
+    /// List nodes with their state, version and request rate; the same as `nodes` without a subcommand
     List(NodeListArgs),
-    /// Everything about one node
+    /// Show the details of a node
     Show {
-        /// Name, id, or the first digits of the id
+        /// Node name, id or id prefix
         node: String,
         #[command(flatten)]
         watch: WatchArgs,
     },
     /// Take a node out of traffic; it finishes open requests and keeps its seat
     ///
-    /// Its health path answers 503 and its agent check `drain`, so balancers send new requests elsewhere. What comes all the
-    /// same is served. It lasts until `undrain`, also over restarts of node and managers.
+    /// The node's health path returns 503 and its agent check returns `drain`, so load balancers send new requests elsewhere.
+    /// Requests that still arrive are served. The node stays drained until `undrain`, even across restarts of the node and the
+    /// managers.
     Drain {
-        /// Name, id, or the first digits of the id
+        /// Node name, id or id prefix
         node: String,
     },
     /// Put a drained node back into traffic
     Undrain {
-        /// Name, id, or the first digits of the id
+        /// Node name, id or id prefix
         node: String,
     },
-    /// Restart the gateway of a node, or those of a fleet, without losing a request
+    /// Restart the gateway of a node, or of all nodes in a fleet, without losing a request
     ///
-    /// For one node it returns when the gateway serves. For a fleet it starts a rollout, which goes as the fleet's policy says,
-    /// or else node after node.
+    /// For one node, returns once the new gateway is serving. For a fleet, starts a rollout that follows the fleet's policy, or
+    /// restarts one node at a time if there is no policy.
     Restart {
-        /// Name, id, or the first digits of the id
+        /// Node name, id or id prefix
         #[arg(required_unless_present = "fleet", conflicts_with_all = ["fleet", "wait", "timeout", "now", "reason", "PolicyFlags"])]
         node: Option<String>,
         /// Restart all nodes of this fleet
@@ -70,7 +71,7 @@ pub enum NodesCommand {
     Remove(RemoveNodesArgs),
     /// Show recent log lines of a node and its gateway
     Log {
-        /// Name, id, or the first digits of the id
+        /// Node name, id or id prefix
         node: String,
         #[command(flatten)]
         lines: logs::LogArgs,

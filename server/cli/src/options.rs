@@ -6,11 +6,11 @@ use clap::{ArgMatches, Args, parser::ValueSource};
 
 use super::output::OutputFormat;
 
-/// Which manager a command asks, and as whom.
+/// Flags that select the managers, the credentials and the output format.
 #[derive(Args, Clone, Default)]
 #[command(next_help_heading = "Connection and output")]
 pub struct ClientOptions {
-    /// URLs of managers, separated by commas; the next is tried when one does not answer [default: http://127.0.0.1:9897]
+    /// Manager URLs, separated by commas; the next one is tried if a manager does not respond [default: http://127.0.0.1:9897]
     #[arg(
         long,
         global = true,
@@ -27,16 +27,16 @@ pub struct ClientOptions {
         value_name = "FILE"
     )]
     pub token_file: Option<PathBuf>,
-    /// CA certificates for the managers' HTTPS [default: those that this machine trusts]
+    /// CA certificates to verify the managers' HTTPS certificates [default: the system's trusted certificates]
     #[arg(long, global = true, env = "KRAKEND_CM_CA_FILE", value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
-    /// Profile to use from --config [default: its `current` one]
+    /// Profile to use from --config [default: the file's `current` profile]
     #[arg(long, global = true, env = "KRAKEND_CM_PROFILE", value_name = "NAME")]
     pub profile: Option<String>,
     /// File with the profiles [default: ~/.config/krakend-cm/config.yml]
     #[arg(long, global = true, env = "KRAKEND_CM_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// How answers are printed
+    /// Output format
     #[arg(
         short,
         long,
@@ -47,13 +47,13 @@ pub struct ClientOptions {
     pub output: OutputFormat,
     #[arg(skip)]
     pub flags: ExplicitFlags,
-    /// From the environment.
+    /// The API token from the environment.
     #[arg(skip)]
     pub token: Option<String>,
 }
 
 impl ClientOptions {
-    /// Adds what clap does not fill in: which values came as flags, and the token in the environment.
+    /// Fills in the fields that clap does not: which values were given as flags, and the token from the environment.
     pub fn complete(&mut self, matches: &ArgMatches) {
         let is_flag = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
         self.flags = ExplicitFlags {

@@ -7,15 +7,15 @@ use clap::ValueEnum;
 use krakend_log::console;
 use serde::Serialize;
 
-/// How answers are printed.
+/// The format in which responses are printed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum OutputFormat {
-    /// For people: aligned columns, cut only where a terminal is too narrow
+    /// Human-readable aligned columns, truncated only if the terminal is too narrow
     #[default]
     Table,
-    /// The API's own shapes
+    /// JSON, in the API's format
     Json,
-    /// The same as YAML
+    /// The same data as json, in YAML
     Yaml,
 }
 

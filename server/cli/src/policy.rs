@@ -22,9 +22,9 @@ use lookup::{fetch, require_judge_support};
 
 #[derive(clap::Args)]
 pub struct FleetPolicyArgs {
-    /// Start afresh [default: keep what the flags do not name]
+    /// Preset to start from [default: keep the current settings that no flag changes]
     #[arg(value_name = "POLICY")]
-    afresh: Option<PolicyPreset>,
+    preset: Option<PolicyPreset>,
     /// Fleet to use
     #[arg(long, default_value = "default")]
     pub fleet: String,
@@ -36,19 +36,19 @@ pub struct FleetPolicyArgs {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum PolicyPreset {
-    /// Canary, batches and windows that suit the fleet's size when a rollout begins, changed by the flags
+    /// Canary, batches and verification windows sized for the fleet when each rollout starts; flags override them
     Recommended,
-    /// No policy: a version goes to all nodes at once
+    /// No policy: a version is sent to all nodes at once
     None,
 }
 
 impl FleetPolicyArgs {
     pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         let (fleet, flags) = (self.fleet.as_str(), &self.flags);
-        if !self.judge.is_empty() && self.afresh != Some(PolicyPreset::None) {
+        if !self.judge.is_empty() && self.preset != Some(PolicyPreset::None) {
             require_judge_support(&fetch(client, fleet).await?)?;
         }
-        let mut fleet_policy = match self.afresh {
+        let mut fleet_policy = match self.preset {
             None if flags.is_empty() => fetch(client, fleet).await?,
             None => {
                 let base = fetch(client, fleet).await?.policy.unwrap_or_default();
@@ -71,7 +71,7 @@ impl FleetPolicyArgs {
             }
         };
         let current = fleet_policy.judge.clone().unwrap_or_default();
-        let base = Some(current.clone()).filter(|_| self.afresh.is_none());
+        let base = Some(current.clone()).filter(|_| self.preset.is_none());
         let desired = self.judge.apply_to(base.unwrap_or_default());
         if desired != current {
             let request = ApiRequest {

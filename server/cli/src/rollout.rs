@@ -27,14 +27,14 @@ pub use by_node::RolloutProgressArgs;
 pub use follow::{WaitArgs, WaitDeadline};
 use follow::{follow, print_verdict, verdict};
 use lookup::{explain_error, fetch_newest, find, id_or_newest};
-pub use start::{StartRolloutArgs, format_plan, is_attended, start_without_version};
+pub use start::{StartRolloutArgs, format_plan, is_interactive_caller, start_without_version};
 
 /// Equals the number of rollouts that a fleet retains.
 const MAX_LISTED_ROLLOUTS: u32 = 50;
 
 #[derive(Subcommand)]
 pub enum RolloutCommand {
-    /// A fleet's staged rollouts, newest first
+    /// List a fleet's staged rollouts, newest first
     List {
         /// Fleet to use
         #[arg(long, default_value = "default")]
@@ -42,35 +42,35 @@ pub enum RolloutCommand {
         #[command(flatten)]
         watch: WatchArgs,
     },
-    /// Everything about one staged rollout: rules, batches, nodes, and new against old
+    /// Show the details of a staged rollout: rules, batches, nodes, and a comparison of the new and old versions
     Show {
         #[command(flatten)]
-        which: RolloutSelector,
+        selector: RolloutSelector,
         #[command(flatten)]
         watch: WatchArgs,
     },
-    /// Follow a staged rollout to its end
+    /// Follow a staged rollout until it ends
     ///
-    /// Exits with 0 when it is complete, 3 when it is rolled back, halted or aborted (the reason is printed), 4 when the time is
-    /// over, and 5 when another publication takes its place. A pause and an approval are waited for.
+    /// Exits with 0 when it is complete, 3 if it is rolled back, halted or aborted (the reason is printed), 4 on timeout, and 5 if
+    /// another publication supersedes it. Keeps waiting while the rollout is paused or awaits approval.
     Watch {
         #[command(flatten)]
-        which: RolloutSelector,
-        /// Stop waiting after this time, for example 30m; the rollout goes on [default: no limit]
+        selector: RolloutSelector,
+        /// Stop waiting after this time, for example 30m; the rollout continues [default: no limit]
         #[arg(long, value_name = "TIME", value_parser = parse_duration)]
         timeout: Option<u64>,
     },
-    /// Switch no further node until `rollout resume`
+    /// Stop updating nodes until `rollout resume`
     Pause(RolloutSelector),
-    /// Go on after a pause or a halt, accepting the finding that caused it
+    /// Continue a paused or halted rollout, accepting the finding that stopped it
     Resume(RolloutActionArgs),
-    /// Go on after the canary, or without waiting for more requests
+    /// Continue after the canary, or without waiting for more requests
     Approve(RolloutActionArgs),
-    /// Return the switched nodes to what they had; also in the hour after a rollout is complete
+    /// Roll the updated nodes back to their previous state; also possible for an hour after a rollout completes
     ///
-    /// With --wait it exits with 0 once they are back, since that is what was asked for.
+    /// With --wait, exits with 0 once the nodes have rolled back, because that is the requested outcome.
     Abort(RolloutActionArgs),
-    /// Allow content that failed again, and roll it out anew if it is the newest version
+    /// Unblock the content of a failed rollout, and roll it out again if it is the newest version
     ///
     /// The flags override those of the failed rollout.
     Retry(Box<RetryRolloutArgs>),
@@ -79,8 +79,8 @@ pub enum RolloutCommand {
 #[derive(clap::Args)]
 pub struct RetryRolloutArgs {
     #[command(flatten)]
-    act: RolloutActionArgs,
-    /// The finding that stopped it is intended, and does not stop it again
+    action_args: RolloutActionArgs,
+    /// Accept the finding that stopped the rollout, so that it does not stop the retry
     #[arg(long)]
     accept: bool,
     #[command(flatten)]
@@ -89,7 +89,7 @@ pub struct RetryRolloutArgs {
 
 #[derive(clap::Args)]
 pub struct RolloutSelector {
-    /// Number of the rollout, as in `rollout list` [default: the fleet's newest]
+    /// Rollout number, as shown by `rollout list` [default: the fleet's newest]
     id: Option<u64>,
     /// Fleet to use
     #[arg(long, default_value = "default")]
@@ -99,7 +99,7 @@ pub struct RolloutSelector {
 #[derive(clap::Args)]
 pub struct RolloutActionArgs {
     #[command(flatten)]
-    which: RolloutSelector,
+    selector: RolloutSelector,
     #[command(flatten)]
     wait: WaitArgs,
 }
@@ -114,28 +114,32 @@ impl RolloutCommand {
                 };
                 (fleet, watch.show(output, list).await)
             }
-            Self::Show { which, watch } => {
+            Self::Show { selector, watch } => {
                 let show = || async {
                     output.render(
-                        &find(client, &which.fleet, which.id).await?,
+                        &find(client, &selector.fleet, selector.id).await?,
                         details::format_rollout,
                     )
                 };
-                (&which.fleet, watch.show(output, show).await)
+                (&selector.fleet, watch.show(output, show).await)
             }
-            Self::Watch { which, timeout } => {
-                (&which.fleet, which.watch(client, *timeout, output).await)
-            }
-            Self::Pause(which) => {
-                let result = which
+            Self::Watch { selector, timeout } => (
+                &selector.fleet,
+                selector.watch(client, *timeout, output).await,
+            ),
+            Self::Pause(selector) => {
+                let result = selector
                     .perform(client, Action::Pause, &[], None, output)
                     .await;
-                (&which.fleet, result)
+                (&selector.fleet, result)
             }
-            Self::Resume(act) => act.run(client, Action::Resume, output).await,
-            Self::Approve(act) => act.run(client, Action::Approve, output).await,
-            Self::Abort(act) => act.run(client, Action::Abort, output).await,
-            Self::Retry(retry) => (&retry.act.which.fleet, retry.run(client, output).await),
+            Self::Resume(action_args) => action_args.run(client, Action::Resume, output).await,
+            Self::Approve(action_args) => action_args.run(client, Action::Approve, output).await,
+            Self::Abort(action_args) => action_args.run(client, Action::Abort, output).await,
+            Self::Retry(retry) => (
+                &retry.action_args.selector.fleet,
+                retry.run(client, output).await,
+            ),
         };
         explain_error(client, fleet, result).await
     }
@@ -143,13 +147,13 @@ impl RolloutCommand {
 
 impl RetryRolloutArgs {
     async fn run(&self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
-        let RolloutActionArgs { which, wait } = &self.act;
+        let RolloutActionArgs { selector, wait } = &self.action_args;
         if self.accept || self.start.has_flags() {
-            require_judge_support(&policy::lookup::fetch(client, &which.fleet).await?)?;
+            require_judge_support(&policy::lookup::fetch(client, &selector.fleet).await?)?;
         }
-        let mut parameters = self.start.prepare(client, &which.fleet).await?;
+        let mut parameters = self.start.prepare(client, &selector.fleet).await?;
         parameters.extend(self.accept.then(|| "accept=true".to_owned()));
-        which
+        selector
             .perform(client, Action::Retry, &parameters, Some(*wait), output)
             .await
     }
@@ -164,11 +168,12 @@ impl RolloutActionArgs {
         output: OutputFormat,
     ) -> (&String, anyhow::Result<()>) {
         // An abort by a user at a terminal blocks the content from being published again. An abort by a pipeline does not.
-        let parameters = Vec::from_iter(is_attended().then(|| "attended=true".to_owned()));
+        let parameters =
+            Vec::from_iter(is_interactive_caller().then(|| "attended=true".to_owned()));
         let result = self
-            .which
+            .selector
             .perform(client, action, &parameters, Some(self.wait), output);
-        (&self.which.fleet, result.await)
+        (&self.selector.fleet, result.await)
     }
 }
 
@@ -218,7 +223,8 @@ impl RolloutSelector {
             .request(ApiRequest::post(path, &serde_json::json!({})))
             .await?;
         let updated: api::RolloutSummary = serde_json::from_slice(&updated)?;
-        // Retrying older content starts no rollout, so there is nothing to wait for.
+        // A retry that returns the same id only unblocked the content of an older version. No rollout started, so there is nothing
+        // to wait for.
         let can_wait = action != Action::Retry || updated.id != id;
         let deadline = wait.filter(|_| can_wait).and_then(WaitArgs::deadline);
         output.print(&updated, |updated| {

@@ -15,11 +15,12 @@ const PATH: &str = "/v1/secret";
 
 #[derive(Subcommand)]
 pub enum GroupSecretCommand {
-    /// Who holds and uses which secret, who still needs the old one, and what to do next
+    /// Show which secrets the managers hold and use, what still depends on the old secret, and the next step
     Status(WatchArgs),
     /// Switch to the newest secret; fails until every voter has it
     Rotate {
-        /// Name of another secret that all managers hold, see `secret status` [default: the first in the answering manager's file]
+        /// Name of the secret to switch to, which all managers must hold; see `secret status` [default: the first in the responding
+        /// manager's secret file]
         #[arg(long)]
         to: Option<String>,
     },

@@ -9,22 +9,22 @@ use super::{
 
 #[derive(clap::Args)]
 pub struct StatsArgs {
-    /// Fleet to use [default: the node's, or else `default`]
+    /// Fleet to use [default: the fleet of --node, otherwise `default`]
     #[arg(long)]
     fleet: Option<String>,
-    /// Only this node, by name or id
+    /// Only show this node, by name or id
     #[arg(long)]
     node: Option<String>,
-    /// Only this endpoint, as the configuration writes it, for example /users/{id}
+    /// Only show this endpoint, as written in the configuration, for example /users/{id}
     #[arg(long)]
     endpoint: Option<String>,
-    /// Only this method, for example GET
+    /// Only show this method, for example GET
     #[arg(long)]
     method: Option<String>,
-    /// Only this backend, also over time: its host, its URL pattern, or both in a row
+    /// Only show this backend, including its time series; give its host, its URL pattern, or both concatenated
     #[arg(long)]
     backend: Option<String>,
-    /// Seconds to look back
+    /// Length of the time range that ends now, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 3600, conflicts_with_all = ["from", "to"])]
     range_s: u64,
     /// Start time (RFC 3339), for example 2026-11-21T10:00:00Z, instead of --range-s
@@ -33,11 +33,11 @@ pub struct StatsArgs {
     /// End time (RFC 3339) [default: now]
     #[arg(long)]
     to: Option<String>,
-    /// Length of the steps, such as 60s or 1h, or 10s for the last minutes; shown with --backend, in json and yaml
-    /// [default: the finest available]
+    /// Time series resolution, such as 60s or 1h, or 10s for the last few minutes; the series is shown with --backend and in json
+    /// and yaml output [default: the finest available]
     #[arg(long)]
     step: Option<String>,
-    /// How many endpoints and backends to list; the rest is summed as (other) [default: all]
+    /// Maximum number of endpoints and backends to list; the rest are summed as (other) [default: all]
     #[arg(long)]
     top: Option<usize>,
     /// Sort order [default: by name]

@@ -18,23 +18,23 @@ use super::{
 
 #[derive(Subcommand)]
 pub enum TokenCommand {
-    /// Create an API token; copy it now, it won't be shown again
+    /// Create an API token; it is shown only once
     Create {
-        /// Its owner or purpose, as shown in the audit trail
+        /// Name of the token's owner or purpose, as shown in the audit trail
         name: String,
-        /// Viewers read, operators also publish and manage nodes, admins do everything
+        /// Role of the token: a viewer can read, an operator can also publish and manage nodes, and an admin can do everything
         #[arg(long, default_value = "viewer", value_parser = ["viewer", "operator", "admin"])]
         role: String,
-        /// How long it is valid, for example 24h or 30d [default: until revoked]
+        /// How long the token is valid, for example 24h or 30d [default: until revoked]
         #[arg(long, value_name = "TIME", value_parser = parse_duration)]
         ttl: Option<u64>,
-        /// It may change these fleets only, for example shop,blog [default: all]
+        /// Restrict the token's changes to these fleets, for example shop,blog [default: all]
         #[arg(long, value_delimiter = ',', value_name = "FLEET")]
         fleets: Vec<String>,
-        /// Requests per second, per manager [default: no limit]
+        /// Maximum requests per second, per manager [default: no limit]
         #[arg(long, value_name = "N")]
         requests_per_s: Option<u32>,
-        /// Concurrent requests, per manager [default: no limit]
+        /// Maximum concurrent requests, per manager [default: no limit]
         #[arg(long, value_name = "N")]
         concurrent: Option<u32>,
     },
@@ -43,16 +43,16 @@ pub enum TokenCommand {
         /// Fleet that the nodes join
         #[arg(long, default_value = "default")]
         fleet: String,
-        /// How long nodes may join with it, for example 1h or 7d
+        /// How long the token is valid, for example 1h or 7d
         #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration)]
         ttl: u64,
-        /// How many nodes may join with it
+        /// Maximum number of nodes that may join with the token
         #[arg(long, value_name = "NUMBER", default_value_t = 1)]
         uses: u32,
     },
-    /// List API tokens with name, role and expiry, never their values
+    /// List API tokens with name, role and expiry; token values are never shown
     List(WatchArgs),
-    /// List join tokens with creator, purpose and state, never their values
+    /// List join tokens with creator, purpose and state; token values are never shown
     ListJoin(WatchArgs),
     /// Revoke an API or join token
     Revoke {

@@ -11,10 +11,10 @@ use super::{
     table,
 };
 
-/// `--watch`, alone or with seconds.
+/// The `--watch` flag, with an optional interval in seconds.
 #[derive(Clone, Copy, clap::Args)]
 pub struct WatchArgs {
-    /// Refresh until Ctrl-C, every 2 seconds or as given; with json and yaml one document each time
+    /// Refresh every 2 seconds, or at the given interval, until Ctrl-C; with json and yaml, print one document per refresh
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2", require_equals = true,
           value_parser = clap::value_parser!(u64).range(1..=3_600))]
     pub watch: Option<u64>,

@@ -1,4 +1,4 @@
-//! `config check`: asks a manager whether a document could be published.
+//! `config check`: checks with a manager whether a document could be published.
 
 use std::path::Path;
 

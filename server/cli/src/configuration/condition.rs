@@ -23,14 +23,15 @@ const MAX_REVERT_VERSIONS: usize = 20;
 /// The lowest feature level that supports declaring expected findings.
 const DECLARATION_LEVEL: u32 = 12;
 
-/// When to publish.
+/// Flags that make publishing conditional.
 #[derive(Clone, Copy, clap::Args)]
 pub struct PublishCondition {
-    /// Publish only if the fleet has no version, or only ones that every node refused. Waits up to 5 minutes for managers, fleet and token
+    /// Publish only if the fleet has no version, or only versions that every node refused. Waits up to 5 minutes for the managers,
+    /// the fleet and the token to become available
     #[arg(long, conflicts_with_all = ["if_changed", "parent"])]
     pub if_empty: bool,
-    /// Publish only if the content differs from the last version that this token published, so that a repeated job undoes nobody's
-    /// abort or rollback; otherwise --wait reports that version's outcome. Waits as --if-empty does
+    /// Publish only if the content differs from the last version that this token published, so that a repeated job does not undo an
+    /// abort or a rollback. If it is unchanged, --wait reports that version's outcome. Waits for the managers like --if-empty
     #[arg(long)]
     if_changed: bool,
 }

@@ -1,4 +1,4 @@
-//! The versions that commands choose when none is named: the newest, the serving one, and the one that `config rollback` goes to.
+//! The versions that commands use by default: the newest, the serving one, and the target of `config rollback`.
 
 use anyhow::{Context, bail};
 use krakend_api as api;
@@ -16,8 +16,8 @@ use crate::{
 /// The maximum number of versions listed when the user has to choose one.
 const MAX_LISTED_VERSIONS: u32 = 10;
 
-/// Returns the last version before the newest that served well. If `is_interactive` and the newest version also serves well,
-/// fails so that the user names the target explicitly.
+/// Returns the last healthy version before the newest. If `is_interactive` and the newest version is also healthy, fails so that
+/// the user names the target explicitly.
 pub async fn last_good(
     client: &ApiClient,
     fleet: &str,

@@ -60,8 +60,9 @@ pub fn covers(declared: &str, candidate: &str) -> bool {
         && (declared.1.is_empty() || declared.1 == candidate.1)
 }
 
-/// As [`covers`]. A removed endpoint's 404s are reported as `client-errors`, so declaring those by name excuses the removal too.
-fn excuses(declared: &str, candidate: &str) -> bool {
+/// Like [`covers`], but a `client-errors` declaration with a path also covers that endpoint's removal, because its 404s are
+/// reported as client errors.
+fn covers_or_implies(declared: &str, candidate: &str) -> bool {
     let removed = candidate.strip_prefix("removed:");
     let as_reported = removed.filter(|_| declared.contains('/'));
     covers(declared, candidate)
@@ -72,7 +73,11 @@ fn excuses(declared: &str, candidate: &str) -> bool {
 pub fn format_undeclared(diff: &api::ConfigurationDiff, declared: &[String]) -> Option<String> {
     let remaining = diff.declarable.iter();
     let remaining: Vec<_> = remaining
-        .filter(|it| !declared.iter().any(|known| excuses(known, &it.expect)))
+        .filter(|it| {
+            !declared
+                .iter()
+                .any(|known| covers_or_implies(known, &it.expect))
+        })
         .collect();
     let listed = remaining.iter().take(MAX_LISTED);
     let mut lines: Vec<_> = listed

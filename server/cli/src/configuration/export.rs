@@ -1,4 +1,4 @@
-//! `config export`: a version as one document, or as the directory that it could be published from.
+//! `config export`: writes a version as a single document, or as a directory from which it can be published again.
 
 use std::path::{Path, PathBuf};
 
@@ -33,7 +33,7 @@ pub async fn run(
         file.is_none_or(|it| ConfigFormat::from_path(it) != ConfigFormat::Toml),
         "versions are exported as JSON, which cannot be read as TOML: name a .json file"
     );
-    // A publication's parent is the newest version, also where the edit starts from an older, serving one.
+    // A publication's parent is the newest version, even if the edit starts from an older, serving version.
     let parent = number_or_newest(client, fleet, number).await?;
     let number = number_or_serving(client, fleet, number).await?;
     let request = ApiRequest {

@@ -12,9 +12,9 @@ use crate::{input::read_file, output::OutputFormat};
 
 #[derive(clap::Args)]
 pub struct MigrateArgs {
-    /// The configuration (JSON, YAML or TOML), or a template or partial; `-` reads standard input and writes standard output
+    /// Configuration file (JSON, YAML or TOML), template or partial; `-` reads standard input and writes standard output
     file: PathBuf,
-    /// Only say what would change
+    /// Show the changes without writing them
     #[arg(long)]
     dry_run: bool,
     /// Keep Go plugins, which only the Enterprise edition of KrakenD 3 loads
@@ -34,7 +34,7 @@ impl MigrateArgs {
     pub fn run(&self, output: OutputFormat) -> anyhow::Result<()> {
         let file = self.file.display().to_string();
         let bytes = read_file(&self.file)?;
-        // UTF-8 keeps its byte order mark; anything else is written as UTF-8, which is all that KrakenD reads.
+        // A UTF-8 file keeps its byte order mark. Other encodings are converted to UTF-8, the only encoding that KrakenD reads.
         let text = String::from_utf8(bytes.clone()).or_else(|_| krakend_settings::decode(&bytes));
         let text = text.with_context(|| format!("reading {file}"))?;
         let migration = if is_settings_file(&self.file) {
@@ -113,7 +113,7 @@ fn replace_atomically(path: &Path, text: &str) -> std::io::Result<()> {
     let metadata = std::fs::metadata(&path)?;
     let mut new = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(&path))?;
     new.write_all(text.as_bytes())?;
-    // Ignore failure: only root may change a file's owner, and only under root can the owner change by accident.
+    // Ignore failure: only root may change a file's owner, and only when running as root would the owner change by accident.
     let _ = fchown(new.as_file(), Some(metadata.uid()), Some(metadata.gid()));
     new.as_file().set_permissions(metadata.permissions())?;
     new.as_file().sync_all()?;

@@ -17,12 +17,13 @@ use crate::{
 /// The maximum number of changes that are listed after publishing.
 const MAX_LISTED_CHANGES: usize = 20;
 
-/// What follows a publication.
+/// Flags that control the output, waiting and aborting after a version is published.
 #[derive(Clone, Copy, clap::Args)]
 pub struct PostPublishArgs {
     #[command(flatten)]
     wait: WaitArgs,
-    /// Abort this version's rollout if it halts or the time is over, and wait until the nodes are back. The exit code stays 3 or 4
+    /// Abort this version's rollout if it halts or the wait times out, and wait until the nodes have rolled back. The exit code
+    /// remains 3 or 4
     #[arg(long, requires = "wait")]
     abort_on_failure: bool,
     /// Show the values of changed secrets; they are hidden by default because output ends up in logs

@@ -24,20 +24,20 @@ const ALLOW_WARNINGS: &str = "allow_warnings=true";
 
 #[derive(clap::Args)]
 pub struct PublishArgs {
-    /// The configuration, or a directory with it and the files that it names; `-` reads standard input
+    /// Configuration file, or a directory with the configuration and the files that it references; `-` reads standard input
     file: PathBuf,
     /// Fleet to use
     #[arg(long, default_value = "default")]
     pub fleet: String,
-    /// Description for the list of versions
+    /// Description to show in the version list
     #[arg(short, long, default_value = "", hide_default_value = true)]
     message: String,
     /// Version that your edit is based on, by number or digest; publishing fails if there is a newer one
     /// [default: the newest]
     #[arg(long, value_name = "VERSION")]
     parent: Option<String>,
-    /// Remove endpoints without asking, and do not count requests for them against a staged rollout; there is never a prompt
-    /// without a terminal
+    /// Remove endpoints without confirmation, and do not count requests for them against a staged rollout; confirmation is only
+    /// requested at a terminal
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
@@ -52,18 +52,18 @@ pub struct PublishArgs {
 
 #[derive(clap::Args)]
 pub struct AdoptNodeConfigArgs {
-    /// Name, id, or the first digits of the id
+    /// Node name, id or id prefix
     node: String,
-    /// Description for the list of versions [default: names the node]
+    /// Description to show in the version list [default: a text that names the node]
     #[arg(short, long)]
     message: Option<String>,
-    /// Version that it follows, by number or digest [default: the one that the node serves]
+    /// Parent version, by number or digest [default: the version that the node serves]
     #[arg(long, value_name = "VERSION")]
     parent: Option<String>,
-    /// Do not count requests for endpoints that it removes against a staged rollout
+    /// Do not count requests for removed endpoints against a staged rollout
     #[arg(short, long)]
     yes: bool,
-    /// Accept an edit with a protection that has no effect, such as a misspelt token check
+    /// Accept an edit with a security setting that has no effect, such as a misspelt token check
     #[arg(long)]
     allow_warnings: bool,
     #[command(flatten)]

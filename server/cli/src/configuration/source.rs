@@ -42,23 +42,25 @@ const SPECS_DIR: &str = "specs";
 /// supplies this function, because this crate does not depend on the gateway.
 pub type BundleFileValidator = fn(&[u8], &dyn Fn(&str) -> std::io::Result<Vec<u8>>) -> Vec<String>;
 
-/// How a configuration is read.
+/// Flags that control how a configuration is read.
 #[derive(Clone, Debug, Default, clap::Args)]
 #[command(next_help_heading = "Bundles and variables")]
 pub struct ConfigSourceArgs {
-    /// In a directory, the file to start from [default: krakend.tmpl, .json, .yml, .yaml or .toml]
+    /// Main file when reading a directory [default: krakend.tmpl, .json, .yml, .yaml or .toml]
     #[arg(long, value_name = "FILE")]
     main: Option<String>,
-    /// Have each node fill in ${NAME} and ${NAME:-default}; implied by --var and by any ${secret:NAME}
+    /// Substitute ${NAME} and ${NAME:-default} on each node; implied by --var and by any ${secret:NAME}
     #[arg(long)]
     variables: bool,
-    /// The value of a variable on nodes that have none of their own, and in a template's preview; can be repeated
+    /// Value of a variable for nodes that do not set it, and for a template's preview; can be repeated
     #[arg(long = "var", value_name = "NAME=VALUE", value_parser = parse_variable)]
     values: Vec<(String, String)>,
-    /// A made-up value for a template's preview only, such as for a secret that it takes apart; every node must have its own
+    /// Sample value used only in a template's preview, for example for a secret that the template parses; every node must set its
+    /// own value
     #[arg(long = "example", value_name = "NAME=VALUE", value_parser = parse_variable)]
     examples: Vec<(String, String)>,
-    /// Accept a protection that has no effect, such as a misspelt token check, and a template's missing includes, settings and values
+    /// Accept security settings that have no effect, such as a misspelt token check, and missing includes, settings and values in a
+    /// template
     #[arg(long)]
     pub allow_warnings: bool,
 }
@@ -346,7 +348,7 @@ impl ConfigSourceArgs {
     }
 }
 
-/// The directory and the main file of a template that was named directly. As for KrakenD, paths start at the working directory, if
+/// Splits the path of a template file into its base directory and main file. As in KrakenD, the base is the working directory if
 /// the file is below it.
 fn split_template_path(file: &Path) -> anyhow::Result<(PathBuf, String)> {
     let relative = file
@@ -363,7 +365,7 @@ fn split_template_path(file: &Path) -> anyhow::Result<(PathBuf, String)> {
     Ok((dir.into(), main.into()))
 }
 
-/// Fails if the manager is of the first release, which would pass references to its nodes unresolved.
+/// Fails if the manager runs the first release, which would pass references to its nodes unresolved.
 async fn require_bundle_support(client: &ApiClient, fleet: &str) -> anyhow::Result<()> {
     let response = client
         .get::<Value>(&format!("/v1/fleets/{}/policy", percent_encode(fleet)))

@@ -61,14 +61,14 @@ const MANAGER_ENDPOINTS: [(&str, &str); 14] = [
 
 #[derive(clap::Subcommand)]
 pub enum DebugCommand {
-    /// Collect state, metrics, settings and logs of all managers and nodes that answer into a .tar.gz
+    /// Collect state, metrics, settings and logs of all reachable managers and nodes into a .tar.gz
     ///
-    /// Secrets are removed: tokens, keys, licences, passwords and credentials in addresses. Configurations are not in it,
-    /// only the list of their versions.
+    /// Secrets are removed: tokens, keys, licences, passwords and credentials in URLs. The archive lists the configuration
+    /// versions, but does not include their documents.
     Bundle {
         /// File to write; `-` writes to standard output [default: krakend-cluster-<time>.tar.gz]
         file: Option<PathBuf>,
-        /// Local settings files to include, without their secrets [default: those in /etc/krakend that can be read]
+        /// Local settings files to include, without their secrets [default: the readable ones in /etc/krakend]
         #[arg(long, value_name = "FILE")]
         settings_file: Vec<PathBuf>,
     },

@@ -16,19 +16,19 @@ use crate::{
 
 #[derive(clap::Args)]
 pub struct NodeListArgs {
-    /// Only those of one fleet
+    /// Only list nodes of this fleet
     #[arg(long)]
     fleet: Option<String>,
-    /// Only those in this state
+    /// Only list nodes in this state
     #[arg(long, value_parser = ["active", "unreachable", "down", "removed"])]
     state: Option<String>,
-    /// Only nodes whose name, id, gateway address or labels contain this
+    /// Only list nodes whose name, id, gateway address or labels contain this text
     #[arg(short = 'q', long, value_name = "TEXT")]
     query: Option<String>,
-    /// Only those with this label, for example zone=ams, or zone for any value; repeat it for nodes that have all
+    /// Only list nodes with this label, for example zone=ams, or zone for any value; if repeated, nodes must have all the labels
     #[arg(long, value_name = "KEY[=VALUE]", value_delimiter = ',', value_parser = LabelSelector::parse)]
     label: Vec<LabelSelector>,
-    /// A table for each value of this label, for example zone; json and yaml stay one list
+    /// Print one table per value of this label, for example zone; json and yaml output remains a single list
     #[arg(long, value_name = "KEY")]
     group_by: Option<String>,
     #[command(flatten)]

@@ -15,20 +15,21 @@ use crate::{
 
 #[derive(clap::Args)]
 pub struct RemoveNodesArgs {
-    /// Names, ids, or the first digits of ids
+    /// Node names, ids or id prefixes
     #[arg(
         required_unless_present = "state",
         conflicts_with = "state",
         value_name = "NODE"
     )]
     nodes: Vec<String>,
-    /// All nodes in this state; `removed` frees the seats that stopped nodes still hold
+    /// Remove all nodes in this state; `removed` frees the seats that stopped nodes still hold
     #[arg(long, value_parser = ["unreachable", "down", "removed"])]
     state: Option<String>,
-    /// With --state: only those of one fleet
+    /// With --state, only remove nodes of this fleet
     #[arg(long, requires = "state")]
     fleet: Option<String>,
-    /// Also reject their certificates for ever, as for a stolen machine. A node that never had a seat is named by its whole id
+    /// Also revoke the nodes' certificates permanently, for example for a stolen machine. A node that never had a seat must be
+    /// given by its full id
     #[arg(long)]
     revoke: bool,
 }

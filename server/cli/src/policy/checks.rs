@@ -19,13 +19,14 @@ use crate::{
 
 #[derive(clap::Subcommand)]
 pub enum ExternalCheckCommand {
-    /// Add or replace a check; needs an admin's token
+    /// Add or replace a check; needs an admin token
     ///
-    /// The leader asks it during each window. Two failures in a row fail the rollout; a check without a result pauses it.
+    /// The leader runs the check during each verification window. Two consecutive failures fail the rollout; a check that returns
+    /// no result pauses it.
     Set(Box<SetExternalCheckArgs>),
-    /// Remove a check; needs an admin's token
+    /// Remove a check; needs an admin token
     Remove {
-        /// Its name, as in `fleets policy`
+        /// Check name, as shown by `fleets policy`
         name: String,
         /// Fleet to use
         #[arg(long, default_value = "default")]
@@ -35,12 +36,12 @@ pub enum ExternalCheckCommand {
 
 #[derive(clap::Args)]
 pub struct SetExternalCheckArgs {
-    /// Its name in messages
+    /// Check name, used in messages
     name: String,
     /// Fleet to use
     #[arg(long, default_value = "default")]
     fleet: String,
-    /// The Prometheus server to query
+    /// URL of the Prometheus server to query
     #[arg(
         long,
         value_name = "URL",
@@ -48,10 +49,10 @@ pub struct SetExternalCheckArgs {
         required_unless_present = "webhook"
     )]
     prometheus: Option<String>,
-    /// An instant query. It may use ${fleet}, ${version}, ${window}, ${new_nodes} and ${old_nodes}
+    /// Prometheus instant query; may use ${fleet}, ${version}, ${window}, ${new_nodes} and ${old_nodes}
     #[arg(long, value_name = "PROMQL", requires = "prometheus")]
     query: Option<String>,
-    /// The lowest value that passes
+    /// Minimum value for the check to pass
     #[arg(
         long,
         value_name = "NUMBER",
@@ -59,7 +60,7 @@ pub struct SetExternalCheckArgs {
         allow_negative_numbers = true
     )]
     min: Option<f64>,
-    /// The highest value that passes
+    /// Maximum value for the check to pass
     #[arg(
         long,
         value_name = "NUMBER",
@@ -67,13 +68,13 @@ pub struct SetExternalCheckArgs {
         allow_negative_numbers = true
     )]
     max: Option<f64>,
-    /// A URL that gets a POST about the rollout, and lets it pass with 2xx
+    /// URL that receives a POST describing the rollout; a 2xx response passes the check
     #[arg(long, value_name = "URL", conflicts_with = "prometheus")]
     webhook: Option<String>,
     /// File with a bearer token, or with the whole value of the Authorization header
     #[arg(long, value_name = "FILE")]
     authorization_file: Option<PathBuf>,
-    /// Certificates (PEM) to trust for this check instead of the managers' own
+    /// CA certificates (PEM) to trust for this check, instead of those that the managers trust
     #[arg(long, value_name = "FILE")]
     check_ca_file: Option<PathBuf>,
 }

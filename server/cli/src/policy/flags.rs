@@ -12,41 +12,41 @@ pub const HEADING: &str = "Rollout";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
 pub struct PolicyFlags {
-    /// Nodes that go first: a number (1), a share (5%), one for each value of a label (each:zone), chosen ones (name:gw1,gw2 or
-    /// label:track=canary), or 0 for none
+    /// Nodes to update first: a number (1), a percentage (5%), one per value of a label (each:zone), specific nodes (name:gw1,gw2
+    /// or label:track=canary), or 0 for none
     #[arg(long, value_name = "NODES", help_heading = HEADING)]
     canary: Option<String>,
-    /// After the canary: how many nodes have the change after each batch (10%,50%, then the rest), the size of every batch
-    /// (each:1), or rest
+    /// Batches after the canary: cumulative node counts (10%,50%, then the remaining nodes), a fixed batch size (each:1), or rest
+    /// for a single batch
     #[arg(long, value_name = "STEPS", help_heading = HEADING)]
     batches: Option<String>,
-    /// Nodes that may be switching or unreachable at once: a number or a share
+    /// Maximum nodes that may be switching or unreachable at once, as a number or a percentage
     #[arg(long, value_name = "NODES", help_heading = HEADING)]
     max_unavailable: Option<String>,
-    /// How long new nodes are compared with old ones before the next batch, for example 10m
+    /// How long to compare updated nodes with the old version before the next batch, for example 10m
     #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = HEADING)]
     verify: Option<u64>,
-    /// What a failed rollout does
+    /// Action to take when a rollout fails
     #[arg(long, value_name = "ACTION", help_heading = HEADING)]
     on_failure: Option<RolloutFailureAction>,
-    /// Wait for `rollout approve` after the canary; --approval=false does not
+    /// Wait for `rollout approve` after the canary; disable with --approval=false
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true,
           hide_possible_values = true, help_heading = HEADING)]
     approval: Option<bool>,
-    /// How long a node may take to prepare, and to switch, for example 2m
+    /// Time limit for a node to prepare, and to switch, for example 2m
     #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = HEADING)]
     node_deadline: Option<u64>,
-    /// What to do when a window cannot be judged, for lack of requests or of a baseline
+    /// Action to take when a verification window has too few requests or no baseline
     #[arg(long, value_name = "ACTION", help_heading = HEADING)]
     when_quiet: Option<LowTrafficAction>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum RolloutFailureAction {
-    /// Return the switched nodes to the last completed version
+    /// Roll the updated nodes back to the last completed version
     #[value(alias = "roll_back")]
     RollBack,
-    /// Leave every node as it is until `rollout resume` or `rollout abort`
+    /// Leave all nodes unchanged until `rollout resume` or `rollout abort`
     Halt,
 }
 
@@ -54,7 +54,7 @@ enum RolloutFailureAction {
 enum LowTrafficAction {
     /// Wait for more requests, or for `rollout approve`
     Wait,
-    /// Go on without a comparison
+    /// Continue without a comparison
     Proceed,
 }
 

@@ -9,25 +9,26 @@ const HEADING: &str = "Judge";
 
 #[derive(Clone, Debug, Default, PartialEq, clap::Args)]
 pub struct RolloutJudgeFlags {
-    /// Tolerate so many percentage points more 5xx [default: 0]
+    /// Tolerated increase in the 5xx rate, in percentage points [default: 0]
     #[arg(long, value_name = "POINTS", value_parser = parse_points, help_heading = HEADING)]
     error_margin: Option<f64>,
-    /// Tolerate so many percentage points more 4xx [default: 2]
+    /// Tolerated increase in the 4xx rate, in percentage points [default: 2]
     #[arg(long, value_name = "POINTS", value_parser = parse_points, help_heading = HEADING)]
     client_error_margin: Option<f64>,
-    /// A percentile may grow by this factor, plus --latency-margin [default: 1.5]
+    /// Factor by which a latency percentile may grow, in addition to --latency-margin [default: 1.5]
     #[arg(long, value_name = "FACTOR", value_parser = parse_factor, help_heading = HEADING)]
     latency_factor: Option<f64>,
-    /// In milliseconds [default: 50]
+    /// Tolerated latency increase on top of --latency-factor, in milliseconds [default: 50]
     #[arg(long, value_name = "MS", value_parser = parse_milliseconds, help_heading = HEADING)]
     latency_margin: Option<u32>,
-    /// With fewer requests on the switched nodes a window is not judged [default: 20]
+    /// Minimum number of requests on the updated nodes for a window to be evaluated [default: 20]
     #[arg(long, value_name = "COUNT", help_heading = HEADING)]
     min_requests: Option<u32>,
-    /// Time after a switch that does not count for latency [default: a third of the window, at most 30s]
+    /// Time after a node switches during which its latency is ignored [default: a third of the window, at most 30s]
     #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = HEADING)]
     warm_up: Option<u64>,
-    /// Never judge this endpoint: /health, "GET /reports" or "/admin/*"; can be repeated. `none` empties a fleet's list
+    /// Endpoint to exclude from evaluation, for example /health, "GET /reports" or "/admin/*"; can be repeated. `none` clears a
+    /// fleet's list
     #[arg(long, value_name = "ENDPOINT", value_delimiter = ',', help_heading = HEADING)]
     exclude: Vec<String>,
 }

@@ -19,7 +19,7 @@ use crate::{
 
 #[derive(clap::Args)]
 pub struct RolloutProgressArgs {
-    /// Only this fleet
+    /// Only show this fleet
     #[arg(long)]
     fleet: Option<String>,
     #[command(flatten)]

@@ -24,14 +24,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// managers that are gone.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// `--wait` of whatever starts a rollout or moves it on.
+/// The `--wait` flags of the commands that start or advance a rollout.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct WaitArgs {
-    /// Follow it to its end. Exits with 0 when it is complete, 3 when it is refused, rolled back, halted or aborted, 4 when the
-    /// time is over, 5 when another publication takes its place
+    /// Wait until the rollout ends. Exits with 0 when it is complete, 3 if it is refused, rolled back, halted or aborted, 4 on
+    /// timeout, and 5 if another publication supersedes it
     #[arg(long)]
     wait: bool,
-    /// Stop waiting after this time, for example 30m; the rollout goes on [default: no limit for a staged rollout, else 5m]
+    /// Stop waiting after this time, for example 30m; the rollout continues [default: no limit for a staged rollout, otherwise 5m]
     #[arg(long, value_name = "TIME", requires = "wait", value_parser = parse_duration)]
     timeout: Option<u64>,
 }

@@ -26,21 +26,21 @@ use crate::{
 /// From this feature level on, every manager of the group supports staged rollouts.
 const STAGED_ROLLOUT_LEVEL: u32 = 11;
 
-/// How one rollout differs from its fleet's policy.
+/// Flags that override the fleet's policy for one rollout.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct StartRolloutArgs {
     #[command(flatten)]
     policy: PolicyFlags,
     #[command(flatten)]
     judge: RolloutJudgeFlags,
-    /// A finding that is intended, such as client-errors:/orders for a new token check, rejections-gone:/orders for a raised limit,
-    /// or removed:/old; can be repeated. `config diff` lists the candidates
+    /// Declare a finding as expected, such as client-errors:/orders for a new token check, rejections-gone:/orders for a raised
+    /// limit, or removed:/old; can be repeated. `config diff` lists the candidates
     #[arg(long, value_name = "FINDING[:ENDPOINT]", value_delimiter = ',', help_heading = HEADING)]
     pub expect: Vec<String>,
-    /// In an emergency: skip the canary and a freeze, though not the nodes' own check; needs --reason
+    /// Skip the canary and override a freeze in an emergency; nodes still run their own check. Needs --reason
     #[arg(long, requires = "reason", help_heading = HEADING)]
     now: bool,
-    /// Why --now; kept with the rollout
+    /// Reason for using --now; stored with the rollout
     #[arg(long, value_name = "TEXT", requires = "now", value_parser = parse_non_blank, help_heading = HEADING)]
     reason: Option<String>,
 }
@@ -68,7 +68,7 @@ impl StartRolloutArgs {
     /// Checks that the managers support the given flags, and warns a user at a terminal if the fleet is frozen. Returns the query
     /// parameters.
     pub async fn prepare(&self, client: &ApiClient, fleet: &str) -> anyhow::Result<Vec<String>> {
-        let attended = is_attended();
+        let attended = is_interactive_caller();
         let fleet_policy = match (self.has_flags(), attended) {
             (true, _) => Some(require_staged_support(client, fleet).await?),
             (false, true) => policy::lookup::fetch(client, fleet).await.ok(),
@@ -102,7 +102,7 @@ impl StartRolloutArgs {
 }
 
 /// Whether a user is running the command at a terminal. A fleet's freeze does not block such a user.
-pub fn is_attended() -> bool {
+pub fn is_interactive_caller() -> bool {
     let has_terminal = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
     is_interactive(has_terminal, std::env::var_os("CI").as_deref())
 }

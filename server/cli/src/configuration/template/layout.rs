@@ -1,4 +1,5 @@
-//! Finds a template's settings, partials and templates: by the `FC_*` variables, by the record of an export, or by their usual names.
+//! Finds a template's settings, partials and templates: by the `FC_*` variables, by the record of an export, or by their usual
+//! names.
 
 use std::path::Path;
 
@@ -121,8 +122,8 @@ fn output_name(path: &str, main: &str) -> Option<String> {
     (format != ConfigFormat::from_path(main)).then(|| format!("krakend.{format}").to_lowercase())
 }
 
-/// A directory that a variable names, relative to `dir`. It may be given relative to `dir`, relative to where the command runs, or
-/// as a container sees it, such as `/etc/krakend/settings`.
+/// Converts the directory in an `FC_*` variable to a path relative to `dir`. The value may be relative to `dir`, relative to the
+/// working directory, or a path inside a container, such as `/etc/krakend/settings`.
 fn relative_to(dir: &Path, path: &str) -> String {
     let path = join("", path);
     let mounted = format!("{path}/");

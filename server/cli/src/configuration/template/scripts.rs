@@ -1,4 +1,4 @@
-//! Finds the scripts, queries and key sets that a template may name on some node, although its preview does not.
+//! Finds the scripts, queries and key sets that a template may reference on some node, although its preview does not.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -13,7 +13,7 @@ const KEY_SET_OPTION: &str = "jwk_local_path";
 /// The placeholder that replaces each template action before the text is split at its quotes.
 const ACTION_MARKER: &str = "\0";
 
-/// The files of `dir` that the template source `text` may name, each spelt as the configuration would.
+/// Returns the files in `dir` that the template `text` may reference, with each path as the configuration would write it.
 pub fn possible_paths(dir: &Path, text: &str) -> BTreeSet<String> {
     let literal = quoted_paths(text)
         .into_iter()

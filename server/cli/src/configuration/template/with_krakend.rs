@@ -13,7 +13,7 @@ use krakend_bundle::{FlexibleConfig, TemplatePreview, TemplatePreviewer};
 use super::request::TemplateRenderRequest;
 use crate::{api_path::percent_encode, client::ApiRequest};
 
-/// Long enough for the manager to try rendering on three nodes, one after another.
+/// Allows the manager enough time to try rendering on three nodes in sequence.
 const NODE_RENDER_TIMEOUT: Duration = Duration::from_secs(90);
 const RENDERS_ONCE_MESSAGE: &str = "a real KrakenD could render it, but only once for all nodes";
 
