@@ -119,7 +119,7 @@ async fn write(
         .await
         .context("reading the state")?;
     let snapshot = group.backup_source();
-    let (dir, keep) = (settings.dir.clone(), settings.keep);
+    let (dir, retain_count) = (settings.dir.clone(), settings.retain_count);
     let data_dir = manager.data_dir.clone();
     let reserve_bytes = manager.disk_reserve_bytes;
     let write_task = move || {
@@ -129,7 +129,7 @@ async fn write(
         } else {
             None
         };
-        write_file(&dir, headroom, &snapshot, keep)
+        write_file(&dir, headroom, &snapshot, retain_count)
     };
     tokio::task::spawn_blocking(write_task).await?
 }
@@ -138,7 +138,7 @@ fn write_file(
     dir: &Path,
     headroom: Option<DiskHeadroom>,
     snapshot: &BackupSource,
-    keep: usize,
+    retain_count: usize,
 ) -> anyhow::Result<(BackupMeta, u64)> {
     ensure!(
         dir.is_dir(),
@@ -161,7 +161,7 @@ fn write_file(
         .context("writing the backup")?;
     file.into_file().publish(true)?;
     let lineage = snapshot.lineage();
-    let foreign = remove_oldest(dir, keep, &lineage)?;
+    let foreign = remove_oldest(dir, retain_count, &lineage)?;
     if let Some(newest) = foreign.last().filter(|_| lineage.len() == 1) {
         tracing::warn!(
             "{} holds backups of another group, which are never removed. If the managers have lost their data, restore the newest. Here that is {newest}, but compare the times in the names on every manager, because each wrote only while it led",
@@ -184,14 +184,14 @@ fn list_backups(dir: &Path) -> std::io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// Removes all but the newest `keep` backups, and returns those of groups outside `lineage`. These are never removed: if the
-/// managers have lost their data, they are the only copy.
-fn remove_oldest(dir: &Path, keep: usize, lineage: &[Uuid]) -> anyhow::Result<Vec<String>> {
+/// Removes all but the newest `retain_count` backups, and returns those of groups outside `lineage`. These are never removed: if
+/// the managers have lost their data, they are the only copy.
+fn remove_oldest(dir: &Path, retain_count: usize, lineage: &[Uuid]) -> anyhow::Result<Vec<String>> {
     let names = list_backups(dir).with_context(|| format!("listing {}", dir.display()))?;
     let (foreign, names): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| {
         peek_backup(&dir.join(name)).is_ok_and(|it| !lineage.contains(&it.group_id))
     });
-    let surplus = names.len().saturating_sub(keep);
+    let surplus = names.len().saturating_sub(retain_count);
     for name in &names[..surplus] {
         fs::remove_file(dir.join(name))
             .with_context(|| format!("removing the old backup {name}"))?;
@@ -275,7 +275,7 @@ mod tests {
         BackupSettings {
             dir: "/b".into(),
             interval_ms: HOUR,
-            keep: 2,
+            retain_count: 2,
         }
     }
 

@@ -271,7 +271,8 @@ fn own_id(licensing: &LicenseService) -> ManagerId {
     licensing.group.identity().manager_id
 }
 
-/// Why the installed licence fails to verify here. The state machine checks its dates.
+/// Returns the reason why this manager cannot verify the installed licence, if any. Its dates are checked by the state machine
+/// instead.
 fn problem(
     licensing: &LicenseService,
     state: &ClusterState,
@@ -290,7 +291,7 @@ fn problem(
     verified.err().map(|error| error.to_string())
 }
 
-/// Whether the result differs from the recorded one, or that is a day old.
+/// Whether the result must be reported, because it differs from the recorded result or that record is a day old.
 fn needs_report(
     licensing: &LicenseService,
     state: &ClusterState,
@@ -409,7 +410,7 @@ pub fn alarms(licensing: &LicenseService, view: &StateView) -> Vec<api::Alarm> {
     alarms
 }
 
-/// For metrics: whether this manager verifies the installed licence; true without one.
+/// Whether this manager can verify the installed licence, for metrics. True if no licence is installed.
 pub fn verifies(licensing: &LicenseService) -> bool {
     licensing
         .verifier

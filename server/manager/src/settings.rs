@@ -67,7 +67,7 @@ const HTTP_PORT: u16 = 9897;
 pub const NODE_PORT: u16 = 7000;
 const MANAGER_PORT: u16 = 7001;
 
-/// How far the managers are from each other.
+/// The timeout profile, chosen by the network distance between the managers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum TimersProfile {

@@ -17,16 +17,16 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(clap::Args)]
 pub struct HttpsCaArgs {
-    /// A manager's port for nodes (7000)
+    /// Address of a manager's node port (7000)
     #[arg(long, value_name = "HOST:PORT")]
     seed: String,
-    /// File with a join secret that the manager has
+    /// File with a join secret that is configured on the manager
     #[arg(long, value_name = "FILE")]
     join_secret_file: PathBuf,
     /// File to write [default: standard output]
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// How long to wait for a manager that has the secret
+    /// Maximum time to wait for a manager that has the secret
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_duration)]
     timeout: u64,
 }

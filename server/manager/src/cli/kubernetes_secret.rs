@@ -1,4 +1,5 @@
-//! `kubernetes-secret`: generates secrets inside the cluster, because a chart that does so in its templates renders differently each time.
+//! `kubernetes-secret`: generates secrets inside the cluster, because a chart that does so in its templates renders differently
+//! each time.
 
 use std::{path::Path, time::Duration};
 
@@ -22,7 +23,7 @@ pub struct KubernetesSecretArgs {
     /// Name of the Secret, in the pod's namespace
     #[arg(value_parser = path_segment)]
     name: String,
-    /// Keys that it must have; a missing one gets 64 random hexadecimal digits, and none is ever changed
+    /// Keys that the Secret must have; a missing key is set to 64 random hexadecimal digits, and existing keys are never changed
     #[arg(required = true, value_name = "KEY")]
     keys: Vec<String>,
 }

@@ -19,7 +19,7 @@ const DAY_MS: u64 = 86_400_000;
 /// Issues a licence.
 #[derive(clap::Args)]
 pub struct IssueLicenseArgs {
-    /// File with the group secret, for a group that issues its licence itself
+    /// File with the group secret, for a group that issues its own licence
     #[arg(
         long,
         value_name = "FILE",
@@ -30,43 +30,42 @@ pub struct IssueLicenseArgs {
     /// The issuer's key file, see `license new-key`
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
-    /// Whose licence it is
+    /// Name of the licence holder
     #[arg(long, value_name = "NAME")]
     subscriber: String,
     /// Name of the plan, for display
     #[arg(long, value_name = "NAME", default_value = "business")]
     level: String,
-    /// How many nodes may run
+    /// Maximum number of running nodes
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
     max_nodes: u32,
-    /// Name of a purchased feature, for display only;
-    /// may be given several times
+    /// Name of a purchased feature, for display only; can be repeated
     #[arg(long = "feature", value_name = "NAME")]
     features: Vec<String>,
-    /// Days for which it is valid
+    /// Number of days for which the licence is valid
     #[arg(long, default_value_t = 365)]
     days: u64,
-    /// When it expires, RFC 3339, for example 2027-12-31T00:00:00Z, instead of --days
+    /// Expiry time (RFC 3339), for example 2027-12-31T00:00:00Z, instead of --days
     #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "days")]
     expires: Option<u64>,
-    /// When it begins, RFC 3339 [default: now]
+    /// Start of validity (RFC 3339) [default: now]
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     not_before: Option<u64>,
-    /// Days of grace after it expires
+    /// Grace period after expiry, in days
     #[arg(long, default_value_t = 14)]
     grace_days: u32,
-    /// Id of the only group that may install it, as `status` shows it [default: any]
+    /// Id of the only group that may install the licence, as shown by `status` [default: any]
     #[arg(long, value_name = "ID")]
     group: Option<uuid::Uuid>,
 }
 
-/// Makes an issuer's key.
+/// Creates an issuer's key.
 #[derive(clap::Args)]
 pub struct NewIssuerKeyArgs {
-    /// How it signs
+    /// Signing algorithm
     #[arg(long, default_value = "eddsa")]
     algorithm: SigningAlgorithm,
-    /// File to create, mode 0600; keep it off the managers. `-` writes it to standard output
+    /// Key file to create, with mode 0600; do not store it on the managers. `-` writes to standard output
     #[arg(long, value_name = "FILE")]
     out: PathBuf,
 }
@@ -74,18 +73,18 @@ pub struct NewIssuerKeyArgs {
 /// Verifies a licence.
 #[derive(clap::Args)]
 pub struct VerifyLicenseArgs {
-    /// The licence; `-` reads standard input
+    /// Licence file; `-` reads standard input
     pub file: PathBuf,
-    /// The managers' `license_key_file`
+    /// File with the verification key, as in the managers' `license_key_file`
     #[arg(long, value_name = "FILE", conflicts_with = "secret_file")]
     key_file: Option<PathBuf>,
-    /// File with the group secret, for a group that issues its licence itself
+    /// File with the group secret, for a group that issues its own licence
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
-    /// Id of the group that it is for
+    /// Id of the group to verify the licence for
     #[arg(long, value_name = "ID")]
     group: Option<uuid::Uuid>,
-    /// The time at which it should be valid, RFC 3339 [default: now]
+    /// Time at which the licence must be valid (RFC 3339) [default: now]
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     at: Option<u64>,
 }

@@ -35,15 +35,15 @@ Exit codes: 0 success (`status`: healthy); 1 error, or no manager reached; 2 usa
 
 /// Control plane for fleets of KrakenD API gateways.
 ///
-/// Without a command it runs one manager: web interface and HTTP API on port 9897, nodes on 7000, other managers on
-/// 7001. With a command it asks a running manager.
+/// Without a command, runs one manager, which serves the web interface and HTTP API on port 9897, nodes on 7000, and other managers
+/// on 7001. With a command, acts as a client of a running manager.
 #[derive(Parser)]
 #[command(version, about, after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
 pub struct CliArguments {
-    /// File with the settings of the manager to run [default: /etc/krakend/cluster-manager.yml, which may be missing]
+    /// Settings file of the manager to run [default: /etc/krakend/cluster-manager.yml, if it exists]
     #[arg(long, env = "KRAKEND_CM_SETTINGS", value_name = "FILE")]
     pub settings: Option<PathBuf>,
-    /// Check the settings and exit with 0 or 78
+    /// Check the settings, and exit with 0 if they are valid or 78 if not
     #[arg(long)]
     pub check_settings: bool,
     #[command(flatten)]
@@ -101,29 +101,29 @@ impl CliArguments {
 pub enum CliCommand {
     #[command(flatten)]
     Online(krakend_cli::OperatorCommand),
-    /// The licence: show, install, remove, verify; for issuers: issue, new-key
+    /// Manage the licence: show, install, remove, verify; for issuers: issue, new-key
     #[command(subcommand)]
     License(LicenseCommand),
-    /// Backups: save, inspect, restore
+    /// Manage backups: save, inspect, restore
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
-    /// Make one manager a group of its own after most managers were lost for good
+    /// Recover a manager as a single-member group after a majority of the managers is permanently lost
     ///
-    /// To be run on that manager's machine, while the manager is stopped. `--dry-run` tells what would be kept and what lost: compare
-    /// what it says on every machine that is left.
+    /// Run this on the manager's machine while the manager is stopped. `--dry-run` shows which data would be kept and which lost;
+    /// compare its output on every remaining machine.
     Recover(offline::RecoverArgs),
-    /// Fetch the authority of `https: auto` from a manager that proves to have a join secret
+    /// Fetch the CA certificate for `https: auto` from a manager, authenticating the manager with a join secret
     HttpsCa(https_ca::HttpsCaArgs),
-    /// In a pod: create a Kubernetes Secret with random values, or add the keys that it lacks
+    /// Create a Kubernetes Secret with random values, or add its missing keys; runs in a pod
     KubernetesSecret(kubernetes_secret::KubernetesSecretArgs),
-    /// Print the completion script of a shell, for example `completion bash > /etc/bash_completion.d/krakend-cm`
+    /// Print a shell completion script, for example `completion bash > /etc/bash_completion.d/krakend-cm`
     Completion {
-        /// Shell that the script is for
+        /// Shell to generate the script for
         shell: krakend_settings::manual::Shell,
     },
     /// Write manual pages, one for each command
     Man {
-        /// Directory to write them into; created if missing
+        /// Output directory; created if missing
         #[arg(value_name = "DIR")]
         directory: PathBuf,
     },
@@ -133,9 +133,9 @@ pub enum CliCommand {
 pub enum LicenseCommand {
     /// Issue a licence, with the issuer's key file; needs no running manager
     Issue(license_tools::IssueLicenseArgs),
-    /// Create an issuer's key file and print the line that managers verify with; needs no running manager
+    /// Create an issuer's key file and print the verification key for the managers; needs no running manager
     NewKey(license_tools::NewIssuerKeyArgs),
-    /// Verify a licence: with --key-file or --secret-file here, or else by asking a manager whether it would accept it
+    /// Verify a licence locally with --key-file or --secret-file, or else check whether a manager would accept it
     Verify(license_tools::VerifyLicenseArgs),
     #[command(flatten)]
     Installed(license::InstalledLicenseCommand),
@@ -175,9 +175,9 @@ async fn run_async(command: CliCommand, options: &ClientOptions) -> anyhow::Resu
         CliCommand::Snapshot(SnapshotCommand::Inspect { file }) => snapshot::inspect(&file, output),
         CliCommand::Snapshot(SnapshotCommand::Restore {
             file,
-            place: location,
+            data_dir_args,
             epoch,
-        }) => snapshot::restore(&file, epoch, &location, output).await,
+        }) => snapshot::restore(&file, epoch, &data_dir_args, output).await,
         CliCommand::Recover(recover) => recover.run(output).await,
         CliCommand::HttpsCa(command) => command.run().await,
         CliCommand::KubernetesSecret(command) => command.run(output).await,

@@ -23,13 +23,14 @@ const NEXT_STEPS: [&str; 4] = [
     "  3. Nodes reconnect if they know its address; otherwise add it to their `seed`.",
 ];
 
-/// Which manager's directory is meant.
+/// Flags that select a manager's data directory.
 #[derive(clap::Args, Clone)]
 pub struct DataDirArgs {
-    /// The manager's data directory [default: what its settings say]
+    /// The manager's data directory [default: from its settings]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// The manager's settings file: name and addresses of the restored manager are read there [default: /etc/krakend/cluster-manager.yml, which may be missing]
+    /// The manager's settings file, which provides the restored manager's name and addresses [default:
+    /// /etc/krakend/cluster-manager.yml, if it exists]
     #[arg(long, env = "KRAKEND_CM_SETTINGS", value_name = "FILE")]
     pub settings: Option<PathBuf>,
 }
@@ -50,29 +51,29 @@ impl DataDirArgs {
     }
 }
 
-/// Makes one manager a group of its own after the quorum was lost for good. The manager must not run.
+/// Recovers a manager as a single-member group after the quorum is permanently lost. The manager must be stopped.
 #[derive(clap::Args)]
 pub struct RecoverArgs {
     #[command(flatten)]
-    pub place: DataDirArgs,
+    pub data_dir_args: DataDirArgs,
     /// Show what would happen, and change nothing
     #[arg(long)]
     pub dry_run: bool,
-    /// The group's id, instead of typing it when asked
+    /// Confirm with this group id instead of typing it at the prompt
     #[arg(long, value_name = "ID")]
     pub group_id: Option<String>,
 }
 
 impl RecoverArgs {
     pub async fn run(&self, output: OutputFormat) -> anyhow::Result<()> {
-        let settings = self.place.settings()?;
-        let survey = krakend_raft::inspect_data_dir(&settings.data_dir).await?;
+        let settings = self.data_dir_args.settings()?;
+        let inspection = krakend_raft::inspect_data_dir(&settings.data_dir).await?;
         if self.dry_run {
-            return output.print(&as_json(&survey), |_| {
-                format!("{}\n\nNothing was changed.", format_plan(&survey))
+            return output.print(&as_json(&inspection), |_| {
+                format!("{}\n\nNothing was changed.", format_plan(&inspection))
             });
         }
-        print_stderr!("{}", format_plan(&survey));
+        print_stderr!("{}", format_plan(&inspection));
         let group_id = match &self.group_id {
             Some(given) => given.clone(),
             None => prompt_for_group_id()?,
@@ -99,33 +100,36 @@ fn prompt_for_group_id() -> anyhow::Result<String> {
     Ok(line)
 }
 
-fn format_plan(survey: &DataDirReport) -> String {
-    let state = &survey.state;
-    let committed = match survey.committed_index {
+fn format_plan(inspection: &DataDirReport) -> String {
+    let state = &inspection.state;
+    let committed = match inspection.committed_index {
         Some(index) => format!("known committed up to {index}"),
         None => "none is known committed".into(),
     };
     let mut lines = vec![
-        format!("Directory   {}", survey.data_dir.display()),
-        format!("Group       {}, epoch {}", survey.group_id, survey.epoch),
-        format!("Manager     {}", survey.manager_id),
+        format!("Directory   {}", inspection.data_dir.display()),
+        format!(
+            "Group       {}, epoch {}",
+            inspection.group_id, inspection.epoch
+        ),
+        format!("Manager     {}", inspection.manager_id),
         format!(
             "Log         last entry {} of term {}; {committed}",
-            survey.last_index, survey.last_term
+            inspection.last_index, inspection.last_term
         ),
         format!(
             "Kept        {} entries not known to have reached a quorum; they count as committed",
-            survey.unconfirmed_entries()
+            inspection.unconfirmed_entries()
         ),
         format!(
             "State       {}, {}, {}, generation {}",
             plural(state.nodes().count() as u32, "node"),
             plural(state.fleets().count() as u32, "fleet"),
             plural(state.tokens().count() as u32, "token"),
-            survey.generation
+            inspection.generation
         ),
     ];
-    for member in survey.dropped_members() {
+    for member in inspection.dropped_members() {
         let voter = if member.voter { "voter" } else { "learner" };
         lines.push(format!(
             "Dropped     {} ({}, {voter}, {})",
@@ -137,13 +141,13 @@ fn format_plan(survey: &DataDirReport) -> String {
     );
     lines.push(format!(
         "Afterwards  a group of one under a new id, epoch {}: nodes obey it, the dropped managers are refused by name and join again with empty directories",
-        survey.epoch + 1
+        inspection.epoch + 1
     ));
     lines.join("\n")
 }
 
-fn as_json(survey: &DataDirReport) -> serde_json::Value {
-    let dropped: Vec<_> = survey
+fn as_json(inspection: &DataDirReport) -> serde_json::Value {
+    let dropped: Vec<_> = inspection
         .dropped_members()
         .map(|it| {
             json!({
@@ -155,17 +159,17 @@ fn as_json(survey: &DataDirReport) -> serde_json::Value {
         })
         .collect();
     json!({
-        "data_dir": survey.data_dir.display().to_string(),
-        "group_id": survey.group_id,
-        "manager_id": survey.manager_id,
-        "epoch": survey.epoch,
-        "generation": survey.generation,
-        "last_index": survey.last_index,
-        "last_term": survey.last_term,
-        "committed_index": survey.committed_index,
-        "uncertain_entries": survey.unconfirmed_entries(),
+        "data_dir": inspection.data_dir.display().to_string(),
+        "group_id": inspection.group_id,
+        "manager_id": inspection.manager_id,
+        "epoch": inspection.epoch,
+        "generation": inspection.generation,
+        "last_index": inspection.last_index,
+        "last_term": inspection.last_term,
+        "committed_index": inspection.committed_index,
+        "uncertain_entries": inspection.unconfirmed_entries(),
         "dropped": dropped,
-        "nodes": survey.state.nodes().count(),
+        "nodes": inspection.state.nodes().count(),
         "changed": false,
     })
 }

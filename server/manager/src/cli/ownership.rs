@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::Context;
 
-/// Runs `replace`, and gives everything in `dir` to the user who owned it before.
+/// Runs `replace`, then chowns everything in `dir` to the directory's previous owner.
 pub async fn preserving_owner<T>(
     dir: &Path,
     replace: impl Future<Output = T>,
@@ -42,7 +42,7 @@ mod tests {
     #[tokio::test]
     async fn files_that_root_writes_go_to_the_directory_s_owner() {
         let dir = tempfile::tempdir().expect("a directory");
-        // Only root can give files away. For another user they are already the owner's.
+        // `lchown` succeeds only as root. For any other user the owner never differs, so the test passes trivially.
         let _ = lchown(dir.path(), Some(12_345), None);
         let (inner, file) = (dir.path().join("log"), dir.path().join("log/lock"));
         let write = async { std::fs::create_dir(&inner).and_then(|()| std::fs::write(&file, "")) };

@@ -32,29 +32,30 @@ const DISCARDED_MESSAGE: &str = "the download was discarded";
 
 #[derive(Subcommand)]
 pub enum SnapshotCommand {
-    /// Save everything that the group keeps to a file (admin only)
+    /// Save a backup of the group's entire state to a file (admin only)
     Save {
         /// File to write; `-` writes to standard output
         file: PathBuf,
-        /// Replace the file when it exists
+        /// Overwrite the file if it exists
         #[arg(long)]
         force: bool,
         /// Allow a possibly stale backup from a manager without a leader
         #[arg(long)]
         stale: bool,
     },
-    /// Verify a backup and show what is in it; needs no running manager
+    /// Verify a backup and show its contents; needs no running manager
     Inspect {
-        /// The backup; `-` reads standard input
+        /// Backup file; `-` reads standard input
         file: PathBuf,
     },
-    /// Restore a backup into an empty data directory, as a group of one; needs no running manager
+    /// Restore a backup into an empty data directory, as a single-member group; needs no running manager
     Restore {
-        /// The backup; `-` reads standard input
+        /// Backup file; `-` reads standard input
         file: PathBuf,
         #[command(flatten)]
-        place: offline::DataDirArgs,
-        /// The new group's epoch: nodes obey it only if it is higher than any that they have seen [default: the backup's plus one]
+        data_dir_args: offline::DataDirArgs,
+        /// Epoch of the new group; nodes accept the group only if this is higher than any epoch that they have seen [default: the
+        /// backup's epoch plus one]
         #[arg(long)]
         epoch: Option<u64>,
     },

@@ -1,4 +1,4 @@
-//! The leader turns alarms and silent managers into events.
+//! On the leader, records events for alarms and unreachable managers.
 
 use std::{
     collections::BTreeMap,

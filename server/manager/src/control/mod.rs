@@ -1,4 +1,4 @@
-//! The control loops: only the leader runs them, and all they do is propose.
+//! The control loops. They run only on the leader, and act only by proposing commands.
 
 mod alarm_events;
 mod check_runner;

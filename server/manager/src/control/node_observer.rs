@@ -178,7 +178,7 @@ impl LivenessHistory {
             silent_ms,
             ever_seen: self.last_alive.is_some(),
             left: gossip == GossipLiveness::Left && !self.outlived_goodbye && is_credible,
-            left_permanently: left_permanently,
+            left_permanently,
             responded: probe_acked,
             blocked_ms: self.blocked_since.map_or(0, |from| ms(from, now)),
             flaps: self.flaps.count(ms(since, now)),

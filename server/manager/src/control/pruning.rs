@@ -20,7 +20,12 @@ pub struct VersionPruner {
 
 impl VersionPruner {
     /// Returns the pruning commands to propose now.
-    pub fn due_commands(&mut self, state: &ClusterState, keep: u32, now: Instant) -> Vec<Command> {
+    pub fn due_commands(
+        &mut self,
+        state: &ClusterState,
+        retain_count: u32,
+        now: Instant,
+    ) -> Vec<Command> {
         let modified = state.modified_index(WatchTopic::Versions);
         let is_unchanged = self.last_checked.is_some_and(|(index, at)| {
             index == modified && now.saturating_duration_since(at) < RECHECK_INTERVAL
@@ -31,7 +36,7 @@ impl VersionPruner {
         if is_unchanged || is_throttled {
             return Vec::new();
         }
-        let due_commands = state.plan_pruning(keep);
+        let due_commands = state.plan_pruning(retain_count);
         if due_commands.is_empty() {
             self.last_checked = Some((modified, now));
         } else {

@@ -1,4 +1,5 @@
-//! The changes that look like faults in traffic, so that their publisher can declare them: protections, limits and removed endpoints.
+//! Finds the changes whose effect on traffic looks like a fault, so that the publisher can declare them as expected: security
+//! settings, limits and removed endpoints.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The lines that differ in the scripts, queries, specs and templates of two bundles.
+//! Diffs the scripts, queries, specs and templates of two bundles line by line.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,8 +15,8 @@ const MAX_FILES: usize = 100;
 const MAX_LISTED_LINES: usize = 20;
 const MAX_LINE_CHARS: usize = 200;
 
-/// `read` gives a file's text, without its secrets where those are hidden. A template can hold a secret far from the key that marks it
-/// as one, so templates are left out then; the rendered documents show their effect.
+/// Diffs the files of two bundles. `read` returns a file's text, redacted if secrets are hidden. In that case templates are
+/// omitted, because a template can hold a secret far from the key that identifies it; the rendered documents show their effect.
 pub fn file_diffs(
     old: &Value,
     new: &Value,

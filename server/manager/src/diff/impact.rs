@@ -14,8 +14,8 @@ use super::values::equal;
 
 /// Keys that change no response.
 const COSMETIC_KEYS: [&str; 5] = ["@", "$schema", "name", "telemetry/", "documentation/"];
-/// The namespaces with which the gateway itself can respond with 401 or 403. Anything else that ends such responses, like a
-/// forwarded header, has repaired a call to a backend.
+/// The namespaces with which the gateway itself can respond with 401 or 403. If such responses stop after any other change, such as
+/// a newly forwarded header, that change has fixed a backend call.
 const ACCESS_CHECKS: [&str; 6] = [
     "auth/",
     "security/",
@@ -34,7 +34,7 @@ const BACKEND_CREDENTIALS: [&str; 4] = [
 /// Keys that cannot make a backend reject a request.
 const TIMING: [&str; 3] = ["timeout", "cache_ttl", "concurrent_calls"];
 const RATE_LIMIT_PREFIX: &str = "qos/ratelimit";
-/// JSON pointers to the settings that decide whether a request that matches no endpoint is served all the same.
+/// JSON pointers to the settings that decide whether a request that matches no endpoint is still served.
 const ROUTING_SETTINGS: [&str; 12] = [
     "/debug_endpoint",
     "/echo_endpoint",

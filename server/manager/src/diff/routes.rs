@@ -1,4 +1,4 @@
-//! Finds the endpoint that served a new endpoint's requests before: the same route with other parameter names, or a wider one.
+//! Finds the old endpoint that used to serve a new endpoint's requests: the same route with other parameter names, or a wider one.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -57,7 +57,7 @@ pub(super) fn renamed<'k>(
     found.map_or(former, |it| it.0)
 }
 
-/// The wider route that gets the requests of each removed endpoint, as `/users/{id}` does those of `/users/export`.
+/// Maps each removed endpoint to the wider route that now receives its requests, such as `/users/export` to `/users/{id}`.
 pub(super) fn successors<'k>(
     old: &'k BTreeMap<EndpointKey, Value>,
     new: &'k BTreeMap<EndpointKey, Value>,

@@ -1,4 +1,4 @@
-//! Asks a Prometheus server or a webhook whether a rollout may go on.
+//! Queries Prometheus or a webhook to decide whether a rollout may continue.
 
 mod prometheus;
 mod validation;

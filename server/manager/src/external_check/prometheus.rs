@@ -27,7 +27,8 @@ pub(super) fn fill_placeholders(query: &str, context: &ExternalCheckContext) -> 
     values.iter().fold(query.to_owned(), fill_one)
 }
 
-/// A regular expression for exactly these names, for use between double quotes. Nodes choose their names, so all else is escaped.
+/// Builds a regular expression that matches exactly these names, for use between double quotes. Special characters are escaped,
+/// because nodes choose their own names.
 fn names_regex(names: &[String]) -> String {
     let escape = |it: char| {
         if it.is_ascii_alphanumeric() || "-_".contains(it) {
@@ -49,7 +50,7 @@ pub(super) fn form_body(query: &str, context: &ExternalCheckContext) -> String {
         .finish()
 }
 
-/// An empty result or NaN is no result: a misspelt metric must not let a version through.
+/// Evaluates a query's response. An empty result or NaN counts as no result, so that a misspelt metric cannot pass the check.
 pub(super) fn evaluate(
     status: StatusCode,
     body: &[u8],

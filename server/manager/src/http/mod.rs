@@ -151,7 +151,7 @@ fn document_routes() -> Vec<ApiRoute> {
         ),
         (
             "/v1/fleets/{fleet}/diff",
-            get(difference::between).post(difference::against),
+            get(difference::between).post(difference::diff_document),
         ),
         ("/v1/fleets/{fleet}/check", post(configuration::check)),
         (
@@ -221,7 +221,7 @@ fn routes() -> Vec<ApiRoute> {
         ("/v1/fleets/{fleet}/rollouts/{rollout}", get(staged::show)),
         (
             "/v1/fleets/{fleet}/rollouts/{rollout}/{action}",
-            post(staged::steer),
+            post(staged::apply_rollout_action),
         ),
         (
             "/v1/fleets/{fleet}/policy",

@@ -16,10 +16,10 @@ mod tests;
 
 use axum::{http::header, response::IntoResponse};
 
-/// OpenAPI 3.1 document, kept beside this file.
+/// The generated OpenAPI 3.1 document, which is stored next to this file.
 pub const DOCUMENT: &str = include_str!("openapi.json");
 
-/// This document
+/// Get this OpenAPI document
 #[utoipa::path(
     get,
     path = "/v1/openapi.json",

@@ -145,7 +145,7 @@ fn escape_tag(text: &str) -> String {
     for c in text.chars() {
         match c {
             ',' | '=' | ' ' => out.extend(['\\', c]),
-            // There is no way to write these in a tag; a backslash at the end would escape what follows.
+            // Line breaks and tabs cannot be escaped in a tag, and a trailing backslash would escape the delimiter that follows it.
             '\n' | '\r' | '\t' => out.push('_'),
             '\\' => out.push('/'),
             c => out.push(c),

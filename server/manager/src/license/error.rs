@@ -22,10 +22,13 @@ pub enum LicenseError {
     #[error("the licence expired on {0}: ask its issuer for a newer one")]
     Expired(String),
     #[error(
-        "the licence was issued for group {found}, and this is group {}: ask its issuer for one for this group (`krakend-cluster-manager status` shows its id)",
-        .is.map_or_else(|| "(not formed yet)".to_owned(), |it| it.to_string())
+        "the licence was issued for group {licensed_group}, and this is group {}: ask its issuer for one for this group (`krakend-cluster-manager status` shows its id)",
+        .current_group.map_or_else(|| "(not formed yet)".to_owned(), |it| it.to_string())
     )]
-    OtherGroup { found: String, is: Option<Uuid> },
+    OtherGroup {
+        licensed_group: String,
+        current_group: Option<Uuid>,
+    },
 }
 
 impl LicenseError {

@@ -17,7 +17,7 @@ use crate::trust::GroupSecret;
 
 /// Maximum number of keys in one file: the current key, plus others while an issuer rotates its key.
 const MAX_KEYS: usize = 8;
-/// RFC 7518 asks for a key of at least the hash's length.
+/// RFC 7518 requires a key that is at least as long as the hash.
 const MIN_HS256_BYTES: usize = 32;
 
 /// A key that verifies licences.
@@ -35,12 +35,12 @@ pub enum IssuerKey {
     EdDsa(SigningKey),
 }
 
-/// How a licence is signed.
+/// The algorithm with which a licence is signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum SigningAlgorithm {
-    /// Ed25519: managers hold the public key only
+    /// Ed25519: managers only need the public key
     Eddsa,
-    /// HMAC-SHA256: whoever verifies can issue
+    /// HMAC-SHA256: the verification key can also issue licences
     Hs256,
 }
 
@@ -127,7 +127,7 @@ impl LicenseKey {
         }
     }
 
-    /// Whether `signature` is this key's over `signed`, compared in constant time.
+    /// Whether `signature` is this key's signature of `signed`. The comparison takes constant time.
     pub fn verifies(&self, signed: &[u8], signature: &[u8]) -> bool {
         match self {
             Self::Hs256(key) => mac(key, signed).verify_slice(signature).is_ok(),
@@ -245,7 +245,7 @@ fn split(line: &str) -> Result<(&str, Zeroizing<Vec<u8>>), String> {
 }
 
 fn mac(key: &[u8], signed: &[u8]) -> Hmac<Sha256> {
-    // HMAC takes keys of every length.
+    // HMAC accepts keys of any length.
     let mut mac = Hmac::<Sha256>::new_from_slice(key).unwrap_or_else(|_| unreachable!());
     mac.update(signed);
     mac

@@ -171,7 +171,7 @@ pub fn signer(keys: &[LicenseKey], token: &str) -> Option<String> {
     signer.map(LicenseKey::name)
 }
 
-/// The licence in `token`, when it may be installed at `now_ms` in one of `groups`.
+/// Verifies and returns the licence in `token`. Fails unless it may be installed at `now_ms` in one of `groups`.
 pub fn verify(
     keys: &[LicenseKey],
     token: &str,
@@ -207,8 +207,8 @@ impl SignedLicense {
             Ok(())
         } else {
             Err(LicenseError::OtherGroup {
-                found: named.chars().filter(|c| !c.is_control()).take(60).collect(),
-                is: groups.current,
+                licensed_group: named.chars().filter(|c| !c.is_control()).take(60).collect(),
+                current_group: groups.current,
             })
         }
     }

@@ -51,7 +51,7 @@ impl From<LicenseError> for LicenseVoteError {
     }
 }
 
-/// Has every reachable voter verify the licence, and decides by majority.
+/// Collects each reachable voter's verification of the licence, and decides by majority.
 pub async fn collect_votes(
     licensing: &LicenseService,
     token: &str,

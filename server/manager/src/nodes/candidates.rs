@@ -92,7 +92,7 @@ type CheckUnavailableReason = String;
 
 type RelayedCheckResponse = Result<(String, Option<String>), CheckUnavailableReason>;
 
-/// Has a KrakenD that serves the fleet check the document. Works on any manager.
+/// Checks the document with KrakenD on the fleet's nodes. Works on any manager.
 pub async fn check_with_krakend(
     context: &NodeServiceContext,
     fleet: &FleetName,

@@ -115,7 +115,7 @@ fn verify_chain(
     };
     let leaf = chain.first().map(AsRef::as_ref).unwrap_or_default();
     match role_of(leaf) {
-        // With this code a node that still has a valid join secret or token enrols as a new one.
+        // On this rejection code, a node that still has a valid join secret or token enrols again as a new node.
         Ok(CertifiedRole::Node(id, _)) if context.group.inspect(|state| state.is_revoked(NodeId(id))) => Err(rejection(
             "certificate-unknown",
             "an operator revoked this node: with a valid join secret or a new join token it enrols as a new one".into(),

@@ -25,7 +25,7 @@ use crate::{
     trust::{self, GroupCa, InvalidTokenReason},
 };
 
-/// Shorter than the enrolling client's own request timeout.
+/// The enrolment timeout. It is shorter than the enrolling client's own request timeout.
 const ENROLL_TIMEOUT: Duration = Duration::from_secs(8);
 /// Length of the nonce by which an enrolling client is recognised when it retries.
 const NONCE_BYTES: usize = 32;
@@ -46,7 +46,7 @@ pub async fn enroll(
         redeem_token(context, peer, &request).await?
     } else {
         let fleet = join_secret::proven_fleet(context, &request)?;
-        // The secret of one fleet must not give the id, and with it the documents, of another fleet's node.
+        // One fleet's join secret must not let a caller claim the id of another fleet's node, and so read that fleet's documents.
         let is_in_fleet = |id: &Uuid| {
             context
                 .group

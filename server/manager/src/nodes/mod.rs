@@ -65,7 +65,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 const MAX_DOCUMENT_BYTES: usize = 64 << 20;
 /// The HTTP/2 keepalive interval and timeout. A connection to a dead peer closes after twice this time.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
-/// Shorter than the node's own request timeout.
+/// The timeout of a state lookup. It is shorter than the node's own request timeout.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The shared dependencies of the node service.
@@ -224,7 +224,7 @@ impl NodeService for NodeGrpcService {
             .group
             .inspect(|state| state.node(node_id).map(|node| node.fleet.clone()));
         let fleet = fleet.unwrap_or(identity.fleet);
-        // A node that asks for a file has the document that names it, so this manager has the file, too.
+        // A local read suffices: the node already has the document that references the file, so this manager has the file too.
         if let Some(file) =
             (self.context.group).inspect(|state| state.file(&fleet, &digest).cloned())
         {

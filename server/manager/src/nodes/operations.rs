@@ -8,7 +8,7 @@ use tonic::Status;
 use super::{NodeServiceContext, session::sanitize};
 use crate::propose::propose;
 
-/// Builds the message that sets whether the node takes traffic. It does until an operator drains it.
+/// Builds the message that sets whether the node takes traffic. A node takes traffic until an operator drains it.
 pub fn drain_message(context: &NodeServiceContext, node_id: NodeId) -> wire::Drain {
     let state = context.group.stale().state;
     let order = state.drain_order(node_id);

@@ -21,7 +21,8 @@ const UPGRADE_ADVICE: &str = "its version of krakend-node cannot do this: upgrad
 pub struct ResolvedOrder {
     epoch: u64,
     order: NodeOrder,
-    /// Nodes download by digest, and get the newest version with that content, whose whitespace may differ.
+    /// The version whose bytes the node downloads: the newest with the ordered digest. Its whitespace may differ from the ordered
+    /// version's.
     source: Option<Arc<VersionRecord>>,
     is_bundle: bool,
 }
@@ -137,7 +138,7 @@ pub enum PrepareError {
     Node(String),
 }
 
-/// Has a node fetch and check the rollout's version. Returns the node's refusal, if any. An error is transient and can be
+/// Requests that a node fetch and check the rollout's version. Returns the node's refusal, if any. An error is transient and can be
 /// retried.
 pub async fn prepare(
     context: &NodeServiceContext,

@@ -103,8 +103,8 @@ impl Drop for SeatQueueTicket<'_> {
 pub enum SeatWaitOutcome {
     /// Handle the request like any other.
     Proceed,
-    /// The node should reconnect, usually because a seat is free now. A lease is timed from the request that it responds to, and
-    /// this request has grown old.
+    /// The node should reconnect, usually because a seat is free now. A lease's lifetime is counted from the request that it
+    /// responds to, and this request has been parked for too long.
     Reconnect,
 }
 

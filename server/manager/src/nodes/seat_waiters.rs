@@ -19,7 +19,7 @@ const MAX_SEATLESS_NODES: usize = 10_000;
 /// A node without a seat.
 pub(super) struct SeatlessNode {
     /// The node's fleet, and the version that it serves or was sent (0 for none).
-    serves: Option<(FleetName, u64)>,
+    serving_version: Option<(FleetName, u64)>,
     name: String,
     last_logged: Instant,
     last_request: Instant,
@@ -57,7 +57,7 @@ impl SessionRegistry {
             return should_log;
         }
         let first = SeatlessNode {
-            serves: None,
+            serving_version: None,
             name: name.into(),
             last_logged: now,
             last_request: now,
@@ -89,7 +89,7 @@ impl SessionRegistry {
 
     pub(super) fn set_waiter_version(&self, node_id: NodeId, fleet: &FleetName, version: u64) {
         if let Some(node) = self.seatless().get_mut(&node_id) {
-            node.serves = Some((fleet.clone(), version));
+            node.serving_version = Some((fleet.clone(), version));
         }
     }
 
@@ -102,7 +102,7 @@ impl SessionRegistry {
         let mut waiters: Vec<_> = active
             .map(|it| SeatWaiter {
                 name: it.name.clone(),
-                serves: it.serves.clone(),
+                serves: it.serving_version.clone(),
             })
             .collect();
         waiters.sort_by(|a, b| a.name.cmp(&b.name));

@@ -1,4 +1,5 @@
-//! Gives the fleet's serving version to a node that gets no session, so that neither the licence nor a lost quorum stops traffic.
+//! Sends the fleet's serving version to a node that is denied a session, so that neither the licence nor a lost quorum stops
+//! traffic.
 
 use krakend_domain::{ClusterState, Digest, FleetName, NodeId, NodeOrder};
 use krakend_proto::{digest_from, node as wire, node::manager_message::Message as OutgoingMessage};
@@ -106,7 +107,7 @@ impl ServingVersionTracker {
 
     fn due_order(&self, state: &ClusterState) -> Option<NodeOrder> {
         let base = state.base_order(&self.fleet);
-        // A former member of a rollout would ignore the fleet's order, which is older than its own.
+        // Prefer the node's own order: after a rollout it is newer than the fleet's base order, which the node would ignore.
         let order = state
             .node(self.node_id)
             .map_or(base, |node| state.order(node));

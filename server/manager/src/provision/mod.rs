@@ -1,5 +1,5 @@
-//! Sets a group up from files and variables, so that it needs no command after its start: join secrets with their fleets, tokens
-//! and a licence. The files are read again every few seconds, because Kubernetes replaces mounted Secrets in a running pod.
+//! Provisions a group from files and variables, so that no commands are needed after startup: join secrets with their fleets,
+//! tokens and a licence. The files are reloaded every few seconds, because Kubernetes replaces mounted Secrets in a running pod.
 
 mod inputs;
 
@@ -72,7 +72,7 @@ impl Provisioner {
         *license_error.unwrap_or_else(PoisonError::into_inner) = error;
     }
 
-    /// Logs each error when it first appears.
+    /// Reloads the provisioning inputs, and logs the errors that are new.
     async fn reload(&self) {
         let settings = self.settings.clone();
         let Ok(inputs) =
@@ -160,7 +160,7 @@ pub async fn run(
     Ok(())
 }
 
-/// Creates the missing fleets and tokens, and revokes the tokens that no file has any more.
+/// Plans the commands that create the missing fleets and tokens, and revoke the provisioned tokens that are no longer in any file.
 fn plan(state: &ClusterState, inputs: &ProvisionInputs) -> Vec<Command> {
     let with_secret = inputs.join_secrets.iter().map(|it| &it.0);
     let fleets: BTreeSet<_> = with_secret
@@ -202,7 +202,7 @@ fn plan(state: &ClusterState, inputs: &ProvisionInputs) -> Vec<Command> {
     commands
 }
 
-/// A renewal that an operator installed by hand is not replaced by the older file.
+/// Installs the provisioned licence. An older licence from the file does not replace a renewal that an operator installed manually.
 async fn install_license(licensing: &LicenseService, token: &str) -> anyhow::Result<()> {
     const AUTHOR: &str = "license_file";
     let approval = licensing::collect_votes(licensing, token).await;

@@ -142,7 +142,8 @@ async fn require_unedited_preview<E>(body: &Bytes) -> Result<(), PublishError<E>
     Err(AdmissionError::EditedPreview.into())
 }
 
-/// The ineffective protections of the versions that the fleet's nodes serve, or of its serving version while none serves any.
+/// Returns the ineffective security settings of the versions that the fleet's nodes serve. If no node serves a version, uses the
+/// fleet's serving version.
 fn served_ineffective_protections(state: &ClusterState, fleet: &FleetName) -> BTreeSet<String> {
     let applied =
         running_nodes(state, fleet).filter_map(|node| Some(node.applied.as_ref()?.number));

@@ -156,8 +156,8 @@ async fn propose<C: PublishContext>(
 }
 
 impl ValidatedPublication {
-    /// Builds the command. A group below the feature level for rollouts has no policies or freezes, so there only a request for
-    /// stages is passed on, and is then rejected.
+    /// Builds the command. Below the feature level for rollouts there are no policies or freezes, so rollout options are only
+    /// included if the caller requested stages, in which case the command is rejected.
     fn into_command(self, upload: Option<Uuid>, feature_level: u32) -> Command {
         let (publication, mut options) = (self.publication, self.rollout_options);
         options.needs_preparing = self.files.is_some();

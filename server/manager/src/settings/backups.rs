@@ -15,7 +15,7 @@ pub struct BackupSettings {
     pub dir: PathBuf,
     pub interval_ms: u64,
     /// How many of the newest backups are retained.
-    pub keep: usize,
+    pub retain_count: usize,
 }
 
 /// Validates the backup settings. `None` if `backup_dir` is not set.
@@ -30,7 +30,9 @@ pub(super) fn resolve(partial: &PartialSettings) -> Result<Option<BackupSettings
             ("backup_every", partial.backup_every.clone()),
             (
                 "backup_keep",
-                partial.backup_keep.map(|keep| keep.to_string()),
+                partial
+                    .backup_keep
+                    .map(|retain_count| retain_count.to_string()),
             ),
         ];
         return match dependent.into_iter().find_map(|(key, it)| Some((key, it?))) {
@@ -44,15 +46,15 @@ pub(super) fn resolve(partial: &PartialSettings) -> Result<Option<BackupSettings
     if interval_s == 0 {
         return Err(invalid("backup_every", interval.into(), "use at least 1s"));
     }
-    let keep = partial.backup_keep.unwrap_or(24);
-    if !(1..=MAX_BACKUPS).contains(&keep) {
+    let retain_count = partial.backup_keep.unwrap_or(24);
+    if !(1..=MAX_BACKUPS).contains(&retain_count) {
         let reason = format!("use 1 to {MAX_BACKUPS}");
-        return Err(invalid("backup_keep", keep.to_string(), &reason));
+        return Err(invalid("backup_keep", retain_count.to_string(), &reason));
     }
     Ok(Some(BackupSettings {
         dir: dir.clone(),
         interval_ms: interval_s.saturating_mul(1000),
-        keep,
+        retain_count,
     }))
 }
 
@@ -68,7 +70,7 @@ mod tests {
     fn backups_need_a_directory_and_a_sensible_time() {
         let settings = resolve(&partial("backup_dir: /b\nbackup_every: 15m"));
         let backups = settings.expect("settings").expect("backups");
-        assert_eq!((backups.interval_ms, backups.keep), (900_000, 24));
+        assert_eq!((backups.interval_ms, backups.retain_count), (900_000, 24));
         assert_eq!(resolve(&partial("name: x")).expect("settings"), None);
         for (text, key) in [
             ("backup_every: 1h", "backup_dir"),

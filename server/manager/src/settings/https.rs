@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use super::{PartialSettings, SettingsError};
 
-/// Whether HTTPS is spoken without a certificate of the operator's.
+/// Whether to serve HTTPS when the operator supplies no certificate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum HttpsMode {

@@ -9,47 +9,48 @@ use serde::Deserialize;
 use super::{HttpsMode, TimersProfile};
 use crate::log::LogFormat;
 
-/// Settings as a file, the environment or flags give them; every key may be missing.
+/// Settings from one source: a file, the environment or flags. Every key is optional.
 #[derive(Clone, Debug, Default, Deserialize, clap::Args)]
 #[serde(deny_unknown_fields, default)]
 #[command(
     next_help_heading = "Manager settings (also in the settings file, as data_dir, and the environment, as KRAKEND_CM_DATA_DIR)"
 )]
 pub struct PartialSettings {
-    /// This manager's display name [default: the host's name]
+    /// This manager's display name [default: the host name]
     #[arg(long)]
     pub name: Option<String>,
-    /// Directory for all that must survive a restart: log, state, keys [default: /var/lib/krakend-cluster-manager]
+    /// Directory for persistent data: log, state and keys [default: /var/lib/krakend-cluster-manager]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// Address on which all ports listen [default: 0.0.0.0; [::] on a machine that has IPv6 alone]
+    /// Listen address for all ports [default: 0.0.0.0; [::] on an IPv6-only machine]
     #[arg(long, value_name = "ADDRESS")]
     pub listen: Option<String>,
-    /// Where web interface and HTTP API listen [default: LISTEN:9897]
+    /// Listen address for the web interface and HTTP API [default: LISTEN:9897]
     #[arg(long, value_name = "HOST:PORT")]
     pub listen_http: Option<String>,
-    /// Where nodes connect (TCP) and gossip (UDP) [default: LISTEN:7000]
+    /// Listen address for node connections (TCP) and gossip (UDP) [default: LISTEN:7000]
     #[arg(long, value_name = "HOST:PORT")]
     pub listen_nodes: Option<String>,
-    /// Where the other managers connect [default: LISTEN:7001]
+    /// Listen address for connections from other managers [default: LISTEN:7001]
     #[arg(long, value_name = "HOST:PORT")]
     pub listen_managers: Option<String>,
-    /// Where balancers ask by DNS (UDP and TCP) which nodes take traffic; it has no authentication [default: none]
+    /// Listen address for the unauthenticated DNS server (UDP and TCP) from which load balancers discover the nodes that take
+    /// traffic [default: none]
     #[arg(long, value_name = "HOST:PORT")]
     pub listen_dns: Option<String>,
-    /// Host or address at which others reach this manager [default: the host's name, or the listen address]
+    /// Host name or address to advertise to nodes and other managers [default: the host name, or the listen address]
     #[arg(long, value_name = "HOST")]
     pub advertise: Option<String>,
-    /// Managers that form the group together, this one included, by their manager ports (7001) and separated by commas
-    /// [default: this one alone]
+    /// Manager port addresses (7001) of the managers that form the group, including this one, separated by commas [default: only
+    /// this manager]
     #[arg(long, value_name = "HOST:PORT")]
     #[serde(deserialize_with = "texts")]
     pub peers: Option<Vec<String>>,
-    /// How many of --peers must be up before they form the group, which happens once [default: 1]
+    /// Number of --peers that must be up to form the group; only applies to the initial bootstrap [default: 1]
     #[arg(long, value_name = "NUMBER")]
     pub bootstrap_expect: Option<usize>,
-    /// Managers whose group this new one joins, by their node ports (7000) and separated by commas; `managers add` on one of them
-    /// makes the join token that it needs
+    /// Node port addresses (7000) of managers in an existing group to join, separated by commas; create the required join token
+    /// with `managers add` on one of them
     #[arg(long, value_name = "HOST:PORT")]
     #[serde(deserialize_with = "texts")]
     pub join: Option<Vec<String>>,
@@ -59,34 +60,35 @@ pub struct PartialSettings {
     /// Seconds for which a new manager must be caught up before it becomes a voter [default: 10]
     #[arg(long, value_name = "SECONDS")]
     pub promote_after_s: Option<u64>,
-    /// Seconds of silence after which a dead manager is removed, as --min-voters allows; 0: never [default: 86400, a day]
+    /// Seconds after which an unresponsive manager is removed, subject to --min-voters; 0 disables removal [default: 86400, a day]
     #[arg(long, value_name = "SECONDS")]
     pub dead_manager_after_s: Option<u64>,
-    /// Voters that must remain after a dead manager is removed [default: 3]
+    /// Minimum number of voters that must remain after a dead manager is removed [default: 3]
     #[arg(long, value_name = "NUMBER")]
     pub min_voters: Option<usize>,
-    /// File with the group secret, or with several on lines of their own, the newest first [default: DATA_DIR/group-secret]
+    /// File with the group secret, or with several secrets, one per line and newest first [default: DATA_DIR/group-secret]
     #[arg(long, value_name = "FILE")]
     pub secret_file: Option<PathBuf>,
-    /// File with the key that licences are verified with [default: one that derives from the group secret]
+    /// File with the key for verifying licences [default: a key derived from the group secret]
     #[arg(long, value_name = "FILE")]
     pub license_key_file: Option<PathBuf>,
-    /// File with the token that a new group gets as its first admin token [default: one is made, in DATA_DIR/admin-token]
+    /// File with the initial admin token for a new group [default: a token is generated in DATA_DIR/admin-token]
     #[arg(long, value_name = "FILE")]
     pub admin_token_file: Option<PathBuf>,
-    /// File with a licence, which is installed unless the group has one that lasts as long [default: none]
+    /// File with a licence to install, unless the group's licence is valid for at least as long [default: none]
     #[arg(long, value_name = "FILE")]
     pub license_file: Option<PathBuf>,
-    /// File with a secret by which nodes join a fleet, or a directory with one such file for each fleet, named after it; can be
-    /// repeated [default: none]
+    /// File with a secret that nodes use to join a fleet, or a directory with one such file per fleet, named after the fleet; can
+    /// be repeated [default: none]
     #[arg(long, value_name = "[FLEET=]FILE")]
     #[serde(deserialize_with = "texts")]
     pub join_secret_file: Option<Vec<String>>,
-    /// File with an operator token that is bound to a fleet, or a directory as for --join-secret-file; can be repeated [default: none]
+    /// File with an operator token that is restricted to a fleet, or a directory as for --join-secret-file; can be repeated
+    /// [default: none]
     #[arg(long, value_name = "[FLEET=]FILE")]
     #[serde(deserialize_with = "texts")]
     pub fleet_token_file: Option<Vec<String>>,
-    /// off, or auto for HTTPS with a certificate that the group's authority signs [default: off]
+    /// HTTPS mode: off, or auto to use a certificate signed by the group's CA [default: off]
     #[arg(long, ignore_case = true)]
     #[serde(deserialize_with = "choice")]
     pub https: Option<HttpsMode>,
@@ -96,92 +98,95 @@ pub struct PartialSettings {
     /// File with the private key of --https-certificate-file, in PEM
     #[arg(long, value_name = "FILE")]
     pub https_key_file: Option<PathBuf>,
-    /// Proxies in front of the dashboard and API, as addresses or networks (10.0.0.0/8), separated by commas: a request comes from where
-    /// their X-Forwarded-For says, for the audit trail and against guessed tokens [default: none]
+    /// Addresses or networks (10.0.0.0/8) of proxies in front of the dashboard and API, separated by commas; their X-Forwarded-For
+    /// header determines the client address for the audit trail and for limiting token guessing [default: none]
     #[arg(long, value_name = "ADDRESS")]
     #[serde(deserialize_with = "texts")]
     pub trusted_proxies: Option<Vec<String>>,
-    /// lan (one site) or wan (several): how long managers wait for each other; the same on all [default: lan]
+    /// Timeouts between managers: lan (one site) or wan (several sites); must be the same on all managers [default: lan]
     #[arg(long, ignore_case = true)]
     #[serde(deserialize_with = "choice")]
     pub timers: Option<TimersProfile>,
-    /// Seconds after which a node that is unreachable counts as down, which frees its seat [default: 60]
+    /// Seconds after which an unreachable node is marked down and its seat is freed [default: 60]
     #[arg(long, value_name = "SECONDS")]
     pub grace_s: Option<u64>,
     /// Seconds after which a node that is down is removed [default: 259200, three days]
     #[arg(long, value_name = "SECONDS")]
     pub reap_s: Option<u64>,
-    /// Seconds for which a node that reaches no manager keeps the licence's limits [default: 604800, seven days]
+    /// Seconds for which a node keeps the licence's limits without contact with a manager [default: 604800, seven days]
     #[arg(long, value_name = "SECONDS")]
     pub lease_s: Option<u64>,
-    /// Lifetime of manager and node certificates, in seconds; they are renewed after two thirds [default: 2592000, 30 days]
+    /// Lifetime of manager and node certificates, in seconds; they are renewed after two thirds of it [default: 2592000, 30 days]
     #[arg(long, value_name = "SECONDS")]
     pub certificate_life_s: Option<u64>,
-    /// Directory into which the leader writes backups; it must exist [default: none are written]
+    /// Existing directory into which the leader writes scheduled backups [default: none are written]
     #[arg(long, value_name = "DIR")]
     pub backup_dir: Option<PathBuf>,
     /// Time between backups, for example 15m or 24h [default: 1h]
     #[arg(long, value_name = "TIME")]
     pub backup_every: Option<String>,
-    /// How many backups are kept; the oldest are deleted [default: 24]
+    /// Number of backups to retain; the oldest are deleted [default: 24]
     #[arg(long, value_name = "NUMBER")]
     pub backup_keep: Option<usize>,
     /// Size limit of a configuration, in bytes [default: 16777216, which is 16 MiB, the maximum]
     #[arg(long, value_name = "BYTES")]
     pub max_document_bytes: Option<usize>,
-    /// Bytes that must be free on the data directory's disk; with less the group takes no writes [default: 512 MiB, or 5 % of
-    /// the disk if that is less]
+    /// Minimum free bytes on the data directory's disk; below this the group rejects writes [default: 512 MiB, or 5 % of the disk
+    /// if that is less]
     #[arg(long, value_name = "BYTES")]
     pub disk_reserve_bytes: Option<u64>,
     /// Bytes of Raft log after which a manager writes a snapshot [default: 67108864, 64 MiB]
     #[arg(long, value_name = "BYTES")]
     pub raft_snapshot_threshold_bytes: Option<u64>,
-    /// Longest time between snapshots, for example 1m [default: 10m]
+    /// Maximum time between snapshots, for example 1m [default: 10m]
     #[arg(long, value_name = "TIME")]
     pub raft_snapshot_interval: Option<String>,
-    /// Log entries that are kept behind a snapshot: a manager that missed more of them gets the whole snapshot [default: 100000]
+    /// Number of log entries to retain after a snapshot; a manager that lags further behind receives the whole snapshot [default:
+    /// 100000]
     #[arg(long, value_name = "NUMBER")]
     pub raft_trailing_logs: Option<u64>,
-    /// Bytes that statistics may take; beyond that the oldest are dropped. The leader's value counts [default: 805306368, 768 MiB]
+    /// Size limit of the stored statistics, in bytes; beyond it the oldest are dropped. The leader's value applies [default:
+    /// 805306368, 768 MiB]
     #[arg(long, value_name = "BYTES")]
     pub statistics_max_bytes: Option<u64>,
-    /// How many of a fleet's newest versions keep their documents; those that nodes serve do as well. The leader's value counts
-    /// [default: 100]
+    /// Number of newest versions per fleet whose documents are retained, in addition to versions that nodes serve. The leader's
+    /// value applies [default: 100]
     #[arg(long, value_name = "NUMBER")]
     pub keep_versions: Option<u32>,
-    /// http:// or https:// address that takes InfluxDB's line protocol, with its query (/api/v2/write?org=..&bucket=..) [default: none]
+    /// http:// or https:// URL that accepts InfluxDB's line protocol, including its query string (/api/v2/write?org=..&bucket=..)
+    /// [default: none]
     #[arg(long, value_name = "URL")]
     pub influx_url: Option<String>,
-    /// PEM file of the authorities that certify --influx-url [default: those that the machine trusts]
+    /// PEM file with the CA certificates to verify --influx-url [default: the system's trusted certificates]
     #[arg(long, value_name = "FILE")]
     pub influx_ca_file: Option<PathBuf>,
-    /// File with the token for --influx-url, read at each use [default: none is sent]
+    /// File with the token for --influx-url, reread on each use [default: none is sent]
     #[arg(long, value_name = "FILE")]
     pub influx_token_file: Option<PathBuf>,
-    /// How often finished minutes are sent to --influx-url, for example 60s [default: 10s]
+    /// Interval at which completed minutes of statistics are sent to --influx-url, for example 60s [default: 10s]
     #[arg(long, value_name = "TIME")]
     pub influx_every: Option<String>,
-    /// Per cent of a fleet's requests that fail (status 500 and above) at which an alarm is raised; 0: never [default: 1]
+    /// Percentage of failed requests (status 500 and above) in a fleet that raises an alarm; 0 disables the alarm [default: 1]
     #[arg(long, value_name = "PERCENT")]
     pub alarm_error_percent: Option<f64>,
-    /// The same for one endpoint, for one node, and for the calls to one backend [default: 25]
+    /// Like --alarm-error-percent, for a single endpoint, node or backend [default: 25]
     #[arg(long, value_name = "PERCENT")]
     pub alarm_error_percent_each: Option<f64>,
-    /// Minimum number of recent failures for such an alarm [default: 5]
+    /// Minimum number of recent failures for an error rate alarm [default: 5]
     #[arg(long, value_name = "NUMBER")]
     pub alarm_min_errors: Option<u64>,
-    /// Unexpected restarts of a gateway within ten minutes at which an alarm is raised; 0: never [default: 3]
+    /// Number of unexpected gateway restarts within ten minutes that raises an alarm; 0 disables the alarm [default: 3]
     #[arg(long, value_name = "NUMBER")]
     pub alarm_gateway_restarts: Option<u64>,
-    /// Whether /metrics is read without a token [default: false]
+    /// Serve /metrics without a token [default: false]
     #[arg(long, value_parser = BoolishValueParser::new())]
     #[serde(deserialize_with = "yes_or_no")]
     pub metrics_open: Option<bool>,
-    /// How log lines are written: text or json [default: text]
+    /// Log format: text or json [default: text]
     #[arg(long, ignore_case = true)]
     #[serde(deserialize_with = "choice")]
     pub log_format: Option<LogFormat>,
-    /// What is logged: error, warn, info, debug, trace (or KrakenD's names), or a list of target=level [default: info]
+    /// Log level: error, warn, info, debug, trace (or KrakenD's level names), or a list of target=level [default: info]
     #[arg(long, value_name = "LEVEL")]
     pub log_level: Option<String>,
 }

@@ -145,7 +145,7 @@ fn backups_need_a_directory_and_a_sensible_time() {
         "backup_dir: /b\nbackup_every: 15m",
     );
     let backups = settings.expect("settings").backups.expect("backups");
-    assert_eq!((backups.interval_ms, backups.keep), (900_000, 24));
+    assert_eq!((backups.interval_ms, backups.retain_count), (900_000, 24));
     for (text, key) in [
         ("backup_every: 1h", "backup_dir"),
         ("backup_dir: /b\nbackup_every: 1", "backup_every"),

@@ -143,7 +143,7 @@ impl GroupSecret {
         SecretId(id)
     }
 
-    /// The secret itself, for a manager that joins.
+    /// Returns the raw secret, to be sent to a joining manager.
     pub fn reveal(&self) -> Zeroizing<[u8; 32]> {
         self.0.clone()
     }

@@ -255,7 +255,8 @@ impl TrustStore {
                     clock::rfc3339(self.not_after_ms())
                 );
             }
-            // The certificate lasts too long, because the group's time has just become known or was set back.
+            // Reissue a certificate that is valid for too long, which happens when the group's time has just become known or was
+            // set back.
             Some(now_ms) if expiry_ms > now_ms.saturating_add(self.lifetime.lifetime_ms) => {
                 self.renew(group.identity().manager_id);
             }

@@ -33,7 +33,8 @@ pub struct HealthCache(Mutex<HealthSnapshot>);
 struct HealthSnapshot {
     /// When the snapshot must be recomputed.
     refresh_at: Option<Instant>,
-    /// The state's generation when it was examined: a rollback right after a publication must not get the earlier target.
+    /// The state's generation at the last evaluation. It invalidates the cache, so that a rollback right after a publication does
+    /// not get an outdated target.
     generation: u64,
     alarms: Vec<api::Alarm>,
     rollback_targets: BTreeMap<FleetName, u64>,

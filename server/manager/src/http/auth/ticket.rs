@@ -10,8 +10,8 @@ use super::access::ApiCaller;
 use crate::{http::handlers::cookie, trust::SecretRing};
 
 const SIGNING_PURPOSE: &str = "browser-ticket";
-/// Long enough for the dashboard to notice that a manager is down and find another. The clock skew between managers is far
-/// smaller.
+/// The lifetime allows the dashboard to notice that a manager is down and find another. It far exceeds the clock skew between
+/// managers.
 const TICKET_LIFETIME_S: u64 = 300;
 
 /// Issues a ticket for a browser session. Returns `None` for a caller with a bearer token, which needs no ticket.

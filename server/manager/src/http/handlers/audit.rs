@@ -32,27 +32,27 @@ const MAX_PAGE_SIZE: usize = 1_000;
 /// Number of records scanned for each chunk of an export.
 const EXPORT_CHUNK_RECORDS: usize = 500;
 
-/// Which records.
+/// Query parameters for filtering audit records.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct AuditQuery {
-    /// Of this fleet only
+    /// Only return records of this fleet
     fleet: Option<String>,
-    /// Name or id of a token, or a manager's name
+    /// Only return records by this actor: a token's name or id, or a manager's name
     actor: Option<String>,
-    /// For instance `publish`
+    /// Only return records of this action, for example `publish`
     action: Option<String>,
-    /// From when on
+    /// Start of the time range, inclusive
     #[param(format = DateTime)]
     from: Option<String>,
-    /// Before when
+    /// End of the time range, exclusive
     #[param(format = DateTime)]
     to: Option<String>,
-    /// Part of any text of the record, or its log index
+    /// Text to search for in any field of a record, or a record's log index
     q: Option<String>,
     #[param(ignore)]
     limit: Option<usize>,
-    /// `next_cursor` of the page before; of an export the log index after which it begins
+    /// The `next_cursor` of the page before; for an export, the log index to start after
     cursor: Option<u64>,
 }
 
@@ -126,10 +126,10 @@ fn contains_text(record: &AuditRecord, text: &str) -> bool {
     texts.any(|it| it.to_lowercase().contains(text))
 }
 
-/// The audit trail, newest first
+/// List the audit trail, newest first
 ///
-/// Every write by a person or a program, and what the group did by itself where it admits, removes or moves something.
-/// What was refused changed nothing and is not in it. The newest 100,000 are kept. Needs feature level 5.
+/// Records every write by a user or program, and the group's automatic admissions, removals and address changes. Rejected requests
+/// change nothing and are not recorded. The newest 100,000 records are retained. Needs feature level 5.
 #[utoipa::path(
     get,
     path = "/v1/audit",
@@ -174,18 +174,18 @@ pub async fn list(
     Ok(json_response(&view, body))
 }
 
-/// The audit trail as JSON lines, oldest first
+/// Export the audit trail as JSON lines, oldest first
 ///
-/// `hash` is the SHA-256 over netstrings (`length:text,`; a lone `-` where the field is absent) of previous_hash,
-/// index, time in milliseconds, action, subject, fleet, actor.token_id, actor.name, actor.role, actor.address,
-/// actor.via, request, idempotency_key, before, after.
+/// `hash` is the SHA-256 over netstrings (`length:text,`; a single `-` if the field is absent) of previous_hash, index, time in
+/// milliseconds, action, subject, fleet, actor.token_id, actor.name, actor.role, actor.address, actor.via, request,
+/// idempotency_key, before, after.
 #[utoipa::path(
     get,
     path = "/v1/audit/export",
     operation_id = "export_audit",
     params(AuditQuery, common::ReadAlways),
     responses(
-        (status = 200, body = String, content_type = "application/x-ndjson", description = "One AuditRecord a line"),
+        (status = 200, body = String, content_type = "application/x-ndjson", description = "One AuditRecord per line"),
     ),
     security(("bearer" = ["operator"])),
 )]
@@ -242,7 +242,7 @@ fn export_chunk(state: &ClusterState, filter: &AuditFilter, from: u64) -> (Vec<u
     (lines, last)
 }
 
-/// Compute the chain of the audit trail anew
+/// Verify the audit trail by recomputing its hash chain
 #[utoipa::path(
     get,
     path = "/v1/audit/verify",

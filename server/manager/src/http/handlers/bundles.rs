@@ -42,8 +42,8 @@ fn parse_digest(text: &str) -> Result<Digest, ApiError> {
 
 /// Store a file for a bundle
 ///
-/// A version names its files by SHA-256 in the document's member `@bundle`, and they are stored first. A file that no version names
-/// is dropped after an hour. Needs feature level 11.
+/// A version references its files by SHA-256 in the document's `@bundle` member. Store the files before publishing the version. A
+/// file that no version references is deleted after an hour. Needs feature level 11.
 #[utoipa::path(
     put,
     path = "/v1/fleets/{fleet}/files/{sha256}",
@@ -114,13 +114,13 @@ pub async fn store(
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-/// A file of a bundle, byte for byte
+/// Download a bundle file, byte for byte
 #[utoipa::path(
     get,
     path = "/v1/fleets/{fleet}/files/{sha256}",
     operation_id = "export_file",
     params(common::Fleet, ("sha256" = String, Path, pattern = "^[0-9a-f]{64}$"), common::Timeout),
-    responses((status = 200, body = String, content_type = "application/octet-stream", description = "Its content"), (status = 500)),
+    responses((status = 200, body = String, content_type = "application/octet-stream", description = "The file's content"), (status = 500)),
     security(("bearer" = ["operator"])),
 )]
 pub async fn export(
@@ -152,9 +152,10 @@ pub async fn export(
     Ok(file.body.into_response())
 }
 
-/// Have a node's KrakenD render a template
+/// Render a template with a node's KrakenD
 ///
-/// Nothing is published. 409 `no-krakend` when no node of the fleet runs one, 422 with KrakenD's words when it fails.
+/// Nothing is published. Returns 409 `no-krakend` if no node of the fleet runs KrakenD, and 422 with KrakenD's error message if
+/// rendering fails.
 #[utoipa::path(
     post,
     path = "/v1/fleets/{fleet}/render",

@@ -26,7 +26,7 @@ use crate::{
     },
 };
 
-/// The group's time, a jump that is held, and how far the managers' clocks are apart
+/// Get the group's time, any unconfirmed clock jump, and the skew between the managers' clocks
 #[utoipa::path(
     get,
     path = "/v1/clock",
@@ -83,7 +83,7 @@ fn clock_status(api: &ApiContext, view: &StateView, peers: &PeerStatus) -> api::
     }
 }
 
-/// A jump ahead was right: it becomes the time
+/// Accept a forward clock jump as the group's time
 #[utoipa::path(
     post,
     path = "/v1/clock/confirm",
@@ -102,7 +102,7 @@ pub async fn confirm(
     propose_clock_change(&api, &caller, &headers, b"POST clock confirm", command).await
 }
 
-/// Set the group's time to the leader's clock, also back
+/// Set the group's time to the leader's clock, even if that is earlier
 #[utoipa::path(
     post,
     path = "/v1/clock/reset",

@@ -40,7 +40,7 @@ const COOKIE_NAME: &str = "krakend_session";
 const SESSION_LIFETIME_S: u64 = 12 * 3600;
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Who I am
+/// Get the caller's identity
 #[utoipa::path(
     get,
     path = "/v1/session",
@@ -52,7 +52,7 @@ pub async fn current(RequireViewer(caller): RequireViewer) -> Json<Session> {
     Json(to_api::session(&caller))
 }
 
-/// Exchange a token, or a ticket from another manager, for a cookie
+/// Sign in: exchange a token, or a ticket from another manager, for a session cookie
 #[utoipa::path(
     post,
     path = "/v1/session",
@@ -116,7 +116,7 @@ pub async fn begin(
         .into_response())
 }
 
-/// Forget the cookie
+/// Sign out and clear the session cookie
 // Ends the session on all managers, not just in this browser, because the cookie may have been copied.
 #[utoipa::path(
     delete,

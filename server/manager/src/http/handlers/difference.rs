@@ -41,15 +41,15 @@ use crate::{
     publishing::{self, ValidatedPublication, require_fleet, validate_document},
 };
 
-/// Which versions; 0 is the empty document before the first.
+/// Query parameters that select the versions to compare. Version 0 is the empty document before the first version.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct DiffQuery {
-    /// Version; 0 is the empty document; by default the one that served when `to` was published
+    /// Old version, or 0 for the empty document; defaults to the version that was serving when `to` was published
     from: Option<u64>,
-    /// Version; the newest by default
+    /// New version; defaults to the newest
     to: Option<u64>,
-    /// `hidden`: one sees where secrets differ, and not what they are. Viewers never see them
+    /// With `hidden`, the diff shows which secrets differ, but not their values. Viewers never see the values
     #[serde(default)]
     #[param(inline)]
     secrets: SecretVisibility,
@@ -64,10 +64,10 @@ enum SecretVisibility {
     Hidden,
 }
 
-/// What is different between two versions
+/// Compare two versions
 ///
-/// By endpoint and backend, then what is outside of endpoints by JSON pointer; and as a unified diff, whole up to 2 MiB
-/// of text, beyond that with three lines around each change.
+/// Lists the changes by endpoint and backend, then the changes outside endpoints by JSON pointer. Also returns a unified diff, with
+/// full context for up to 2 MiB of text, and three lines of context around each change beyond that.
 #[utoipa::path(
     get,
     path = "/v1/fleets/{fleet}/diff",
@@ -107,24 +107,24 @@ pub async fn between(
     ))
 }
 
-/// What publishing a document would change
+/// Preview the changes that publishing a document would make
 ///
-/// The document is checked and not published. `to` in the answer is 0.
+/// The document is checked but not published. `to` in the response is 0.
 #[utoipa::path(
     post,
     path = "/v1/fleets/{fleet}/diff",
     operation_id = "diff_document",
     params(
         common::Fleet,
-        ("from" = Option<u64>, Query, description = "Version; the serving one by default"),
-        ("secrets" = inline(Option<SecretVisibility>), Query, description = "`hidden`: one sees where secrets differ, and not what they are. Viewers never see them"),
+        ("from" = Option<u64>, Query, description = "Version to compare with; defaults to the serving version"),
+        ("secrets" = inline(Option<SecretVisibility>), Query, description = "With `hidden`, the diff shows which secrets differ, but not their values. Viewers never see the values"),
         common::Timeout,
     ),
     request_body(content = inline(common::ConfigurationSchema), description = "A KrakenD configuration, version 3 or 4"),
     responses((status = 200, body = api::ConfigurationDiff), (status = 410), (status = 500)),
     security(("bearer" = ["operator"])),
 )]
-pub async fn against(
+pub async fn diff_document(
     State(api): State<Arc<ApiContext>>,
     RequireOperator(_): RequireOperator,
     Path(fleet): Path<String>,
@@ -238,9 +238,9 @@ fn version<'a>(
 
 /// Publish an old version's content as the next version
 ///
-/// 409 `already-newest` when there is nothing to roll back, 409 `stale-parent` when `If-Match` or `parent` is given and
-/// is not the newest, 422 when the content does not pass the checks of today. A version that was completed goes to all nodes at
-/// once, whatever policy, freeze or rollout there is.
+/// Returns 409 `already-newest` if there is nothing to roll back, 409 `stale-parent` if `If-Match` or `parent` is given and is not
+/// the newest version, and 422 if the content does not pass the current checks. A version that was completed is sent to all nodes
+/// at once, regardless of any policy, freeze or rollout.
 #[utoipa::path(
     post,
     path = "/v1/fleets/{fleet}/rollback",
@@ -272,7 +272,7 @@ pub async fn rollback(
                 publication,
                 rollout_options: RolloutOptions {
                     rollback_to: Some(params.to),
-                    attended: attended.is_attended(&caller),
+                    attended: attended.is_interactive_caller(&caller),
                     ..RolloutOptions::default()
                 },
                 judge_options: JudgeOptions::default(),
@@ -352,9 +352,9 @@ fn expected_parent(
     }
 }
 
-/// A version's document byte for byte
+/// Export a version's document, byte for byte
 ///
-/// With its secrets.
+/// The document includes its secrets.
 #[utoipa::path(
     get,
     path = "/v1/fleets/{fleet}/versions/{number}/document",

@@ -1,4 +1,4 @@
-//! Service discovery for Prometheus (`http_sd_configs`): managers and nodes as they come and go.
+//! Lists the current managers and nodes for Prometheus service discovery (`http_sd_configs`).
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
@@ -18,7 +18,7 @@ use crate::http::{
     read::{ReadOptions, json_response, read_state},
 };
 
-/// Query of the discovery.
+/// Query parameters for service discovery.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct ServiceDiscoveryQuery {
@@ -29,10 +29,13 @@ pub struct ServiceDiscoveryQuery {
 }
 
 fn role_schema() -> Object {
-    common::one_of(["manager", "node"], "Only these; both without it")
+    common::one_of(
+        ["manager", "node"],
+        "Only return targets of this kind; defaults to both",
+    )
 }
 
-/// One target with its labels, as Prometheus reads it.
+/// A scrape target with its labels, in Prometheus' format.
 #[derive(Debug, PartialEq, Eq, Serialize, ToSchema)]
 struct PrometheusTarget {
     #[schema(value_type = Vec<String>)]
@@ -40,7 +43,7 @@ struct PrometheusTarget {
     labels: BTreeMap<&'static str, String>,
 }
 
-/// Targets for Prometheus (http_sd_configs): managers and nodes
+/// List managers and nodes as Prometheus scrape targets (http_sd_configs)
 // Managers and nodes can be requested separately, because only scraping a manager needs a token.
 #[utoipa::path(
     get,

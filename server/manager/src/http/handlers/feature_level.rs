@@ -32,7 +32,8 @@ struct RaiseFeatureLevelRequest {
     level: u32,
 }
 
-/// Which commands and formats the group may use, and what each manager supports
+/// Get the feature level, which determines the commands and formats that the group may use, and the level that each manager
+/// supports
 #[utoipa::path(
     get,
     path = "/v1/feature-level",
@@ -66,7 +67,7 @@ pub async fn show(
     Ok(json_response(&view, body))
 }
 
-/// Raise the feature level; 409 while a voter does not support it. There is no way back
+/// Raise the feature level irreversibly; returns 409 while a voter does not support the level
 // The leader also rejects the request while any voter has not reported its supported level.
 #[utoipa::path(
     post,

@@ -29,7 +29,7 @@ use crate::http::{
     to_api, write,
 };
 
-/// Fleets
+/// List fleets
 #[utoipa::path(
     get,
     path = "/v1/fleets",
@@ -103,27 +103,27 @@ fn to_api_fleet(state: &ClusterState, fleet: &FleetRecord) -> api::Fleet {
     }
 }
 
-/// Query of a fleet that is made.
+/// Query parameters for creating a fleet.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct CreateFleetQuery {
-    /// What its nodes will run. Of a fleet that is there it changes this word alone
+    /// The gateway engine that the fleet's nodes will run. For an existing fleet, only this declaration is updated
     #[param(value_type = Option<api::GatewayKind>)]
     gateway: Option<String>,
 }
 
-/// Make a fleet
+/// Create a fleet
 ///
-/// With `gateway` configurations are judged by what that gateway can do until the fleet has nodes; without, they are
-/// warned of what the embedded gateway would refuse. `gateway` needs feature level 11.
+/// With `gateway`, configurations are checked against that gateway's capabilities until the fleet has nodes. Without it, anything
+/// that the embedded gateway would refuse causes a warning. `gateway` needs feature level 11.
 #[utoipa::path(
     put,
     path = "/v1/fleets/{fleet}",
     operation_id = "put_fleets_fleet",
     params(common::Fleet, CreateFleetQuery, common::Write),
     responses(
-        (status = 200, description = "It was there, and so"),
-        (status = 201, description = "Made, or meant for another gateway than before"),
+        (status = 200, description = "The fleet already exists and is unchanged"),
+        (status = 201, description = "The fleet was created, or its declared gateway was changed"),
     ),
     security(("bearer" = ["operator"])),
 )]
@@ -163,7 +163,7 @@ pub async fn create(
 
 /// Remove a fleet that has no nodes, with its versions and join tokens
 ///
-/// What is removed comes back with a backup only.
+/// The removed data can only be restored from a backup.
 #[utoipa::path(
     delete,
     path = "/v1/fleets/{fleet}",

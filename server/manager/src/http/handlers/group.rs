@@ -37,7 +37,7 @@ const STATUS_TOPICS: [WatchTopic; 5] = [
     WatchTopic::Clock,
 ];
 
-/// The process runs
+/// Check that the process is running
 #[utoipa::path(
     get,
     path = "/livez",
@@ -48,14 +48,14 @@ pub async fn livez() -> &'static str {
     "ok\n"
 }
 
-/// This manager votes, and can answer reads and writes
+/// Check that this manager is a voter and can serve reads and writes
 #[utoipa::path(
     get,
     path = "/readyz",
     operation_id = "get_readyz",
     responses(
         (status = 200, description = "ready"),
-        (status = 503, description = "not ready, with the reason; also until the file `admin-token` is written"),
+        (status = 503, description = "Not ready, with the reason. Also returned until the `admin-token` file is written"),
     ),
 )]
 pub async fn readyz(State(api): State<Arc<ApiContext>>) -> (StatusCode, String) {
@@ -104,7 +104,7 @@ pub async fn readyz(State(api): State<Arc<ApiContext>>) -> (StatusCode, String) 
     (StatusCode::OK, "ok\n".into())
 }
 
-/// The group in one screen
+/// Get a summary of the group's status
 #[utoipa::path(
     get,
     path = "/v1/status",
@@ -128,7 +128,7 @@ pub async fn status(
     Ok(json_response(&view, body))
 }
 
-/// Managers of the group
+/// List the group's managers
 #[utoipa::path(
     get,
     path = "/v1/managers",

@@ -41,11 +41,11 @@ struct CreateJoinTokenRequest {
     #[serde(default = "default_fleet")]
     #[schema(pattern = "^[a-z][a-z0-9-]{0,62}$", default = "default")]
     fleet: String,
-    /// Seconds for which the token is good
+    /// Lifetime of the token, in seconds
     #[serde(default = "default_ttl")]
     #[schema(minimum = 1, maximum = 31622400, default = 3600)]
     ttl_s: u64,
-    /// Nodes that may join by it
+    /// Maximum number of nodes that may join with the token
     #[serde(default = "default_uses")]
     #[schema(minimum = 1, maximum = 100000, default = 1)]
     max_uses: u32,
@@ -64,13 +64,13 @@ fn default_uses() -> u32 {
     1
 }
 
-/// Make a join token for nodes
+/// Create a join token for nodes
 #[utoipa::path(
     post,
     path = "/v1/join-tokens",
     operation_id = "post_join_tokens",
     params(common::Write),
-    request_body(content = inline(CreateJoinTokenRequest), description = "Fleet, lifetime, uses"),
+    request_body(content = inline(CreateJoinTokenRequest), description = "The token's fleet, lifetime and maximum number of uses"),
     responses((status = 201, body = api::NewJoinToken), (status = 404)),
     security(("bearer" = ["admin"])),
 )]
@@ -175,7 +175,7 @@ async fn rederive_token(
     matching.ok_or_else(|| token_text_gone_error(id))
 }
 
-/// Join tokens: who made them, for what, and whether they can be used
+/// List join tokens with their creator, purpose and state
 ///
 /// Revoke one with `DELETE /v1/tokens/{id}`.
 #[utoipa::path(

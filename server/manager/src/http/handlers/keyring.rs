@@ -37,13 +37,13 @@ const MAX_LISTED_NODES: usize = 20;
 #[derive(Deserialize, Default, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct InstallGossipKeyRequest {
-    /// Whether packets are encrypted, too
+    /// Whether packets are also encrypted
     #[serde(default)]
     #[schema(default = false)]
     encrypt: bool,
 }
 
-/// The gossip keys by name, the one in use, and the living nodes that have not taken over the newest ring
+/// List the gossip keys by name, the key in use, and the live nodes that do not have the newest keyring yet
 #[utoipa::path(
     get,
     path = "/v1/keyring",
@@ -94,7 +94,7 @@ fn keyring_status(api: &ApiContext, state: &ClusterState) -> api::KeyringStatus 
     }
 }
 
-/// Install a gossip key: all members accept it, none signs with it yet
+/// Install a gossip key that all members accept but do not sign with yet
 // The random salt is generated here, once. A retried request gets the key that the first attempt created.
 #[utoipa::path(
     post,
@@ -147,7 +147,7 @@ pub async fn install(
     Ok(written.with_headers((StatusCode::CREATED, Json(body)).into_response()))
 }
 
-/// Sign gossip with this key from now on; 409 while a living node does not hold it
+/// Start signing gossip with this key; returns 409 while a live node does not have it
 #[utoipa::path(
     post,
     path = "/v1/keyring/{key}/use",
@@ -177,7 +177,7 @@ pub async fn activate(
     Ok(written.with_headers((StatusCode::OK, Json(body)).into_response()))
 }
 
-/// Accept this key no longer; 409 while a living node has not acknowledged the one in use
+/// Remove a gossip key; returns 409 while a live node has not acknowledged the key in use
 #[utoipa::path(
     delete,
     path = "/v1/keyring/{key}",

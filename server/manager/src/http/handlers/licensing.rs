@@ -35,7 +35,7 @@ struct InstallLicenseRequest {
     token: String,
 }
 
-/// The licence and the seats
+/// Get the licence and the seat usage
 #[utoipa::path(
     get,
     path = "/v1/license",
@@ -103,7 +103,7 @@ pub async fn install(
     installed_response(&write::propose(&api, &caller, &headers, &fingerprint, command).await?)
 }
 
-/// What installing a licence would say, without installing it
+/// Check whether a licence would be accepted, without installing it
 #[utoipa::path(
     post,
     path = "/v1/license/verify",

@@ -24,7 +24,7 @@ const MINUTE_MS: u64 = 60_000;
 /// The minimum and maximum number of minutes in the history.
 const HISTORY_MINUTES_RANGE: [u64; 2] = [10, 60];
 
-/// How fast the group commits, how its managers follow, how gossip is doing
+/// Get the group's commit latency, replication lag and gossip health
 #[utoipa::path(
     get,
     path = "/v1/measurements",

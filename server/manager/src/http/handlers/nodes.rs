@@ -28,7 +28,7 @@ use crate::{
 
 const MAX_PAGE_SIZE: usize = 1_000;
 
-/// Query of the node list.
+/// Query parameters for listing nodes.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct NodeListQuery {
@@ -37,18 +37,18 @@ pub struct NodeListQuery {
     cursor: Option<String>,
     #[param(ignore)]
     limit: Option<usize>,
-    /// In this state only
+    /// Only return nodes in this state
     state: Option<api::NodeState>,
-    /// Of this fleet only
+    /// Only return nodes of this fleet
     #[param(pattern = "^[a-z][a-z0-9-]{0,62}$")]
     fleet: Option<String>,
-    /// Part of the name, the id, the gateway's address, or of a label as `key=value`
+    /// Text to search for in a node's name, id, gateway address or labels (as `key=value`)
     q: Option<String>,
-    /// Labels that a node must have, with commas between them: `zone=ams`, or `zone` for any value
+    /// Labels that a node must have, separated by commas: `zone=ams`, or `zone` for any value
     label: Option<String>,
 }
 
-/// Nodes
+/// List nodes
 #[utoipa::path(
     get,
     path = "/v1/nodes",
@@ -167,7 +167,7 @@ pub fn first_page(api: &ApiContext, state: &ClusterState, fleet: &FleetName) -> 
     }
 }
 
-/// One node
+/// Get a node
 #[utoipa::path(
     get,
     path = "/v1/nodes/{id}",
@@ -212,17 +212,17 @@ fn not_found_message(state: &ClusterState, id: NodeId) -> String {
     )
 }
 
-/// Query of a node's removal.
+/// Query parameters for removing a node.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct RemoveNodeQuery {
-    /// Also reject the node's certificates for ever; needs feature level 12. The id may be that of a node which never had a seat
+    /// Also revoke the node's certificates permanently; needs feature level 12. This also works for a node that never had a seat
     #[serde(default)]
     #[param(default = false)]
     revoke: bool,
 }
 
-/// Free the node's seat
+/// Remove a node and free its seat
 // A node that is still running rejoins automatically once a seat is free.
 #[utoipa::path(
     delete,

@@ -35,14 +35,14 @@ use crate::{
 const NODE_REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 const MAX_LOG_LINES: u32 = 2_000;
 
-/// Query of a log.
+/// Query parameters for reading log lines.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct LogQuery {
-    /// The newest so many, at most 2,000
+    /// Number of most recent lines to return, at most 2,000
     #[param(default = 200)]
     lines: Option<u32>,
-    /// `last` of an earlier answer: the first lines that were written after it, `lines` at most
+    /// The `last` value of an earlier response; returns the lines that follow it, up to `lines`
     #[param(pattern = r"^[0-9]{1,19}\.[0-9]{1,19}$")]
     after: Option<String>,
 }
@@ -76,9 +76,9 @@ impl From<NodeRequestError> for ApiError {
     }
 }
 
-/// Take a node out of traffic: its health path answers 503, it keeps its seat
+/// Drain a node: its health path returns 503, and it keeps its seat
 ///
-/// Needs feature level 5. Lasts until `undrain`, also over restarts of the node.
+/// Needs feature level 5. The node stays drained until `undrain`, even across restarts.
 #[utoipa::path(
     post,
     path = "/v1/nodes/{id}/drain",
@@ -132,16 +132,16 @@ async fn set_draining(
     Ok(written.no_content())
 }
 
-/// The newest log lines of a node and its gateway
+/// Get the most recent log lines of a node and its gateway
 ///
-/// Asked of the node over its session.
+/// The lines are fetched from the node over its session.
 #[utoipa::path(
     get,
     path = "/v1/nodes/{id}/log",
     operation_id = "get_node_log",
     params(common::Node, LogQuery),
     responses(
-        (status = 200, body = api::NodeLog, description = "NodeLog, oldest first"),
+        (status = 200, body = api::NodeLog, description = "The node's log lines, oldest first"),
         (status = 409),
         (status = 504),
     ),
@@ -177,10 +177,10 @@ pub async fn log(
     }))
 }
 
-/// The configuration that a node has and its fleet has not
+/// Get a node's local configuration that its fleet does not have
 ///
-/// Its file where somebody changed it by hand, its own before the fleet's first version; to be published as it is, or
-/// after a look.
+/// This is the node's manually edited file, or its own configuration if the fleet has no version yet. It can be published as is, or
+/// reviewed first.
 #[utoipa::path(
     get,
     path = "/v1/nodes/{id}/document",
@@ -212,16 +212,16 @@ pub async fn document(
     Ok((json, response.document).into_response())
 }
 
-/// What a node logs
+/// Get a node's log level
 ///
-/// Asked of the node over its session.
+/// The level is fetched from the node over its session.
 #[utoipa::path(
     get,
     path = "/v1/nodes/{id}/log-level",
     operation_id = "get_node_log_level",
     params(common::Node),
     responses(
-        (status = 200, body = api::LogLevel, description = "What is logged at the moment"),
+        (status = 200, body = api::LogLevel, description = "The current log level"),
         (status = 409),
         (status = 504),
     ),
@@ -242,15 +242,15 @@ pub async fn node_log_level(
     Ok(Json(api::LogLevel { level }))
 }
 
-/// Change what a node logs, until its next start
+/// Set a node's log level until its next restart
 #[utoipa::path(
     put,
     path = "/v1/nodes/{id}/log-level",
     operation_id = "set_node_log_level",
     params(common::Node),
-    request_body(content = api::LogLevel, description = "The level"),
+    request_body(content = api::LogLevel, description = "The log level"),
     responses(
-        (status = 200, body = api::LogLevel, description = "What is logged from now on"),
+        (status = 200, body = api::LogLevel, description = "The new log level"),
         (status = 409),
         (status = 415),
         (status = 504),
@@ -280,13 +280,13 @@ pub async fn set_node_log_level(
     Ok(Json(api::LogLevel { level: Some(level) }))
 }
 
-/// The newest log lines of the manager that answers
+/// Get the most recent log lines of the responding manager
 #[utoipa::path(
     get,
     path = "/v1/log",
     operation_id = "get_log",
     params(LogQuery),
-    responses((status = 200, body = api::ManagerLog, description = "ManagerLog, oldest first")),
+    responses((status = 200, body = api::ManagerLog, description = "The manager's log lines, oldest first")),
     security(("bearer" = ["operator"])),
 )]
 pub async fn manager_log(
@@ -309,12 +309,12 @@ pub async fn manager_log(
     }))
 }
 
-/// What the manager that answers logs
+/// Get the responding manager's log level
 #[utoipa::path(
     get,
     path = "/v1/log-level",
     operation_id = "get_log_level",
-    responses((status = 200, body = api::LogLevel, description = "The level")),
+    responses((status = 200, body = api::LogLevel, description = "The log level")),
     security(("bearer" = ["operator"])),
 )]
 pub async fn log_level(RequireOperator(_): RequireOperator) -> Json<api::LogLevel> {
@@ -322,13 +322,13 @@ pub async fn log_level(RequireOperator(_): RequireOperator) -> Json<api::LogLeve
     Json(api::LogLevel { level })
 }
 
-/// Change what the manager that answers logs, until its next start
+/// Set the responding manager's log level until its next restart
 #[utoipa::path(
     put,
     path = "/v1/log-level",
     operation_id = "set_log_level",
-    request_body(content = api::LogLevel, description = "The level"),
-    responses((status = 200, body = api::LogLevel, description = "What is logged from now on"), (status = 415)),
+    request_body(content = api::LogLevel, description = "The log level"),
+    responses((status = 200, body = api::LogLevel, description = "The new log level"), (status = 415)),
     security(("bearer" = ["admin"])),
 )]
 pub async fn set_log_level(

@@ -28,15 +28,15 @@ use crate::{
 /// Timeout for a restart, which includes waiting until the new gateway is healthy.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// Start a node's gateway anew without losing a request
+/// Restart a node's gateway without losing a request
 ///
-/// Answers when the new gateway serves.
+/// Responds once the new gateway is serving.
 #[utoipa::path(
     post,
     path = "/v1/nodes/{id}/restart",
     operation_id = "restart_gateway",
     params(common::Node, common::Write),
-    responses((status = 200, body = api::NodeRestart, description = "It serves"), (status = 410)),
+    responses((status = 200, body = api::NodeRestart, description = "The new gateway is serving"), (status = 410)),
     security(("bearer" = ["operator"])),
 )]
 pub async fn restart(

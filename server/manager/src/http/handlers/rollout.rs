@@ -37,13 +37,13 @@ use crate::{
     publishing::require_fleet,
 };
 
-/// Which version, and for how long to wait.
+/// Query parameters that select the version and the time to wait.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct RolloutQuery {
-    /// The newest by default
+    /// Version number; defaults to the newest
     version: Option<u64>,
-    /// Alone: answer when no node is awaited any more, or after this time. With `index`: a blocking read as everywhere.
+    /// Without `index`, respond once no node is pending, or after this time. With `index`, the usual timeout of a blocking read.
     #[param(
         default = "5m",
         pattern = "^([0-5]?[0-9]{1,2}s|600s|[0-9]{1,5}ms|[0-9]m|10m)$"
@@ -53,9 +53,9 @@ pub struct RolloutQuery {
     index: Option<u64>,
 }
 
-/// How far the nodes are with a version
+/// Get the nodes' progress in applying a version
 ///
-/// Nodes that are active or unreachable count. A refusal is the gateway's own words.
+/// Active and unreachable nodes are counted. A refusal contains the gateway's own error message.
 #[utoipa::path(
     get,
     path = "/v1/fleets/{fleet}/rollout",

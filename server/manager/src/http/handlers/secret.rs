@@ -38,12 +38,12 @@ const MAX_LISTED_NODES: usize = 20;
 #[derive(Deserialize, Default, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct RotateSecretRequest {
-    /// Name of a secret; the newest where it is absent
+    /// Name of the secret to switch to; defaults to the newest
     #[schema(pattern = "^[0-9a-f]{16}$")]
     to: Option<String>,
 }
 
-/// Which group secrets the managers hold and use, by name, who still needs an old one, and what to do next
+/// Get the names of the group secrets that the managers hold and use, what still depends on an old secret, and the next step
 #[utoipa::path(
     get,
     path = "/v1/secret",
@@ -224,7 +224,7 @@ fn describe_step(step: &SecretRotationStep) -> String {
     }
 }
 
-/// Begin to use the newest secret, or the one named in `to`; 409 while a voter does not hold it
+/// Switch to the newest secret, or the one named in `to`; returns 409 while a voter does not hold it
 // The leader also rejects the rotation while any voter has not reported its secrets.
 #[utoipa::path(
     post,

@@ -43,9 +43,10 @@ struct SpooledBackup {
     written: WrittenBackup,
 }
 
-/// A backup of everything that the group keeps
+/// Download a backup of the group's entire state
 ///
-/// Streamed. The same index gives the same file on every manager. `krakend-cluster-manager snapshot inspect` reads it.
+/// The backup is streamed. Every manager produces the same file for the same log index. Read it with `krakend-cluster-manager
+/// snapshot inspect`.
 #[utoipa::path(
     get,
     path = "/v1/snapshot",

@@ -39,24 +39,24 @@ const MAX_TTL_S: u64 = 366 * 86_400;
 /// Maximum number of fleets that a token can be restricted to.
 const MAX_SCOPE_FLEETS: usize = 100;
 
-/// Name, role, and what narrows them
+/// The new token's name, role and optional restrictions
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct CreateTokenRequest {
     #[schema(min_length = 1, max_length = 100)]
     name: String,
     role: api::Role,
-    /// Seconds until it ends; until revoked where it is absent
+    /// Lifetime of the token, in seconds; if absent, the token is valid until revoked
     #[schema(minimum = 1, maximum = 31622400)]
     ttl_s: Option<u64>,
-    /// It may change these fleets only
+    /// The only fleets that the token may change; empty means all
     #[serde(default)]
     #[schema(max_items = 100, pattern = "^[a-z][a-z0-9-]{0,62}$")]
     fleets: Vec<String>,
-    /// On each manager
+    /// Maximum requests per second, per manager
     #[schema(minimum = 1, maximum = 1000000)]
     requests_per_s: Option<u32>,
-    /// On each manager
+    /// Maximum concurrent requests, per manager
     #[schema(minimum = 1, maximum = 100000)]
     concurrent: Option<u32>,
 }
@@ -86,7 +86,7 @@ impl<I: PartialOrd + ToString> IdCursorQuery<I> {
     }
 }
 
-/// API tokens
+/// List API tokens
 #[utoipa::path(
     get,
     path = "/v1/tokens",
@@ -161,7 +161,7 @@ fn parse_scope(params: &CreateTokenRequest) -> Result<Option<TokenScope>, ApiErr
     }))
 }
 
-/// Make an API token
+/// Create an API token
 #[utoipa::path(
     post,
     path = "/v1/tokens",

@@ -25,7 +25,7 @@ use super::{
 };
 use crate::clock;
 
-/// Prometheus metrics
+/// Get Prometheus metrics
 // Needs no token if `metrics_open` is set.
 #[utoipa::path(
     get,

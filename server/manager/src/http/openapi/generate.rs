@@ -13,7 +13,7 @@ use crate::http::{
     metrics, openapi,
 };
 
-/// Every handler, and what no handler names: the answer of all refusals.
+/// Lists every handler, plus the `Problem` schema of all error responses, which no handler references.
 #[derive(OpenApi)]
 #[openapi(
     components(schemas(krakend_api::Problem)),
@@ -34,7 +34,7 @@ use crate::http::{
         cookie::begin,
         cookie::current,
         cookie::end,
-        difference::against,
+        difference::diff_document,
         difference::between,
         difference::export,
         difference::rollback,
@@ -94,7 +94,7 @@ use crate::http::{
         staged::policy::show,
         staged::policy::unfreeze,
         staged::show,
-        staged::steer,
+        staged::apply_rollout_action,
         statistics::query,
         tokens::create,
         tokens::list,

@@ -104,7 +104,7 @@ fn problem_type_schema() -> Value {
     let examples: Vec<_> = types.keys().map(|kind| problem_type_urn(kind)).collect();
     json!({
         "type": "string",
-        "description": format!("Stable. {}. Further ones may come.", descriptions.join("; ")),
+        "description": format!("Stable identifiers: {}. More may be added.", descriptions.join("; ")),
         "pattern": "^(about:blank|urn:krakend-cluster-manager:problem:[a-z0-9-]+)$",
         "examples": examples
     })

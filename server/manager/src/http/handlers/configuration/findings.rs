@@ -13,15 +13,15 @@ use utoipa::{IntoParams, ToSchema};
 
 use crate::http::{ApiContext, problem::ApiError};
 
-/// Query of a check.
+/// Query parameters for checking a configuration.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct ConfigCheckQuery {
-    /// With `true` the answer is an object, which has the findings by kind as well.
+    /// If `true`, the response is an object that also summarises the findings by kind.
     #[serde(default)]
     #[param(default = false)]
     summary: bool,
-    /// The findings that the publication will declare, separated by commas; refused if one cannot be read
+    /// The findings that the publication will declare, separated by commas; the request is rejected if one is malformed
     pub expect: Option<String>,
 }
 
@@ -65,7 +65,7 @@ pub fn to_api_report(report: &ConfigReport) -> api::Checked {
     }
 }
 
-/// The answer of a check that found no error.
+/// The response to a check that found no error.
 #[derive(Serialize, ToSchema)]
 #[serde(untagged)]
 pub enum CheckOutput {

@@ -52,31 +52,31 @@ pub const MAX_BODY_BYTES: usize = MAX_UNPACKED_BYTES;
 
 pub const MAX_MESSAGE_CHARS: usize = 500;
 
-/// Query of a publication.
+/// Query parameters for publishing a version.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct PublishQuery {
-    /// Why
+    /// Description of the change
     #[serde(default)]
     #[param(max_length = 500)]
     message: String,
-    /// Make a version even if the newest has this content, so that the history has it under this author
+    /// Create a version even if the newest has the same content, so that the history records it under this author
     #[serde(default)]
     #[param(default = false)]
     even_if_unchanged: bool,
 }
 
-/// Query of a check and of a publication.
+/// Query parameters shared by checking and publishing.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct ConfigAdmissionQuery {
-    /// Accept a protection that has no effect, such as a misspelt token check, although the fleet does not serve it yet
+    /// Accept a security setting that has no effect, such as a misspelt token check, even if the fleet does not already serve it
     #[serde(default)]
     #[param(default = false)]
     allow_warnings: bool,
 }
 
-/// Query of the lists of versions and of rollouts.
+/// Pagination parameters for the lists of versions and rollouts.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct HistoryPageQuery {
@@ -109,7 +109,7 @@ impl HistoryPageQuery {
     }
 }
 
-/// Versions, newest first
+/// List versions, newest first
 #[utoipa::path(
     get,
     path = "/v1/fleets/{fleet}/versions",
@@ -118,7 +118,7 @@ impl HistoryPageQuery {
     responses(
         (
             status = 200, body = api::VersionList,
-            headers(("ETag" = String, description = "Changes with the list, and begins with the newest version's digest: it may go into the `If-Match` of a publication. A fleet without a version has none.")),
+            headers(("ETag" = String, description = "Changes whenever the list does. Begins with the newest version's digest, so it can be used as `If-Match` when publishing. Absent if the fleet has no version.")),
         ),
     ),
     security(("bearer" = ["viewer"])),
@@ -151,7 +151,7 @@ pub async fn list(
     ))
 }
 
-/// One version with its document
+/// Get a version with its document
 #[utoipa::path(
     get,
     path = "/v1/fleets/{fleet}/versions/{number}",
@@ -160,7 +160,7 @@ pub async fn list(
     responses(
         (
             status = 200, body = api::Version,
-            headers(("ETag" = String, description = "Changes with the answer, and begins with the version's digest.")),
+            headers(("ETag" = String, description = "Changes whenever the response does. Begins with the version's digest.")),
         ),
         (status = 410),
         (status = 500),
@@ -200,7 +200,7 @@ pub async fn show(
     ))
 }
 
-/// Check without publishing
+/// Check a configuration without publishing it
 #[utoipa::path(
     post,
     path = "/v1/fleets/{fleet}/check",
@@ -208,7 +208,7 @@ pub async fn show(
     params(common::Fleet, findings::ConfigCheckQuery, ConfigAdmissionQuery),
     request_body(content = inline(common::ConfigurationSchema), description = "A KrakenD configuration, version 3 or 4"),
     responses(
-        (status = 200, body = inline(findings::CheckOutput), description = "It would be taken; warnings, if any"),
+        (status = 200, body = inline(findings::CheckOutput), description = "The configuration would be accepted; lists any warnings"),
         (status = 409),
         (status = 500),
         (status = 504),
@@ -236,11 +236,11 @@ pub async fn check(
 
 /// Publish the next version
 ///
-/// The body is a KrakenD configuration (version 3 or 4). Name the parent: `If-None-Match: *` for the first version, then
-/// `If-Match: "<digest>"`. 409 with the newer version and its diff when the parent is stale, 428 without a
-/// precondition, 422 with line and column when the document is wrong. Where the newest version has this content
-/// already, the answer has that one and `unchanged: true`, and there is no other. In a fleet with a rollout policy
-/// the version is rolled out in stages; 409 `frozen` and `failed-content` refuse it.
+/// The body is a KrakenD configuration (version 3 or 4). Specify the parent with `If-None-Match: *` for the first version, and with
+/// `If-Match: "<digest>"` after that. Returns 409 with the newer version and its diff if the parent is stale, 428 if there is no
+/// precondition, and 422 with line and column if the document is invalid. If the newest version already has this content, no
+/// version is created, and the response has the newest version and `unchanged: true`. In a fleet with a rollout policy the version
+/// is rolled out in stages, and may be rejected with 409 `frozen` or `failed-content`.
 #[utoipa::path(
     post,
     path = "/v1/fleets/{fleet}/versions",

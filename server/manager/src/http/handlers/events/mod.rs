@@ -30,11 +30,11 @@ use event_stream::{EventSubscriber, stream};
 
 const MAX_PAGE_SIZE: usize = 1_000;
 
-/// Query of the events.
+/// Query parameters for listing or streaming events.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct EventsQuery {
-    /// A list, newest first
+    /// Return a list, newest first, instead of a stream
     #[serde(default)]
     history: bool,
     #[param(ignore)]
@@ -42,25 +42,26 @@ pub struct EventsQuery {
     /// With history: `next_cursor` of the page before
     #[param(pattern = r"^[0-9]{1,18}(\.[0-9]{1,9})?$")]
     cursor: Option<String>,
-    /// Of these kinds only, with commas between them
+    /// Only return events of these kinds, separated by commas
     #[param(value_type = Option<Vec<api::EventKind>>, style = Form, explode = false, min_items = 1)]
     kind: Option<String>,
-    /// With history or `live=false`: of this fleet only. Otherwise the fleet whose live figures are told, `default` unless said
+    /// With history or `live=false`, only return events of this fleet. Otherwise, the fleet whose live statistics are streamed;
+    /// defaults to `default`
     #[param(pattern = "^[a-z][a-z0-9-]{0,62}$")]
     fleet: Option<String>,
-    /// In the stream: `false` leaves out the messages `heartbeat` and `live`, which tell status, managers, nodes and rates every 2 seconds
-    /// (the nodes of a fleet with more than 100 every 10 seconds). Instead a message without data comes every 10 seconds; its id is where
-    /// to resume
+    /// Set to `false` to omit the stream's `heartbeat` and `live` messages, which report status, managers, nodes and rates every 2
+    /// seconds (nodes every 10 seconds in a fleet of more than 100). A message without data is then sent every 10 seconds; its id
+    /// is the position to resume from
     #[param(default = true)]
     live: Option<bool>,
     /// Resume after this log index
     after: Option<u64>,
 }
 
-/// Event stream (Server-Sent Events), or a list with history=true
+/// Stream events (Server-Sent Events), or list them with history=true
 ///
-/// With live figures, a browser's session gets messages `ticket`, too: the newest one is good for `POST /v1/session` at
-/// any manager of the group. With `history=true` or `live=false` a `fleet` that neither is nor was is refused
+/// With live statistics, a browser session also receives `ticket` messages. The newest ticket is valid for `POST /v1/session` on
+/// any manager of the group. With `history=true` or `live=false`, a `fleet` that does not exist and has no past events is rejected
 /// (`no-such-fleet`).
 #[utoipa::path(
     get,
@@ -70,7 +71,7 @@ pub struct EventsQuery {
     responses(
         (
             status = 200, description = "The stream, or with `history=true` a list, newest first.",
-            headers(("ETag" = String, description = "Of the list alone; for `If-None-Match`.")),
+            headers(("ETag" = String, description = "Only sent with the list; use it in `If-None-Match`.")),
             content(
                 (String = "text/event-stream"),
                 (api::EventList = "application/json")

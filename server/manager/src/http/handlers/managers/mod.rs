@@ -39,7 +39,7 @@ use crate::{
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct AddManagerRequest {
-    /// Seconds for which the token is good
+    /// Lifetime of the token, in seconds
     #[serde(default = "default_ttl")]
     #[schema(minimum = 1, maximum = 31622400, default = 3600)]
     ttl_s: u64,
@@ -48,17 +48,17 @@ struct AddManagerRequest {
 #[derive(Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct TransferLeadershipRequest {
-    /// Name or id of a manager; the one whose log reaches furthest where it is absent
+    /// Name or id of the new leader; defaults to the manager with the most up-to-date log
     to: Option<String>,
 }
 
-/// Invite a new manager: a single-use join token for the group secret
+/// Invite a new manager by creating a single-use join token, which it exchanges for the group secret
 #[utoipa::path(
     post,
     path = "/v1/managers",
     operation_id = "post_managers",
     params(common::Write),
-    request_body(content = inline(Option<AddManagerRequest>), description = "Lifetime"),
+    request_body(content = inline(Option<AddManagerRequest>), description = "The token's lifetime"),
     responses((status = 201, body = api::ManagerInvitation)),
     security(("bearer" = ["admin"])),
 )]
@@ -95,12 +95,12 @@ pub async fn add(
     Ok(issued.written.with_headers(response))
 }
 
-/// Take a manager out of the group; 409 `quorum-at-risk` where the rest could not write any more
+/// Remove a manager from the group; returns 409 `quorum-at-risk` if the remaining managers could no longer commit writes
 #[utoipa::path(
     delete,
     path = "/v1/managers/{manager}",
     operation_id = "delete_managers_manager",
-    params(("manager" = String, Path, description = "Id, or a name that only one manager has"), common::Write),
+    params(("manager" = String, Path, description = "The manager's id, or its name if that is unique"), common::Write),
     responses((status = 204, description = "Removed")),
     security(("bearer" = ["admin"])),
 )]
@@ -123,13 +123,13 @@ pub async fn remove(
     Ok(no_content(written))
 }
 
-/// Give a learner its vote now; 409 `silent-manager` or `catching-up` where it could not use it
+/// Promote a learner to voter now; returns 409 `silent-manager` if it is unreachable, or `catching-up` if it lags behind
 #[utoipa::path(
     post,
     path = "/v1/managers/{manager}/promote",
     operation_id = "post_managers_manager_promote",
-    params(("manager" = String, Path, description = "Id, or a name that only one manager has"), common::Write),
-    responses((status = 204, description = "It is a voter")),
+    params(("manager" = String, Path, description = "The manager's id, or its name if that is unique"), common::Write),
+    responses((status = 204, description = "The manager is a voter")),
     security(("bearer" = ["admin"])),
 )]
 pub async fn promote(
@@ -159,7 +159,7 @@ pub async fn promote(
     params(common::Write),
     request_body(
         content = inline(Option<TransferLeadershipRequest>),
-        description = "Name or id; absent: of the voters that answer the one that is furthest",
+        description = "Name or id of the new leader; defaults to the most up-to-date reachable voter",
     ),
     responses((status = 200, body = api::LeadershipTransfer), (status = 404)),
     security(("bearer" = ["admin"])),

@@ -49,14 +49,15 @@ pub fn to_api_check(name: &str, check: &ExternalCheck) -> api::ExternalCheck {
 
 /// Add or replace an external check
 ///
-/// The leader asks it during each window of the fleet's staged rollouts, also of one that is under way. Needs feature level 12.
+/// The leader runs the check during each verification window of the fleet's staged rollouts, including one that is in progress.
+/// Needs feature level 12.
 #[utoipa::path(
     put,
     path = "/v1/fleets/{fleet}/policy/checks/{name}",
     operation_id = "set_external_check",
     params(common::Fleet, ("name" = String, Path, example = "payments"), common::Write),
     request_body(content = api::ExternalCheckRequest),
-    responses((status = 204, description = "Set")),
+    responses((status = 204, description = "The check is stored")),
     security(("bearer" = ["admin"])),
 )]
 pub async fn set(
@@ -89,7 +90,7 @@ pub async fn set(
     path = "/v1/fleets/{fleet}/policy/checks/{name}",
     operation_id = "remove_external_check",
     params(common::Fleet, ("name" = String, Path, example = "payments"), common::Write),
-    responses((status = 204, description = "The fleet has no such check")),
+    responses((status = 204, description = "The check is removed, or did not exist")),
     security(("bearer" = ["admin"])),
 )]
 pub async fn remove(

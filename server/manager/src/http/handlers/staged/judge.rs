@@ -25,29 +25,29 @@ use crate::http::{
 
 const PPM_PER_POINT: f64 = 10_000.0;
 
-/// Instructions to the judge for one rollout. They need feature level 12.
+/// Query parameters that configure the judge for one rollout. They need feature level 12.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct JudgeOptionsQuery {
-    /// Intended findings, separated by commas, each `FINDING[:ENDPOINT]` as in a diff's `declarable`
+    /// Expected findings, separated by commas, each `FINDING[:ENDPOINT]` as in a diff's `declarable`
     expect: Option<String>,
-    /// As in `JudgeSettings`, separated by commas, in addition to the fleet's
+    /// Endpoints to exclude in addition to the fleet's, separated by commas; see `JudgeSettings`
     exclude: Option<String>,
-    /// As in `JudgeSettings`, for this rollout only
+    /// Overrides the `JudgeSettings` field of the same name for this rollout
     #[param(minimum = 0, maximum = 100)]
     error_margin: Option<f64>,
-    /// As in `JudgeSettings`, for this rollout only
+    /// Overrides the `JudgeSettings` field of the same name for this rollout
     #[param(minimum = 0, maximum = 100)]
     client_error_margin: Option<f64>,
-    /// As in `JudgeSettings`, for this rollout only
+    /// Overrides the `JudgeSettings` field of the same name for this rollout
     #[param(minimum = 1, maximum = 1000)]
     latency_factor: Option<f64>,
-    /// As in `JudgeSettings`, for this rollout only
+    /// Overrides the `JudgeSettings` field of the same name for this rollout
     latency_margin_ms: Option<u32>,
-    /// As in `JudgeSettings`, for this rollout only
+    /// Overrides the `JudgeSettings` field of the same name for this rollout
     #[param(minimum = 1)]
     min_requests: Option<u32>,
-    /// As in `JudgeSettings`, for this rollout only
+    /// Overrides the `JudgeSettings` field of the same name for this rollout
     #[param(maximum = 86400)]
     warm_up_s: Option<u64>,
 }
@@ -135,14 +135,14 @@ pub fn to_api_settings(settings: &JudgeSettings) -> api::JudgeSettings {
 
 /// Replace the thresholds and exclusions of a fleet's judge
 ///
-/// `{}` restores the defaults. A rollout that is under way keeps its settings. Needs feature level 12.
+/// `{}` restores the defaults. A rollout in progress keeps its settings. Needs feature level 12.
 #[utoipa::path(
     put,
     path = "/v1/fleets/{fleet}/policy/judge",
     operation_id = "set_judge",
     params(common::Fleet, common::Write),
     request_body(content = api::JudgeSettings),
-    responses((status = 204, description = "Set")),
+    responses((status = 204, description = "The settings are stored")),
     security(("bearer" = ["operator"])),
 )]
 pub async fn set(

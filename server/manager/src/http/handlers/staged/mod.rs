@@ -44,9 +44,9 @@ use options::RolloutOptionsQuery;
 
 const TOPICS: [WatchTopic; 2] = [WatchTopic::Fleets, WatchTopic::Nodes];
 
-/// Staged rollouts, newest first
+/// List staged rollouts, newest first
 ///
-/// The newest 50 are kept.
+/// The newest 50 are retained.
 #[utoipa::path(
     get,
     path = "/v1/fleets/{fleet}/rollouts",
@@ -74,7 +74,7 @@ pub async fn list(
     Ok(json_response(&view, body))
 }
 
-/// One staged rollout with its batches and comparisons
+/// Get a staged rollout with its batches and comparisons
 #[utoipa::path(
     get,
     path = "/v1/fleets/{fleet}/rollouts/{rollout}",
@@ -100,9 +100,9 @@ pub async fn show(
     ))
 }
 
-/// Restart all gateways of a fleet, or change them to the other engine
+/// Restart all gateways of a fleet, or switch them to the other engine
 ///
-/// Follows the fleet's policy; without one, one node goes at a time. Needs feature level 11.
+/// Follows the fleet's policy, or updates one node at a time if there is none. Needs feature level 11.
 #[utoipa::path(
     post,
     path = "/v1/fleets/{fleet}/rollouts",
@@ -149,32 +149,33 @@ pub async fn begin(
     rollout_response(&api, &headers, &fleet, &written, StatusCode::CREATED).await
 }
 
-/// Who asks.
+/// The query parameter that marks a request as interactive.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct InteractiveQuery {
-    /// A person asks, whom a freeze does not stop. A browser's session always counts as one
+    /// Marks the request as made interactively by a user, so that a freeze does not block it. Always true for a browser session
     attended: Option<bool>,
 }
 
 impl InteractiveQuery {
-    pub fn is_attended(&self, caller: &ApiCaller) -> bool {
+    pub fn is_interactive_caller(&self, caller: &ApiCaller) -> bool {
         caller.origin.web || self.attended.unwrap_or(false)
     }
 }
 
-/// Query of a retry.
+/// Query parameters for retrying a rollout.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct RetryRolloutQuery {
-    /// The finding that stopped the rollout does not stop its retry
+    /// Accept the finding that stopped the rollout, so that it does not stop the retry
     accept: Option<bool>,
 }
 
 /// Pause, resume, approve, abort or retry a rollout
 ///
-/// Its `actions` say what is possible; anything else gets 409 `rollout-state`. A retry that begins a new rollout answers with that one.
-/// Only a retry takes the parameters of a rollout, which override those of the failed one and need feature level 12.
+/// The rollout's `actions` field lists the allowed actions; any other returns 409 `rollout-state`. If a retry starts a new rollout,
+/// the response describes the new one. Only a retry accepts rollout parameters, which override those of the failed rollout and need
+/// feature level 12.
 #[utoipa::path(
     post,
     path = "/v1/fleets/{fleet}/rollouts/{rollout}/{action}",
@@ -191,7 +192,7 @@ pub struct RetryRolloutQuery {
     responses((status = 200, body = api::RolloutSummary)),
     security(("bearer" = ["operator"])),
 )]
-pub async fn steer(
+pub async fn apply_rollout_action(
     State(api): State<Arc<ApiContext>>,
     RequireOperator(caller): RequireOperator,
     Path((fleet, id, verb)): Path<(String, u64, String)>,

@@ -15,36 +15,36 @@ use crate::http::{
     auth::access::ApiCaller, handlers::configuration::MAX_MESSAGE_CHARS, problem::ApiError,
 };
 
-/// Each overrides the fleet's policy for one rollout.
+/// Query parameters that override the fleet's policy for one rollout.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct RolloutOptionsQuery {
-    /// As in `RolloutPolicy`, for this rollout only
+    /// Overrides the `RolloutPolicy` field of the same name for this rollout
     canary: Option<String>,
-    /// As in `RolloutPolicy`, for this rollout only
+    /// Overrides the `RolloutPolicy` field of the same name for this rollout
     batches: Option<String>,
-    /// As in `RolloutPolicy`, for this rollout only
+    /// Overrides the `RolloutPolicy` field of the same name for this rollout
     max_unavailable: Option<String>,
-    /// As in `RolloutPolicy`, for this rollout only
+    /// Overrides the `RolloutPolicy` field of the same name for this rollout
     #[param(maximum = 86400)]
     verify_s: Option<u64>,
-    /// As in `RolloutPolicy`, for this rollout only
+    /// Overrides the `RolloutPolicy` field of the same name for this rollout
     #[param(inline)]
     on_failure: Option<api::OnFailure>,
-    /// As in `RolloutPolicy`, for this rollout only
+    /// Overrides the `RolloutPolicy` field of the same name for this rollout
     approval: Option<bool>,
-    /// As in `RolloutPolicy`, for this rollout only
+    /// Overrides the `RolloutPolicy` field of the same name for this rollout
     #[param(minimum = 1, maximum = 86400)]
     node_deadline_s: Option<u64>,
-    /// As in `RolloutPolicy`, for this rollout only
+    /// Overrides the `RolloutPolicy` field of the same name for this rollout
     #[param(inline)]
     when_quiet: Option<api::WhenQuiet>,
-    /// Why it cannot wait. Skips canary and freeze, never the preparation
+    /// Reason for an emergency rollout, which skips the canary and overrides a freeze. Nodes still run the preparation step
     #[param(min_length = 1, max_length = 500)]
     now: Option<String>,
-    /// Endpoints are removed on purpose, so requests for them do not fail the rollout
+    /// Confirms that endpoints are removed on purpose, so that requests for them do not fail the rollout
     confirm_removals: Option<bool>,
-    /// A person asks, whom a freeze does not stop. A browser's session always counts as one
+    /// Marks the request as made interactively by a user, so that a freeze does not block it. Always true for a browser session
     attended: Option<bool>,
 }
 

@@ -62,7 +62,7 @@ fn fleet_policy(state: &ClusterState, fleet: &FleetName) -> api::FleetPolicy {
     }
 }
 
-/// A fleet's rollout policy, and what a rollout would do
+/// Get a fleet's rollout policy, and the plan that a rollout would follow
 #[utoipa::path(
     get,
     path = "/v1/fleets/{fleet}/policy",
@@ -85,7 +85,7 @@ pub async fn show(
 
 /// Replace a fleet's rollout policy
 ///
-/// A rollout that is under way keeps its rules. Needs feature level 11.
+/// A rollout in progress keeps its rules. Needs feature level 11.
 #[utoipa::path(
     put,
     path = "/v1/fleets/{fleet}/policy",
@@ -117,13 +117,13 @@ pub async fn set(
 
 /// Remove a fleet's rollout policy
 ///
-/// Versions then go to all nodes at once.
+/// Versions are then sent to all nodes at once.
 #[utoipa::path(
     delete,
     path = "/v1/fleets/{fleet}/policy",
     operation_id = "remove_policy",
     params(common::Fleet, common::Write),
-    responses((status = 204, description = "It has none")),
+    responses((status = 204, description = "The fleet now has no policy")),
     security(("bearer" = ["operator"])),
 )]
 pub async fn remove(
@@ -144,15 +144,15 @@ pub async fn remove(
 
 /// Freeze a fleet
 ///
-/// Publications, restarts and gateway changes get 409 `frozen`, unless they come from a browser's session or say `attended` or `now`.
-/// Going back is always possible, and a rollout that is under way goes on. Needs feature level 11.
+/// Publications, restarts and gateway changes are rejected with 409 `frozen`, unless they come from a browser session or set
+/// `attended` or `now`. Rollbacks are always allowed, and a rollout in progress continues. Needs feature level 11.
 #[utoipa::path(
     put,
     path = "/v1/fleets/{fleet}/freeze",
     operation_id = "freeze_fleet",
     params(common::Fleet, common::Write),
     request_body(content = api::FreezeRequest),
-    responses((status = 204, description = "Frozen")),
+    responses((status = 204, description = "The fleet is frozen")),
     security(("bearer" = ["operator"])),
 )]
 pub async fn freeze(
@@ -177,13 +177,13 @@ pub async fn freeze(
     Ok(written.no_content())
 }
 
-/// End a fleet's freeze
+/// Unfreeze a fleet
 #[utoipa::path(
     delete,
     path = "/v1/fleets/{fleet}/freeze",
     operation_id = "unfreeze_fleet",
     params(common::Fleet, common::Write),
-    responses((status = 204, description = "Not frozen")),
+    responses((status = 204, description = "The fleet is not frozen")),
     security(("bearer" = ["operator"])),
 )]
 pub async fn unfreeze(

@@ -34,7 +34,7 @@ pub use params::{StatisticsParams, bad_range, parse_query};
 /// A node that has not reported for this long is left out of the live statistics.
 const MAX_LIVE_SAMPLE_AGE_MS: u64 = 60_000;
 
-/// Statistics of a range
+/// Get statistics for a time range
 #[utoipa::path(
     get,
     path = "/v1/statistics",

@@ -17,11 +17,11 @@ use crate::{
 const MAX_TOP: usize = 2_000;
 const MAX_RANGE_S: u64 = 31 * 86_400;
 
-/// Query of the statistics.
+/// Query parameters for reading statistics.
 #[derive(Clone, Debug, Serialize, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct StatisticsParams {
-    /// Of this fleet; absent that of `node`, or else `default`
+    /// Fleet to query; defaults to the fleet of `node`, otherwise `default`
     #[param(pattern = "^[a-z][a-z0-9-]{0,62}$")]
     fleet: Option<String>,
     /// Only this node
@@ -31,21 +31,22 @@ pub struct StatisticsParams {
     endpoint: Option<String>,
     /// Only this method
     method: Option<String>,
-    /// Only backends with this host, this URL pattern, or both in a row; also over time, in `backend_points`
+    /// Only backends with this host, this URL pattern, or both concatenated; their time series is returned in `backend_points`
     backend: Option<String>,
-    /// RFC 3339
+    /// Start of the time range (RFC 3339)
     #[param(format = DateTime)]
     from: Option<String>,
-    /// RFC 3339
+    /// End of the time range (RFC 3339)
     #[param(format = DateTime)]
     to: Option<String>,
-    /// The last so many seconds instead
+    /// Length of the time range in seconds, instead of `from`
     range_s: Option<u64>,
-    /// Length of a point, for instance 60s or 1h; a multiple of 60s, of 1h where the range reaches back more than a day or minutes went for
-    /// lack of room. 10s, 20s or 30s for the last ten minutes; of a node, an endpoint or a backend since the leader leads, as `from` in the
-    /// answer says. With `consistency=stale` minutes stand in where there are no ten seconds
+    /// Time series resolution, for example 60s or 1h. Must be a multiple of 60s, or of 1h if the range starts more than a day ago
+    /// or per-minute data was dropped to save space. 10s, 20s and 30s are available for the last ten minutes; for a node, an
+    /// endpoint or a backend, only since the current leader was elected, as `from` in the response shows. With `consistency=stale`,
+    /// one-minute steps are returned if ten-second data is unavailable
     pub(super) step: Option<String>,
-    /// So many endpoints and backends, the rest summed as (other)
+    /// Maximum number of endpoints and backends to list; the rest are summed as (other)
     #[param(minimum = 1, maximum = 2000)]
     top: Option<usize>,
     #[param(schema_with = order_schema)]
@@ -53,7 +54,10 @@ pub struct StatisticsParams {
 }
 
 fn order_schema() -> Object {
-    common::one_of(["requests", "errors", "p99", "bytes"], "What comes first")
+    common::one_of(
+        ["requests", "errors", "p99", "bytes"],
+        "Sort order of the endpoints and backends",
+    )
 }
 
 impl StatisticsParams {
