@@ -119,7 +119,7 @@ fn storage() -> Option<web_sys::Storage> {
 /// Puts text on the clipboard.
 pub fn copy_to_clipboard(text: &str) {
     if let Some(window) = web_sys::window() {
-        // The promise is not awaited. If the browser denies access, there is nothing more useful to show than the text itself.
+        // The promise is not awaited: if clipboard access is denied, the user can still copy the text by hand.
         drop(window.navigator().clipboard().write_text(text));
     }
 }

@@ -66,7 +66,8 @@ pub struct BatchNodeRow {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CanaryComparisonRow {
     pub title: String,
-    /// For each metric: its name, its value on the new side, and the rest of the phrase with the old value.
+    /// Three text fragments per metric: its name, its value on the new version, and a suffix that labels that value and gives the
+    /// old one.
     pub metrics: Vec<[String; 3]>,
 }
 

@@ -10,7 +10,7 @@ use leptos::task::spawn_local;
 pub fn ActionButton(
     store: AppStore,
     #[prop(into)] label: Signal<String>,
-    need: Role,
+    required_role: Role,
     /// Extra CSS classes, such as `primary`, `danger` or `small`.
     #[prop(optional, into)]
     class: String,
@@ -22,7 +22,7 @@ pub fn ActionButton(
 ) -> impl IntoView {
     let reason = Memo::new(move |_| {
         store
-            .write_blocked_reason(need)
+            .write_blocked_reason(required_role)
             .or_else(|| blocked.and_then(|b| b.get()))
     });
     view! {
@@ -41,11 +41,11 @@ pub fn ActionButton(
 pub fn DownloadLink(
     store: AppStore,
     label: &'static str,
-    need: Role,
+    required_role: Role,
     href: &'static str,
     testid: &'static str,
 ) -> impl IntoView {
-    let reason = Memo::new(move |_| store.write_blocked_reason(need));
+    let reason = Memo::new(move |_| store.write_blocked_reason(required_role));
     move || {
         match reason.get() {
         None => {

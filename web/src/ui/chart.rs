@@ -27,9 +27,9 @@ pub fn LineChart(
     hover: RwSignal<Option<i64>>,
     #[prop(optional)] tall: bool,
     /// Whether the data is still loading or failed to load. See [`cell::missing_state`].
-    lost: Signal<cell::MissingDataState>,
+    missing_data: Signal<cell::MissingDataState>,
 ) -> impl IntoView {
-    let lost = Memo::new(move |_| lost.get());
+    let missing_data = Memo::new(move |_| missing_data.get());
     let height = if tall { TALL_HEIGHT } else { HEIGHT };
     let container = NodeRef::<Div>::new();
     let width = observe_width(container);
@@ -53,7 +53,7 @@ pub fn LineChart(
     let as_table = RwSignal::new(false);
     view! {
         <div class="chart-frame" class:tall=tall>
-        <div class="chart" class:tall=tall class:away=move || as_table.get() || lost.with(Option::is_some) node_ref=container tabindex="0" role="group" aria-label="Chart: the left and right arrow keys move through time"
+        <div class="chart" class:tall=tall class:away=move || as_table.get() || missing_data.with(Option::is_some) node_ref=container tabindex="0" role="group" aria-label="Chart: the left and right arrow keys move through time"
             on:pointermove=on_pointer_move on:pointerleave=move |_| hover.set(None) on:keydown=on_key_down on:blur=move |_| hover.set(None)>
             <svg role="img" aria-label=sentence width=move || layout.with(|d| d.width) height=height
                 viewBox=move || layout.with(|d| format!("0 0 {:.0} {height:.0}", d.width))>
@@ -73,7 +73,7 @@ pub fn LineChart(
                 })}
             </svg>
         </div>
-        {move || lost.with(|l| l.as_ref().map(|failure| cell::placeholder(failure.as_ref())))}
+        {move || missing_data.with(|l| l.as_ref().map(|failure| cell::placeholder(failure.as_ref())))}
         {move || as_table.get().then(|| chart.with(|c| chart_table::table(c, sentence.get())))}
         <button type="button" class="quiet-icon chart-switch" data-testid="chart-table" aria-pressed=move || as_table.get().to_string()
             aria-label="Show as a table" title="Show as a table" on:click=move |_| as_table.update(|t| *t = !*t)><IconView icon=IconName::List /></button>

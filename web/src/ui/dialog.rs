@@ -57,17 +57,17 @@ pub fn ConfirmDialog(store: AppStore) -> impl IntoView {
     let label = move || store.prompt.with(|a| a.as_ref().map(|a| a.title.clone()));
     view! {
         <dialog class="dialog" node_ref=node aria-label=label on:close=move |_| open.set(false)>
-            {move || store.prompt.get().map(|ask| view! { <ConfirmForm store ask open /> })}
+            {move || store.prompt.get().map(|prompt| view! { <ConfirmForm store prompt open /> })}
         </dialog>
     }
 }
 
 #[component]
-fn ConfirmForm(store: AppStore, ask: ConfirmPrompt, open: RwSignal<bool>) -> impl IntoView {
+fn ConfirmForm(store: AppStore, prompt: ConfirmPrompt, open: RwSignal<bool>) -> impl IntoView {
     let typed = RwSignal::new(String::new());
     let busy = RwSignal::new(false);
     let error = RwSignal::new(None::<String>);
-    let required_input = ask.required_input.clone();
+    let required_input = prompt.required_input.clone();
     let ready = {
         let required_input = required_input.clone();
         move || {
@@ -78,7 +78,7 @@ fn ConfirmForm(store: AppStore, ask: ConfirmPrompt, open: RwSignal<bool>) -> imp
         }
     };
     let can_confirm = Memo::new(move |_| ready());
-    let run = ask.run.clone();
+    let run = prompt.run.clone();
     let submit = move || {
         if !can_confirm.get_untracked() {
             return;
@@ -100,7 +100,7 @@ fn ConfirmForm(store: AppStore, ask: ConfirmPrompt, open: RwSignal<bool>) -> imp
         });
     };
     let submit_on_enter = submit.clone();
-    let lines = ask
+    let lines = prompt
         .consequences
         .into_iter()
         .map(|(bold, rest)| view! { <p><strong>{bold}</strong> " " {rest}</p> })
@@ -110,10 +110,10 @@ fn ConfirmForm(store: AppStore, ask: ConfirmPrompt, open: RwSignal<bool>) -> imp
         .map(|(value, label)| option_checkbox(store, value, label))
         .collect();
     let (confirm_label, busy_text) = (
-        ask.confirm_label.clone(),
-        format!("{}\u{2026}", ask.confirm_label),
+        prompt.confirm_label.clone(),
+        format!("{}\u{2026}", prompt.confirm_label),
     );
-    let class = if ask.dangerous {
+    let class = if prompt.dangerous {
         "button danger filled"
     } else {
         "button primary"
@@ -121,8 +121,8 @@ fn ConfirmForm(store: AppStore, ask: ConfirmPrompt, open: RwSignal<bool>) -> imp
     let needs_input = required_input.is_some();
     view! {
         <div class="dialog-body with-mark">
-            <MarkIcon mark=if ask.dangerous { StatusMark::Unreachable } else { StatusMark::Leader } />
-            <h2>{ask.title}</h2>
+            <MarkIcon mark=if prompt.dangerous { StatusMark::Unreachable } else { StatusMark::Leader } />
+            <h2>{prompt.title}</h2>
             {lines}
             {choices}
             {required_input.map(|name| view! {
@@ -135,7 +135,7 @@ fn ConfirmForm(store: AppStore, ask: ConfirmPrompt, open: RwSignal<bool>) -> imp
             })}
             <p class="field-note" role="alert">{move || error.get()}</p>
             <div class="dialog-foot">
-                <button type="button" class="button" autofocus=!needs_input on:click=move |_| open.set(false)>{ask.cancel_label}</button>
+                <button type="button" class="button" autofocus=!needs_input on:click=move |_| open.set(false)>{prompt.cancel_label}</button>
                 <button type="button" class=class data-testid="confirm" prop:disabled=move || !can_confirm.get() on:click=move |_| submit()>
                     {move || if busy.get() { busy_text.clone() } else { confirm_label.clone() }}
                 </button>

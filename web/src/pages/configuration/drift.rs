@@ -53,7 +53,7 @@ fn row(store: AppStore, node: &Node) -> Option<AnyView> {
                 <td><code title=drift.expected_digest.clone()>{short(&drift.expected_digest)}</code></td>
                 <td><code title=drift.found_digest.clone()>{short(&drift.found_digest)}</code></td>
                 <td class="number"><time title=at.map(clock::format_utc)>{when}</time></td>
-                <td class="c-adopt"><ActionButton store label="Adopt" need=Role::Operator class="small" testid="adopt" run=move || navigation::navigate(store, &editor) /></td>
+                <td class="c-adopt"><ActionButton store label="Adopt" required_role=Role::Operator class="small" testid="adopt" run=move || navigation::navigate(store, &editor) /></td>
             </tr>
         }
         .into_any()

@@ -258,7 +258,7 @@ pub fn EditorPage(store: AppStore) -> impl IntoView {
     };
     let actions = view! {
         <span class="head-note">{note}</span>
-        <ActionButton store label=Signal::derive(move || if draft.checking.get() { "Checking\u{2026}" } else { "Check" }.to_owned()) need=Role::Operator testid="check" run=move || check::run(store, draft) />
+        <ActionButton store label=Signal::derive(move || if draft.checking.get() { "Checking\u{2026}" } else { "Check" }.to_owned()) required_role=Role::Operator testid="check" run=move || check::run(store, draft) />
         <PublishButton store draft />
     }
     .into_any();

@@ -150,7 +150,7 @@ fn body(store: AppStore, form: PolicyForm) -> AnyView {
         <p class="field-note" role="alert" data-testid="policy-wrong">{move || form.error.get()}</p>
         <div class="dialog-foot">
             <button type="button" class="button" on:click=move |_| form.open.set(false)>"Cancel"</button>
-            <ActionButton store label="Save policy" need=Role::Operator class="primary" testid="policy-save" run=move || form.save(store) />
+            <ActionButton store label="Save policy" required_role=Role::Operator class="primary" testid="policy-save" run=move || form.save(store) />
         </div>
         {freeze_section(store, form)}
     }
@@ -193,7 +193,7 @@ fn freeze_section(store: AppStore, form: PolicyForm) -> AnyView {
             <span class="field" hidden=is_frozen>
                 <input data-testid="freeze-reason" aria-label="Reason" placeholder="Reason" maxlength="500" on:input=move |e| form.reason.set(event_target_value(&e)) />
             </span>
-            <ActionButton store label need=Role::Operator testid="freeze" run=move || form.toggle_freeze(store, is_frozen) />
+            <ActionButton store label required_role=Role::Operator testid="freeze" run=move || form.toggle_freeze(store, is_frozen) />
         </div>
     }
     .into_any()

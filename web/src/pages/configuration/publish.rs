@@ -126,7 +126,7 @@ pub fn PublishButton(store: AppStore, draft: EditorDraft) -> impl IntoView {
         });
     };
     view! {
-        <ActionButton store label="Publish" need=Role::Operator class="primary" blocked testid="publish" run />
+        <ActionButton store label="Publish" required_role=Role::Operator class="primary" blocked testid="publish" run />
         <ConflictDialog store draft />
     }
 }

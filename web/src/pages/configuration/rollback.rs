@@ -99,5 +99,5 @@ pub fn RollBackButton(store: AppStore, page: VersionsPageState) -> impl IntoView
             },
         );
     };
-    view! { <ActionButton store label need=Role::Operator blocked testid="roll-back" run /> }
+    view! { <ActionButton store label required_role=Role::Operator blocked testid="roll-back" run /> }
 }

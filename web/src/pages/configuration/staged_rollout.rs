@@ -153,7 +153,7 @@ fn button(
         "abort" => "small danger",
         _ => "small",
     };
-    view! { <ActionButton store label=control.label need=Role::Operator class testid=verb run /> }
+    view! { <ActionButton store label=control.label required_role=Role::Operator class testid=verb run /> }
         .into_any()
 }
 

@@ -137,6 +137,6 @@ pub fn AuditActions(store: AppStore, chain: RwSignal<AuditChainResult>) -> impl 
     view! {
         <span class="head-note hide-phone" role="status" data-testid="chain">{move || verdict().map(|(mark, text)| view! { <MarkIcon mark /> " " {text} })}</span>
         <button type="button" class="button" data-testid="verify" prop:disabled=move || busy.get() on:click=move |_| verify()>{move || if busy.get() { "Verifying\u{2026}" } else { "Verify" }}</button>
-        <DownloadLink store label="Export" need=Role::Operator href="/v1/audit/export" testid="export-audit" />
+        <DownloadLink store label="Export" required_role=Role::Operator href="/v1/audit/export" testid="export-audit" />
     }
 }

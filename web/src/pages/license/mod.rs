@@ -85,8 +85,8 @@ pub fn LicensePage(store: AppStore) -> impl IntoView {
         );
     };
     let actions = view! {
-        <ActionButton store label="Remove" need=Role::Admin class="danger hide-phone" blocked=no_license_reason testid="remove-licence" run=remove />
-        <ActionButton store label="Install licence" need=Role::Admin class="primary" testid="install-licence" run=move || installing.set(true) />
+        <ActionButton store label="Remove" required_role=Role::Admin class="danger hide-phone" blocked=no_license_reason testid="remove-licence" run=remove />
+        <ActionButton store label="Install licence" required_role=Role::Admin class="primary" testid="install-licence" run=move || installing.set(true) />
     }
     .into_any();
     view! {

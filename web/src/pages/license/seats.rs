@@ -74,7 +74,7 @@ pub fn SeatUsageChart(store: AppStore) -> impl IntoView {
     view! {
         <section class="cell seats-over-time" aria-labelledby="seats-over-time-title" data-testid="seats-over-time">
             <div class="cell-head"><h2 id="seats-over-time-title">"Seats in use"</h2> <span class="context" title=move || chart.with(|c| c.series[0].samples.first().map(|s| clock::format_utc(s.from)))>{since}</span></div>
-            <LineChart chart sentence hover=store.hover lost=cell::missing_state(events) />
+            <LineChart chart sentence hover=store.hover missing_data=cell::missing_state(events) />
         </section>
     }
 }

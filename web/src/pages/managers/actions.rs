@@ -27,9 +27,9 @@ pub fn GroupActions(store: AppStore) -> impl IntoView {
     });
     let add = move || adding.set(true);
     view! {
-        <DownloadLink store label="Download backup" need=Role::Admin href="/v1/snapshot" testid="snapshot" />
-        <ActionButton store label="Transfer leadership" need=Role::Admin class="hide-phone" blocked=single_voter_reason testid="transfer" run=move || confirm_transfer(store, None) />
-        <ActionButton store label="Add manager" need=Role::Admin class="primary add" testid="add-manager" run=add />
+        <DownloadLink store label="Download backup" required_role=Role::Admin href="/v1/snapshot" testid="snapshot" />
+        <ActionButton store label="Transfer leadership" required_role=Role::Admin class="hide-phone" blocked=single_voter_reason testid="transfer" run=move || confirm_transfer(store, None) />
+        <ActionButton store label="Add manager" required_role=Role::Admin class="primary add" testid="add-manager" run=add />
         <AddManagerDialog store open=adding />
     }
 }
@@ -193,10 +193,10 @@ pub fn ManagerMenu(
             </button>
             {move || open.get().then(|| view! {
                 <div class="menu">
-                    {(voter && !is_leader).then(|| view! { <ActionButton store label="Make leader" need=Role::Admin class="item" testid="menu-lead" run=make_leader /> })}
-                    {(!voter).then(|| view! { <ActionButton store label="Make voter" need=Role::Admin class="item" testid="menu-promote" run=promote /> })}
+                    {(voter && !is_leader).then(|| view! { <ActionButton store label="Make leader" required_role=Role::Admin class="item" testid="menu-lead" run=make_leader /> })}
+                    {(!voter).then(|| view! { <ActionButton store label="Make voter" required_role=Role::Admin class="item" testid="menu-promote" run=promote /> })}
                     <button type="button" class="button item" on:click=copy>"Copy id"</button>
-                    <ActionButton store label="Remove\u{2026}" need=Role::Admin class="item danger" testid="menu-remove" run=remove />
+                    <ActionButton store label="Remove\u{2026}" required_role=Role::Admin class="item danger" testid="menu-remove" run=remove />
                 </div>
             })}
         </div>

@@ -39,7 +39,7 @@ pub fn LastHourChart(
     view! {
         <section class="cell" aria-label=title>
             <div class="cell-head"><h2>{title}</h2> <span class="context">{context}</span></div>
-            <LineChart chart sentence hover=store.hover lost=cell::missing_state(measured) />
+            <LineChart chart sentence hover=store.hover missing_data=cell::missing_state(measured) />
         </section>
     }
 }

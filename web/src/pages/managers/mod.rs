@@ -31,7 +31,7 @@ pub fn ManagersPage(store: AppStore) -> impl IntoView {
             })
         })
     });
-    let lost = Memo::new(move |_| {
+    let is_leaderless = Memo::new(move |_| {
         store
             .status
             .with(|s| s.value.as_ref().is_some_and(|s| s.leader_id.is_none()))
@@ -40,7 +40,7 @@ pub fn ManagersPage(store: AppStore) -> impl IntoView {
     let measured =
         resource::polled::<Measurements>(store, || "/v1/measurements?consistency=stale".to_owned());
     let parts = move || {
-        if lost.get() {
+        if is_leaderless.get() {
             view! { <help::RecoveryGuide store /> }.into_any()
         } else {
             view! {
@@ -68,7 +68,7 @@ pub fn ManagersPage(store: AppStore) -> impl IntoView {
         <PageHeader store title="Managers" context=group actions=view! { <actions::GroupActions store /> }.into_any() />
         {move || match missing.get() {
             Some(failure) => view! { <div class="cell">{cell::placeholder(failure.as_ref())}</div> }.into_any(),
-            None => view! { <GroupHealth store measured events /> <replication_table::ReplicationTable store lost /> {parts} }.into_any(),
+            None => view! { <GroupHealth store measured events /> <replication_table::ReplicationTable store is_leaderless /> {parts} }.into_any(),
         }}
     }
 }

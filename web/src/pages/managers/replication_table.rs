@@ -20,7 +20,7 @@ const SLOW_FSYNC_MS: f64 = 20.0;
 /// The table of managers with their replication bars. Without a leader the progress is unknown, so each manager's last error is
 /// shown instead.
 #[component]
-pub fn ReplicationTable(store: AppStore, lost: Memo<bool>) -> impl IntoView {
+pub fn ReplicationTable(store: AppStore, is_leaderless: Memo<bool>) -> impl IntoView {
     let axis = Memo::new(move |_| {
         let applied = store
             .status
@@ -52,7 +52,7 @@ pub fn ReplicationTable(store: AppStore, lost: Memo<bool>) -> impl IntoView {
         (axis.bar(axis.last).end * WIDTH, format::integer(axis.last))
     };
     let head = move || {
-        if lost.get() {
+        if is_leaderless.get() {
             return "Last error".into_any();
         }
         view! { <span class="reader">"Log"</span><svg class="ruler-axis" viewBox="0 0 520 16" preserveAspectRatio="xMinYMid meet" aria-hidden="true">{ticks} <text class="axis axis-y strong" x=move || last().0 y="12">{move || last().1}</text></svg> }.into_any()
@@ -74,7 +74,7 @@ pub fn ReplicationTable(store: AppStore, lost: Memo<bool>) -> impl IntoView {
             });
             sorted
                 .into_iter()
-                .map(|m| row(store, m, axis.get_untracked(), lost.get(), opened))
+                .map(|m| row(store, m, axis.get_untracked(), is_leaderless.get(), opened))
                 .collect_view()
         })
     };

@@ -120,9 +120,9 @@ pub fn NodeActions(store: AppStore, page: NodePageState) -> impl IntoView {
         {move || is_member.get().then(|| {
             let label = Signal::derive(move || if draining.get() { "Undrain" } else { "Drain" }.to_owned());
             view! {
-                <ActionButton store label need=Role::Operator blocked=inactive_reason testid="node-drain" run=drain />
-                <ActionButton store label="Restart gateway" need=Role::Operator blocked=inactive_reason testid="node-restart" run=restart />
-                <ActionButton store label="Remove" need=Role::Operator class="danger" testid="node-remove" run=remove />
+                <ActionButton store label required_role=Role::Operator blocked=inactive_reason testid="node-drain" run=drain />
+                <ActionButton store label="Restart gateway" required_role=Role::Operator blocked=inactive_reason testid="node-restart" run=restart />
+                <ActionButton store label="Remove" required_role=Role::Operator class="danger" testid="node-remove" run=remove />
             }
         })}
     }

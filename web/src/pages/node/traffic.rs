@@ -79,7 +79,7 @@ pub fn RequestsCell(store: AppStore, page: NodePageState) -> impl IntoView {
                 <strong class:none=move || rate().is_none()><a class="title-link" href=traffic_url(page, "")>{move || rate().map_or_else(|| format::NO_DATA.to_owned(), format::rate)}</a></strong>
                 <span class="unit">{move || rate().map(|_| "req/s")}</span>
             </p>
-            <LineChart chart sentence hover=store.hover tall=true lost=cell::missing_state(page.statistics) />
+            <LineChart chart sentence hover=store.hover tall=true missing_data=cell::missing_state(page.statistics) />
         </section>
     }
 }
@@ -109,7 +109,7 @@ pub fn LatencyCell(store: AppStore, page: NodePageState) -> impl IntoView {
                 <strong class:none=move || p99().is_none()><a class="title-link" href=traffic_url(page, "p99")>{move || number().0}</a></strong>
                 <span class="unit">{move || p99().map(|_| format!("{}, p99", number().1))}</span>
             </p>
-            <LineChart chart sentence hover=store.hover tall=true lost=cell::missing_state(page.statistics) />
+            <LineChart chart sentence hover=store.hover tall=true missing_data=cell::missing_state(page.statistics) />
         </section>
     }
 }

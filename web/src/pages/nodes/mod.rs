@@ -82,7 +82,7 @@ pub fn NodesPage(store: AppStore) -> impl IntoView {
     });
     let actions = view! {
         <TimeRangePicker store />
-        <ActionButton store label="Add node" need=Role::Admin class="primary add" testid="add-node" run=move || adding.set(true) />
+        <ActionButton store label="Add node" required_role=Role::Admin class="primary add" testid="add-node" run=move || adding.set(true) />
     }
     .into_any();
     let state = Memo::new(move |_| {

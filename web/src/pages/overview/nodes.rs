@@ -77,7 +77,7 @@ fn grid(store: AppStore, nodes: &[Node]) -> AnyView {
         .map(|node| tile(store, node, median))
         .collect_view();
     let more = nodes.len().saturating_sub(MAX_TILES);
-    // Few nodes get wide tiles: the cell is as tall as its neighbours anyway.
+    // A small fleet gets wider tiles, because the cell is as tall as its neighbours anyway.
     let class = match nodes.len() {
         0..=4 => "grid-nodes few",
         5..=8 => "grid-nodes some",

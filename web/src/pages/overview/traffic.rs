@@ -148,7 +148,7 @@ pub fn RequestsCell(store: AppStore) -> impl IntoView {
                 }}
                 <span class="beside">{hover_value_or(store, chart, 0, "req/s", compared)}</span>
             </p>
-            <LineChart chart sentence hover=store.hover lost=cell::missing_state(store.statistics) />
+            <LineChart chart sentence hover=store.hover missing_data=cell::missing_state(store.statistics) />
         </section>
     }
 }
@@ -176,7 +176,7 @@ pub fn ErrorsCell(store: AppStore) -> impl IntoView {
                 <span class="unit">{move || ratio().map(|_| "% of requests")}</span>
                 <span class="beside">{hover_value_or(store, chart, 0, "%", rate)}</span>
             </p>
-            <LineChart chart sentence hover=store.hover lost=cell::missing_state(store.statistics) />
+            <LineChart chart sentence hover=store.hover missing_data=cell::missing_state(store.statistics) />
         </section>
     }
 }
@@ -209,7 +209,7 @@ pub fn LatencyCell(store: AppStore) -> impl IntoView {
                 <span class="unit">{move || p99().map(|_| format!("{}, p99 of the fleet", number().1))}</span>
                 <span class="beside">{hover_value_or(store, chart, 2, "ms", median)}</span>
             </p>
-            <LineChart chart sentence hover=store.hover lost=cell::missing_state(store.statistics) />
+            <LineChart chart sentence hover=store.hover missing_data=cell::missing_state(store.statistics) />
         </section>
     }
 }

@@ -74,7 +74,7 @@ fn row(store: AppStore, t: &JoinToken) -> impl IntoView + use<> {
             <td class="hide-phone">{t.created_by.clone()}</td>
             <td>{expiry(store, Some(&t.expires_at), 0)}</td>
             <td class="hide-phone"><code title=t.id.clone()>{short}</code></td>
-            <td class="c-menu"><ActionButton store label="Revoke" need=Role::Admin class="danger small" testid="revoke-join" run=revoke /></td>
+            <td class="c-menu"><ActionButton store label="Revoke" required_role=Role::Admin class="danger small" testid="revoke-join" run=revoke /></td>
         </tr>
     }
 }

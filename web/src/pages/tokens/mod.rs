@@ -67,7 +67,7 @@ pub fn TokensPage(store: AppStore) -> impl IntoView {
             })
         })
     });
-    let actions = view! { <ActionButton store label="Create token" need=Role::Admin class="primary" testid="create-token" run=move || creating.set(true) /> }.into_any();
+    let actions = view! { <ActionButton store label="Create token" required_role=Role::Admin class="primary" testid="create-token" run=move || creating.set(true) /> }.into_any();
     view! {
         <PageHeader store title="Tokens" context=count actions />
         <div class="page-text cell"><p class="text">"Tokens are stored as hashes and shown only once. Revoking a token ends its sessions immediately. Every change made with it is in the " <a href="/events?tab=audit">"audit trail"</a> "."</p></div>
@@ -140,7 +140,7 @@ fn row(store: AppStore, t: AccessToken) -> impl IntoView {
             <td class="hide-phone">{t.created_by.clone()}</td>
             <td>{expiry(store, t.expires_at.as_deref(), EXPIRY_WARNING_MS)}</td>
             <td class="hide-phone"><code title=t.id.clone()>{format::short_id(&t.id).to_owned()}</code></td>
-            <td class="c-menu"><ActionButton store label="Revoke" need=Role::Admin class="danger small" testid="revoke" run=revoke /></td>
+            <td class="c-menu"><ActionButton store label="Revoke" required_role=Role::Admin class="danger small" testid="revoke" run=revoke /></td>
         </tr>
     }
 }

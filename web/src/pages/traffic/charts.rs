@@ -161,7 +161,7 @@ pub(super) fn RequestsCell(store: AppStore, page: TrafficPageState) -> impl Into
                 {legend}
                 {segments}
             </div>
-            <LineChart chart sentence hover=store.hover tall=true lost=cell::missing_state(page.statistics) />
+            <LineChart chart sentence hover=store.hover tall=true missing_data=cell::missing_state(page.statistics) />
             {tooltip}
         </section>
     }
@@ -191,7 +191,7 @@ pub(super) fn LatencyCell(store: AppStore, page: TrafficPageState) -> impl IntoV
     view! {
         <section class="cell with-readout" aria-labelledby="latency-title">
             <div class="cell-head"><h2 id="latency-title">"Latency, ms"</h2> <span class="context">"logarithmic"</span> <span class="grow"></span> <span class="context">{step}</span></div>
-            <LineChart chart sentence hover=store.hover tall=true lost=cell::missing_state(page.statistics) />
+            <LineChart chart sentence hover=store.hover tall=true missing_data=cell::missing_state(page.statistics) />
             <ChartTooltip store chart names=&["p50", "p90", "p99", "p99.9"] write=|v| format::latency_text(Some(v)) />
         </section>
     }
