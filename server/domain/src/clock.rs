@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Command, ManagerId, Millis};
 
-/// A log timestamp that is more than this far ahead of the replicated state's time counts as a clock jump, and is not accepted
-/// until an operator confirms it.
+/// A log timestamp that is more than this far ahead of the replicated state's time counts as a clock jump. The state's time does
+/// not follow it until an operator confirms the jump.
 pub const MAX_JUMP_MS: u64 = 3_600_000;
 /// A leader whose clock differs from a quorum's median by more than this does not timestamp any entries.
 pub const MAX_OFFSET_MS: u64 = 5_000;

@@ -66,7 +66,8 @@ pub enum Command {
         to: NodeState,
         reason: String,
     },
-    /// Removes a node, either after a clean stop by the operator (`hold_seat`) or permanently.
+    /// Removes a node. `hold_seat` is set after a clean stop by the operator, and reserves the node's seat for its return.
+    /// Otherwise the removal is permanent.
     LeaveNode {
         node_id: NodeId,
         hold_seat: bool,
@@ -100,7 +101,7 @@ pub enum Command {
         stream: SampleStreamId,
         samples: Vec<StatisticsSample>,
     },
-    /// Runs `command` unless the same key has run it within the last 24 hours of log time.
+    /// Runs `command`, unless a command with the same idempotency key was applied within the last 24 hours of log time.
     Idempotent {
         key: String,
         /// Digest of the request, used to detect a different request under the same key.
@@ -356,7 +357,7 @@ pub enum Command {
     RevokeNode {
         node_id: NodeId,
     },
-    /// Gives these options to the rollout that `command` begins, if it begins one.
+    /// Runs `command`. If that command starts a rollout, the rollout uses these judge options.
     WithJudgeOptions {
         options: Box<JudgeOptions>,
         command: Box<Command>,
@@ -427,7 +428,8 @@ impl Command {
             | Self::ReturnLease { .. } => RELEASED_LEVEL,
             Self::Audited { command, .. } => command.needs_level().max(RELEASED_LEVEL),
             Self::Idempotent { command, .. } => command.needs_level(),
-            // Commands that a group needs while it forms, including the one that raises its level.
+            // All other commands are allowed from level 1, because a new group needs them before its feature level has been raised.
+            // They include the command that raises it.
             _ => 1,
         }
     }

@@ -14,7 +14,8 @@ pub(crate) const MAX_INCIDENTS: usize = 1_000;
 /// An ongoing problem whose start and end are reported as events. Append variants at the end: the position is the stored format.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ClusterIncident {
-    /// All alarms of one kind in one fleet. Their messages contain changing numbers, and so cannot identify individual alarms.
+    /// All alarms of one kind in one fleet, which count as a single incident. Individual alarms cannot be tracked, because their
+    /// messages contain changing numbers.
     Alarm {
         kind: String,
         fleet: Option<FleetName>,

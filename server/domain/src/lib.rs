@@ -118,5 +118,5 @@ pub const FEATURE_LEVEL: u32 = 12;
 /// The feature level of the first release, which every binary supports.
 pub const RELEASED_LEVEL: u32 = 10;
 
-/// UTC time in milliseconds since 1970.
+/// Milliseconds. Usually a UTC timestamp since 1970, but also used for durations and for readings of a monotonic clock.
 pub type Millis = u64;

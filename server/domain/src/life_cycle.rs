@@ -132,7 +132,8 @@ fn flap_delay_ms(flaps: u32, settings: &NodeLifeCycleTimeouts) -> u64 {
     }
 }
 
-/// The next life-cycle steps. Pure: the same state, observations and time give the same plan.
+/// Plans the commands for the life-cycle transitions that are due. The function is pure: the same state, observations and time give
+/// the same plan.
 pub fn plan_life_cycle(
     state: &ClusterState,
     observed: &BTreeMap<NodeId, NodeLiveness>,
@@ -245,8 +246,9 @@ fn is_unreachable(liveness: NodeLiveness, settings: &NodeLifeCycleTimeouts) -> b
     liveness.silent_ms >= threshold_ms
 }
 
-/// Whether a node has been silent long enough to be marked down. Any contact restarts the grace period. For the time before this
-/// leader's election, the caller relies on the timestamp in the state.
+/// Whether a node has been silent long enough to be marked down. Any contact restarts the grace period. If this leader has never
+/// had contact with the node, a shorter silence suffices, because the caller also checks how long the node has been unreachable
+/// according to the replicated state.
 fn is_silent_past_grace(liveness: NodeLiveness, settings: &NodeLifeCycleTimeouts) -> bool {
     let threshold_ms = if liveness.ever_seen {
         settings.grace_ms
@@ -291,7 +293,8 @@ fn next_gossip_report(
     settings: &NodeLifeCycleTimeouts,
 ) -> Option<Command> {
     let blocked = if was_blocked {
-        // A leader that has not seen the node in gossip yet leaves it marked as blocked.
+        // A node stays marked as blocked until gossip shows it alive, or it is down or removed. So a new leader that has not seen
+        // the node in gossip yet does not clear the mark.
         !(liveness.gossip.is_alive() || matches!(node.state, NodeState::Down | NodeState::Removed))
     } else {
         node.state == NodeState::Active && liveness.blocked_ms >= settings.blocked_ms

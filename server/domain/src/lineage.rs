@@ -34,8 +34,8 @@ pub struct FormerGroup {
     pub group_id: Uuid,
     /// The epoch that ended.
     pub epoch: u64,
-    /// The next group begins right after this log index. The last entry that the state includes from this group may be much
-    /// earlier.
+    /// The log index just before the next group's `BeginEpoch` entry. This is not the index of this group's last entry, because a
+    /// restore or recovery skips a large range of indexes.
     pub index: u64,
     pub ended_ms: Millis,
     pub cause: NewEpochReason,

@@ -80,7 +80,7 @@ pub enum MembershipStep {
     },
 }
 
-/// The next change, if one is due. Pure: the same observation gives the same step.
+/// Plans the next membership change, if one is due. The function is pure: the same observation gives the same step.
 pub fn plan_managers(
     observed: &GroupObservation,
     settings: &AutopilotSettings,

@@ -19,7 +19,7 @@ pub struct NodeProfile {
     pub capabilities: BTreeSet<String>,
     /// The `KRAKEND_*` variables that override root keys of every version on this node, and `FC_ENABLE` if it is set.
     pub overrides: BTreeMap<String, String>,
-    /// The node does not come back once it has stopped, like a pod.
+    /// Whether the node never returns once it has stopped, as is the case for a Kubernetes pod.
     pub ephemeral: bool,
     pub ejected_hosts: Vec<EjectedHost>,
 }

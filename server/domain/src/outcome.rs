@@ -48,7 +48,8 @@ pub enum CommandOutput {
         index: u64,
         result: Box<Result<CommandOutput, CommandError>>,
     },
-    /// An API token or join token was created. The token string is derived from the id, so that a retry can return it again.
+    /// An API token or join token was created. The token string is derived from the id, so that a retried request can return the
+    /// same token.
     TokenCreated {
         id: TokenId,
         expires_ms: Option<Millis>,

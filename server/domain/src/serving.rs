@@ -9,7 +9,7 @@ pub const SERVING_LEVEL: u32 = 12;
 /// How far a version got towards being served by its fleet. Append variants at the end: the position is the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VersionStatus {
-    /// The version's staged rollout has not completed, so at most some nodes have had it.
+    /// The version's staged rollout has not completed, so it has reached only some of the nodes, or none.
     Staged,
     /// The version was sent to all nodes at once, and none has responded yet.
     Ordered,

@@ -28,7 +28,7 @@ pub struct StatisticsSample {
     /// The number of connections open at the end of the interval.
     pub connections: u64,
     pub memory_bytes: u64,
-    /// CPU time spent in the interval by node and gateway.
+    /// The CPU time that the node process and its gateway used in the interval.
     pub cpu_ms: u64,
     /// The number of unplanned gateway restarts in the interval.
     pub restarts: u32,

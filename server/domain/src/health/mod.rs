@@ -117,7 +117,7 @@ pub enum HealthSymptom {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthFinding {
     pub fleet: FleetName,
-    /// Since when the problem has lasted without interruption, looking back at most an hour.
+    /// The time since which the problem has lasted without interruption, at most an hour ago.
     pub since_ms: Millis,
     /// The version that introduced the problem, if there is one.
     pub version: Option<u64>,
@@ -442,7 +442,7 @@ impl FleetHealthCheck<'_> {
                 restarting.push((node.id, restarts, first));
             }
         }
-        // If all nodes fail, the fleet's finding covers them.
+        // Report failing nodes individually only if some nodes do not fail. If all fail, the fleet-wide finding covers them.
         if failing.len() < active_count {
             failing.sort_by_key(|(_, count)| std::cmp::Reverse(count.failed));
             for (id, count) in failing.into_iter().take(MAX_FINDINGS_PER_KIND) {

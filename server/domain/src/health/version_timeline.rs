@@ -296,7 +296,7 @@ impl<'a> VersionTimeline<'a> {
         self.first_version_where(|counts, _| is_bad(counts.get(name)))
     }
 
-    /// The version since which this series' requests get 4xx although they used to succeed.
+    /// The first version under which this series' requests got 4xx, although they succeeded under the last healthy version.
     pub fn rejected_since(&self, name: SeriesName<'_>) -> Option<u64> {
         let rejects_more = |counts: &TrafficCounts<'_>, baseline: &TrafficCounts<'_>| {
             counts.rejects_more(baseline, name, self.limits)

@@ -136,7 +136,7 @@ pub(super) fn sorted_members(state: &ClusterState, nodes: Vec<&NodeRecord>) -> V
     members.into_iter().map(|(_, member)| member).collect()
 }
 
-/// How many nodes have the change after each batch.
+/// Returns the cumulative number of switched nodes after each batch.
 fn ends(policy: &RolloutPolicy, canary: usize, total: usize) -> Vec<usize> {
     let mut ends = vec![canary];
     match &policy.batches {

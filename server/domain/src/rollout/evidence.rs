@@ -1,5 +1,5 @@
-//! Collects the statistics of switched and old nodes over the same period. They exist only in the leader's memory, so the
-//! verification window restarts after a failover.
+//! Collects the statistics of the switched and the old nodes over the same period, for the judge to compare. The statistics exist
+//! only in the leader's memory, so the verification window restarts after a failover.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +11,11 @@ use crate::{
     ClusterEvent, ClusterState, EventKind, LiveSample, Millis, NodeId, NodeState, SampleStreamId,
 };
 
-/// A node whose sample timestamps differ from the leader's clock by more than this is not waited for. The limit allows for
-/// samples that span a minute.
+/// The judge does not wait for the samples of a node whose timestamps differ from the leader's clock by more than this. The limit
+/// allows for samples that span a minute.
 const MAX_LAG_MS: u64 = 90_000;
-/// Allows for the time between a node's leave request and the end of its drain, and for clock skew.
+/// How long before its last sample a node may have requested to leave, for its stop to count as clean rather than as a crash.
+/// Allows for the node's drain and for clock skew.
 const LEAVE_SLACK_MS: u64 = 60_000;
 /// A window is divided into intervals, to distinguish a burst from a lasting difference. The intervals double in length when
 /// there are too many.
@@ -98,8 +99,8 @@ pub struct RolloutWindowStatistics {
     /// All nodes have reported up to this time.
     until_ms: Millis,
     nodes: BTreeMap<NodeId, NodeObservation>,
-    /// Samples buffered by the second in which they end, until all nodes have reported up to that second. Otherwise a backend
-    /// that begins to fail would count against the node that reports first.
+    /// Samples buffered by the second in which they end, until all nodes have reported up to that second. Otherwise, when a backend
+    /// begins to fail, its errors would be attributed to whichever node reports first.
     pending: BTreeMap<u64, ComparisonInterval>,
     /// Intervals keyed by their end time, in multiples of `interval_ms`.
     intervals: BTreeMap<u64, ComparisonInterval>,
@@ -153,7 +154,7 @@ impl RolloutWindowStatistics {
         }
     }
 
-    /// Whether this evidence belongs to the rollout's current window.
+    /// Whether these statistics belong to the rollout's current verification window.
     pub fn is_for(&self, rollout: &Rollout) -> bool {
         self.window == (rollout.id, rollout.since_ms)
     }

@@ -9,7 +9,8 @@ use crate::{ClusterState, Millis};
 
 /// Maximum number of external checks per fleet.
 pub const MAX_EXTERNAL_CHECKS: usize = 20;
-/// A check must fail or be unreachable this many times, so that a single failed or lost request decides nothing.
+/// The number of times that an external check must fail or be unreachable before it affects the rollout, so that a single failed or
+/// lost request has no effect.
 const FAILURE_THRESHOLD: u32 = 2;
 
 /// The part of a fleet's policy that configures the judge.

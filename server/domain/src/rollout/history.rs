@@ -1,7 +1,7 @@
-//! The judge's second baseline: how the switched nodes served before their switch.
+//! The judge's second baseline: the traffic of the switched nodes before their switch.
 //!
-//! The period of a failed rollout never counts, because its failures would make the same failures look normal in the next one.
-//! Whole minutes come from the state, and parts of minutes from the leader's memory.
+//! Traffic during a failed rollout is excluded, because its failures would make the same failures look normal in the next rollout.
+//! Whole minutes are read from the replicated state, and partial minutes from the leader's memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -51,8 +51,8 @@ pub struct TrafficHistory {
     /// Whether this baseline includes traffic under versions older than the serving one. If so, it can only show how the switched
     /// nodes usually differ from the other nodes.
     pub(super) spans_versions: bool,
-    /// Whether one of the nodes took part in a failed rollout since the last completed one. It may still be broken, because a
-    /// rollback does not restore secrets.
+    /// Whether one of the switched nodes took part in a failed rollout since the last completed one. That node may still be broken,
+    /// because a rollback does not restore secrets.
     pub(super) follows_failed_attempt: bool,
     pub(super) nodes: BTreeMap<NodeId, NodeBaselineTotals>,
     /// The whole fleet's traffic before the latest batch, and the switched nodes' part of it. The difference is the old nodes'

@@ -14,9 +14,10 @@ pub struct EndpointImpact {
     pub is_changed: bool,
     pub is_added: bool,
     pub is_removed: bool,
-    /// The endpoint is removed, but an added route gets its requests, so they should succeed as before.
+    /// Whether the endpoint is removed but an added route receives its requests, which should therefore succeed as before.
     pub is_replaced: bool,
-    /// An added endpoint takes some of this endpoint's requests, or this endpoint gets those of a removed one.
+    /// Whether the change reroutes requests from or to this endpoint: an added endpoint takes some of its requests, or it receives
+    /// those of a removed endpoint.
     pub is_shadowed: bool,
     /// Whether the change alters a setting that can make the gateway itself respond with 401 or 403.
     pub access_changed: bool,
@@ -26,12 +27,13 @@ pub struct EndpointImpact {
     /// Whether the change alters more than the endpoint's timing settings, so that its backends may get different requests or its
     /// clients different statuses.
     pub forwarding_changed: bool,
-    /// The listener may reject different handshakes or request headers than before. Applies to requests without a route.
+    /// Whether the change may make the listener reject different TLS handshakes or request headers. Applies to requests that match
+    /// no route.
     pub listener_changed: bool,
-    /// The endpoint has a cache, which may be cold on a switched node.
+    /// Whether the endpoint has a cache, which may be cold on a switched node.
     pub has_cache: bool,
-    /// After the change the endpoint has one backend and responds with that backend's status, so its own statuses show every
-    /// failed call.
+    /// Whether, after the change, the endpoint has a single backend and passes that backend's status on to the client. The
+    /// endpoint's own statuses then show every failed backend call.
     pub mirrors_backend_status: bool,
     /// The URL patterns of the endpoint's backends, both before and after the change.
     pub backends: Vec<String>,
@@ -95,7 +97,8 @@ impl ChangeImpact {
     }
 }
 
-/// A URL pattern without its parameters, which a KrakenD reports as `{{.Id}}` where the configuration has `{id}`.
+/// Strips the parameters from a URL pattern, so that statistics can be matched with the configuration: KrakenD reports `{{.Id}}`
+/// where the configuration has `{id}`.
 pub(super) fn backend_key(pattern: &str) -> String {
     let mut depth = 0_u32;
     let outside = pattern.trim_start_matches('/').chars().filter(|it| {

@@ -1,4 +1,5 @@
-//! The judge's options: thresholds and exclusions of a fleet, and the findings that one version is meant to cause.
+//! The judge's options: a fleet's thresholds and excluded endpoints, and the findings that a publisher declares as expected for one
+//! version.
 
 use std::{fmt, str::FromStr};
 
@@ -27,7 +28,7 @@ pub struct JudgeSettings {
     pub latency_margin_ms: Option<u32>,
     /// Minimum number of requests on the switched nodes for a verification window to be judged.
     pub min_requests: Option<u32>,
-    /// The time after a switch that does not count for latency.
+    /// The warm-up period after a switch, whose samples are left out of the latency comparison.
     pub warm_up_s: Option<u64>,
     pub exclude: Vec<EndpointPattern>,
 }

@@ -1,7 +1,8 @@
-//! Keeps a version's rollout in step with a fleet whose nodes come and go.
+//! Adapts a version rollout's batches as nodes join and leave the fleet.
 //!
-//! Batches keep their planned size. A member that leaves before its batch has passed stays behind as a vacancy, which a node from a
-//! later batch fills. Nodes that join enter the last batch. So every planned window is run, even if every node is replaced.
+//! Batches keep their planned size. If a node leaves before its batch has passed verification, its slot becomes a vacancy, which a
+//! node from a later batch fills. New nodes join the last batch. So every planned batch is still verified, even if every node is
+//! replaced.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,8 @@ use super::batches::{ZONE, policy, sorted_members};
 use super::{BatchMember, Rollout, RolloutBatch, RolloutChange, RolloutPhase};
 use crate::{ClusterState, NodeId, NodeState};
 
-/// The feature level from which a rollout admits new nodes, replaces members, and never completes without any.
+/// The feature level from which a rollout admits new nodes, replaces members that leave, and does not complete while it has no
+/// members.
 pub const MEMBERSHIP_LEVEL: u32 = 12;
 
 impl BatchMember {
@@ -41,7 +43,7 @@ impl Rollout {
         self.tracks_membership(state) && member.ordered.is_none() && joined_later
     }
 
-    /// The fleet's active nodes that do not take part yet.
+    /// The fleet's active nodes that are not members of the rollout yet.
     pub(super) fn newcomers(&self, state: &ClusterState) -> Vec<NodeId> {
         let members = self.batches.iter().flat_map(|it| &it.members);
         let known: BTreeSet<_> = members
@@ -57,8 +59,8 @@ impl Rollout {
             .collect()
     }
 
-    /// Returns a drained member of the first batch, which gets no requests to be judged by, but only if another node can replace
-    /// it.
+    /// Returns a drained node of the first batch, if another node can replace it. A drained node gets no requests, so it cannot be
+    /// judged.
     pub(super) fn drained_canary(&self, state: &ClusterState) -> Option<NodeId> {
         // Do not replace a drained canary during preparation: it would rejoin the rollout, and the new plan would select it again
         // by its name or label.

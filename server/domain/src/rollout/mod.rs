@@ -65,7 +65,7 @@ pub fn is_label_key(key: &str) -> bool {
     (1..=63).contains(&key.len()) && key.chars().all(is_allowed)
 }
 
-/// The version and gateway that a node is ordered to serve.
+/// An order as the managers store it: the version and gateway that a node must serve.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeOrder {
     /// The version number, or 0 if the fleet has no version yet.
@@ -82,12 +82,12 @@ pub struct NodeOrder {
 pub(crate) struct FleetVersionAssignments {
     /// The fleet-wide version assignment, for every node without an entry in `nodes`.
     pub base: NodeOrder,
-    /// Per-node overrides. An entry is removed only when `base` gets a newer generation, because its node would otherwise ignore
-    /// `base` as outdated.
+    /// Per-node overrides. An entry may be removed only if `base` has a generation at least as new, because the node would
+    /// otherwise ignore `base` as outdated.
     pub nodes: OrdMap<NodeId, NodeOrder>,
 }
 
-/// A change freeze, during which pipelines may not start rollouts.
+/// A change freeze, during which deployment pipelines may not start rollouts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RolloutFreeze {
     pub by: String,
@@ -104,7 +104,7 @@ pub struct RolloutOptions {
     pub urgent: Option<String>,
     /// Whether requests for endpoints that the version removes are expected to fail.
     pub removals_confirmed: bool,
-    /// Whether a person, rather than a pipeline, requests the change. A freeze does not block people.
+    /// Whether a person, rather than a deployment pipeline, requests the change. A change freeze blocks only pipelines.
     pub attended: bool,
     /// Marks the change as a rollback to the content of this earlier version.
     pub rollback_to: Option<u64>,
@@ -185,7 +185,7 @@ pub struct Rollout {
     /// The version that the nodes serve after the rollout.
     pub version: u64,
     pub digest: Digest,
-    /// The serving version, to which a failed rollout is rolled back.
+    /// The version that was serving before this rollout. If the rollout fails, its nodes are rolled back to this version.
     pub from: u64,
     pub author: String,
     pub options: RolloutOptions,

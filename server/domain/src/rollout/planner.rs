@@ -9,14 +9,16 @@ use super::{
 };
 use crate::{ClusterState, Millis, NodeId, NodeRecord, NodeState};
 
-/// How often the comparison is stored during a window, and while waiting for an operator or for traffic.
+/// How often the traffic comparison is stored in the replicated state: during a verification window, and less often while the
+/// rollout waits for an operator or for traffic.
 const REPORT_INTERVAL_MS: u64 = 5_000;
 const SLOW_REPORT_INTERVAL_MS: u64 = 60_000;
-/// A failing backend is rechecked after this time, or after one window if that is shorter.
+/// During a backend outage, the comparison restarts after this time, or after one verification window if that is shorter, to detect
+/// that the backend has recovered.
 const RECHECK_INTERVAL_MS: u64 = 60_000;
 /// How long to wait for statistics after a window's end. The first complete sample can end two minutes after a switch.
 const STATISTICS_TIMEOUT_MS: u64 = 150_000;
-/// A completed rollout is judged in windows of this length, so that a healthy half hour cannot hide a few bad minutes.
+/// A completed rollout is judged in windows of this length, so that a long healthy period cannot dilute a few minutes of failures.
 const WATCH_WINDOW_MS: u64 = 600_000;
 /// How long a switched node may be unreachable, as during a live migration or a route change, before it counts as lost.
 pub(super) const MAX_STALL_MS: u64 = 20_000;
@@ -31,7 +33,8 @@ pub struct Observations<'a> {
     pub checks: &'a BTreeMap<String, CheckResult>,
     /// When this leader was elected. Deadlines start no earlier, so that time without a leader does not count.
     pub leading_since_ms: Millis,
-    /// An ephemeral node that has been unreachable for this long is removed, and then looks like one that stopped cleanly.
+    /// The time after which an unreachable ephemeral node is removed. It can then no longer be distinguished from a node that
+    /// stopped cleanly.
     pub grace_ms: u64,
 }
 
@@ -157,7 +160,8 @@ impl<'a> StepPlanner<'a> {
                 (member.carried && member.ordered.is_none())
                     || (self.state.is_ephemeral(node.id) && !self.has_switched(member))
                     || self.is_late(node.state_since_ms)
-                    // A down node has already had the grace period, and its state change would restart the deadline.
+                    // Exclude a down node immediately. It has already had the grace period, and the transition to `down` has reset
+                    // `state_since_ms`, which would restart the deadline.
                     || node.state == NodeState::Down
             }
         };
@@ -246,8 +250,8 @@ impl<'a> StepPlanner<'a> {
     }
 
     /// Returns a switched node that has been unreachable for `min_ms`. In a large fleet machines fail for unrelated reasons, so a
-    /// tenth of the switched nodes must be unreachable. A canary always counts, or a version could take down one canary after
-    /// another.
+    /// tenth of the switched nodes must be unreachable. A single unreachable canary is enough, because a faulty version could
+    /// otherwise crash one replacement canary after another.
     fn unreachable_member(&self, min_ms: u64) -> Option<&'a BatchMember> {
         let ordered = self.rollout.members().filter(|it| it.ordered.is_some());
         let ordered: Vec<_> = ordered
@@ -276,7 +280,8 @@ impl<'a> StepPlanner<'a> {
         let batch = rollout.batches.get(rollout.batch_index);
         let batch = || batch.into_iter().flat_map(|it| it.members());
         if batch().all(|it| self.has_switched(it)) {
-            // No old node remains as a baseline for the last batch, so it is watched after completion instead.
+            // Skip the verification window of the last batch if an earlier batch was judged. No old node remains as a baseline, so
+            // the fleet is monitored after completion instead.
             let expects_more =
                 self.tracks_membership() && rollout.batch_index + 1 < rollout.batches.len();
             let is_last = rollout.members().all(|it| it.ordered.is_some()) && !expects_more;
@@ -419,8 +424,9 @@ impl<'a> StepPlanner<'a> {
         is_due.then(|| RolloutStep::Report(comparison.clone()))
     }
 
-    /// Watches a completed rollout. With no old node left, a failing backend looks like a bad version. So findings about
-    /// responses only raise an alarm, and only findings that no backend can cause roll back automatically.
+    /// Monitors a completed rollout. With no old node left as a baseline, a failing backend is indistinguishable from a faulty
+    /// version. So findings about responses only raise an alarm, and only findings that no backend can cause, such as crashes,
+    /// trigger an automatic rollback.
     fn watching(&self, until_ms: Millis) -> Option<RolloutStep> {
         if self.now >= until_ms {
             return Some(RolloutStep::EndWatch);

@@ -115,7 +115,7 @@ impl RolloutPolicy {
         }
     }
 
-    /// Rejects values that could never work.
+    /// Rejects settings with which no rollout could work.
     pub fn validate(&self) -> Result<(), PolicyError> {
         let problem = if self.verify_s.is_some_and(|it| it > MAX_DURATION_S) {
             "the verification window can be a day at most"

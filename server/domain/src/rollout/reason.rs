@@ -236,7 +236,8 @@ impl RolloutReason {
         }
     }
 
-    /// Whether clients were affected, or would be on the nodes that have switched.
+    /// Whether the reason is a problem that clients of the switched nodes notice: a finding about responses, a crash, or an
+    /// unreachable node.
     pub fn affects_clients(&self) -> bool {
         self.subject().is_some() || matches!(self, Self::Restarts { .. } | Self::Lost { .. })
     }

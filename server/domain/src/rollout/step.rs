@@ -24,10 +24,10 @@ pub enum RolloutStep {
     Observe(Option<RolloutReason>, TrafficComparison),
     /// Rolls back or halts, depending on the rules.
     Fail(RolloutReason, Option<TrafficComparison>),
-    /// The nodes are back at the serving version.
+    /// Ends the rollback, after the nodes have returned to the pre-rollout version.
     FinishRollback,
     EndWatch,
-    /// Nodes that joined the fleet, or came back, become members.
+    /// Adds nodes that joined the fleet, or returned to it, to the rollout.
     Join(Vec<NodeId>),
     /// Wraps a step that stores a traffic comparison, and adds that comparison's pre-switch metrics and notes.
     WithDetails(Box<RolloutStep>, ComparisonDetails),

@@ -71,7 +71,7 @@ pub(super) fn extract_bins(sketch: &LatencySketch) -> SketchBins {
     out
 }
 
-/// The value that a bin stands for, in milliseconds.
+/// The latency that the sketch bin with this key represents, in milliseconds.
 pub(super) fn bin_value_ms(key: i32) -> f64 {
     Config::defaults().value(key)
 }

@@ -179,7 +179,7 @@ impl LiveStatisticsSnapshot {
         self.complete_from_ms
     }
 
-    /// The samples of one node, or of all, that lie wholly within the period.
+    /// Sums the samples that lie wholly within the period, for one node or for the whole fleet.
     pub(crate) fn sum_in_period(
         &self,
         period: &Range<Millis>,

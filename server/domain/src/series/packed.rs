@@ -26,7 +26,7 @@ pub enum SeriesKind {
 /// The process-level metrics of a statistics window, such as CPU and memory, which belong to no endpoint or backend.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WindowHeader {
-    /// Time that samples cover, summed over nodes.
+    /// The total duration of the window's samples, summed over all nodes.
     pub covered_ms: u64,
     pub cpu_ms: u64,
     /// The peak memory use.
@@ -69,7 +69,7 @@ impl<'a> PackedSeries<'a> {
     }
 }
 
-/// Decodes a window. Malformed input just ends the reading, because the record's checksum has already been verified.
+/// Decodes a window. Malformed input ends the decoding without an error, because the record's checksum has already been verified.
 #[derive(Clone, Copy)]
 pub(super) struct WindowReader<'a>(pub &'a [u8]);
 
@@ -344,7 +344,7 @@ impl PackedWindow {
         }
     }
 
-    /// Sums the endpoints and backends that fail `should_retain` as `(other)`.
+    /// Returns a copy in which the endpoints and backends that `should_retain` rejects are summed as `(other)`.
     pub(crate) fn retain_series(&self, should_retain: impl Fn(SeriesName<'_>) -> bool) -> Self {
         let mut all = BTreeMap::new();
         for series in self.series() {

@@ -87,7 +87,7 @@ pub struct StatisticsResult {
     pub steps: BTreeMap<Millis, TimeStepTotals>,
     pub endpoints: Vec<TotalsRow>,
     pub backends: Vec<TotalsRow>,
-    /// How many endpoints and backends there are, those beyond `top` included.
+    /// The total numbers of endpoints and of backends, including those beyond the query's `top` limit.
     pub counts: [usize; 2],
     /// The summed calls to the backends that match the filter, keyed by the start of their step.
     pub backend_steps: BTreeMap<Millis, MergedSeries>,

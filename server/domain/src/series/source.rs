@@ -204,7 +204,7 @@ impl<'a> QueryWindowLookup<'a> {
         node_windows.map(|(key, window)| (key.node_id, window))
     }
 
-    /// Start of the step that a window lies in.
+    /// The start of the query step that contains the window starting at `start_ms`.
     pub fn step_start(&self, start_ms: Millis, step_ms: u64) -> Millis {
         let from = self.query.from_ms;
         from + (start_ms.saturating_sub(from)) / step_ms * step_ms

@@ -1,4 +1,4 @@
-//! The judge's settings and external checks of each fleet, and its options and latest details for each rollout.
+//! Stores each fleet's judge settings and external checks, and each rollout's judge options and latest comparison details.
 
 use std::sync::{Arc, LazyLock};
 

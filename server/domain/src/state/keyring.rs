@@ -105,7 +105,8 @@ impl ApplyTransaction<'_> {
         if ring.in_use == id {
             return Err(CommandError::GossipKeyInUse);
         }
-        // A node that still signs with the removed key would appear dead to the others.
+        // Require every live node to have switched to the current signing key. A node that still signs with the removed key would
+        // appear dead to the others.
         self.ensure_keyring_acked(ring.in_use_revision)?;
         let ring = &mut self.state.keyring;
         ring.revision += 1;

@@ -8,8 +8,8 @@ use crate::{EventKind, Millis, NodeId, NodeRecord, NodeState};
 /// Lease expiries older than this are not reported. Within this window, the event history shows which ones were already reported,
 /// so no separate record is needed.
 const REPORT_WINDOW_MS: Millis = 6 * 3_600_000;
-/// A node may leave gossip up to this long before its lease expires by the group's clock, because the node counts more elapsed
-/// time against the lease.
+/// A node may leave gossip up to this long before its lease expires by the group's clock, because the node measures the elapsed
+/// lease time conservatively.
 const EARLY_LEAVE_MARGIN_MS: Millis = 120_000;
 
 impl ClusterState {

@@ -146,9 +146,9 @@ pub struct ClusterMeta {
     pub group_id: Option<Uuid>,
     /// The state's time, which is the highest accepted timestamp. Only an operator can set it back.
     pub time_ms: Millis,
-    /// Grows with each restore or recovery.
+    /// The counter that increases with each restore or recovery.
     pub epoch: u64,
-    /// Grows with each change of any fleet's desired state.
+    /// The cluster-wide counter that increases with each change of what any fleet's nodes should serve.
     pub generation: u64,
     /// Commands and formats up to this level may be used. The level never decreases.
     pub feature_level: u32,

@@ -217,7 +217,7 @@ impl ClusterState {
             )
     }
 
-    /// Every record, grouped by kind, keys in order within it: two equal states give equal bytes.
+    /// Encodes all records, grouped by kind and sorted by key, so that equal states produce identical bytes.
     pub fn records(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> + '_ {
         self.keys().filter_map(|key| {
             let value = self.encode_record(&key)?;

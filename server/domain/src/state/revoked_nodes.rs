@@ -1,4 +1,5 @@
-//! Nodes whose certificates are rejected. A node that is only removed may register again for as long as it has a certificate.
+//! Tracks revoked nodes, whose certificates are rejected. In contrast, a node that is only removed may register again for as long
+//! as it has a certificate.
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{CommandError, CommandOutput, NodeId, RecordKey};

@@ -23,8 +23,8 @@ impl ApplyTransaction<'_> {
         rollout.fill_vacancies(self.state, rollout.first_open_batch());
     }
 
-    /// Takes nodes that stopped, went silent or were drained out of the rollout. Unless their batch has passed, they return to
-    /// the serving version and may join again.
+    /// Removes stopped, silent or drained nodes from the rollout. If the rollout tracks membership and their batch has not passed
+    /// yet, they are rolled back to the pre-rollout version and may rejoin.
     pub(super) fn release_members(&mut self, rollout: &mut Rollout, nodes: &[NodeId]) {
         if rollout.tracks_membership(self.state) {
             let open = rollout
@@ -102,8 +102,8 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    /// Moves a node from a later batch into an emptied canary batch. Otherwise a whole batch would be the first to try the
-    /// change.
+    /// If no canary is left, moves a node from a later batch into the canary batch. Otherwise a whole batch would receive the
+    /// change without a canary having tested it.
     fn replace_last_canary(&mut self, rollout: &mut Rollout) {
         let [first, later @ ..] = rollout.batches.as_mut_slice() else {
             return;

@@ -49,7 +49,7 @@ impl ClusterState {
         self.rollouts(fleet).next().filter(|it| it.is_latest)
     }
 
-    /// The newest attempt to roll a version out in stages.
+    /// The newest staged rollout of this version, if any.
     pub fn rollout_of(&self, fleet: &FleetName, version: u64) -> Option<&Arc<Rollout>> {
         (self.rollouts(fleet))
             .find(|it| it.change == RolloutChange::Version && it.version == version)

@@ -1,7 +1,8 @@
-//! Each fleet's serving version, and the history of the versions that it served.
+//! Tracks each fleet's serving version, and the history of the versions that the fleet served.
 //!
-//! The newest version is only the parent of the next publication: it may be on a canary, rolled back or refused. Diffs, edits,
-//! rollbacks and advice all use the serving version, which is also the one that a new node gets.
+//! The newest version need not be the serving one: it may be only on a canary, rolled back or refused. It matters only as the
+//! parent of the next publication. Diffs, edits, rollbacks and advice all use the serving version, which is also the one that a new
+//! node gets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +27,8 @@ impl ClusterState {
         }
     }
 
-    /// The version that served when `number` was published, which is the one to compare it with; 0 for none.
+    /// The version that was serving when version `number` was published, and so the one to compare it with. Returns 0 if there was
+    /// none.
     pub fn replaced_version(&self, fleet: &FleetName, number: u64) -> u64 {
         let stored = self.stored_history(fleet, number).map(|it| it.replaces);
         let of_rollout = || Some(self.rollout_of(fleet, number)?.from);
@@ -96,7 +98,8 @@ impl ClusterState {
         !responses.is_empty() && 2 * refusals.count() >= responses.len()
     }
 
-    /// Whether a node without a seat may stay on this version. Such a node gets no new versions, but it follows every rollback.
+    /// Whether a node without a seat may keep serving this version. Such a node is not sent new versions, but must leave a version
+    /// that was refused or rolled back.
     pub fn may_keep_version(&self, fleet: &FleetName, number: u64, digest: &Digest) -> bool {
         let serving = self.serving_version(fleet);
         let is_known = (self.version(fleet, number)).is_some_and(|it| it.digest == *digest);
@@ -291,7 +294,8 @@ impl ApplyTransaction<'_> {
         {
             return;
         }
-        // If no node accepts a rollback, the version that it was meant to replace still counts as served.
+        // If the refused version was a rollback and a node still runs the version that it was meant to replace, mark that version
+        // as served again.
         if let Some(replaced) = self.state.rolled_back_by(fleet, refused) {
             let serves_it = |node: &NodeRecord| {
                 node.applied

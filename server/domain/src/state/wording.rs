@@ -1,4 +1,5 @@
-//! Texts that `apply` stores. Managers compare hashes of their states, so a stored text changes only with the feature level.
+//! Selects the wording of the texts that `apply` stores. Managers compare hashes of their states, so a stored text may change only
+//! with the feature level.
 
 use super::ClusterState;
 

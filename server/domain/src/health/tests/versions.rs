@@ -103,7 +103,7 @@ fn a_version_without_the_endpoints_in_use_is_an_outage_and_the_one_before_is_off
     assert_eq!(symptoms(&group), [(Some(2), removed(120))]);
     assert_eq!(rollback_target(&group), Some(1));
 
-    // An unsuccessful fix must not become the rollback target.
+    // A version that tried to fix the problem, but fails too, must not become the rollback target.
     publish(&mut group, 4, None);
     serve(&mut group, 3, &[("/a", 404, 50), ("/b", 404, 10)]);
     assert!(matches!(
@@ -128,7 +128,8 @@ fn a_version_without_the_endpoints_in_use_is_an_outage_and_the_one_before_is_off
     );
 }
 
-/// Restarted nodes have forgotten the endpoints of earlier versions, and a restart is the first thing that an operator tries.
+/// Restarting the nodes is the first remedy that an operator tries. It must not clear the finding, although restarted nodes no
+/// longer know the endpoints of earlier versions.
 #[test]
 fn an_outage_is_still_reported_after_the_nodes_restart() {
     let mut group = with_healthy_v1();

@@ -30,8 +30,8 @@ const MIN_SEVERE_ODDS_RATIO: f64 = 5.0;
 /// Minimum odds ratio for a finding if there is too little pre-switch traffic to show how much the nodes normally differ by zone
 /// and by client.
 const UNKNOWN_NODE_ODDS: f64 = 2.5;
-/// A baseline has enough requests to veto a finding if the suspected increase in the failure rate would add this many failures to
-/// it.
+/// A baseline can veto a finding by showing a similar failure rate, but only if it has enough requests: the suspected increase in
+/// the failure rate must amount to at least this many failures in that baseline.
 const INFORMATIVE_EXCESS: f64 = 10.0;
 /// Even a small sample of pre-switch traffic vetoes a finding if it fits the switched nodes' current failure rate better than the
 /// baseline rate, by this log-likelihood ratio.
@@ -70,8 +70,8 @@ pub(super) struct RatioTimeSeries {
     pub latest_past: RequestRatio,
     /// The old nodes' failure rate before the latest batch switched.
     pub peers_past: RequestRatio,
-    /// Excludes this series from sums over several endpoints or backends. Set if it has retained pre-switch data that other
-    /// series have dropped, because that data would become the baseline of the whole sum.
+    /// Excludes this series from sums over several endpoints or backends. Set if this series still has pre-switch data while other
+    /// series have dropped theirs, because its data alone would then be the baseline of the whole sum.
     pub skip_pooling: bool,
 }
 
@@ -85,10 +85,11 @@ pub(super) struct FindingThreshold {
     pub floor: f64,
     /// Whether the rollout changes the endpoint or backend under test.
     pub is_touched: bool,
-    /// Whether individual clients cause the counted responses, as with 4xx, so that those responses move when a client connects
-    /// to another node.
+    /// Whether the counted responses are caused by individual clients, as 4xx are. Their rate on a node then changes whenever such
+    /// a client connects to another node.
     pub follows_clients: bool,
-    /// Whether the first sample directly follows the switch, so that a large increase in it is not a coincidence.
+    /// Whether the first sample directly follows the switch, so that a large increase of the failure rate in that sample can be
+    /// attributed to the change.
     pub starts_at_switch: bool,
 }
 
@@ -404,8 +405,8 @@ impl SignificanceTest {
         let lowest = [old, before].into_iter().filter(|it| it.total > 0);
         let lowest = lowest.min_by(|a, b| a.fraction().total_cmp(&b.fraction()))?;
         let agree = old.z_score(before).max(before.z_score(old)) < SUPPORTING_Z;
-        // Baselines that agree are pooled into one larger sample. A small baseline alone could never be exceeded significantly,
-        // and would veto every finding.
+        // Select the baselines that can veto the finding. A small baseline cannot if the two baselines agree, and is pooled with
+        // the other instead: no failure rate is significantly higher than that of a small sample, so it would veto every finding.
         let can_veto = |it: &RequestRatio| {
             let expected = it.total as f64 * (new.fraction() - lowest.fraction());
             it.total > 0 && (expected >= INFORMATIVE_EXCESS || (!agree && *it != lowest))

@@ -1,5 +1,5 @@
-//! Findings about 4xx. Only a changed endpoint can reject different requests than before. On unchanged endpoints, clients are the
-//! cause.
+//! Detects regressions in 4xx responses. Only a changed endpoint can reject different requests than before, so more 4xx on an
+//! unchanged endpoint are attributed to its clients.
 
 use super::assessment::{
     FindingCertainty, FindingThreshold, MIN_BASELINE, RatioIncrease, RatioTimeSeries,
@@ -83,8 +83,8 @@ fn judge_endpoint(
     findings: &mut FindingCollector,
 ) -> Option<RatioTimeSeries> {
     let impact = &target.impact;
-    // Requests that got 5xx before a fix may legitimately get 4xx after it. Unrouted requests are exempt, because they get 5xx
-    // only while a node starts.
+    // If the change lowers the 5xx rate, tolerate as many more 4xx, because requests that used to get 5xx may legitimately get 4xx
+    // now. This does not apply to unrouted requests, which get 5xx only while a node starts.
     let errors = target.statistics.series(&server_errors);
     let fixed_share = baseline(&errors).fraction() - errors.new_total().fraction();
     let is_fix = fixed_share >= FAILING_SHARE && !target.is_unrouted();
@@ -175,8 +175,8 @@ fn judge_admitted(
     }
 }
 
-/// The share of rejected handshakes and oversized headers among all requests. They belong to no endpoint, and ordinary 4xx would
-/// hide them.
+/// Returns the share of all requests that a changed listener rejects for their handshake or for oversized headers. These requests
+/// belong to no endpoint, and are measured separately because ordinary 4xx would mask them.
 fn lockouts(targets: &[JudgeTarget<'_>]) -> RatioTimeSeries {
     let mut all = RatioTimeSeries::default();
     for target in targets {

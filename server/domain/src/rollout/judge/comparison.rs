@@ -34,7 +34,7 @@ pub struct TrafficComparison {
     pub until_ms: Millis,
     /// Set if the old nodes get too few requests. `old` then describes the switched nodes before their switch.
     pub against_history: bool,
-    /// The window is not judged, for lack of requests or of a baseline.
+    /// Whether the verification window was not judged, because the switched nodes or the baseline had too few requests.
     pub quiet: bool,
     pub new: ResponseMetrics,
     pub old: ResponseMetrics,

@@ -24,8 +24,8 @@ const SLOW_MISS_SHARE: f64 = 0.1;
 const MAX_SUCCESS_INCREASE: f64 = 0.1;
 /// An endpoint or a backend counts as repaired by the change when its failure rate falls by this much, which can move the p99.
 const MIN_REPAIRED_SHARE: f64 = 0.01;
-/// Requests that succeed only with the change are allowed to be slow. Their fraction is an estimate, so the allowance is doubled,
-/// but grows by no more than this.
+/// Requests that succeed only with the change are allowed to be slow. Their fraction is only an estimate, so twice that fraction is
+/// tolerated. This constant caps the extra tolerance.
 const MAX_REPAIR_ALLOWANCE: f64 = 0.2;
 
 /// One latency percentile of one endpoint, with and without the change.
@@ -50,8 +50,8 @@ pub(super) fn check(
     for target in targets {
         let (impact, latencies) = (&target.impact, target.statistics.latencies());
         let has_control = latencies.old.latency_count() >= MIN_BASELINE;
-        // Skip a cached endpoint, because a cold cache is slow. Without old nodes, also skip an unchanged endpoint, because its
-        // backend may be the cause.
+        // Skip a cached endpoint whose backends are unchanged, because a cold cache is slow. If there are no old nodes to compare
+        // with, also skip an unchanged endpoint, because a slowdown may come from its backend.
         if (impact.has_cache && !impact.backends_changed) || !(impact.is_changed || has_control) {
             continue;
         }
@@ -130,11 +130,11 @@ fn repaired_backends<'a>(backends: &[JudgeTarget<'a>]) -> BTreeMap<(&'a str, &'a
     shares
 }
 
-/// The share of an endpoint's requests that fail only without the change. These may take any time, while the others must not get
-/// slower.
+/// Returns the share of an endpoint's requests that the change repairs, meaning that they fail without it and succeed with it.
+/// Those requests are exempt from the latency limit, while the others must not get slower.
 ///
-/// A timeout that was too short cuts off the baseline's slowest requests. An endpoint with several backends responds quickly, and
-/// with 200, while one of them is down or exceeds that timeout.
+/// A repair can raise latency in two ways. If a timeout was too short, the baseline lacks its slowest requests. And an endpoint
+/// with several backends responds quickly, with 200, while one backend is down or exceeds that timeout.
 fn repaired_requests(
     target: &JudgeTarget<'_>,
     repaired_backends: &BTreeMap<(&str, &str), f64>,
@@ -183,16 +183,16 @@ fn measure(
     if baselines.any(|it| successes(new) >= successes(it) + tolerance) {
         return None;
     }
-    // The nodes of a distant zone determine the fleet's p99, but not its median. So the p50 and p90 are compared only if the
-    // switched nodes' own pre-switch latencies are known.
+    // Compare the p50 and p90 only if the switched nodes' own pre-switch latencies are known. Nodes in a distant zone are slower
+    // anyway, which the fleet's p99 reflects but its median does not.
     let has_own_past = past.latency_count() >= MIN_BASELINE && !input.history.is_borrowed;
     let can_be_stored = input.state.meta().feature_level >= JUDGE_LEVEL;
     if percentile < 99 && !(has_own_past && can_be_stored) {
         return None;
     }
     let level = f64::from(percentile) / 100.0;
-    // If the switched nodes span two zones, a small shift of traffic moves their median from one zone's latency to the other's.
-    // So several nodes are compared with a higher quantile of the baseline.
+    // If several nodes have switched, compare their p50 and p90 with a higher quantile of the baseline. The nodes may span two
+    // zones, and a small shift of traffic then moves their median from one zone's latency to the other's.
     let is_mixed = input.new_nodes.len() > 1 && percentile < 99;
     let baseline_level = if is_mixed {
         1.0 - (1.0 - level) / 4.0
@@ -262,7 +262,7 @@ fn miss_latency_ms(latencies: &MergedSeries) -> Option<f64> {
     latencies.quantile(level).filter(|_| misses >= MIN_MISSES)
 }
 
-/// The share of requests above a percentile.
+/// The fraction of requests that are slower than this percentile, such as 0.01 for the p99.
 fn tail_share(percentile: u8) -> f64 {
     1.0 - f64::from(percentile) / 100.0
 }

@@ -1,11 +1,12 @@
-//! Decides whether the switched nodes serve worse than they should.
+//! Decides whether the nodes that have a rollout's change (the switched nodes) show a regression.
 //!
 //! There are two baselines: the old nodes in the same window, which see the same backend fluctuations, and the switched nodes
-//! before their switch (the "past"), which had the same zone and clients. A finding must exceed both baselines, or the only one
-//! that exists. With neither, a version is found bad only if most of its requests fail, and is otherwise not judged.
+//! before their switch (the "past"), which had the same zone and clients. A regression becomes a finding only if it shows against
+//! both baselines, or against the only one that exists. With neither, a version fails only if most of its requests fail, and is
+//! otherwise not judged.
 //!
-//! A difference that may still be due to chance extends the window. `cargo xtask bench judge` measures the thresholds in this
-//! folder: run it after changing one.
+//! A difference that may still be due to chance extends the verification window. `cargo xtask bench judge` measures the effect of
+//! the thresholds in this folder: run it after changing one.
 
 mod assessment;
 mod client_errors;
@@ -48,12 +49,12 @@ pub enum JudgeVerdict {
     /// No switched node has sent a whole sample yet.
     NoSamples,
     Healthy,
-    /// Not judged, for lack of requests or of a baseline.
+    /// The window cannot be judged, because it has too few requests or no baseline.
     Quiet,
     /// The window must continue: a difference may be due to chance, responses are missing, or the warm-up is not over.
     Undecided,
-    /// The switched nodes serve worse than the old nodes and than before their switch, as far as those baselines exist. This
-    /// verdict takes effect immediately.
+    /// The switched nodes show a regression against every baseline that exists: the old nodes, and their own traffic before the
+    /// switch. This verdict takes effect immediately.
     Worse(RolloutReason),
     /// A switched node gets no requests, or none for a removed endpoint that old nodes still serve. This verdict takes effect at
     /// the window's end.
@@ -158,10 +159,12 @@ pub(super) fn judge(input: &JudgeInput<'_>) -> RolloutJudgement {
     let min_requests = input.options.settings.min_requests();
     let has_baseline = old.requests + past.requests >= MIN_BASELINE.min(min_requests);
     let findings = collect_findings(input, &endpoints, &totals, has_baseline);
-    // Requests from scanners and misdirected probes are no evidence about the version's endpoints.
+    // Count only routed requests towards the minimum. Unrouted ones come from scanners and misdirected probes, and say nothing
+    // about the version's endpoints.
     let routed = endpoints.iter().filter(|it| !it.is_unrouted());
     let judged: u64 = routed.map(|it| it.statistics.new_requests()).sum();
-    // Traffic under earlier versions only shows how the switched nodes differ from the old ones, so alone it is no baseline.
+    // Pre-switch traffic that includes earlier versions only shows how the switched nodes usually differ from the old ones. It is
+    // not a sufficient baseline unless the old nodes have requests too.
     let lacks_old_nodes = input.history.spans_versions
         && old.requests < MIN_BASELINE.min(min_requests)
         && !input.rollout.is_watched();

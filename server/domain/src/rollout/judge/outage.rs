@@ -26,8 +26,8 @@ pub(super) fn current(
     outage.or_else(|| targets.iter().find_map(|it| masking_outage(input, it)))
 }
 
-/// Detects an outage that would hide a mistyped backend: the endpoint worked until recently, and has not yet worked with the
-/// change.
+/// Detects a backend outage that would mask a mistyped backend in the new configuration. The endpoint's backends have changed, it
+/// worked before the rollout, and nearly all its requests now fail with and without the change.
 fn masking_outage(input: &JudgeInput<'_>, target: &JudgeTarget<'_>) -> Option<RolloutReason> {
     let has_other_backends = target.impact.backends_changed && !target.impact.backends.is_empty();
     if !has_other_backends || target.is_expected(input, FindingKind::Errors) {

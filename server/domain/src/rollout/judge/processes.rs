@@ -1,4 +1,4 @@
-//! Findings about the switched nodes themselves: crashes, leaks, and missing traffic.
+//! Detects problems of the switched nodes themselves: crashes, memory leaks and missing traffic.
 
 use super::assessment::FindingCertainty;
 use super::{JudgeInput, total_requests};
@@ -81,7 +81,8 @@ pub(super) fn idle(input: &JudgeInput<'_>) -> Option<(RolloutReason, FindingCert
             && (it.expects_traffic || are_all_idle)
             && input.state.draining(it.node.id).is_none();
         let others = is_idle.then(|| requests_of_old_nodes(input, it))?;
-        // A balancer needs several failed probes to take a node out, so the first samples may have requests.
+        // A load balancer stops sending traffic to a node only after several failed health checks, so the node's first samples may
+        // still have requests. Confirm the finding if the node had none, or has been idle for long enough.
         let certainty = if it.requests == 0 || it.idle_ms >= MIN_IDLE_MS {
             FindingCertainty::Confirmed
         } else {

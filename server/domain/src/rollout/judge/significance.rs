@@ -1,8 +1,8 @@
-//! Whether one share exceeds another by more than chance.
+//! Tests whether one proportion of requests, such as a 5xx rate, is significantly higher than another.
 //!
-//! The measure is the signed root of the likelihood ratio (G-test), which reads like a number of standard deviations and, unlike the
-//! normal approximation, holds for shares near 0 and 1. Real failures come in clusters, so it is divided by the root of the observed
-//! dispersion, as in a quasi-binomial model (McCullagh and Nelder, Generalized Linear Models, 4.5).
+//! The test statistic is the signed root of the likelihood ratio (G-test). It can be read as a z-score and, unlike the normal
+//! approximation, stays valid for proportions near 0 and 1. Real failures come in clusters, so the statistic is divided by the root
+//! of the observed dispersion, as in a quasi-binomial model (McCullagh and Nelder, Generalized Linear Models, 4.5).
 
 use std::iter::Sum;
 use std::ops::{Add, Sub};
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn the_score_is_close_to_that_of_fishers_exact_test() {
-        // One-sided p of Fisher's test, as a normal quantile: 1/184756, 1/462.
+        // The expected scores are the one-sided p-values of Fisher's exact test (1/184756 and 1/462), as normal quantiles.
         for (new, old, exact) in [
             (share(10, 10), share(0, 10), 4.40),
             (share(5, 5), share(0, 6), 2.85),

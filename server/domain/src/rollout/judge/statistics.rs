@@ -8,9 +8,10 @@ use super::{JudgeInput, ResponseMetrics};
 use crate::rollout::RequestRatio;
 use crate::series::{MergedSeries, PackedSeries, PackedWindow, SeriesKind};
 
-/// With any useful cache, the request at this latency quantile is a cache hit.
+/// The latency quantile that represents a cache hit. Any useful cache serves at least this fraction of the requests.
 const HIT_QUANTILE: f64 = 0.25;
-/// An endpoint or a backend that fails this share of its requests is broken, and not just unlucky with its clients.
+/// An endpoint or a backend that fails this share of its requests counts as broken, because bad requests from some clients would
+/// not explain so many failures.
 pub(super) const BROKEN_SHARE: f64 = 0.9;
 
 /// The series of the old and the switched nodes in one interval. A backend has a series for each of its hosts.
@@ -97,7 +98,7 @@ impl<'a> JudgeTargetStatistics<'a> {
         by_name
     }
 
-    /// Adds the baselines of a backend that this one replaces.
+    /// Adds the baseline statistics of `former`, a backend that this backend replaces, to this backend's baselines.
     pub fn inherit(&mut self, former: &Self) {
         for (own, former) in self.all.iter_mut().zip(&former.all) {
             own.old.extend_from_slice(&former.old);

@@ -30,7 +30,7 @@ const MAX_COLD_SHARE: f64 = 0.9;
 /// much, it assumes a backend outage.
 pub(super) const FAILING_SHARE: f64 = 0.05;
 const MIN_FAILURES: u64 = 5;
-/// A change has repaired an endpoint if this share of its requests succeeds instead of getting 4xx.
+/// A change counts as having repaired an endpoint if this share of its requests got 4xx without the change and succeeds with it.
 const MIN_REPAIRED_SHARE: f64 = 0.2;
 
 pub(super) fn server_errors(series: &PackedSeries<'_>) -> RequestRatio {

@@ -21,28 +21,28 @@ pub(super) struct JudgeTarget<'a> {
     /// For an endpoint, its own path and method. For a backend, those of the endpoints that call it, limited to the ones that the
     /// change affects most.
     pub endpoints: Vec<(&'a str, &'a str)>,
-    /// The paths of intentionally removed endpoints, or the keys of their backends, whose requests now arrive at this endpoint or
-    /// backend.
+    /// The paths of the intentionally removed endpoints whose requests now arrive at this endpoint. For a backend, the keys of
+    /// those endpoints' backends.
     retired: Vec<String>,
     /// Whether the target is a backend of several endpoints.
     pub is_shared: bool,
-    /// Set for a backend that takes over calls from other backends.
+    /// The combined call statistics, if the change points an endpoint at this backend instead of another.
     pub moved_calls: Option<ReroutedBackendCalls<'a>>,
     /// Whether the target is an endpoint whose changed access checks or rate limits reject clearly more requests.
     pub rejects_more: bool,
 }
 
-/// The backends between which a change moves calls.
+/// The combined call statistics of the old and the new backends, when a change points an endpoint at a different backend.
 pub(super) struct ReroutedBackendCalls<'a> {
     /// The combined statistics of these backends, so that a call counts on old and switched nodes alike, whichever backend
     /// receives it.
     pub statistics: JudgeTargetStatistics<'a>,
-    /// Whether the statistics also include calls that the change does not move.
+    /// Whether the statistics also include calls from other endpoints, which the change does not reroute.
     pub has_other_callers: bool,
 }
 
 impl<'a> JudgeTarget<'a> {
-    /// The endpoints that are not excluded, the busiest first.
+    /// Returns the endpoints to judge, busiest first. Skips those that the judge's settings exclude.
     pub fn endpoints(input: &JudgeInput<'a>) -> Vec<Self> {
         let is_declared = |path: &str, method: &str| input.is_removal_declared(path, method);
         let retired = retired_endpoints(input);
@@ -93,7 +93,8 @@ impl<'a> JudgeTarget<'a> {
         targets
     }
 
-    /// The backends, without those whose failures belong to excluded endpoints.
+    /// Returns the backends to judge. Skips an unchanged backend if any endpoint that calls it is excluded from judging, and a
+    /// changed backend only if all its `endpoints` are.
     pub fn backends(input: &JudgeInput<'a>) -> Vec<Self> {
         let (callers, retired) = (input.impact.callers(), retired_endpoints(input));
         let all = JudgeTargetStatistics::collect(input, SeriesKind::Backend);

@@ -66,9 +66,9 @@ fn rates(
     }
 }
 
-/// Whether a backend gets a different mix of calls than before, but no more failures per gateway request. Its usual failures,
-/// such as 404, are then a larger share only because healthy calls have gone, or because the failing calls have moved from
-/// another backend.
+/// Whether a backend's higher failure rate results only from a different mix of calls, with no more failures per gateway request.
+/// Its usual failures, such as 404, are then a larger share because it gets fewer successful calls, or because failing calls were
+/// rerouted to it from another backend.
 pub(super) fn has_usual_failures(
     backend: &JudgeTarget<'_>,
     totals: &JudgeTargetStatistics<'_>,
@@ -113,8 +113,8 @@ fn has_fewer_calls(backend: &JudgeTarget<'_>, totals: &JudgeTargetStatistics<'_>
 /// Whether a changed endpoint has far fewer responses than its baselines predict. Requests are counted when they end, so this is
 /// the only sign of a hanging endpoint until its timeout.
 pub(super) fn is_starved(endpoint: &JudgeTarget<'_>, totals: &JudgeTargetStatistics<'_>) -> bool {
-    // Preflights cannot hang, because the gateway responds to them itself. The requests of a removed endpoint move to another
-    // route.
+    // Skip CORS preflights, which cannot hang because the gateway responds to them itself. Also skip a removed endpoint, whose
+    // requests move to another route.
     let is_preflight = endpoint.endpoints.iter().all(|it| it.1 == "OPTIONS");
     let can_hang = !is_preflight && !endpoint.is_unrouted() && !endpoint.impact.is_removed;
     if !endpoint.impact.is_changed || !can_hang {
@@ -129,9 +129,9 @@ pub(super) fn is_starved(endpoint: &JudgeTarget<'_>, totals: &JudgeTargetStatist
     expected >= MIN_EXPECTED_RESPONSES && (new.count as f64) < STARVED_RATIO * expected
 }
 
-/// Whether the switched nodes still have their share of the fleet's successes, so that their new failures are additional
-/// requests, such as a scanner's. Clients that retry on the same node look the same, so this applies only if the change is an
-/// unlikely cause.
+/// Whether the switched nodes' new failures come from additional requests, such as a scanner's, because those nodes still have
+/// their usual share of the fleet's successes. Clients that retry failed requests on the same node produce the same pattern, so
+/// this test applies only if the change is an unlikely cause.
 pub(super) fn are_failures_additional(series: &RatioTimeSeries) -> bool {
     let successes = |it: RequestRatio| it.inverted().count as f64;
     let (new, old) = (series.new_total(), series.old_total());

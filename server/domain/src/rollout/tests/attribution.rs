@@ -18,7 +18,7 @@ fn requests_without_a_route_count_only_if_a_removed_endpoint_had_clients() {
             ("(no route)", 404, 100),
             ("(no route)", 400, 50),
         ]);
-        // A single node has no peers whose clients would show the removal.
+        // The fleet has a single node, so there are no old nodes whose traffic would show that a removed endpoint is still in use.
         let mut world = TestFleet::new(1, Some(canary_of_one()));
         world.impact = impact;
         world.run(180, |_| before.clone());

@@ -1,4 +1,5 @@
-//! Tests of declared and accepted findings, barred content, selected canaries and external checks.
+//! Tests of findings that are declared as expected or accepted, configurations that are blocked after a failed rollout, canaries
+//! selected by name or label, and external checks.
 
 use super::*;
 use crate::RolloutRetry;
@@ -332,7 +333,7 @@ fn a_quiet_window_cannot_be_approved_before_its_checks_have_passed() {
         .expect("only traffic is missing");
 }
 
-/// The first node has left its balancer without being drained.
+/// Traffic in which the first node gets no requests, as if it had been removed from its load balancer without being drained.
 fn first_node_idle(index: usize, _: u64) -> TestTraffic {
     if index == 0 {
         TestTraffic::new(&[])

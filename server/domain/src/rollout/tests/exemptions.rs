@@ -1,4 +1,5 @@
-//! Tests which findings an exclusion, a declaration or a repair suppresses, and which it does not.
+//! Tests which of the judge's findings are suppressed when an endpoint is excluded from judging, the publisher declares a finding
+//! as expected, or the change fixes requests that used to fail.
 
 use super::*;
 
@@ -6,7 +7,7 @@ pub(super) const UNCHANGED: [bool; 2] = [false, false];
 pub(super) const CHANGED: [bool; 2] = [true, false];
 pub(super) const WITH_OTHER_BACKENDS: [bool; 2] = [true, true];
 
-/// `/orders` and `/users` call the same backend.
+/// The impact of a change on `/orders` and `/users`, which call the same backend.
 pub(super) fn sharing_a_backend(changes: [[bool; 2]; 2]) -> ChangeImpact {
     let endpoints = ["/orders", "/users"].into_iter().zip(changes);
     let endpoints = endpoints.map(|(path, [is_changed, backends_changed])| {
@@ -316,7 +317,7 @@ fn ordinary_4xx_do_not_hide_clients_that_are_locked_out() {
     }
 }
 
-/// `/orders` changes its backends, and `/users` keeps calling `/stock`.
+/// The impact of a change in which `/orders` calls different backends, while `/users` keeps calling `/stock`.
 fn moving_backends(former: &[&str], added: &[&str]) -> ChangeImpact {
     let owned = |patterns: &[&str]| patterns.iter().map(|it| (*it).to_owned()).collect();
     let orders = EndpointImpact {

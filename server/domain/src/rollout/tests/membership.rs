@@ -1,4 +1,4 @@
-//! Rollouts in a fleet whose nodes come and go.
+//! Tests of rollouts during which nodes join and leave the fleet.
 
 use proptest::prelude::*;
 
@@ -13,7 +13,7 @@ fn with_approval() -> RolloutPolicy {
 }
 
 impl TestFleet {
-    /// Pods that serve v1, with a rollout of v2 in its first window.
+    /// Creates a fleet of ephemeral nodes that serve v1, with a rollout of v2 in its first verification window.
     fn with_pods(pods: usize, policy: RolloutPolicy) -> Self {
         let mut world = Self::new(0, Some(policy));
         (0..pods).for_each(|number| world.join(FIRST_POD + number));

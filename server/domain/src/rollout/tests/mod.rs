@@ -280,8 +280,8 @@ impl TestFleet {
         });
     }
 
-    /// The node applies its order, or refuses it. Asserts that the order is not older than the last one that the node
-    /// acknowledged.
+    /// Simulates a node that applies its order, or refuses it with `refusal`. Asserts that the order is not older than the last one
+    /// that the node acknowledged.
     fn acknowledge(&mut self, node: &NodeRecord, refusal: Option<&str>) {
         let order = self.state.order(node);
         let acknowledged = node.applied.as_ref().map_or(0, |it| it.generation);
@@ -316,7 +316,7 @@ impl TestFleet {
         }
     }
 
-    /// The leader dies, and the next one has nothing but the stored records.
+    /// Simulates a leader failover: the new leader has only the persisted records, and none of the in-memory state.
     fn fail_over(&mut self) {
         let stored = ClusterState::from_records(self.stored.clone()).expect("readable");
         assert!(

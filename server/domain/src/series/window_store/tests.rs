@@ -136,14 +136,14 @@ fn windows_loaded_out_of_order_form_full_blocks() {
         windows.load(key, window(&[(1, 2)]));
     }
     windows.compact_past_steps();
-    // The last step of each run stays open, because more windows may follow.
+    // The last step of each run stays uncompacted, because more windows may arrive for it.
     assert_eq!((windows.open.len(), windows.compacted), (600, 3_000));
     let block = |step| &windows.blocks.get(&key(0, step, 1)).expect("a row").block;
     assert!(Arc::ptr_eq(&block(0).nodes, &block(4).nodes));
     assert!(block(0).nodes.len() > 100);
 }
 
-/// After an outage some nodes are hours ahead of others.
+/// After an outage, nodes resend their buffered samples at different speeds, so some report windows hours ahead of others.
 #[test]
 fn windows_of_lagging_nodes_are_compacted_in_batches() {
     let mut windows = WindowStore::default();
