@@ -223,8 +223,8 @@ impl RolloutSelector {
             .request(ApiRequest::post(path, &serde_json::json!({})))
             .await?;
         let updated: api::RolloutSummary = serde_json::from_slice(&updated)?;
-        // A retry that returns the same id only unblocked the content of an older version. No rollout started, so there is nothing
-        // to wait for.
+        // Retrying a rollout that is no longer the newest only allows its failed configuration to be published again. The manager
+        // then returns the same id and starts no rollout, so there is nothing to wait for.
         let can_wait = action != Action::Retry || updated.id != id;
         let deadline = wait.filter(|_| can_wait).and_then(WaitArgs::deadline);
         output.print(&updated, |updated| {

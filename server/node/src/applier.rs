@@ -311,7 +311,7 @@ impl OrderApplier {
         self.bundles.fetch(manager, &document).await?;
         self.store.set_document(&version.digest, &document)?;
         self.clear_prepared(version);
-        // The dashboard shows these lines as steps (web/src/pure/steps.rs).
+        // The dashboard shows these lines as steps (web/src/pure/apply_steps.rs).
         let bytes = document.len();
         tracing::info!("version {number} is received, {bytes} bytes");
         let refusal = match self.check_and_serve(number, &document, new_engine).await {

@@ -51,7 +51,8 @@ impl NodeOrder {
         })
     }
 
-    /// Returns the id of the restart that this order requests.
+    /// Returns this order's epoch with its `restart_generation`. The applier records the pair once it has restarted the gateway for
+    /// this order, so that it does not restart it twice.
     pub fn restart_id(&self) -> OrderId {
         OrderId {
             epoch: self.id.epoch,

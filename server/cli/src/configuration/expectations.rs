@@ -38,7 +38,8 @@ pub fn read_from_directory(path: &Path) -> anyhow::Result<Vec<String>> {
     Ok(expectations)
 }
 
-/// Whether a declaration covers a diff's candidate, which always has the form `finding` or `finding:METHOD /path`.
+/// Whether the `--expect` value `declared` matches `candidate`, a finding that the diff predicts (`finding` or
+/// `finding:METHOD /path`). `declared` may omit the method or the path, or end its path with `*`.
 pub fn covers(declared: &str, candidate: &str) -> bool {
     fn parts(text: &str) -> (String, String, &str) {
         let (heading, path) = text.split_at(text.find('/').unwrap_or(text.len()));

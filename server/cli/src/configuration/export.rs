@@ -58,8 +58,8 @@ pub async fn run(
     Ok(())
 }
 
-/// Rejects exporting a template's preview on its own: a gateway would serve it without the template branches that only nodes
-/// take.
+/// Fails if each node renders this version's template itself. The stored document is then only a preview, and may lack sections
+/// that depend on a node's variables, so it is unsafe to serve.
 fn require_standalone(document: &[u8]) -> anyhow::Result<()> {
     let manifest = BundleManifest::from_document(document)
         .ok()

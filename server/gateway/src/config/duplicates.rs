@@ -204,7 +204,8 @@ struct ProtectionComparison {
 }
 
 impl ProtectionComparison {
-    /// The name of a protection in the member `name` that `earlier` has and `winner` lacks. An absent winner is `null`.
+    /// Compares the overwritten value (`earlier`) of the JSON member `name` with the value that replaces it (`winner`, `null` if
+    /// absent). Returns the key of a security setting that is lost or weakened, if any.
     fn lost<'v>(
         self,
         role: ConfigValueRole,

@@ -20,8 +20,8 @@ const FATAL_AT_START: [&str; 5] = [
     "bad-port",
 ];
 
-/// Codes for broken scripts and files, which KrakenD's check does not inspect. A lenient check uses these codes for no other
-/// errors.
+/// Codes for broken scripts and files. KrakenD's check does not inspect those, so these errors stand even if it accepts the
+/// document. In lenient mode, the built-in check reports other problems with these codes only as warnings.
 const FATAL_AT_RUN_TIME: [&str; 2] = ["bad-option", "bad-file"];
 
 /// The result of checking a document with a real KrakenD.

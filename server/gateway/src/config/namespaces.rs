@@ -323,7 +323,8 @@ fn suggest_namespace(linter: &mut ConfigLinter, name: &str) -> Option<&'static s
     }
     let long = ALIASES.iter().map(|(_, long)| *long);
     let suggestion = linter.did_you_mean("namespaces", name, known_names().chain(long));
-    // However many unknown names a document has, a misspelt protection must still be found.
+    // The linter stops suggesting names at a limit. Past it, still compare with the namespaces that check or limit requests,
+    // because a typo in one of those silently disables it.
     let suggestion = suggestion.or_else(|| {
         let protections = PROTECTIONS.iter().copied();
         linter

@@ -282,7 +282,7 @@ pub fn gossip_keys(context: &NodeServiceContext) -> wire::KeyRing {
     }
 }
 
-/// Every manager's node address.
+/// Returns, for each manager, the address at which nodes connect to it.
 pub fn manager_addresses(context: &NodeServiceContext) -> Vec<String> {
     let members = context.group.status().members;
     members

@@ -97,7 +97,8 @@ impl Provisioner {
     }
 }
 
-/// Runs until the manager stops. Only the leader proposes.
+/// Rereads the provisioning inputs periodically until the manager stops. On the leader, also creates the missing fleets and tokens,
+/// revokes provisioned tokens that were removed from the inputs, and installs the licence.
 pub async fn run(
     provisioner: Arc<Provisioner>,
     licensing: Arc<LicenseService>,

@@ -16,7 +16,7 @@ const MAX_REVOCATIONS_SEARCHED: usize = 500;
 pub enum InvalidTokenReason {
     Expired(Millis),
     Revoked(Millis),
-    /// The token is not in this state, although a newer state may have it.
+    /// This manager's copy of the cluster state has no such token. The copy may be stale.
     Unknown,
 }
 

@@ -85,7 +85,8 @@ impl ManagerSelector {
         self.redirect = Some(leader.to_owned());
     }
 
-    /// Records that a manager accepted the session. If that session is lost, the leader hint of the same term is tried once more.
+    /// Records that a manager accepted the session. Resets the redirect count, and lets `next` try the leader that gossip reports
+    /// again, even if the term has not changed.
     pub fn on_welcome(&mut self) {
         self.redirects = 0;
         self.tried_term = None;

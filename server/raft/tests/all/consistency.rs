@@ -203,9 +203,10 @@ async fn past_its_deadline_a_write_without_a_leader_has_not_happened() {
     stop_all(managers).await;
 }
 
-/// Otherwise, a former leader that was paused would forward decisions that are long out of date.
+/// `propose_as_leader` fails once its term has ended, even if the same manager leads again. Otherwise a paused leader could commit
+/// commands that it planned from stale state.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_leader_decided_is_written_by_no_later_one() {
+async fn a_proposal_for_an_earlier_term_is_rejected() {
     let managers = bootstrapped_group().await;
     let first = wait_for_leader(&managers).await;
     let (old, new) = (managers[first].handle(), managers[(first + 1) % 3].handle());

@@ -67,7 +67,8 @@ pub fn load(
     let guesses_partials = recorded.is_none() && given.partials.is_none();
     let fallback = recorded.unwrap_or_else(|| usual_layout(dir, main));
     let pick = |given: Option<String>, fallback| given.map(|it| relative_to(dir, &it)).or(fallback);
-    // A directory without settings or template files is not recorded, because an export would not contain it.
+    // Leave a settings or templates directory out of the layout if it has no `.json` or `.tmpl` files, respectively.
+    // `config export` would not recreate it, so the layout would name a missing directory.
     let lacks = |dir: &str, suffix: &str| {
         files
             .list(dir)

@@ -15,7 +15,8 @@ pub struct TemplateRenderRequest<'r> {
     pub values: &'r BTreeMap<String, String>,
     /// The preview-only values given with `--example`.
     pub examples: &'r BTreeMap<String, String>,
-    /// Whether a `${NAME}` in the template's text is a reference.
+    /// Whether nodes substitute `${NAME}` in the template's text. If false, it is literal text, unless the template refers to a
+    /// secret.
     pub has_references: bool,
     pub allows_gaps: bool,
 }
