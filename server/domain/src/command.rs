@@ -26,7 +26,7 @@ pub struct LogEntry {
 
 /// An uninhabited type, which makes [`Command::Reserved`] impossible to construct or decode.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub enum UnreleasedCommand {}
+pub enum ReservedCommandSlot {}
 
 /// Every way in which the cluster's state can change. Append variants at the end: the position is the wire format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -182,7 +182,7 @@ pub enum Command {
         problem: Option<String>,
     },
     /// Reserves the wire position of a command that no release ever wrote.
-    Reserved(UnreleasedCommand),
+    Reserved(ReservedCommandSlot),
     /// Records that gossip cannot reach a node that has a session, or reaches it again.
     ReportGossip {
         node_id: NodeId,

@@ -79,11 +79,11 @@ pub use rollout::{
     CheckOutcome, CheckResult, ComparedEndpoint, ComparisonDetails, EndpointImpact,
     EndpointPattern, ExpectedFinding, ExternalCheck, FailureAction, FindingKind, FindingSubject,
     FleetJudgeConfig, JUDGE_LEVEL, JudgeNote, JudgeOptions, JudgeSettings, JudgeVerdict,
-    LowTrafficAction, MAX_EXTERNAL_CHECKS, MEMBERSHIP_LEVEL, NodeCountOrPercent, NodeLabels,
-    NodeOrder, NodeRef, Observations, PolicyError, ROLLOUT_LEVEL, ReportedSample, RequestRatio,
-    ResponseMetrics, Rollout, RolloutAction, RolloutBatch, RolloutChange, RolloutFreeze,
-    RolloutJudgement, RolloutOptions, RolloutPhase, RolloutPlan, RolloutPolicy, RolloutReason,
-    RolloutRules, RolloutStep, RolloutWindowStatistics, TrafficComparison, TrafficHistory,
+    LowTrafficAction, MAX_EXTERNAL_CHECKS, MEMBERSHIP_LEVEL, NodeAssignment, NodeCountOrPercent,
+    NodeLabels, NodeRef, Observations, PolicyError, ROLLOUT_LEVEL, ReportedSample, RequestRatio,
+    ResolvedRolloutPolicy, ResponseMetrics, Rollout, RolloutAction, RolloutBatch, RolloutChange,
+    RolloutFreeze, RolloutJudgement, RolloutOptions, RolloutPhase, RolloutPlan, RolloutPolicy,
+    RolloutReason, RolloutStep, RolloutWindowStatistics, TrafficComparison, TrafficHistory,
     WATCH_MS, is_label_key, next_step, plan_batches,
 };
 pub use secret::{
@@ -93,8 +93,8 @@ pub use secret::{
 pub use series::{
     DEFAULT_STATISTICS_BYTES, ErrorStatusCount, HOUR_MS, LiveSample, LiveSeries,
     LiveStatisticsSnapshot, MIN_STATISTICS_BYTES, MINUTE_MS, MergedSeries, NodeRow, OTHER_SERIES,
-    PackedSeries, PackedWindow, ProcessUsage, QueryError, RowSortOrder, SeriesKey, SeriesKind,
-    SeriesMeta, StatisticsQuery, StatisticsResult, TimeSeriesRow, TimeStepTotals, TotalsRow,
+    PackedSeries, PackedWindow, ProcessUsage, QueryError, RowSortOrder, SeriesKind, SeriesMeta,
+    StatisticsQuery, StatisticsResult, TieredWindowKey, TimeSeriesRow, TimeStepTotals, TotalsRow,
     WindowHeader, WindowTier, plan_step, query_statistics,
 };
 pub use serving::{SERVING_LEVEL, VersionHistory, VersionStatus};

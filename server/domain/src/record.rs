@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::{Digest, FleetName, ManagerId, Millis, NodeId, SeriesKey, TokenId, WindowKey};
+use crate::{Digest, FleetName, ManagerId, Millis, NodeId, TieredWindowKey, TokenId, WindowKey};
 
 /// Key of one persisted record.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -45,7 +45,7 @@ pub enum RecordKey {
     /// The key ring revision that a node has acknowledged.
     KeyringHeld(NodeId),
     /// A window of statistics.
-    Series(SeriesKey),
+    Series(TieredWindowKey),
     /// The rollup progress and the size limit of the statistics windows.
     SeriesMeta,
     /// The address of a node's own metrics endpoint.

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     advertise::{resolve, resolve_all},
     settings::ManagerConfig,
-    trust::{self, TrustStore},
+    trust::{self, CredentialStore},
 };
 
 /// How often the advertised address is checked for changes.
@@ -25,7 +25,7 @@ const ADDRESS_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// Starts gossip on an already bound socket.
 pub(crate) async fn start(
     settings: &ManagerConfig,
-    trust: &TrustStore,
+    trust: &CredentialStore,
     group: &GroupHandle,
     socket: UdpSocket,
 ) -> anyhow::Result<(GossipHandle, AdvertiseResolver)> {

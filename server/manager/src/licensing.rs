@@ -23,7 +23,7 @@ use crate::{
     clock::{self, rfc3339},
     license::{self, GroupLineage, LicenseError, LicenseKey, LicenseKeyError},
     propose::propose,
-    trust::TrustStore,
+    trust::CredentialStore,
     watch::TopicWatch,
 };
 
@@ -40,7 +40,7 @@ pub struct LicenseService {
     /// This manager's name.
     pub name: String,
     pub group: GroupHandle,
-    pub trust: Arc<TrustStore>,
+    pub trust: Arc<CredentialStore>,
     pub verifier: LicenseVerifier,
 }
 

@@ -49,7 +49,7 @@ pub async fn start(
         .layer(middleware::from_fn(track_request))
         .with_state(reporter);
     let limited_listener = LimitedListener(listener, ConnectionLimiter::from_open_file_limit());
-    let service = router.into_make_service_with_connect_info::<ClientConnectionInfo>();
+    let service = router.into_make_service_with_connect_info::<ConnectionSlotInfo>();
     tokio::spawn(async move {
         if let Err(error) = axum::serve(limited_listener, service).await {
             tracing::error!("the node's API stopped: {error}");
@@ -76,16 +76,16 @@ impl Listener for LimitedListener {
 }
 
 #[derive(Clone)]
-struct ClientConnectionInfo(Arc<ConnectionSlot>);
+struct ConnectionSlotInfo(Arc<ConnectionSlot>);
 
-impl Connected<IncomingStream<'_, LimitedListener>> for ClientConnectionInfo {
+impl Connected<IncomingStream<'_, LimitedListener>> for ConnectionSlotInfo {
     fn connect_info(stream: IncomingStream<'_, LimitedListener>) -> Self {
         Self(stream.io().slot().clone())
     }
 }
 
 async fn track_request(
-    ConnectInfo(peer): ConnectInfo<ClientConnectionInfo>,
+    ConnectInfo(peer): ConnectInfo<ConnectionSlotInfo>,
     request: Request,
     next: Next,
 ) -> Response {

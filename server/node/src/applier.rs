@@ -64,7 +64,7 @@ struct ServedVersion {
 /// Identifies a period in which one order is served and no other is being applied. Two values are equal if no order was worked on
 /// between them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StableGeneration {
+pub struct StablePeriodId {
     /// The generation of the order being served.
     pub generation: u64,
     work_seq: u64,
@@ -165,12 +165,12 @@ impl OrderApplier {
     }
 
     /// Returns `None` while no version is served, or an order is being applied.
-    pub fn stable_generation(&self) -> Option<StableGeneration> {
+    pub fn stable_generation(&self) -> Option<StablePeriodId> {
         let state = self.state();
         let work_seq = self.work_seq.load(Ordering::SeqCst);
         let is_stable = state.serving && work_seq.is_multiple_of(2);
         let generation = state.last_good.filter(|_| is_stable)?.generation;
-        Some(StableGeneration {
+        Some(StablePeriodId {
             generation,
             work_seq,
         })

@@ -11,7 +11,7 @@ mod version_timeline;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::series::{
-    MINUTE_MS, NO_ROUTE, PackedWindow, SeriesKey, SeriesKind, WindowTier, align_down,
+    MINUTE_MS, NO_ROUTE, PackedWindow, SeriesKind, TieredWindowKey, WindowTier, align_down,
 };
 use crate::{ClusterState, FleetName, Millis, NodeId, NodeState};
 use recent_counts::{RecentRequestCounts, RequestCounts};
@@ -232,7 +232,7 @@ impl FleetHealthCheck<'_> {
     /// Adds the findings about 4xx responses, 5xx responses and failed backend calls.
     fn check_requests(&self, timeline: Option<&VersionTimeline<'_>>, out: &mut Vec<HealthFinding>) {
         let windows = self.minutes().filter_map(|start| {
-            let key = SeriesKey::for_fleet(WindowTier::FleetMinute, start, self.fleet);
+            let key = TieredWindowKey::for_fleet(WindowTier::FleetMinute, start, self.fleet);
             Some((start, self.state.series(&key)?))
         });
         let windows: Vec<_> = windows.collect();
@@ -386,7 +386,7 @@ impl FleetHealthCheck<'_> {
             let Some(start) = self.minute.checked_sub(age * MINUTE_MS) else {
                 break;
             };
-            let key = SeriesKey::for_fleet(WindowTier::FleetMinute, start, self.fleet);
+            let key = TieredWindowKey::for_fleet(WindowTier::FleetMinute, start, self.fleet);
             let window = self.state.series(&key);
             let series = (window.as_ref()).and_then(|window| window.find(kind, first, second));
             let count = series
@@ -418,7 +418,8 @@ impl FleetHealthCheck<'_> {
             active_count += 1;
             let (mut count, mut restarts, mut first) = (RequestCounts::default(), 0, self.minute);
             for start in self.minutes() {
-                let key = SeriesKey::for_node(WindowTier::NodeMinute, start, self.fleet, node.id);
+                let key =
+                    TieredWindowKey::for_node(WindowTier::NodeMinute, start, self.fleet, node.id);
                 let Some(window) = self.state.series(&key) else {
                     continue;
                 };

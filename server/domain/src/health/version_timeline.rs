@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 
 use super::{FleetHealthCheck, HealthLimits, recent_counts::RequestCounts};
 use crate::series::{
-    HOUR_MS, MINUTE_MS, PackedWindow, SeriesKey, SeriesKind, SeriesName, WindowTier, align_down,
+    HOUR_MS, MINUTE_MS, PackedWindow, SeriesKind, SeriesName, TieredWindowKey, WindowTier,
+    align_down,
 };
 use crate::{Millis, NodeState, VersionRecord, VersionStatus};
 
@@ -93,7 +94,7 @@ impl FleetHealthCheck<'_> {
 
     fn windows(&self, from: Millis, to: Millis) -> Vec<PackedWindow> {
         let starts = (from..to).step_by(MINUTE_MS as usize);
-        let key = |start| SeriesKey::for_fleet(WindowTier::FleetMinute, start, self.fleet);
+        let key = |start| TieredWindowKey::for_fleet(WindowTier::FleetMinute, start, self.fleet);
         starts
             .filter_map(|start| self.state.series(&key(start)))
             .collect()

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    BatchMember, BatchSizes, CanarySelector, RolloutBatch, RolloutChange, RolloutOptions,
-    RolloutPolicy, RolloutRules,
+    BatchMember, BatchSizes, CanarySelector, ResolvedRolloutPolicy, RolloutBatch, RolloutChange,
+    RolloutOptions, RolloutPolicy,
 };
 use crate::{ClusterState, FleetName, NodeCountOrPercent, NodeId, NodeRecord, NodeState};
 
@@ -14,7 +14,7 @@ pub(super) const ZONE: &str = "zone";
 /// The rules and batches that result from applying a policy to a fleet's nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RolloutPlan {
-    pub rules: RolloutRules,
+    pub rules: ResolvedRolloutPolicy,
     pub batches: Vec<RolloutBatch>,
 }
 

@@ -10,7 +10,8 @@ use super::batches::ZONE;
 use super::judge::total_requests;
 use super::{Rollout, RolloutBatch, RolloutPhase};
 use crate::series::{
-    HOUR_MS, LiveStatisticsSnapshot, MINUTE_MS, PackedWindow, SeriesKey, WindowTier, align_down,
+    HOUR_MS, LiveStatisticsSnapshot, MINUTE_MS, PackedWindow, TieredWindowKey, WindowTier,
+    align_down,
 };
 use crate::{ClusterState, Millis, NodeId};
 
@@ -278,8 +279,8 @@ impl HistoryReader<'_> {
         let (start_ms, fleet) = (minute.start_ms, &self.rollout.fleet);
         if minute.parts.iter().any(|it| it.end - it.start == MINUTE_MS) {
             let key = match node {
-                Some(id) => SeriesKey::for_node(WindowTier::NodeDetail, start_ms, fleet, id),
-                None => SeriesKey::for_fleet(WindowTier::FleetMinute, start_ms, fleet),
+                Some(id) => TieredWindowKey::for_node(WindowTier::NodeDetail, start_ms, fleet, id),
+                None => TieredWindowKey::for_fleet(WindowTier::FleetMinute, start_ms, fleet),
             };
             return self.state.series(&key).unwrap_or_default();
         }
@@ -313,8 +314,10 @@ impl HistoryReader<'_> {
         let minutes = (minutes_from..end_ms).step_by(MINUTE_MS as usize);
         let hours = (1..=23).filter_map(|age| minutes_from.checked_sub(age * HOUR_MS));
         let starts = minutes.map(|it| (WindowTier::FleetMinute, it));
-        let keys = (starts.chain(hours.map(|it| (WindowTier::FleetHour, it))))
-            .map(|(tier, start_ms)| SeriesKey::for_fleet(tier, start_ms, &self.rollout.fleet));
+        let keys =
+            (starts.chain(hours.map(|it| (WindowTier::FleetHour, it)))).map(|(tier, start_ms)| {
+                TieredWindowKey::for_fleet(tier, start_ms, &self.rollout.fleet)
+            });
         let windows = keys.filter_map(|key| self.state.series(&key));
         merge_all(&windows.collect::<Vec<_>>())
     }

@@ -46,7 +46,7 @@ pub use membership::MEMBERSHIP_LEVEL;
 pub use planner::{Observations, next_step};
 pub use policy::{
     BatchSizes, CanarySelector, FailureAction, LowTrafficAction, NodeCountOrPercent, PolicyError,
-    RolloutPolicy, RolloutRules,
+    ResolvedRolloutPolicy, RolloutPolicy,
 };
 pub use reason::{FindingSubject, NodeRef, RequestRatio, RolloutReason};
 pub use step::RolloutStep;
@@ -67,7 +67,7 @@ pub fn is_label_key(key: &str) -> bool {
 
 /// An order as the managers store it: the version and gateway that a node must serve.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeOrder {
+pub struct NodeAssignment {
     /// The version number, or 0 if the fleet has no version yet.
     pub version: u64,
     pub generation: u64,
@@ -81,10 +81,10 @@ pub struct NodeOrder {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FleetVersionAssignments {
     /// The fleet-wide version assignment, for every node without an entry in `nodes`.
-    pub base: NodeOrder,
+    pub base: NodeAssignment,
     /// Per-node overrides. An entry may be removed only if `base` has a generation at least as new, because the node would
     /// otherwise ignore `base` as outdated.
-    pub nodes: OrdMap<NodeId, NodeOrder>,
+    pub nodes: OrdMap<NodeId, NodeAssignment>,
 }
 
 /// A change freeze, during which deployment pipelines may not start rollouts.
@@ -189,7 +189,7 @@ pub struct Rollout {
     pub from: u64,
     pub author: String,
     pub options: RolloutOptions,
-    pub rules: RolloutRules,
+    pub rules: ResolvedRolloutPolicy,
     pub batches: Vec<RolloutBatch>,
     /// Index of the current batch.
     pub batch_index: usize,

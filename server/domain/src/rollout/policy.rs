@@ -80,7 +80,7 @@ pub struct RolloutPolicy {
 
 /// A policy with all values resolved for one rollout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RolloutRules {
+pub struct ResolvedRolloutPolicy {
     /// Whether the first batch is a canary.
     pub has_canary: bool,
     pub max_unavailable: u32,
@@ -169,7 +169,7 @@ impl RolloutPolicy {
         self.canary.clone().unwrap_or(fallback)
     }
 
-    pub(super) fn rules(&self, nodes: usize, has_canary: bool) -> RolloutRules {
+    pub(super) fn rules(&self, nodes: usize, has_canary: bool) -> ResolvedRolloutPolicy {
         let is_staged = self.batches.as_ref().is_some_and(|it| !it.is_rest())
             || !matches!(self.canary_or_default(), CanarySelector::Size(size) if size.is_zero());
         let default_s = if is_staged { DEFAULT_VERIFY_S } else { 0 };
@@ -179,7 +179,7 @@ impl RolloutPolicy {
             // Round the percentage down, because `max_unavailable` is an upper limit.
             Some(NodeCountOrPercent::Percent(share)) => nodes * usize::from(share) / 100,
         };
-        RolloutRules {
+        ResolvedRolloutPolicy {
             has_canary,
             max_unavailable: unavailable.max(1) as u32,
             verify_ms: self.verify_s.unwrap_or(default_s) * 1_000,

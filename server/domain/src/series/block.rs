@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::compact::{SeriesDescriptorTable, add_total, compact, header_of, packed_len, restore};
 use super::merged::MergedSeries;
-use super::{PackedWindow, SeriesKey, WindowHeader};
+use super::{PackedWindow, TieredWindowKey, WindowHeader};
 use crate::NodeId;
 
 /// The part of a block from index `from` on, so that expired windows can be removed from the front one by one.
@@ -69,7 +69,7 @@ impl StoredWindowRef<'_> {
 impl WindowBlock {
     /// Compacts `windows` into a block. Reuses the table of series names and counter ids from `previous` if that table covers all
     /// their series.
-    pub fn new(windows: &[(SeriesKey, PackedWindow)], previous: Option<&Self>) -> Self {
+    pub fn new(windows: &[(TieredWindowKey, PackedWindow)], previous: Option<&Self>) -> Self {
         let shapes = previous.map_or_else(Arc::default, |block| block.shapes.clone());
         let shapes =
             SeriesDescriptorTable::covering(windows.iter().map(|(_, window)| window), &shapes);
@@ -132,7 +132,7 @@ impl WindowBlock {
     }
 
     /// A copy of the windows from index `from` on, with `new` inserted in order. The nodes of `new` must not be in the block yet.
-    pub fn with_inserted(&self, from: usize, new: &[(SeriesKey, PackedWindow)]) -> Self {
+    pub fn with_inserted(&self, from: usize, new: &[(TieredWindowKey, PackedWindow)]) -> Self {
         let capacity = self.nodes.len() - from + new.len();
         let (mut nodes, mut offsets) = (Vec::with_capacity(capacity), Vec::with_capacity(capacity));
         let mut bytes = Vec::new();
@@ -193,8 +193,8 @@ impl WindowBlockSlice {
     /// The remaining windows with their keys. `first` is the key of the first one.
     pub fn windows<'a>(
         &'a self,
-        first: &'a SeriesKey,
-    ) -> impl Iterator<Item = (SeriesKey, CompactedWindow<'a>)> {
+        first: &'a TieredWindowKey,
+    ) -> impl Iterator<Item = (TieredWindowKey, CompactedWindow<'a>)> {
         let block = self.block.as_ref();
         let nodes = block.nodes.iter().enumerate().skip(self.from);
         nodes.map(move |(index, id)| (first.with_node(*id), CompactedWindow { block, index }))

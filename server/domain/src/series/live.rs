@@ -11,7 +11,7 @@ use super::name_interner::NameInterner;
 use super::query::{MAX_DETAILED_NODES, execute_query};
 use super::source::{LiveWindows, QueryWindowLookup};
 use super::{
-    LIVE_WINDOW_MS, PackedWindow, SeriesKey, StatisticsQuery, StatisticsResult,
+    LIVE_WINDOW_MS, PackedWindow, StatisticsQuery, StatisticsResult, TieredWindowKey,
     WINDOW_OVERHEAD_BYTES, WindowTier, align_down, effective_start_ms,
 };
 use crate::{ClusterState, FleetName, Millis, NodeId, SampleStreamId, StatisticsSample};
@@ -211,7 +211,8 @@ impl LiveStatisticsSnapshot {
             query.node.is_some() || nodes.collect::<BTreeSet<_>>().len() <= MAX_DETAILED_NODES;
         let mut out = LiveWindows::new();
         for (start, step) in &self.steps {
-            let key = |id| SeriesKey::for_node(WindowTier::FleetLive, *start, &query.fleet, id);
+            let key =
+                |id| TieredWindowKey::for_node(WindowTier::FleetLive, *start, &query.fleet, id);
             out.insert(key(NodeId(Uuid::nil())), step.fleet.clone());
             let names = step.interner.resolver();
             let nodes = step.nodes.iter();

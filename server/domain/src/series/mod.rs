@@ -104,7 +104,7 @@ pub enum WindowTier {
 
 /// The key of a window. Within a tier it sorts by time before fleet, so that the oldest windows come first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct SeriesKey {
+pub struct TieredWindowKey {
     pub tier: WindowTier,
     pub start_ms: Millis,
     pub fleet: FleetName,
@@ -165,7 +165,7 @@ impl WindowTier {
     }
 }
 
-impl SeriesKey {
+impl TieredWindowKey {
     pub fn for_fleet(tier: WindowTier, start_ms: Millis, fleet: &FleetName) -> Self {
         Self::for_node(tier, start_ms, fleet, NodeId(Uuid::nil()))
     }

@@ -4,8 +4,8 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use super::{
-    HOUR_MS, LIVE_WINDOW_MS, MINUTE_MS, PackedSeries, PackedWindow, SeriesKey, SeriesKind,
-    StatisticsQuery, StoredWindowRef, WindowTier,
+    HOUR_MS, LIVE_WINDOW_MS, MINUTE_MS, PackedSeries, PackedWindow, SeriesKind, StatisticsQuery,
+    StoredWindowRef, TieredWindowKey, WindowTier,
 };
 use crate::{ClusterState, FleetName, Millis, NodeId};
 
@@ -17,7 +17,7 @@ pub(super) struct TimestampedWindow {
 }
 
 /// Ten-second windows with endpoints and backends, keyed like the windows in the state.
-pub(super) type LiveWindows = BTreeMap<SeriesKey, PackedWindow>;
+pub(super) type LiveWindows = BTreeMap<TieredWindowKey, PackedWindow>;
 
 /// Looks up the windows for one query.
 pub(super) struct QueryWindowLookup<'a> {
@@ -96,8 +96,8 @@ impl<'a> QueryWindowLookup<'a> {
     ) -> Option<StoredWindowRef<'_>> {
         let fleet = &self.query.fleet;
         let key = match node {
-            Some(node) => SeriesKey::for_node(tier, start_ms, fleet, node),
-            None => SeriesKey::for_fleet(tier, start_ms, fleet),
+            Some(node) => TieredWindowKey::for_node(tier, start_ms, fleet, node),
+            None => TieredWindowKey::for_fleet(tier, start_ms, fleet),
         };
         match self.live {
             Some(live) => live.get(&key).map(StoredWindowRef::Open),
@@ -186,8 +186,8 @@ impl<'a> QueryWindowLookup<'a> {
         from: Millis,
         to: Millis,
     ) -> impl Iterator<Item = (NodeId, StoredWindowRef<'_>)> {
-        let first = SeriesKey::for_fleet(tier, from, &FleetName::lowest());
-        let windows: Box<dyn Iterator<Item = (SeriesKey, StoredWindowRef<'_>)> + '_> =
+        let first = TieredWindowKey::for_fleet(tier, from, &FleetName::lowest());
+        let windows: Box<dyn Iterator<Item = (TieredWindowKey, StoredWindowRef<'_>)> + '_> =
             match self.live {
                 Some(live) => {
                     let windows = live.range(first..);

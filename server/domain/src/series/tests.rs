@@ -244,7 +244,7 @@ fn a_sample_that_comes_hours_late_is_in_its_minute_and_in_its_hour_once() {
     let mut hours = group.query(48 * HOUR_MS);
     hours.step_ms = HOUR_MS;
     assert_eq!(query_statistics(&group.state, &hours).total.requests(), 11);
-    let total = SeriesKey::for_fleet(WindowTier::FleetTotal, 0, &FleetName::default_fleet());
+    let total = TieredWindowKey::for_fleet(WindowTier::FleetTotal, 0, &FleetName::default_fleet());
     let total = group.state.series(&total).expect("a total");
     let mut all = MergedSeries::default();
     all.add(&total.find(SeriesKind::Total, "", "").expect("there"));
@@ -283,7 +283,7 @@ fn above_the_limit_the_oldest_windows_go_and_the_total_stays() {
     assert!(newest.total.requests() > 0, "the newest windows stay");
     let oldest = group.state.windows_from(WindowTier::FleetMinute, 0).next();
     assert!(oldest.is_some_and(|(key, _)| key.start_ms > START_MS));
-    let total = SeriesKey::for_fleet(WindowTier::FleetTotal, 0, &FleetName::default_fleet());
+    let total = TieredWindowKey::for_fleet(WindowTier::FleetTotal, 0, &FleetName::default_fleet());
     assert!(group.state.series(&total).is_some());
     group.assert_round_trip();
 }

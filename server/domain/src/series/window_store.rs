@@ -7,7 +7,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use super::block::{StoredWindowRef, WindowBlock, WindowBlockSlice};
-use super::{HOUR_MS, MINUTE_MS, PackedWindow, SeriesKey, WINDOW_OVERHEAD_BYTES, WindowTier};
+use super::{HOUR_MS, MINUTE_MS, PackedWindow, TieredWindowKey, WINDOW_OVERHEAD_BYTES, WindowTier};
 use crate::{FleetName, Millis, NodeId};
 
 /// Per-node windows stay uncompacted up to this total size. Otherwise, when many nodes catch up, each block would hold a single
@@ -26,16 +26,16 @@ const COMPACTION_THREADS: usize = 4;
 /// An ordered map of all windows, which compacts older per-node windows to save memory.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WindowStore {
-    open: OrdMap<SeriesKey, PackedWindow>,
+    open: OrdMap<TieredWindowKey, PackedWindow>,
     /// The total size in bytes of the per-node windows that are not compacted yet.
     open_bytes: u64,
     /// The blocks of compacted windows, by the key of their first remaining window. An uncompacted window may sort between two
     /// windows of a block, but no window is both here and in `open`.
-    blocks: OrdMap<SeriesKey, WindowBlockSlice>,
+    blocks: OrdMap<TieredWindowKey, WindowBlockSlice>,
     /// The number of windows in blocks.
     compacted: usize,
     /// The key of the last window that [`Self::compact_some`] compacted.
-    sweep_cursor: Option<SeriesKey>,
+    sweep_cursor: Option<TieredWindowKey>,
 }
 
 impl WindowStore {
@@ -43,12 +43,12 @@ impl WindowStore {
         self.open.len() + self.compacted
     }
 
-    pub fn get(&self, key: &SeriesKey) -> Option<PackedWindow> {
+    pub fn get(&self, key: &TieredWindowKey) -> Option<PackedWindow> {
         Some(self.window_ref(key)?.packed())
     }
 
     /// A reference to the window, without decoding it.
-    pub fn window_ref(&self, key: &SeriesKey) -> Option<StoredWindowRef<'_>> {
+    pub fn window_ref(&self, key: &TieredWindowKey) -> Option<StoredWindowRef<'_>> {
         let compacted = || {
             let (_, tail, index) = self.find_in_block(key)?;
             Some(tail.window_ref(index))
@@ -60,11 +60,11 @@ impl WindowStore {
     }
 
     /// Returns the window only if it is uncompacted, in which case its bytes are shared without copying.
-    pub fn get_open(&self, key: &SeriesKey) -> Option<PackedWindow> {
+    pub fn get_open(&self, key: &TieredWindowKey) -> Option<PackedWindow> {
         self.open.get(key).cloned()
     }
 
-    pub fn insert(&mut self, key: SeriesKey, window: PackedWindow) {
+    pub fn insert(&mut self, key: TieredWindowKey, window: PackedWindow) {
         if let Some((first, tail, index)) = self.find_in_block(&key) {
             let block = tail.block.with_replaced(index, Some(&window));
             let (first, from) = (first.clone(), tail.from);
@@ -78,7 +78,7 @@ impl WindowStore {
     }
 
     /// Removes a window and returns its size in bytes.
-    pub fn remove(&mut self, key: &SeriesKey) -> Option<u64> {
+    pub fn remove(&mut self, key: &TieredWindowKey) -> Option<u64> {
         if let Some(WindowBlockSlice { block, from }) = self.blocks.remove(key) {
             let length = block.packed_len(from);
             self.compacted -= 1;
@@ -105,8 +105,8 @@ impl WindowStore {
     /// Iterates over the windows in key order, starting at `first`.
     pub fn iter_from(
         &self,
-        first: SeriesKey,
-    ) -> impl Iterator<Item = (SeriesKey, StoredWindowRef<'_>)> {
+        first: TieredWindowKey,
+    ) -> impl Iterator<Item = (TieredWindowKey, StoredWindowRef<'_>)> {
         let block = self.enclosing_block(&first);
         let block = block.map_or_else(|| first.clone(), |(key, _)| key.clone());
         let open = self.open.range(first.clone()..);
@@ -133,14 +133,14 @@ impl WindowStore {
     }
 
     /// The keys of all windows, in order.
-    pub fn keys(&self) -> impl Iterator<Item = SeriesKey> {
+    pub fn keys(&self) -> impl Iterator<Item = TieredWindowKey> {
         self.iter_from(lower_bound(WindowTier::ALL[0], 0))
             .map(|(key, _)| key)
     }
 
     /// Inserts a window loaded from storage. Storage returns windows in several runs, each roughly ordered by time, and most will
     /// not change again.
-    pub fn load(&mut self, key: SeriesKey, window: PackedWindow) {
+    pub fn load(&mut self, key: TieredWindowKey, window: PackedWindow) {
         self.insert(key, window);
         self.compact_above(MAX_LOADING_BYTES);
     }
@@ -239,7 +239,11 @@ impl WindowStore {
 
     /// Compacts one block from the uncompacted windows at or after the key `from`, within its tier. Returns the key of the last
     /// compacted window.
-    fn compact_block_from(&mut self, from: &SeriesKey, until: Millis) -> Option<SeriesKey> {
+    fn compact_block_from(
+        &mut self,
+        from: &TieredWindowKey,
+        until: Millis,
+    ) -> Option<TieredWindowKey> {
         let pending = self.take_block(from, until)?;
         let last = pending.windows.last().map(|(key, _)| key.clone());
         let block = pending.build();
@@ -248,7 +252,7 @@ impl WindowStore {
     }
 
     /// Removes and returns the uncompacted windows that will form the next block. The caller must build and insert that block.
-    fn take_block(&mut self, from: &SeriesKey, until: Millis) -> Option<WindowBlockBuilder> {
+    fn take_block(&mut self, from: &TieredWindowKey, until: Millis) -> Option<WindowBlockBuilder> {
         let windows = self.next_block(from, until);
         let (first, _) = windows.first()?;
         let enclosing = self.enclosing_block(first);
@@ -272,11 +276,12 @@ impl WindowStore {
 
     /// Finds a node list equal to `nodes` in the block of the previous or next minute or hour, so that its allocation can be
     /// shared. Both are tried, because storage returns windows in any order.
-    fn shared_node_list(&self, first: &SeriesKey, nodes: &[NodeId]) -> Option<Arc<[NodeId]>> {
+    fn shared_node_list(&self, first: &TieredWindowKey, nodes: &[NodeId]) -> Option<Arc<[NodeId]>> {
         let (start, length) = (first.start_ms, first.tier.length_ms());
         let adjacent = [start.saturating_sub(length), start.saturating_add(length)];
         let mut blocks = adjacent.into_iter().filter_map(|start_ms| {
-            let first = SeriesKey::for_node(first.tier, start_ms, &first.fleet, first.node_id);
+            let first =
+                TieredWindowKey::for_node(first.tier, start_ms, &first.fleet, first.node_id);
             self.blocks.get(&first).map(|tail| &tail.block.nodes)
         });
         blocks.find(|existing| ***existing == *nodes).cloned()
@@ -284,8 +289,12 @@ impl WindowStore {
 
     /// The next uncompacted windows that can go into one block: all whose keys fall within one existing block, or a limited
     /// number between two blocks.
-    fn next_block(&self, from: &SeriesKey, until: Millis) -> Vec<(SeriesKey, PackedWindow)> {
-        let mut windows: Vec<(SeriesKey, PackedWindow)> = Vec::new();
+    fn next_block(
+        &self,
+        from: &TieredWindowKey,
+        until: Millis,
+    ) -> Vec<(TieredWindowKey, PackedWindow)> {
+        let mut windows: Vec<(TieredWindowKey, PackedWindow)> = Vec::new();
         let (mut bytes, mut last_node, mut next_block) = (0, None, None);
         for (key, window) in self.open.range(from.clone()..) {
             let belongs = match (windows.first(), last_node) {
@@ -311,21 +320,27 @@ impl WindowStore {
     }
 
     /// The block whose key range contains `key`, whether or not it has that window.
-    fn enclosing_block(&self, key: &SeriesKey) -> Option<(&SeriesKey, &WindowBlockSlice)> {
+    fn enclosing_block(
+        &self,
+        key: &TieredWindowKey,
+    ) -> Option<(&TieredWindowKey, &WindowBlockSlice)> {
         let (first, tail) = self.blocks.get_prev(key)?;
         let is_enclosed = first.is_same_step(key) && tail.block.nodes.last() >= Some(&key.node_id);
         is_enclosed.then_some((first, tail))
     }
 
     /// The block that contains this window, and the window's index in it.
-    fn find_in_block(&self, key: &SeriesKey) -> Option<(&SeriesKey, &WindowBlockSlice, usize)> {
+    fn find_in_block(
+        &self,
+        key: &TieredWindowKey,
+    ) -> Option<(&TieredWindowKey, &WindowBlockSlice, usize)> {
         let (first, tail) = self.enclosing_block(key)?;
         let index = tail.block.nodes.binary_search(&key.node_id).ok()?;
         Some((first, tail, index))
     }
 
     /// Inserts a block, splitting it if it has grown too large.
-    fn insert_block(&mut self, first: SeriesKey, mut block: WindowBlock, from: usize) {
+    fn insert_block(&mut self, first: TieredWindowKey, mut block: WindowBlock, from: usize) {
         let (end, middle) = (block.nodes.len(), from.midpoint(block.nodes.len()));
         let is_long =
             end - from >= 2 * BLOCK_WINDOWS || block.bytes.len() as u64 >= 2 * BLOCK_BYTES;
@@ -346,9 +361,9 @@ impl WindowStore {
 
 /// Statistics windows that are about to be compacted into one block.
 struct WindowBlockBuilder {
-    windows: Vec<(SeriesKey, PackedWindow)>,
+    windows: Vec<(TieredWindowKey, PackedWindow)>,
     /// The key of the block's first window.
-    first: SeriesKey,
+    first: TieredWindowKey,
     /// The existing block that the windows are inserted into, if any.
     enclosing: Option<WindowBlockSlice>,
     /// The preceding block, whose table of series names and counter ids the new block may reuse.
@@ -365,12 +380,12 @@ impl WindowBlockBuilder {
 }
 
 /// A key that sorts before all of the tier's windows that start at or after `start_ms`.
-fn lower_bound(tier: WindowTier, start_ms: Millis) -> SeriesKey {
-    SeriesKey::for_fleet(tier, start_ms, &FleetName::lowest())
+fn lower_bound(tier: WindowTier, start_ms: Millis) -> TieredWindowKey {
+    TieredWindowKey::for_fleet(tier, start_ms, &FleetName::lowest())
 }
 
 /// The bytes that a window counts towards [`MAX_OPEN_BYTES`].
-fn open_size(key: &SeriesKey, window: &PackedWindow) -> u64 {
+fn open_size(key: &TieredWindowKey, window: &PackedWindow) -> u64 {
     if WindowTier::PER_NODE.contains(&key.tier) {
         window.len() + WINDOW_OVERHEAD_BYTES
     } else {
@@ -390,7 +405,7 @@ impl WindowTier {
     }
 }
 
-impl SeriesKey {
+impl TieredWindowKey {
     /// The key of another node's window for the same time.
     pub(super) fn with_node(&self, node_id: NodeId) -> Self {
         Self {

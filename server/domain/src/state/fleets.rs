@@ -3,7 +3,7 @@
 use super::{ApplyTransaction, ClusterState};
 use crate::{
     CommandError, CommandOutput, EventKind, FleetName, GatewayKind, NodeState, RecordKey,
-    SeriesKey, WindowTier,
+    TieredWindowKey, WindowTier,
 };
 
 /// Maximum number of node names that a `FleetInUse` error lists.
@@ -94,7 +94,7 @@ impl ApplyTransaction<'_> {
     pub(super) fn prune_orphaned_totals(&mut self) {
         let totals = self.state.windows_from(WindowTier::FleetTotal, 0);
         let orphaned = totals.filter(|(key, _)| !self.state.fleets.contains_key(&key.fleet));
-        let orphaned: Vec<SeriesKey> = orphaned.map(|(key, _)| key).collect();
+        let orphaned: Vec<TieredWindowKey> = orphaned.map(|(key, _)| key).collect();
         for key in orphaned {
             self.drop_series(key);
         }

@@ -6,31 +6,31 @@ use std::collections::BTreeSet;
 use super::{ApplyTransaction, ClusterState};
 use crate::rollout::FleetVersionAssignments;
 use crate::{
-    BatchMember, FleetName, MEMBERSHIP_LEVEL, NodeId, NodeOrder, NodeRecord, RecordKey, Rollout,
-    RolloutChange, VersionStatus,
+    BatchMember, FleetName, MEMBERSHIP_LEVEL, NodeAssignment, NodeId, NodeRecord, RecordKey,
+    Rollout, RolloutChange, VersionStatus,
 };
 
 impl ClusterState {
     /// The version and gateway that the node should serve: its individual assignment if it has one, otherwise the fleet's.
-    pub fn order(&self, node: &NodeRecord) -> NodeOrder {
+    pub fn order(&self, node: &NodeRecord) -> NodeAssignment {
         let own = self.own_order(node);
         own.unwrap_or_else(|| self.base_order(&node.fleet))
     }
 
-    pub(crate) fn own_order(&self, node: &NodeRecord) -> Option<NodeOrder> {
+    pub(crate) fn own_order(&self, node: &NodeRecord) -> Option<NodeAssignment> {
         self.orders.get(&node.fleet)?.nodes.get(&node.id).copied()
     }
 
     /// The version and gateway assigned to every node of the fleet that has no individual assignment.
-    pub fn base_order(&self, fleet: &FleetName) -> NodeOrder {
+    pub fn base_order(&self, fleet: &FleetName) -> NodeAssignment {
         match (self.orders.get(fleet), self.fleets.get(fleet)) {
             (Some(orders), _) => orders.base,
-            (None, Some(fleet)) => NodeOrder {
+            (None, Some(fleet)) => NodeAssignment {
                 version: fleet.newest,
                 generation: fleet.generation,
-                ..NodeOrder::default()
+                ..NodeAssignment::default()
             },
-            (None, None) => NodeOrder::default(),
+            (None, None) => NodeAssignment::default(),
         }
     }
 }
@@ -90,7 +90,7 @@ impl ApplyTransaction<'_> {
             }
         }
         self.change_orders(&rollout.fleet, |orders, generation| {
-            let order = NodeOrder {
+            let order = NodeAssignment {
                 version: rollout.version,
                 generation,
                 restart: rollout.change == RolloutChange::Restart,
@@ -116,7 +116,7 @@ impl ApplyTransaction<'_> {
             return;
         }
         self.change_orders(&rollout.fleet, |orders, generation| {
-            let order = NodeOrder {
+            let order = NodeAssignment {
                 version: rollout.from,
                 generation,
                 restart: false,

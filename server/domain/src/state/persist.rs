@@ -7,7 +7,7 @@ use crate::record::{decode, encode};
 use crate::series::WINDOW_OVERHEAD_BYTES;
 use crate::{
     ActiveSecretRecord, AuditAnchor, BackupStatus, GossipKeyring, LicenseTracking, PackedWindow,
-    RecordDecodeError, RecordKey, SeriesKey, SeriesMeta, WindowKey,
+    RecordDecodeError, RecordKey, SeriesMeta, TieredWindowKey, WindowKey,
 };
 
 impl ClusterState {
@@ -232,7 +232,7 @@ impl ClusterState {
         Self::default().rebuild_from_records(records)
     }
 
-    pub(super) fn add_series(&mut self, key: SeriesKey, window: PackedWindow) {
+    pub(super) fn add_series(&mut self, key: TieredWindowKey, window: PackedWindow) {
         self.series_bytes += window.len() + WINDOW_OVERHEAD_BYTES;
         self.series.load(key, window);
     }

@@ -4,7 +4,7 @@
 use super::{ApplyTransaction, ClusterState};
 use crate::series::{
     FOLD_AFTER_MS, HOUR_MS, LIVE_WINDOW_MS, MAX_LATE_MINUTES, MIN_STATISTICS_BYTES, MINUTE_MS,
-    PROTECTED_RECENT_MS, PackedWindow, SeriesKey, SeriesMeta, StoredWindowRef,
+    PROTECTED_RECENT_MS, PackedWindow, SeriesMeta, StoredWindowRef, TieredWindowKey,
     WINDOW_OVERHEAD_BYTES, WindowTier, align_down, effective_start_ms,
 };
 use crate::{CommandError, CommandOutput, FleetName, Millis, NodeId, RecordKey};
@@ -31,25 +31,25 @@ impl ApplyTransaction<'_> {
         }
         let total = sample.total_only();
         if self.is_within_retention(WindowTier::NodeDetail, minute) {
-            let key = SeriesKey::for_node(WindowTier::NodeDetail, minute, fleet, node_id);
+            let key = TieredWindowKey::for_node(WindowTier::NodeDetail, minute, fleet, node_id);
             self.merge_series(key, sample);
         }
         if self.is_within_retention(WindowTier::FleetMinute, minute) {
-            let key = SeriesKey::for_node(WindowTier::NodeMinute, minute, fleet, node_id);
+            let key = TieredWindowKey::for_node(WindowTier::NodeMinute, minute, fleet, node_id);
             self.merge_series(key, &total);
-            let key = SeriesKey::for_fleet(WindowTier::FleetMinute, minute, fleet);
+            let key = TieredWindowKey::for_fleet(WindowTier::FleetMinute, minute, fleet);
             self.merge_series(key, sample);
         }
         if minute < self.state.series_meta.folded_until_ms {
             let hour = align_down(minute, HOUR_MS);
             if self.is_within_retention(WindowTier::FleetHour, hour) {
-                let key = SeriesKey::for_node(WindowTier::NodeHour, hour, fleet, node_id);
+                let key = TieredWindowKey::for_node(WindowTier::NodeHour, hour, fleet, node_id);
                 self.merge_series(key, &total);
-                let key = SeriesKey::for_fleet(WindowTier::FleetHour, hour, fleet);
+                let key = TieredWindowKey::for_fleet(WindowTier::FleetHour, hour, fleet);
                 self.merge_series(key, sample);
             }
             self.merge_series(
-                SeriesKey::for_fleet(WindowTier::FleetTotal, 0, fleet),
+                TieredWindowKey::for_fleet(WindowTier::FleetTotal, 0, fleet),
                 sample,
             );
             self.mark_for_reexport(minute);
@@ -63,7 +63,7 @@ impl ApplyTransaction<'_> {
     pub(super) fn add_live(&mut self, fleet: &FleetName, start_ms: Millis, sample: &PackedWindow) {
         let start_ms = align_down(effective_start_ms(start_ms, self.now), LIVE_WINDOW_MS);
         if self.is_within_retention(WindowTier::FleetLive, start_ms) {
-            let key = SeriesKey::for_fleet(WindowTier::FleetLive, start_ms, fleet);
+            let key = TieredWindowKey::for_fleet(WindowTier::FleetLive, start_ms, fleet);
             self.merge_series(key, &sample.total_only());
         }
     }
@@ -73,7 +73,7 @@ impl ApplyTransaction<'_> {
         retention_ms.is_none_or(|retention_ms| start_ms >= self.now.saturating_sub(retention_ms))
     }
 
-    fn merge_series(&mut self, key: SeriesKey, addition: &PackedWindow) {
+    fn merge_series(&mut self, key: TieredWindowKey, addition: &PackedWindow) {
         match self.state.series.get(&key) {
             Some(before) => self.put_series(key, before.len(), before.merge(addition)),
             None => {
@@ -84,14 +84,19 @@ impl ApplyTransaction<'_> {
     }
 
     /// Stores a window and updates the size accounting. `previous_bytes` is the size of the window that it replaces.
-    pub(super) fn put_series(&mut self, key: SeriesKey, previous_bytes: u64, window: PackedWindow) {
+    pub(super) fn put_series(
+        &mut self,
+        key: TieredWindowKey,
+        previous_bytes: u64,
+        window: PackedWindow,
+    ) {
         self.state.series_bytes += window.len();
         self.state.series_bytes -= previous_bytes;
         self.state.series.insert(key.clone(), window);
         self.mark_changed(RecordKey::Series(key));
     }
 
-    pub(super) fn drop_series(&mut self, key: SeriesKey) {
+    pub(super) fn drop_series(&mut self, key: TieredWindowKey) {
         if let Some(freed_bytes) = self.state.series.remove(&key) {
             self.state.series_bytes -= freed_bytes + WINDOW_OVERHEAD_BYTES;
             // Each key is dropped once, so skip the duplicate check, which is slow for thousands of keys.
@@ -133,7 +138,8 @@ impl ApplyTransaction<'_> {
                 return;
             }
             // Skip to the next minute that has data, because the group may have been offline for days.
-            let first = SeriesKey::for_fleet(WindowTier::FleetMinute, from, &FleetName::lowest());
+            let first =
+                TieredWindowKey::for_fleet(WindowTier::FleetMinute, from, &FleetName::lowest());
             let next = self.state.series.iter_from(first).next();
             let next = next.filter(|(key, _)| key.tier == WindowTier::FleetMinute);
             let minute = next.map_or(until, |(key, _)| key.start_ms);
@@ -158,11 +164,11 @@ impl ApplyTransaction<'_> {
             let windows: Vec<_> = self.state.windows_at(tier, minute).collect();
             for (key, window) in windows {
                 if tier == WindowTier::FleetMinute {
-                    let total = SeriesKey::for_fleet(WindowTier::FleetTotal, 0, &key.fleet);
+                    let total = TieredWindowKey::for_fleet(WindowTier::FleetTotal, 0, &key.fleet);
                     self.merge_series(total, &window);
                 }
                 if self.is_within_retention(hour_tier, hour) {
-                    let key = SeriesKey::for_node(hour_tier, hour, &key.fleet, key.node_id);
+                    let key = TieredWindowKey::for_node(hour_tier, hour, &key.fleet, key.node_id);
                     self.merge_series(key, &window);
                 }
             }
@@ -175,7 +181,7 @@ impl ApplyTransaction<'_> {
             let Some(retention_ms) = tier.retention_ms() else {
                 continue;
             };
-            let first = SeriesKey::for_fleet(tier, 0, &FleetName::lowest());
+            let first = TieredWindowKey::for_fleet(tier, 0, &FleetName::lowest());
             let cutoff = self.now.saturating_sub(retention_ms);
             let old = self.state.series.iter_from(first).map(|(key, _)| key);
             let old = old.take_while(|key| key.tier == tier && key.start_ms < cutoff);
@@ -213,7 +219,7 @@ impl ApplyTransaction<'_> {
     /// Returns a statistics window's eviction rank; lower ranks are evicted first. A month of hourly windows takes less space
     /// than a day of minute windows, so all but the most recent minutes go before any hours. `None` means that the window must
     /// stay, because it has not been added to the hourly and all-time totals yet.
-    fn eviction_rank(&self, key: &SeriesKey) -> Option<u8> {
+    fn eviction_rank(&self, key: &TieredWindowKey) -> Option<u8> {
         let recent_cutoff = self.now.saturating_sub(PROTECTED_RECENT_MS);
         match key.tier {
             WindowTier::NodeHour | WindowTier::FleetHour
@@ -307,12 +313,12 @@ impl ClusterState {
     }
 
     /// Returns the statistics window with this key.
-    pub fn series(&self, key: &SeriesKey) -> Option<PackedWindow> {
+    pub fn series(&self, key: &TieredWindowKey) -> Option<PackedWindow> {
         self.series.get(key)
     }
 
     /// Like [`Self::series`], but borrows the stored form, for callers that do not need the whole window.
-    pub(crate) fn window_ref(&self, key: &SeriesKey) -> Option<StoredWindowRef<'_>> {
+    pub(crate) fn window_ref(&self, key: &TieredWindowKey) -> Option<StoredWindowRef<'_>> {
         self.series.window_ref(key)
     }
 
@@ -321,7 +327,7 @@ impl ClusterState {
         &self,
         tier: WindowTier,
         start_ms: Millis,
-    ) -> impl Iterator<Item = (SeriesKey, PackedWindow)> {
+    ) -> impl Iterator<Item = (TieredWindowKey, PackedWindow)> {
         self.windows_from(tier, start_ms)
             .take_while(move |(key, _)| key.start_ms == start_ms)
     }
@@ -331,7 +337,7 @@ impl ClusterState {
         &self,
         tier: WindowTier,
         start_ms: Millis,
-    ) -> impl Iterator<Item = (SeriesKey, PackedWindow)> {
+    ) -> impl Iterator<Item = (TieredWindowKey, PackedWindow)> {
         let windows = self.window_refs_from(tier, start_ms);
         windows.map(|(key, window)| (key, window.packed()))
     }
@@ -341,8 +347,8 @@ impl ClusterState {
         &self,
         tier: WindowTier,
         start_ms: Millis,
-    ) -> impl Iterator<Item = (SeriesKey, StoredWindowRef<'_>)> {
-        let first = SeriesKey::for_fleet(tier, start_ms, &FleetName::lowest());
+    ) -> impl Iterator<Item = (TieredWindowKey, StoredWindowRef<'_>)> {
+        let first = TieredWindowKey::for_fleet(tier, start_ms, &FleetName::lowest());
         let windows = self.series.iter_from(first);
         windows.take_while(move |(key, _)| key.tier == tier)
     }
@@ -355,7 +361,7 @@ impl ClusterState {
         hour.is_some_and(|(key, _)| key.start_ms + HOUR_MS <= minutes)
     }
 
-    fn oldest_window_key(&self, tier: WindowTier) -> Option<SeriesKey> {
+    fn oldest_window_key(&self, tier: WindowTier) -> Option<TieredWindowKey> {
         let oldest = self.window_refs_from(tier, 0).next();
         oldest.map(|(key, _)| key)
     }

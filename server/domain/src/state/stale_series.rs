@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use super::ApplyTransaction;
 use crate::series::{
-    HOUR_MS, OTHER_SERIES, PackedWindow, SeriesKey, SeriesKind, SeriesName, WindowTier, align_down,
+    HOUR_MS, OTHER_SERIES, PackedWindow, SeriesKind, SeriesName, TieredWindowKey, WindowTier,
+    align_down,
 };
 use crate::{ClusterState, FleetName, Millis};
 
@@ -21,7 +22,7 @@ impl ApplyTransaction<'_> {
         let windows = windows.take_while(|(key, _)| key.start_ms == minute);
         let fleets: Vec<_> = windows.map(|(key, _)| key.fleet).collect();
         for fleet in fleets {
-            let key = SeriesKey::for_fleet(WindowTier::FleetTotal, 0, &fleet);
+            let key = TieredWindowKey::for_fleet(WindowTier::FleetTotal, 0, &fleet);
             let total = self.state.series(&key);
             if let Some(total) =
                 total.filter(|it| self.state.is_first_overflow_in_hour(&fleet, minute, it))
@@ -35,7 +36,7 @@ impl ApplyTransaction<'_> {
         &mut self,
         fleet: &FleetName,
         minute: Millis,
-        key: SeriesKey,
+        key: TieredWindowKey,
         total: &PackedWindow,
     ) {
         let open_minutes = self.state.windows_from(WindowTier::FleetMinute, minute);
@@ -76,7 +77,7 @@ impl ClusterState {
         total: &PackedWindow,
     ) -> bool {
         let overflows = |tier, start_ms| {
-            let window = self.series(&SeriesKey::for_fleet(tier, start_ms, fleet));
+            let window = self.series(&TieredWindowKey::for_fleet(tier, start_ms, fleet));
             window.is_some_and(|window| total.exceeds_limit_with(&window))
         };
         overflows(WindowTier::FleetMinute, minute)
@@ -88,12 +89,12 @@ impl ClusterState {
         &self,
         fleet: &FleetName,
         total: &'a PackedWindow,
-        open_minutes: &[(SeriesKey, PackedWindow)],
+        open_minutes: &[(TieredWindowKey, PackedWindow)],
     ) -> BTreeSet<SeriesName<'a>> {
         let hours = self.windows_from(WindowTier::FleetHour, 0);
         let hours: Vec<_> = hours.filter(|(key, _)| key.fleet == *fleet).collect();
         let start_of =
-            |at: Option<&(SeriesKey, PackedWindow)>| at.map_or(0, |(key, _)| key.start_ms);
+            |at: Option<&(TieredWindowKey, PackedWindow)>| at.map_or(0, |(key, _)| key.start_ms);
         if start_of(hours.last()) - start_of(hours.first()) < MIN_HISTORY_MS {
             return BTreeSet::new();
         }

@@ -7,9 +7,9 @@ use serde_json::{Map, Value};
 
 use super::duration::parse_nanoseconds;
 use super::linter::{ConfigLinter, ConfigObject};
-use crate::tls::{TlsError, TlsMessageLabels, TlsProtocols, is_true, strings};
+use crate::tls::{TlsError, TlsProtocols, TlsSectionNames, is_true, strings};
 
-const TLS_SECTION: TlsMessageLabels = TlsMessageLabels {
+const TLS_SECTION: TlsSectionNames = TlsSectionNames {
     name: "client_tls",
     peers: "backends",
 };

@@ -9,4 +9,4 @@ pub use file_check::check_files;
 pub use files::{FileChangeStamps, load_certificates, load_certified_key, message_with_path};
 #[cfg(test)]
 pub use protocols::TlsVersion;
-pub use protocols::{TlsError, TlsMessageLabels, TlsProtocols, is_true, strings};
+pub use protocols::{TlsError, TlsProtocols, TlsSectionNames, is_true, strings};

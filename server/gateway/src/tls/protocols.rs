@@ -27,14 +27,14 @@ impl TlsError {
 
 /// Identifies, for messages, whether the settings are for the listener or for connections to backends.
 #[derive(Clone, Copy)]
-pub struct TlsMessageLabels {
+pub struct TlsSectionNames {
     /// The name of the configuration section, such as `client_tls`.
     pub name: &'static str,
     /// The name of the remote side in messages, such as `backends`.
     pub peers: &'static str,
 }
 
-impl TlsMessageLabels {
+impl TlsSectionNames {
     fn setting(self, key: &str) -> String {
         format!("{}.{key}", self.name)
     }
@@ -99,7 +99,7 @@ impl Default for TlsProtocols {
 impl TlsProtocols {
     pub fn read(
         section: &Map<String, Value>,
-        tls_section: TlsMessageLabels,
+        tls_section: TlsSectionNames,
         warnings: &mut Vec<String>,
     ) -> Result<Self, TlsError> {
         let mut versions = versions(section, tls_section, warnings)?;
@@ -170,7 +170,7 @@ fn supported_curves() -> Vec<NamedGroup> {
 
 fn versions(
     section: &Map<String, Value>,
-    tls_section: TlsMessageLabels,
+    tls_section: TlsSectionNames,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<TlsVersion>, TlsError> {
     let mut bound = |key: &str| {
@@ -206,7 +206,7 @@ fn versions(
 
 fn cipher_suites(
     configured: &[u16],
-    tls_section: TlsMessageLabels,
+    tls_section: TlsSectionNames,
     warnings: &mut Vec<String>,
 ) -> Vec<CipherSuite> {
     let supported = supported_suites();
@@ -235,7 +235,7 @@ fn cipher_suites(
 
 fn chosen_curves(
     configured: &[u16],
-    tls_section: TlsMessageLabels,
+    tls_section: TlsSectionNames,
     warnings: &mut Vec<String>,
 ) -> Vec<NamedGroup> {
     let supported = supported_curves();
@@ -279,7 +279,7 @@ pub fn strings<'a>(section: &'a Map<String, Value>, key: &str) -> impl Iterator<
 /// Reads a list of the numeric IDs that Go's `crypto/tls` uses for cipher suites and curves.
 fn numbers(
     section: &Map<String, Value>,
-    tls_section: TlsMessageLabels,
+    tls_section: TlsSectionNames,
     key: &str,
 ) -> Result<Vec<u16>, TlsError> {
     let items = match section.get(key) {

@@ -6,15 +6,15 @@ use krakend_domain::CertificateLifetime;
 use crate::{
     exit::StartupSettingsError,
     settings::ManagerConfig,
-    trust::{GroupSecret, TrustStore},
+    trust::{CredentialStore, GroupSecret},
 };
 
-pub fn open_trust(settings: &ManagerConfig) -> anyhow::Result<TrustStore> {
+pub fn open_trust(settings: &ManagerConfig) -> anyhow::Result<CredentialStore> {
     let lifetime = CertificateLifetime {
         lifetime_ms: settings.certificate_life_ms,
     };
     if let Some(secrets) = secrets_from_env()? {
-        return TrustStore::new(secrets, None, lifetime);
+        return CredentialStore::new(secrets, None, lifetime);
     }
     std::fs::create_dir_all(&settings.data_dir).with_context(|| {
         let dir = settings.data_dir.display();
@@ -27,7 +27,7 @@ pub fn open_trust(settings: &ManagerConfig) -> anyhow::Result<TrustStore> {
     } else {
         read_secrets(settings)?
     };
-    TrustStore::new(secrets, Some(path.clone()), lifetime)
+    CredentialStore::new(secrets, Some(path.clone()), lifetime)
 }
 
 fn secrets_from_env() -> anyhow::Result<Option<Vec<GroupSecret>>> {

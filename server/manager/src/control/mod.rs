@@ -33,7 +33,7 @@ use crate::{
     nodes::SessionRegistry,
     propose::{PROPOSE_TIMEOUT, propose},
     settings::ManagerConfig,
-    trust::{DerivedSecretKeys, TrustStore},
+    trust::{CredentialStore, DerivedSecretKeys},
 };
 use membership::MembershipReconciler;
 use node_observer::NodeObserver;
@@ -57,7 +57,7 @@ pub struct ControlLoopContext {
     pub settings: Arc<ManagerConfig>,
     pub group: GroupHandle,
     pub gossip: GossipHandle,
-    pub trust: Arc<TrustStore>,
+    pub trust: Arc<CredentialStore>,
     pub sessions: Arc<SessionRegistry>,
     /// The SHA-256 of the first admin token, if the operator supplies it.
     pub admin_token: Option<krakend_domain::Digest>,

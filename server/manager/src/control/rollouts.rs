@@ -38,7 +38,7 @@ pub async fn drive_rollouts(
     let me = context.group.identity().manager_id;
     let mut leadership = context.group.leadership();
     let mut fleets = context.watch.receiver(WatchTopic::Fleets);
-    let mut term: Option<LeaderTerm> = None;
+    let mut term: Option<LeaderRolloutState> = None;
     loop {
         context.sessions.rollouts.documents.evict_idle();
         let view = context.group.stale();
@@ -52,7 +52,7 @@ pub async fn drive_rollouts(
         }
         let mut is_busy = false;
         if is_leader {
-            let term = term.get_or_insert_with(|| LeaderTerm {
+            let term = term.get_or_insert_with(|| LeaderRolloutState {
                 number: view.term,
                 since_ms: clock::group_time_ms(&view.state),
                 compute_impact,
@@ -72,7 +72,7 @@ pub async fn drive_rollouts(
 }
 
 /// The leader's in-memory rollout state for one term. The next leader rebuilds it from scratch.
-struct LeaderTerm {
+struct LeaderRolloutState {
     number: u64,
     since_ms: Millis,
     compute_impact: ChangeImpactFn,
@@ -93,7 +93,7 @@ struct RolloutDriver {
     judgement: Option<RolloutJudgement>,
 }
 
-impl LeaderTerm {
+impl LeaderRolloutState {
     async fn advance_rollouts(&mut self, context: &Arc<NodeServiceContext>, state: &ClusterState) {
         let latest = state
             .fleets()

@@ -19,7 +19,7 @@ use krakend_raft::GroupHandle;
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 
-use crate::{clock, nodes::SessionRegistry, provision::Provisioner, relay, trust::TrustStore};
+use crate::{clock, nodes::SessionRegistry, provision::Provisioner, relay, trust::CredentialStore};
 use aggregator::{LocalMetrics, MetricsAggregator};
 use messages::{MetricsReport, RejectedPackets, SnapshotFileInfo};
 use propagation::has_departed;
@@ -37,7 +37,7 @@ const STARTUP_GRACE: Duration = Duration::from_secs(10);
 pub struct MetricsCollector {
     group: GroupHandle,
     gossip: GossipHandle,
-    trust: Arc<TrustStore>,
+    trust: Arc<CredentialStore>,
     sessions: Arc<SessionRegistry>,
     provision: Arc<Provisioner>,
     aggregator: Mutex<MetricsAggregator>,
@@ -49,7 +49,7 @@ impl MetricsCollector {
     pub fn new(
         group: &GroupHandle,
         gossip: &GossipHandle,
-        trust: &Arc<TrustStore>,
+        trust: &Arc<CredentialStore>,
         sessions: &Arc<SessionRegistry>,
         provision: &Arc<Provisioner>,
     ) -> Self {

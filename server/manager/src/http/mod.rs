@@ -42,7 +42,7 @@ use tower_http::timeout::RequestBodyTimeoutLayer;
 
 use crate::{
     group_metrics::MetricsCollector, licensing::LicenseService, nodes::NodeServiceContext,
-    settings::ManagerConfig, trust::TrustStore, watch::TopicWatch,
+    settings::ManagerConfig, trust::CredentialStore, watch::TopicWatch,
 };
 use handlers::{
     assets, audit, bundles, clock, configuration, cookie, difference, discovery, events,
@@ -70,7 +70,7 @@ pub struct ApiContext {
     pub settings: Arc<ManagerConfig>,
     pub group: GroupHandle,
     pub gossip: GossipHandle,
-    pub trust: Arc<TrustStore>,
+    pub trust: Arc<CredentialStore>,
     pub nodes: Arc<NodeServiceContext>,
     pub licensing: Arc<LicenseService>,
     pub metrics: Arc<MetricsCollector>,

@@ -48,7 +48,7 @@ use tonic::{Request, Response, Status, Streaming, transport::Server};
 
 use crate::{
     epoch::NewestAppliedOrder, provision::Provisioner, rate_limit::RateLimiter,
-    settings::ManagerConfig, trust::TrustStore, watch::TopicWatch,
+    settings::ManagerConfig, trust::CredentialStore, watch::TopicWatch,
 };
 use certificates::NodeAuthError;
 
@@ -72,7 +72,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct NodeServiceContext {
     pub settings: Arc<ManagerConfig>,
     pub group: GroupHandle,
-    pub trust: Arc<TrustStore>,
+    pub trust: Arc<CredentialStore>,
     pub sessions: Arc<SessionRegistry>,
     pub watch: Arc<TopicWatch>,
     pub newest_applied: NewestAppliedOrder,

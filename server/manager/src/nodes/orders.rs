@@ -3,14 +3,15 @@
 use std::{sync::Arc, time::Duration};
 
 use krakend_domain::{
-    ClusterState, FleetName, GatewayKind, NodeId, NodeOrder, Rollout, RolloutChange, VersionRecord,
+    ClusterState, FleetName, GatewayKind, NodeAssignment, NodeId, Rollout, RolloutChange,
+    VersionRecord,
 };
 use krakend_proto::node::{self as wire, question::Question};
 use krakend_redact::without_secrets;
 
 use super::{
     NodeServiceContext, document_cache::UnpackError, rpc::call_as_leader,
-    session::MAX_REFUSAL_CHARS, session_registry::SessionInfo,
+    session::MAX_REFUSAL_CHARS, session_registry::ReportedNodeStatus,
 };
 use crate::relay::NodeRequestError;
 
@@ -20,7 +21,7 @@ const UPGRADE_ADVICE: &str = "its version of krakend-node cannot do this: upgrad
 #[derive(Clone, Debug)]
 pub struct ResolvedOrder {
     epoch: u64,
-    order: NodeOrder,
+    order: NodeAssignment,
     /// The version whose bytes the node downloads: the newest with the ordered digest. Its whitespace may differ from the ordered
     /// version's.
     source: Option<Arc<VersionRecord>>,
@@ -33,7 +34,7 @@ impl ResolvedOrder {
         Some(Self::new(state, &node.fleet, state.order(node)))
     }
 
-    pub(super) fn new(state: &ClusterState, fleet: &FleetName, order: NodeOrder) -> Self {
+    pub(super) fn new(state: &ClusterState, fleet: &FleetName, order: NodeAssignment) -> Self {
         let version = state.version(fleet, order.version);
         let source = version.and_then(|it| state.version_by_digest(fleet, &it.digest));
         Self {
@@ -55,7 +56,7 @@ impl ResolvedOrder {
     pub async fn refusal_if_unsupported(
         &self,
         context: &NodeServiceContext,
-        session: &SessionInfo,
+        session: &ReportedNodeStatus,
     ) -> Option<wire::Acknowledgement> {
         let source = self.source.as_ref()?;
         Some(wire::Acknowledgement {
@@ -72,7 +73,7 @@ impl ResolvedOrder {
     async fn unsupported_reason(
         &self,
         context: &NodeServiceContext,
-        session: &SessionInfo,
+        session: &ReportedNodeStatus,
     ) -> Option<String> {
         if self.is_bundle && !session.prepares {
             return Some(format!("the version is a bundle, and {UPGRADE_ADVICE}"));
@@ -156,13 +157,13 @@ pub async fn prepare(
             rollout.change != RolloutChange::Version || context.group.inspect(is_bundle);
         return Ok(is_unsupported.then(|| UPGRADE_ADVICE.into()));
     }
-    let order = NodeOrder {
+    let order = NodeAssignment {
         version: rollout.version,
         gateway: match rollout.change {
             RolloutChange::Gateway(kind) => Some(kind),
             _ => None,
         },
-        ..NodeOrder::default()
+        ..NodeAssignment::default()
     };
     let resolved =
         (context.group).inspect(|state| ResolvedOrder::new(state, &rollout.fleet, order));

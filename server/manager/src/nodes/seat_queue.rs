@@ -18,7 +18,7 @@ use super::{
     NodeServiceContext,
     certificates::{AuthenticatedNode, trust_message},
     enroll::manager_addresses,
-    serving::ServingVersionTracker,
+    serving::ServingVersionSender,
     session::{HEARTBEAT_INTERVAL, SessionSender, send_message},
 };
 use crate::clock;
@@ -112,7 +112,7 @@ pub enum SeatWaitOutcome {
 pub(super) async fn wait_for_seat(
     context: &NodeServiceContext,
     identity: &AuthenticatedNode,
-    offer: &mut ServingVersionTracker,
+    offer: &mut ServingVersionSender,
     messages: &mut Streaming<wire::NodeMessage>,
     out: &SessionSender,
 ) -> Result<SeatWaitOutcome, Status> {

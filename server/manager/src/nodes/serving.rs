@@ -1,7 +1,7 @@
 //! Sends the fleet's serving version to a node that is denied a session, so that neither the licence nor a lost quorum stops
 //! traffic.
 
-use krakend_domain::{ClusterState, Digest, FleetName, NodeId, NodeOrder};
+use krakend_domain::{ClusterState, Digest, FleetName, NodeAssignment, NodeId};
 use krakend_proto::{digest_from, node as wire, node::manager_message::Message as OutgoingMessage};
 use tonic::Status;
 
@@ -12,7 +12,7 @@ use super::{
 };
 
 /// Tracks whether a node without a session needs to be sent the serving version.
-pub(super) struct ServingVersionTracker {
+pub(super) struct ServingVersionSender {
     node_id: NodeId,
     fleet: FleetName,
     is_supported: bool,
@@ -26,7 +26,7 @@ pub(super) struct ServingVersionTracker {
     knows_fleet_is_empty: bool,
 }
 
-impl ServingVersionTracker {
+impl ServingVersionSender {
     pub fn new(node_id: NodeId, fleet: FleetName, hello: &wire::Hello) -> Self {
         let applied = hello.applied.as_ref();
         Self {
@@ -105,7 +105,7 @@ impl ServingVersionTracker {
         send_message(out, OutgoingMessage::Serving(desired)).await
     }
 
-    fn due_order(&self, state: &ClusterState) -> Option<NodeOrder> {
+    fn due_order(&self, state: &ClusterState) -> Option<NodeAssignment> {
         let base = state.base_order(&self.fleet);
         // Prefer the node's own order: after a rollout it is newer than the fleet's base order, which the node would ignore.
         let order = state

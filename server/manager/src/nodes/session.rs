@@ -38,8 +38,8 @@ use super::{
     registration::{SessionAdmission, expect_registered, register},
     request_queue::NodeRequestQueue,
     seat_queue::{self, SeatWaitOutcome},
-    serving::ServingVersionTracker,
-    session_registry::{NodeAddresses, SessionGuard, SessionInfo},
+    serving::ServingVersionSender,
+    session_registry::{NodeAddresses, ReportedNodeStatus, SessionGuard},
     statistics::StatisticsReceiver,
 };
 use crate::propose::propose;
@@ -101,7 +101,7 @@ async fn run_session(
     }
     let (node_id, fleet) = (identity.node_id, identity.fleet.clone());
     let hello = receive_hello(&mut messages).await?;
-    let mut offer = ServingVersionTracker::new(node_id, fleet.clone(), &hello);
+    let mut offer = ServingVersionSender::new(node_id, fleet.clone(), &hello);
     if !has_leader {
         offer.start_without_leader(context, out).await?;
     }
@@ -141,7 +141,7 @@ async fn run_session(
     detect_duplicate_id(context, node_id, &hello, identity.peer);
     let cancel = CancellationToken::new();
     let profile = profiles::from_hello(&hello);
-    let info = SessionInfo {
+    let info = ReportedNodeStatus {
         ready: hello.ready,
         checks_documents: hello.checks_documents,
         prepares: hello.prepares,

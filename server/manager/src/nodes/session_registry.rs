@@ -140,7 +140,7 @@ pub struct DuplicateNodeId {
 struct SessionEntry {
     number: u64,
     last_message_at: Instant,
-    info: SessionInfo,
+    info: ReportedNodeStatus,
     cancel: CancellationToken,
     node_clock_ms: u64,
     request_sender: mpsc::Sender<QueuedNodeRequest>,
@@ -148,7 +148,7 @@ struct SessionEntry {
 
 /// The status and capabilities that a node last reported.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct SessionInfo {
+pub struct ReportedNodeStatus {
     pub ready: bool,
     /// Whether the node's gateway can check an unpublished document.
     pub checks_documents: bool,
@@ -163,7 +163,7 @@ pub struct SessionInfo {
 /// Removes its session from the registry when dropped, unless a newer session has replaced it.
 pub struct SessionGuard<'a> {
     /// The values from the node's hello. Unlike [`SessionRegistry::info`], they stay available while the node is silent.
-    pub announced: SessionInfo,
+    pub announced: ReportedNodeStatus,
     sessions: &'a SessionRegistry,
     node_id: NodeId,
     number: u64,
@@ -237,7 +237,7 @@ impl SessionRegistry {
     pub fn register(
         &self,
         node_id: NodeId,
-        info: SessionInfo,
+        info: ReportedNodeStatus,
         cancel: CancellationToken,
     ) -> (SessionGuard<'_>, NodeRequestQueue) {
         self.seatless().remove(&node_id);
@@ -286,7 +286,7 @@ impl SessionRegistry {
             .is_some_and(|entry| entry.last_message_at.elapsed() < SILENCE_TIMEOUT)
     }
 
-    pub fn info(&self, node_id: NodeId) -> Option<SessionInfo> {
+    pub fn info(&self, node_id: NodeId) -> Option<ReportedNodeStatus> {
         let live = self.lock();
         live.get(&node_id)
             .filter(|entry| entry.last_message_at.elapsed() < SILENCE_TIMEOUT)
@@ -382,7 +382,8 @@ mod tests {
     fn a_session_that_ends_late_ends_no_newer_one() {
         let sessions = SessionRegistry::default();
         let id = NodeId(Uuid::from_u128(1));
-        let begin = || sessions.register(id, SessionInfo::default(), CancellationToken::new());
+        let begin =
+            || sessions.register(id, ReportedNodeStatus::default(), CancellationToken::new());
         let (oldest, _requests) = begin();
         let (second, _requests) = begin();
         drop(second);
@@ -412,7 +413,7 @@ mod tests {
             "it has no session"
         );
         let (session, _requests) =
-            sessions.register(id, SessionInfo::default(), CancellationToken::new());
+            sessions.register(id, ReportedNodeStatus::default(), CancellationToken::new());
         assert!(sessions.is_reserved_by_duplicate(id, three));
         assert!(!sessions.is_reserved_by_duplicate(id, two), "it is its own");
         drop(session);

@@ -24,4 +24,4 @@ pub use join_token::JoinToken;
 pub use lease::LeaseSigner;
 pub use secret::{GroupSecret, GroupSecretError, MAX_SECRETS};
 pub use secret_ring::{DerivedSecretKeys, SecretRing};
-pub use store::{MissingSecretError, TrustStore, joined_ids, missing_secret_message, run};
+pub use store::{CredentialStore, MissingSecretError, joined_ids, missing_secret_message, run};

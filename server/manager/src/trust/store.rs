@@ -52,7 +52,7 @@ impl GroupClock {
 }
 
 /// This manager's current secrets and certificates.
-pub struct TrustStore {
+pub struct CredentialStore {
     ring: watch::Sender<Arc<SecretRing>>,
     /// The secret file. `None` if the secrets come from the environment, which does not change.
     file: Option<PathBuf>,
@@ -72,7 +72,7 @@ pub struct MissingSecretError {
     held: Vec<SecretId>,
 }
 
-impl TrustStore {
+impl CredentialStore {
     /// Creates the store from the loaded secrets, which are ordered newest first.
     pub fn new(
         secrets: Vec<GroupSecret>,
@@ -295,7 +295,7 @@ fn tls_material(ring: &SecretRing, id: Uuid, not_after_ms: u64) -> anyhow::Resul
 
 /// Keeps the secrets, the certificate and the gossip keys up to date until the manager stops.
 pub async fn run(
-    trust: Arc<TrustStore>,
+    trust: Arc<CredentialStore>,
     group: GroupHandle,
     gossip: GossipHandle,
     stop: CancellationToken,

@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::boundary::{interval, next_boundary};
 use super::{SampleSpool, TrafficTotals, convert};
-use crate::applier::{OrderApplier, StableGeneration};
+use crate::applier::{OrderApplier, StablePeriodId};
 use crate::clock;
 use crate::runtime::GatewayRuntime;
 use crate::runtime::process::read_usage;
@@ -33,7 +33,7 @@ struct SamplerState {
     usage: NodeResourceUsage,
     /// The stable generation just before the counters were last read. It starts as `None`, because the first counters include
     /// requests from before any version was served.
-    stable: Option<StableGeneration>,
+    stable: Option<StablePeriodId>,
 }
 
 /// The current memory usage, and the CPU time and restarts since the node started.

@@ -43,15 +43,15 @@ pub(super) struct ProposalQueue(Arc<ProposalBatcher<PendingProposal>>);
 struct PendingProposal {
     payload: CommandPayload,
     responder: oneshot::Sender<ProposalOutcome>,
-    claim: ProposalClaim,
+    claim: SubmitOrWithdrawFlag,
 }
 
 /// Decides the race between submitting a proposal to Raft and withdrawing it at its deadline. The first side to claim the
 /// proposal wins.
 #[derive(Clone, Debug, Default)]
-struct ProposalClaim(Arc<AtomicBool>);
+struct SubmitOrWithdrawFlag(Arc<AtomicBool>);
 
-impl ProposalClaim {
+impl SubmitOrWithdrawFlag {
     /// Returns `true` for the first caller only.
     fn try_claim(&self) -> bool {
         !self.0.swap(true, Ordering::AcqRel)
@@ -92,9 +92,13 @@ impl ProposalQueue {
     fn enqueue(
         &self,
         payload: CommandPayload,
-    ) -> (oneshot::Receiver<ProposalOutcome>, ProposalClaim, bool) {
+    ) -> (
+        oneshot::Receiver<ProposalOutcome>,
+        SubmitOrWithdrawFlag,
+        bool,
+    ) {
         let (responder, receiver) = oneshot::channel();
-        let claim = ProposalClaim::default();
+        let claim = SubmitOrWithdrawFlag::default();
         let starts_batch = self.0.push(PendingProposal {
             payload,
             responder,
@@ -106,7 +110,7 @@ impl ProposalQueue {
 
 async fn await_outcome(
     receiver: oneshot::Receiver<ProposalOutcome>,
-    claim: &ProposalClaim,
+    claim: &SubmitOrWithdrawFlag,
     deadline: Instant,
 ) -> Result<ProposalOutcome, ProposalTimeoutError> {
     match rt::timeout_at(deadline, receiver).await {

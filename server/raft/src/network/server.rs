@@ -113,7 +113,7 @@ impl PeerService {
     }
 
     /// Records the commit index and arrival time of the oldest pending append, which has just succeeded.
-    fn record_leader_contact(&self, pending: &PendingCommitIndexes) {
+    fn record_leader_contact(&self, pending: &InFlightAppends) {
         let oldest = pending
             .lock()
             .ok()
@@ -376,7 +376,7 @@ impl ManagerPeer for PeerService {
 }
 
 /// The leader's commit index and the arrival time of each append request that has no result yet.
-type PendingCommitIndexes = Mutex<VecDeque<(u64, Instant)>>;
+type InFlightAppends = Mutex<VecDeque<(u64, Instant)>>;
 
 /// Maximum number of pending commit indexes tracked per append stream. Beyond that, the oldest are dropped, which makes the
 /// staleness estimate less accurate.
@@ -391,7 +391,7 @@ fn leader_contact(rpc: &AppendEntriesRequest<TypeConfig>) -> (u64, Instant) {
 fn decode_appends(
     first: Envelope,
     rest: Streaming<Envelope>,
-    pending: Arc<PendingCommitIndexes>,
+    pending: Arc<InFlightAppends>,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static {
     tokio_stream::once(Ok(first))
         .chain(rest)

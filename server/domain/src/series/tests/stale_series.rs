@@ -13,7 +13,7 @@ fn numbered_endpoints(prefix: &str, count: u64, requests: u64) -> Vec<EndpointSa
 }
 
 fn total(group: &TestCluster) -> PackedWindow {
-    let key = SeriesKey::for_fleet(WindowTier::FleetTotal, 0, &FleetName::default_fleet());
+    let key = TieredWindowKey::for_fleet(WindowTier::FleetTotal, 0, &FleetName::default_fleet());
     group.state.series(&key).unwrap_or_default()
 }
 

@@ -21,16 +21,16 @@ fn window(endpoints: &[(u8, u64)]) -> PackedWindow {
     PackedWindow::from_sample(&sample)
 }
 
-fn key(tier: u8, step: u64, node: u128) -> SeriesKey {
+fn key(tier: u8, step: u64, node: u128) -> TieredWindowKey {
     let tier = WindowTier::ALL[usize::from(tier)];
     let start_ms = 100 * HOUR_MS + step * tier.length_ms();
-    SeriesKey::for_node(tier, start_ms, &FleetName::default_fleet(), id(node))
+    TieredWindowKey::for_node(tier, start_ms, &FleetName::default_fleet(), id(node))
 }
 
 #[derive(Clone, Debug)]
 enum StoreOperation {
-    Insert(SeriesKey, PackedWindow),
-    Remove(SeriesKey),
+    Insert(TieredWindowKey, PackedWindow),
+    Remove(TieredWindowKey),
     /// Compacts a block of the given tier, before the given step.
     Compact(u8, u64),
     CompactPast,
@@ -124,7 +124,7 @@ fn compacted_windows_take_less_than_half_and_share_names_and_nodes() {
 }
 
 /// Interleaves steps 10 to 15 with steps 0 to 5, like storage that has rewritten older windows after newer ones.
-fn scattered_keys() -> impl Iterator<Item = SeriesKey> {
+fn scattered_keys() -> impl Iterator<Item = TieredWindowKey> {
     let steps = (0..6).flat_map(|step| [10 + step, step]);
     steps.flat_map(|step| (1..=300).map(move |node| key(0, step, node)))
 }

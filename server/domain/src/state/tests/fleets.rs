@@ -1,7 +1,7 @@
 //! Tests the removal of fleets and the declaration of their gateway.
 
 use super::*;
-use crate::{EventKind, GatewayKind, JoinRole, SeriesKey, WindowTier};
+use crate::{EventKind, GatewayKind, JoinRole, TieredWindowKey, WindowTier};
 
 fn edge() -> FleetName {
     "edge".parse().expect("a name")
@@ -135,7 +135,7 @@ fn late_minutes_do_not_recreate_the_total_of_a_removed_fleet() {
     });
     group.apply_ok(remove(edge()));
     group.advance(60 * 60_000);
-    let total = SeriesKey::for_fleet(WindowTier::FleetTotal, 0, &edge());
+    let total = TieredWindowKey::for_fleet(WindowTier::FleetTotal, 0, &edge());
     assert!(group.state.series(&total).is_none());
     let hours = group.state.windows_from(WindowTier::FleetHour, 0);
     assert_eq!(hours.count(), 1, "the minute was folded");

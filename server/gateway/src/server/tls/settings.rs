@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use serde_json::{Map, Value};
 
-use crate::tls::{TlsError, TlsMessageLabels, TlsProtocols, is_true, strings};
+use crate::tls::{TlsError, TlsProtocols, TlsSectionNames, is_true, strings};
 
-const SIDE: TlsMessageLabels = TlsMessageLabels {
+const SIDE: TlsSectionNames = TlsSectionNames {
     name: "tls",
     peers: "clients",
 };

@@ -4,8 +4,8 @@
 use std::fmt::{self, Write};
 
 use krakend_domain::{
-    ClusterState, FleetRecord, MergedSeries, PackedSeries, PackedWindow, SeriesKey, SeriesKind,
-    WindowTier,
+    ClusterState, FleetRecord, MergedSeries, PackedSeries, PackedWindow, SeriesKind,
+    TieredWindowKey, WindowTier,
 };
 use prometheus_client::{
     collector::Collector,
@@ -72,7 +72,7 @@ fn fleet_totals(
     fleet: &FleetRecord,
     remaining_series: &mut usize,
 ) -> Option<FleetTotals> {
-    let key = SeriesKey::for_fleet(WindowTier::FleetTotal, 0, &fleet.name);
+    let key = TieredWindowKey::for_fleet(WindowTier::FleetTotal, 0, &fleet.name);
     let folded = state.series_meta().folded_until_ms;
     let minutes = state.windows_from(WindowTier::FleetMinute, folded);
     let minutes = minutes.filter(|(key, _)| key.fleet == fleet.name);

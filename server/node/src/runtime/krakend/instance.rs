@@ -19,7 +19,7 @@ use super::listeners::ExtraListener;
 use super::scrape::MetricsScraper;
 
 /// The request body that the front proxy forwards: the client's body, or an empty one.
-pub(crate) type UpstreamBody = Either<IncomingBody, Empty<Bytes>>;
+pub(crate) type UpstreamRequestBody = Either<IncomingBody, Empty<Bytes>>;
 
 /// The timeout for the node's own requests to KrakenD, which are health checks and scrapes.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -49,7 +49,7 @@ pub(crate) struct KrakendInstance {
     pub(super) counters: Option<MetricsScraper>,
     /// The configuration's extra listeners, each with the port on which this process serves it.
     pub(crate) listeners: Vec<(ExtraListener, u16)>,
-    connections: ConnectionPool<UpstreamBody>,
+    connections: ConnectionPool<UpstreamRequestBody>,
     in_flight: AtomicUsize,
     /// Set by every response, and cleared by [`KrakendInstance::is_responsive`].
     has_responded: AtomicBool,
@@ -107,8 +107,8 @@ impl KrakendInstance {
 
     pub(crate) async fn send(
         &self,
-        request: Request<UpstreamBody>,
-    ) -> Result<Response<ResponseBody<UpstreamBody>>, HttpExchangeError> {
+        request: Request<UpstreamRequestBody>,
+    ) -> Result<Response<ResponseBody<UpstreamRequestBody>>, HttpExchangeError> {
         let response = self.connections.request(request).await?;
         // Reading first keeps the cache line shared between cores.
         if !self.has_responded.load(Ordering::Relaxed) {
@@ -164,7 +164,7 @@ impl KrakendInstance {
         !self.expects_health_200 || response.status() == StatusCode::OK
     }
 
-    async fn get_health(&self) -> Option<Response<ResponseBody<UpstreamBody>>> {
+    async fn get_health(&self) -> Option<Response<ResponseBody<UpstreamRequestBody>>> {
         let path = self.health_path.as_deref().unwrap_or("/__health");
         self.get(self.port, path, "*/*").await
     }
@@ -174,7 +174,7 @@ impl KrakendInstance {
         port: u16,
         path: &str,
         accept: &str,
-    ) -> Option<Response<ResponseBody<UpstreamBody>>> {
+    ) -> Option<Response<ResponseBody<UpstreamRequestBody>>> {
         let uri: Uri = format!("http://127.0.0.1:{port}{path}").parse().ok()?;
         let request = Request::get(uri).header(ACCEPT, accept);
         let request = request.body(Either::Right(Empty::new())).ok()?;

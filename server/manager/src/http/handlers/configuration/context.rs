@@ -21,7 +21,7 @@ use crate::{
     publishing::{AdmissionContext, PublishContext, PublishError},
 };
 
-/// The context of a request that checks a document. With a [`Writer`], it can also publish.
+/// The context of a request that checks a document. With a [`WriteIdentity`], it can also publish.
 pub struct HttpPublishContext<'a, W = ()> {
     api: &'a ApiContext,
     headers: &'a HeaderMap,
@@ -29,7 +29,7 @@ pub struct HttpPublishContext<'a, W = ()> {
 }
 
 /// Identifies a write, for authorization, the audit trail and idempotency.
-pub struct Writer<'a> {
+pub struct WriteIdentity<'a> {
     caller: &'a ApiCaller,
     fingerprint: &'a [&'a [u8]],
 }
@@ -47,11 +47,11 @@ impl<'a> HttpPublishContext<'a> {
         self,
         caller: &'a ApiCaller,
         fingerprint: &'a [&'a [u8]],
-    ) -> HttpPublishContext<'a, Writer<'a>> {
+    ) -> HttpPublishContext<'a, WriteIdentity<'a>> {
         HttpPublishContext {
             api: self.api,
             headers: self.headers,
-            writer: Writer {
+            writer: WriteIdentity {
                 caller,
                 fingerprint,
             },
@@ -75,7 +75,7 @@ impl<W> AdmissionContext for HttpPublishContext<'_, W> {
     }
 }
 
-impl PublishContext for HttpPublishContext<'_, Writer<'_>> {
+impl PublishContext for HttpPublishContext<'_, WriteIdentity<'_>> {
     fn authorize(
         &self,
         state: &ClusterState,
@@ -85,7 +85,7 @@ impl PublishContext for HttpPublishContext<'_, Writer<'_>> {
     }
 
     async fn previous_result(&self) -> Result<Option<CommittedWrite>, PublishError<ApiError>> {
-        let Writer {
+        let WriteIdentity {
             caller,
             fingerprint,
         } = self.writer;
@@ -102,7 +102,7 @@ impl PublishContext for HttpPublishContext<'_, Writer<'_>> {
     }
 
     async fn propose(&self, command: Command) -> Result<CommittedWrite, PublishError<ApiError>> {
-        let Writer {
+        let WriteIdentity {
             caller,
             fingerprint,
         } = self.writer;

@@ -5,8 +5,8 @@ use std::str::FromStr;
 use axum::http::StatusCode;
 use krakend_api as api;
 use krakend_domain::{
-    FailureAction, JudgeOptions, LowTrafficAction, PolicyError, RolloutOptions, RolloutPolicy,
-    RolloutRules,
+    FailureAction, JudgeOptions, LowTrafficAction, PolicyError, ResolvedRolloutPolicy,
+    RolloutOptions, RolloutPolicy,
 };
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -147,7 +147,7 @@ pub fn to_api_policy(policy: &RolloutPolicy) -> api::RolloutPolicy {
     }
 }
 
-pub fn to_api_rules(rules: &RolloutRules) -> api::RolloutRules {
+pub fn to_api_rules(rules: &ResolvedRolloutPolicy) -> api::RolloutRules {
     api::RolloutRules {
         has_canary: rules.has_canary,
         max_unavailable: rules.max_unavailable,

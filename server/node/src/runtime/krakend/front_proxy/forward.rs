@@ -14,7 +14,7 @@ use krakend_gateway::{HttpExchangeError, IncomingBody, ResponseBody};
 use super::headers::{prepare_request, strip_hop_by_hop};
 use super::request_tracker::{FrontProxyBody, RequestTracker, TrackedBody};
 use crate::runtime::krakend::compare::KrakendResponseSender;
-use crate::runtime::krakend::instance::{InFlightGuard, UpstreamBody};
+use crate::runtime::krakend::instance::{InFlightGuard, UpstreamRequestBody};
 use crate::runtime::krakend::proxy_state::FrontProxyState;
 
 /// A request is replayed to the same process only if it fails within this time. A dead pooled connection fails at once. A later
@@ -64,7 +64,7 @@ async fn forward(
         comparison.and_then(|it| it.mirror(&parts, peer, instance.routes.as_ref()));
 
     let mut retry = body.is_end_stream().then(|| parts.clone());
-    let mut body: UpstreamBody = if retry.is_some() {
+    let mut body: UpstreamRequestBody = if retry.is_some() {
         Either::Right(Empty::new())
     } else {
         Either::Left(body)
@@ -106,7 +106,11 @@ fn may_retry(parts: &Parts, error: &HttpExchangeError) -> bool {
     error.is_unsent() || parts.method.is_safe()
 }
 
-fn to_upstream(mut parts: Parts, body: UpstreamBody, port: u16) -> Option<Request<UpstreamBody>> {
+fn to_upstream(
+    mut parts: Parts,
+    body: UpstreamRequestBody,
+    port: u16,
+) -> Option<Request<UpstreamRequestBody>> {
     let target = parts.uri.path_and_query().map_or("/", |t| t.as_str());
     parts.uri = format!("http://127.0.0.1:{port}{target}")
         .parse::<Uri>()
@@ -116,7 +120,7 @@ fn to_upstream(mut parts: Parts, body: UpstreamBody, port: u16) -> Option<Reques
 }
 
 fn from_upstream(
-    response: Response<ResponseBody<UpstreamBody>>,
+    response: Response<ResponseBody<UpstreamRequestBody>>,
     mut tracker: RequestTracker,
     in_flight: InFlightGuard,
     comparison_sender: Option<KrakendResponseSender>,
