@@ -243,8 +243,8 @@ impl RatioTimeSeries {
     }
 
     /// Whether a spike of failures just before the switch also hit the old nodes, which have since recovered.
-    /// [`RatioTimeSeries::has_past_incident`] misses such a short outage, because the old nodes' earlier traffic is only available as
-    /// one sum.
+    /// [`RatioTimeSeries::has_past_incident`] misses such a short outage, because the old nodes' earlier traffic is only available
+    /// as one sum.
     fn was_short_outage(&self, recent: RequestRatio) -> bool {
         let (total, peers, old) = (self.past_total(), self.peers_past, self.old_total());
         let midpoint = (total - recent).fraction().midpoint(total.fraction());
