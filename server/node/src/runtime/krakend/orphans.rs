@@ -1,7 +1,7 @@
 //! Cleans up orphaned gateway processes after the node was killed.
 //!
 //! Each process has a record next to its configuration file in the working directory. At the next start, those still running are
-//! killed. Process ids are reused, so this happens only if `/proc` shows the same binary running with the same file.
+//! killed. Process ids are reused, so this happens only if `/proc` shows the same start time and the same file.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,6 +19,9 @@ struct ProcessRecord {
     pid: i32,
     program: PathBuf,
     file: PathBuf,
+    /// The process's start time. It identifies the process better than `program`, which may be a name on the `PATH` or a wrapper
+    /// script. Records of earlier releases lack it.
+    start_ticks: Option<u64>,
 }
 
 /// Records that `pid` runs `program` with the configuration `file`, and returns the record's path.
@@ -29,6 +32,7 @@ pub(crate) fn record(file: &Path, pid: u32, program: &Path) -> std::io::Result<P
             .canonicalize()
             .unwrap_or_else(|_| program.to_path_buf()),
         file: file.to_path_buf(),
+        start_ticks: start_ticks(Path::new(&format!("/proc/{pid}"))),
     };
     let path = file.with_extension(RECORD_EXTENSION);
     write_private(&path, &serde_json::to_vec(&record)?)?;
@@ -88,17 +92,30 @@ fn kill_recorded(path: &Path) {
 
 fn is_running(record: &ProcessRecord) -> bool {
     let proc = PathBuf::from(format!("/proc/{}", record.pid));
+    let is_same_process = match record.start_ticks {
+        Some(recorded) => start_ticks(&proc) == Some(recorded),
+        None => runs_program(&proc, &record.program),
+    };
+    let arguments = fs::read(proc.join("cmdline")).unwrap_or_default();
+    let file = record.file.as_os_str().as_encoded_bytes();
+    is_same_process && arguments.split(|&b| b == 0).any(|a| a == file)
+}
+
+/// Reads a process's start time, in clock ticks since boot: field 22 of `stat`. Field 2 is a name in parentheses that may contain
+/// spaces, so the fields are counted from its end.
+fn start_ticks(proc: &Path) -> Option<u64> {
+    let stat = fs::read_to_string(proc.join("stat")).ok()?;
+    let (_, from_third_field) = stat.rsplit_once(')')?;
+    from_third_field.split_whitespace().nth(19)?.parse().ok()
+}
+
+fn runs_program(proc: &Path, expected: &Path) -> bool {
     let Ok(program) = fs::read_link(proc.join("exe")) else {
         return false;
     };
     // The kernel appends " (deleted)" if the binary has since been replaced on disk.
     let program = program.to_string_lossy();
-    let program = program.strip_suffix(" (deleted)").unwrap_or(&program);
-    let Ok(arguments) = fs::read(proc.join("cmdline")) else {
-        return false;
-    };
-    let file = record.file.as_os_str().as_encoded_bytes();
-    Path::new(program) == record.program && arguments.split(|&b| b == 0).any(|a| a == file)
+    Path::new(program.strip_suffix(" (deleted)").unwrap_or(&program)) == expected
 }
 
 #[cfg(test)]
@@ -128,6 +145,7 @@ mod tests {
                 pid: i32::try_from(pid).expect("a pid"),
                 program: sleep.canonicalize().expect("a program"),
                 file: file.into(),
+                start_ticks: None,
             };
             let bytes = serde_json::to_vec(&record).expect("JSON");
             write_private(&dir.path().join(name), &bytes).expect("written");
@@ -139,5 +157,34 @@ mod tests {
         assert!(other.try_wait().expect("asked").is_none());
         other.kill().expect("killed");
         other.wait().expect("reaped");
+    }
+
+    #[test]
+    fn a_gateway_that_was_found_on_the_path_is_recognised_by_its_start_time() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let file = dir.path().join("gateway-1.json");
+        fs::write(&file, "").expect("written");
+        let mut child = Command::new("tail")
+            .arg("-f")
+            .arg(&file)
+            .spawn()
+            .expect("tail runs");
+        while fs::read(format!("/proc/{}/cmdline", child.id()))
+            .expect("it runs")
+            .is_empty()
+        {
+            std::thread::yield_now();
+        }
+        let path = record(&file, child.id(), Path::new("tail")).expect("recorded");
+        let found = running_process(&path);
+        let reused_pid = running_process(&path).map(|it| ProcessRecord {
+            start_ticks: it.start_ticks.map(|ticks| ticks + 1),
+            ..it
+        });
+        let matches_reused_pid = reused_pid.is_some_and(|it| is_running(&it));
+        child.kill().expect("killed");
+        child.wait().expect("reaped");
+        assert!(found.is_some());
+        assert!(!matches_reused_pid);
     }
 }
