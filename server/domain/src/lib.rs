@@ -75,8 +75,8 @@ pub use node_profile::{
 pub use outcome::{ApplyOutcome, CommandError, CommandOutput};
 pub use record::{RecordDecodeError, RecordKey};
 pub use rollout::{
-    BatchMember, BatchSizes, CanarySelector, ChangeImpact, CheckCredential, CheckKind,
-    CheckOutcome, CheckResult, ComparedEndpoint, ComparisonDetails, EndpointImpact,
+    BackendReplacement, BatchMember, BatchSizes, CanarySelector, ChangeImpact, CheckCredential,
+    CheckKind, CheckOutcome, CheckResult, ComparedEndpoint, ComparisonDetails, EndpointImpact,
     EndpointPattern, ExpectedFinding, ExternalCheck, FailureAction, FindingKind, FindingSubject,
     FleetJudgeConfig, JUDGE_LEVEL, JudgeNote, JudgeOptions, JudgeSettings, JudgeVerdict,
     LowTrafficAction, MAX_EXTERNAL_CHECKS, MEMBERSHIP_LEVEL, NodeAssignment, NodeCountOrPercent,

@@ -41,9 +41,35 @@ pub struct EndpointImpact {
     pub former_backends: Vec<String>,
     /// The backends that the endpoint did not call before.
     pub added_backends: Vec<String>,
+    /// The added backends of which it is known which former backend they replace.
+    pub replaced_backends: Vec<BackendReplacement>,
     /// If the old and the new version serve the same requests under different paths, the counterpart of this endpoint's path. The
     /// judge uses it to compare the same requests.
     pub alias_path: Option<String>,
+}
+
+/// The URL patterns of a backend before and after a change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackendReplacement {
+    pub former: String,
+    pub added: String,
+}
+
+impl EndpointImpact {
+    /// Returns the former backends whose calls the backend with this [`backend_key`] may have taken over: the one that it
+    /// replaces if that is known, or else all.
+    pub(super) fn predecessors_of(&self, key: &str) -> &[String] {
+        match self.replacement_by(key) {
+            Some(replacement) => std::slice::from_ref(&replacement.former),
+            None => &self.former_backends,
+        }
+    }
+
+    pub(super) fn replacement_by(&self, key: &str) -> Option<&BackendReplacement> {
+        self.replaced_backends
+            .iter()
+            .find(|it| backend_key(&it.added) == key)
+    }
 }
 
 pub(super) static UNKNOWN_IMPACT: EndpointImpact = EndpointImpact {
@@ -62,6 +88,7 @@ pub(super) static UNKNOWN_IMPACT: EndpointImpact = EndpointImpact {
     backends: Vec::new(),
     former_backends: Vec::new(),
     added_backends: Vec::new(),
+    replaced_backends: Vec::new(),
     alias_path: None,
 };
 

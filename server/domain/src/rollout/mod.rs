@@ -34,7 +34,7 @@ pub use external_check::{
     MAX_EXTERNAL_CHECKS,
 };
 pub use history::TrafficHistory;
-pub use impact::{ChangeImpact, EndpointImpact};
+pub use impact::{BackendReplacement, ChangeImpact, EndpointImpact};
 pub use judge::{
     ComparedEndpoint, ComparisonDetails, JudgeNote, JudgeVerdict, ResponseMetrics,
     RolloutJudgement, TrafficComparison,

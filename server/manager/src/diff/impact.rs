@@ -9,6 +9,7 @@ use krakend_domain::{ChangeImpact, EndpointImpact, RolloutChange};
 use krakend_gateway::{NO_ROUTE, coerce_like_krakend};
 use serde_json::{Map, Value, json};
 
+use super::backend_pairs::replacements;
 use super::routes::{RoutePredecessor, predecessors, renamed, successors};
 use super::values::equal;
 
@@ -151,6 +152,7 @@ pub fn impact(old: &Value, new: &Value, change: RolloutChange) -> ChangeImpact {
             mirrors_backend_status: mirrors_backend_status(after),
             former_backends: former.cloned().collect(),
             added_backends: added.cloned().collect(),
+            replaced_backends: replacements(before, after),
             backends: [old_patterns, new_patterns].concat(),
             ..EndpointImpact::default()
         }

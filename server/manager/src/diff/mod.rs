@@ -1,5 +1,6 @@
 //! Describes the differences between two KrakenD documents in an operator's terms. Pure: documents in, changes out.
 
+mod backend_pairs;
 mod bundle;
 mod declarable;
 mod endpoints;

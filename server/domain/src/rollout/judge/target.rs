@@ -37,8 +37,9 @@ pub(super) struct ReroutedBackendCalls<'a> {
     /// The combined statistics of these backends, so that a call counts on old and switched nodes alike, whichever backend
     /// receives it.
     pub statistics: JudgeTargetStatistics<'a>,
-    /// Whether the statistics also include calls from other endpoints, which the change does not reroute.
-    pub has_other_callers: bool,
+    /// Whether the statistics also include calls that the change does not reroute to this backend: those of other endpoints, or
+    /// of a backend that the change drops.
+    pub has_unrelated_calls: bool,
 }
 
 impl<'a> JudgeTarget<'a> {
@@ -114,14 +115,17 @@ impl<'a> JudgeTarget<'a> {
                 let others = moved.iter().filter_map(|it| by_key.get(it));
                 others.for_each(|it| statistics.merge(it));
                 let mut callers = moved.iter().filter_map(|it| callers.get(it));
+                let drops_backend = impacts().any(|it| {
+                    it.predecessors_of(&backend_key(pattern)).len() > it.added_backends.len()
+                });
                 ReroutedBackendCalls {
                     statistics,
-                    has_other_callers: callers.any(|it| is_shared(it)),
+                    has_unrelated_calls: drops_backend || callers.any(|it| is_shared(it)),
                 }
             });
             let mut statistics = statistics.clone();
             if !statistics.has_baseline() || impacts().any(|it| it.is_shadowed) {
-                let former = impacts().flat_map(|it| &it.former_backends);
+                let former = impacts().flat_map(|it| it.predecessors_of(&backend_key(pattern)));
                 let former: BTreeSet<_> = former.map(|it| backend_key(it)).collect();
                 let former = former.iter().filter_map(|it| by_key.get(it));
                 former.for_each(|it| statistics.inherit(it));
@@ -257,8 +261,9 @@ fn is_shared(callers: &[(&str, &str)]) -> bool {
     callers.iter().any(|it| *it != callers[0])
 }
 
-/// Finds the endpoints among `callers` that replace a backend with the backend `pattern`, and returns the keys of all other
-/// backends that those endpoints drop or add.
+/// Finds the endpoints among `callers` that replace a backend with the backend `pattern`, and returns the keys of the
+/// backends whose calls are counted together with its own. If it is known which backend it replaces, that is the only one, so that
+/// the repair of another backend cannot offset its failures. Otherwise they are all that those endpoints drop or add.
 fn moved_backends<'i>(
     pattern: &str,
     callers: impl Iterator<Item = &'i EndpointImpact>,
@@ -267,7 +272,11 @@ fn moved_backends<'i>(
     let movers = callers.filter(|it| {
         !it.former_backends.is_empty() && it.added_backends.iter().any(|it| backend_key(it) == key)
     });
-    let moved = movers.flat_map(|it| it.former_backends.iter().chain(&it.added_backends));
+    let moved = movers.flat_map(|it| {
+        let is_paired = it.replacement_by(&key).is_some();
+        let added = it.added_backends.iter().filter(move |_| !is_paired);
+        it.predecessors_of(&key).iter().chain(added)
+    });
     let moved = moved.map(|it| backend_key(it));
     moved.filter(|it| *it != key).collect()
 }

@@ -77,9 +77,9 @@ pub(super) fn has_usual_failures(
         let has_other_calls = backend.is_shared || has_fewer_calls(backend, totals);
         return has_other_calls && !has_more_failures(&backend.statistics, totals);
     };
-    // If other endpoints call the same backends, a busy endpoint's usual failures could hide that a rarely used one is broken.
+    // The usual failures of a busy endpoint, or of a dead backend that is now dropped, could hide that this backend is broken.
     let failures = backend.statistics.series(&failed_calls).new_total();
-    let may_be_hidden = moved.has_other_callers && failures.fraction() >= BROKEN_SHARE;
+    let may_be_hidden = moved.has_unrelated_calls && failures.fraction() >= BROKEN_SHARE;
     !may_be_hidden && !has_more_failures(&moved.statistics, totals)
 }
 

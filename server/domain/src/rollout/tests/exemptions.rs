@@ -424,3 +424,44 @@ fn a_status_that_clients_get_is_judged_at_the_endpoint_and_not_as_a_failed_call(
         assert_eq!(actual, phase, "{is_mirrored}, {status}");
     }
 }
+
+#[test]
+fn a_repaired_backend_does_not_offset_a_newly_failing_one() {
+    let phase = |old_errors: [u64; 2], new_errors: [u64; 2]| {
+        let mut impact = moving_backends(&["/v1/a", "/v1/b"], &["/v2/a", "/v2/b"]);
+        let orders = impact.0.get_mut(&("/orders".into(), "GET".into())).unwrap();
+        orders.replaced_backends = ["a", "b"]
+            .map(|name| BackendReplacement {
+                former: format!("/v1/{name}"),
+                added: format!("/v2/{name}"),
+            })
+            .into();
+        let before = [("/v1/a", 200, old_errors[0]), ("/v1/b", 200, old_errors[1])];
+        let after = [("/v2/a", 200, new_errors[0]), ("/v2/b", 200, new_errors[1])];
+        let traffic = [before, after].map(|it| backend_traffic((100, 0), &it));
+        final_phase(impact, JudgeOptions::default(), traffic)
+    };
+    for errors in [60, 200] {
+        assert_eq!(
+            phase([0, errors], [errors, 0]),
+            RolloutPhase::RolledBack,
+            "{errors}"
+        );
+        assert_eq!(
+            phase([0, errors], [0, errors]),
+            RolloutPhase::Complete,
+            "{errors}"
+        );
+    }
+}
+
+#[test]
+fn a_dropped_dead_backend_does_not_offset_a_mistyped_one() {
+    for (errors, phase) in [(0, RolloutPhase::Complete), (200, RolloutPhase::RolledBack)] {
+        let before = backend_traffic((100, 0), &[("/v1/a", 200, 0), ("/v1/b", 200, 200)]);
+        let after = backend_traffic((100, 0), &[("/v2/a", 200, errors)]);
+        let impact = moving_backends(&["/v1/a", "/v1/b"], &["/v2/a"]);
+        let actual = final_phase(impact, JudgeOptions::default(), [before, after]);
+        assert_eq!(actual, phase, "{errors}");
+    }
+}

@@ -179,6 +179,7 @@ fn a_moved_backend_is_named_in_both_versions() {
     let found = &found[&("/a/{id}".into(), "GET".into())];
     assert_eq!(found.former_backends, ["/a/{id}"]);
     assert_eq!(found.added_backends, ["/v2/{id}"]);
+    assert_eq!(found.replaced_backends.len(), 1);
 }
 
 #[test]
