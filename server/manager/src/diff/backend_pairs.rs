@@ -123,8 +123,8 @@ mod tests {
             ),
             (
                 "/one /two",
-                "/details /owners",
-                "/one>/details /two>/owners",
+                "/details /orders",
+                "/one>/details /two>/orders",
             ),
             ("/a=one /b=two", "/x=two /y=one", "/a>/y /b>/x"),
             ("/a=one /b=two", "/x=two", "/b>/x"),
