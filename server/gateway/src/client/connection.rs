@@ -296,7 +296,8 @@ impl<B: RequestBody> ResponseBody<B> {
                 self.keep_alive &= result.is_ok();
                 self.body_writer = None;
             }
-            if let Some(chunk) = self.decoder.decode(&mut connection.read_buffer)? {
+            if let Some(chunk) = ready!(self.decoder.poll_decode(&mut connection.read_buffer, cx))?
+            {
                 return Poll::Ready(Ok(Some(chunk)));
             }
             if self.decoder.is_done() {

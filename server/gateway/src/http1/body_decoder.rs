@@ -1,6 +1,7 @@
 //! Decodes the framing of a message body, to find its data and its end (RFC 9112, section 6).
 
 use std::io;
+use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
 use http::HeaderName;
@@ -73,6 +74,19 @@ impl BodyDecoder {
         remaining
             .unwrap_or(MAX_READ_BUFFER_BYTES)
             .clamp(HEAD_BUFFER_BYTES, MAX_READ_BUFFER_BYTES)
+    }
+
+    /// Like [`Self::decode`], but charges each chunk to Tokio's cooperative budget. One read can hold thousands of tiny chunks,
+    /// and forwarding them all without a yield would stall the other connections of the core.
+    pub fn poll_decode(
+        &mut self,
+        buffer: &mut BytesMut,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<Option<Bytes>>> {
+        if matches!(self, BodyDecoder::Chunked(_)) && !buffer.is_empty() {
+            ready!(tokio::task::coop::poll_proceed(cx)).made_progress();
+        }
+        Poll::Ready(self.decode(buffer))
     }
 
     /// Takes the next body data out of `buffer`. Returns `None` if no data is available.
@@ -266,5 +280,25 @@ mod tests {
             let result = body(BodyDecoder::CHUNKED, chunks.as_bytes(), 7);
             assert!(result.is_err(), "{chunks:.30}: {result:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_buffer_of_tiny_chunks_is_decoded_over_several_polls() {
+        let mut buffer = BytesMut::from("1\r\na\r\n".repeat(10_000).as_bytes());
+        let mut decoder = BodyDecoder::CHUNKED;
+        let (mut chunks, mut polls) = (0, 0);
+        std::future::poll_fn(|cx| {
+            polls += 1;
+            while ready!(decoder.poll_decode(&mut buffer, cx))
+                .unwrap()
+                .is_some()
+            {
+                chunks += 1;
+            }
+            Poll::Ready(())
+        })
+        .await;
+        assert_eq!(chunks, 10_000);
+        assert!(polls >= 50, "{polls}");
     }
 }

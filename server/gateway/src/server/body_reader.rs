@@ -101,7 +101,7 @@ impl RequestBodyReader {
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<Option<bytes::Bytes>>> {
         loop {
-            let chunk = self.decoder.decode(&mut session.read_buffer);
+            let chunk = ready!(self.decoder.poll_decode(&mut session.read_buffer, cx));
             let chunk = chunk.map_err(|_| RequestBodyError::Malformed)?;
             if chunk.is_some() || self.decoder.is_done() {
                 return Poll::Ready(Ok(chunk));

@@ -193,6 +193,9 @@ impl FrameRelay<'_> {
         );
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
+            // Writes are exempt from Tokio's cooperative budget, and one read can hold thousands of tiny frames. Charge each
+            // frame, so that a flood of them does not stall the other connections of the core.
+            tokio::task::consume_budget().await;
             tokio::select! {
                 biased;
                 () = close.token.cancelled() => return Err(CloseReason::Shutdown),
@@ -359,5 +362,53 @@ impl FrameHead {
         self.header.opcode == OpCode::Control(Control::Pong)
             && self.payload_bytes == PING_PAYLOAD.len() as u64
             && unmasked.eq(PING_PAYLOAD.iter().copied())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, duplex};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn other_tasks_run_during_a_flood_of_tiny_frames() {
+        const FRAMES: usize = 20_000;
+        let masked: &[u8] = &[0x81, 0x81, 0, 0, 0, 0, b'a'];
+        let unmasked: &[u8] = &[0x81, 0x01, b'a'];
+        for (is_from_client, frame) in [(true, masked), (false, unmasked)] {
+            let flood = frame.repeat(FRAMES);
+            let connect = |received: &[u8]| {
+                let (ours, peer) = duplex(flood.len());
+                let (stream, buffer) = (Box::new(ours), BytesMut::from(received));
+                (UpgradedConnection { stream, buffer }, peer)
+            };
+            let ((sender, _sender_peer), (receiver, mut peer)) = (connect(&flood), connect(&[]));
+            let (client, backend) = if is_from_client {
+                (sender, receiver)
+            } else {
+                (receiver, sender)
+            };
+            let hour = Duration::from_secs(3_600);
+            let options = WebSocketOptions {
+                input_headers: Vec::new(),
+                subprotocols: Vec::new(),
+                max_message_bytes: 512,
+                ping_period: hour,
+                client_timeout: hour,
+                backend_timeout: hour,
+                write_timeout: hour,
+            };
+            let relay =
+                async move { run(client, backend, &options, CancellationToken::new()).await };
+            let relay = tokio::spawn(relay);
+            let mut relayed = vec![0; flood.len()];
+            let first_read = peer.read(&mut relayed).await.unwrap();
+            let frames = first_read / frame.len();
+            assert!(frames < FRAMES / 10, "{frames} frames without a yield");
+            peer.read_exact(&mut relayed[first_read..]).await.unwrap();
+            assert_eq!(relayed, flood);
+            relay.abort();
+        }
     }
 }
