@@ -16,6 +16,8 @@ const SLOW_REPORT_INTERVAL_MS: u64 = 60_000;
 /// During a backend outage, the comparison restarts after this time, or after one verification window if that is shorter, to detect
 /// that the backend has recovered.
 const RECHECK_INTERVAL_MS: u64 = 60_000;
+/// While a rollout awaits approval, a suspected regression restarts a comparison that is at least this long.
+const MIN_RESTARTED_WAIT_MS: u64 = 180_000;
 /// How long to wait for statistics after a window's end. The first complete sample can end two minutes after a switch.
 const STATISTICS_TIMEOUT_MS: u64 = 150_000;
 /// A completed rollout is judged in windows of this length, so that a long healthy period cannot dilute a few minutes of failures.
@@ -379,7 +381,7 @@ impl<'a> StepPlanner<'a> {
             (JudgeVerdict::Worse(reason), _) | (_, CheckStatus::Failed(reason)) => {
                 return Some(RolloutStep::Fail(reason.clone(), Some(snapshot())));
             }
-            _ if awaits_operator => return self.report(comparison, SLOW_REPORT_INTERVAL_MS),
+            _ if awaits_operator => return self.awaiting_operator(judgement?),
             (_, CheckStatus::Unreachable(reason)) if !is_check_paused => {
                 return Some(RolloutStep::Observe(Some(reason.clone()), snapshot()));
             }
@@ -416,6 +418,29 @@ impl<'a> StepPlanner<'a> {
             }
             _ => RolloutStep::Pass(Some(snapshot())),
         })
+    }
+
+    /// A stored suspicion blocks approval, so it is reported as soon as it begins or ends. It also restarts a long comparison,
+    /// whose healthy traffic would dilute the new failures, and whose old failures would block approval indefinitely.
+    fn awaiting_operator(&self, judgement: &RolloutJudgement) -> Option<RolloutStep> {
+        let comparison = &judgement.comparison;
+        let is_guarded = self.rollout.phase == RolloutPhase::AwaitingApproval
+            && self.state.meta().feature_level >= JUDGE_LEVEL;
+        let is_suspected = judgement.details.suspicion().is_some();
+        let is_long = comparison.until_ms - comparison.since_ms >= MIN_RESTARTED_WAIT_MS;
+        if is_guarded && is_suspected && is_long {
+            return Some(RolloutStep::Observe(
+                self.rollout.reason.clone(),
+                comparison.clone(),
+            ));
+        }
+        let was_suspected = self.state.suspicion_before_approval(self.rollout).is_some();
+        let interval_ms = if is_guarded && (is_suspected || was_suspected) {
+            REPORT_INTERVAL_MS
+        } else {
+            SLOW_REPORT_INTERVAL_MS
+        };
+        self.report(comparison, interval_ms)
     }
 
     fn report(&self, comparison: &TrafficComparison, interval_ms: u64) -> Option<RolloutStep> {

@@ -7,7 +7,7 @@ use crate::rollout::RolloutJudgeRecord;
 use crate::{
     Command, CommandError, CommandOutput, ComparisonDetails, EventKind, ExternalCheck,
     FleetJudgeConfig, FleetName, JUDGE_LEVEL, JudgeOptions, JudgeSettings, MAX_EXTERNAL_CHECKS,
-    RecordKey, Rollout,
+    RecordKey, Rollout, RolloutPhase, RolloutReason,
 };
 
 static DEFAULT_FLEET_JUDGE: LazyLock<FleetJudgeConfig> = LazyLock::new(FleetJudgeConfig::default);
@@ -26,6 +26,14 @@ impl ClusterState {
     /// Returns the batch index and the details of the rollout's latest comparison.
     pub fn comparison_details(&self, rollout: &Rollout) -> Option<&(usize, ComparisonDetails)> {
         self.rollout_judge(rollout).details.as_ref()
+    }
+
+    /// The regression that the judge suspects while the rollout awaits approval. Approval is refused until it is settled.
+    pub fn suspicion_before_approval(&self, rollout: &Rollout) -> Option<&RolloutReason> {
+        let (_, details) = self.comparison_details(rollout)?;
+        details
+            .suspicion()
+            .filter(|_| rollout.phase == RolloutPhase::AwaitingApproval)
     }
 
     pub(super) fn rollout_judge(&self, rollout: &Rollout) -> &RolloutJudgeRecord {

@@ -120,6 +120,11 @@ impl ApplyTransaction<'_> {
                 self.resume_rollout(it);
             }
             RolloutAction::Approve => {
+                if let Some(reason) = self.state.suspicion_before_approval(it) {
+                    return Err(CommandError::RolloutState(format!(
+                        "cannot approve the rollout of {subject} while a regression is suspected ({reason}); wait until it is confirmed or dismissed, which takes about three minutes at most, or abort"
+                    )));
+                }
                 self.emit_rollout_event(
                     it,
                     EventKind::RolloutResumed,

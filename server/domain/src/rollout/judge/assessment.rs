@@ -44,7 +44,7 @@ const SHIFT_Z: f64 = 3.0;
 const GROSS_INCREASE: f64 = 0.2;
 /// If the failure rate exceeds the baseline by this much for longer than `BURST_MS`, the regression is confirmed, however long
 /// the nodes were healthy before.
-const COLLAPSE_INCREASE: f64 = 0.5;
+const COLLAPSE_INCREASE: f64 = 0.25;
 /// The assumed length of a transient burst of failures. A moderate increase in the failure rate must last longer to be confirmed.
 const BURST_MS: u64 = 20_000;
 /// If there are no old nodes to compare with, failures that begin some time after the switch must last longer than this, because

@@ -86,6 +86,16 @@ impl TrafficComparison {
     }
 }
 
+impl ComparisonDetails {
+    /// The regression that the judge suspects but has not confirmed, if any.
+    pub fn suspicion(&self) -> Option<&RolloutReason> {
+        self.notes.iter().find_map(|note| match note {
+            JudgeNote::Suspected(reason) => Some(reason),
+            _ => None,
+        })
+    }
+}
+
 impl JudgeNote {
     /// A stable, machine-readable name for the kind of note.
     pub fn kind(&self) -> &'static str {

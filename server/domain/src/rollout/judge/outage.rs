@@ -9,6 +9,8 @@ use crate::rollout::{FindingKind, RequestRatio, RolloutReason};
 
 /// If this fraction of an endpoint's requests fails, its responses cannot show whether its new configuration works.
 const TOTAL_FAILURE_SHARE: f64 = 0.95;
+/// With fewer failures than this, the switched nodes count as unaffected by the old nodes' outage.
+const MIN_SHARED_FAILURES: u64 = 2;
 
 /// Returns a reason to pause the rollout if the most recent intervals show a backend outage.
 pub(super) fn current(
@@ -86,7 +88,20 @@ fn is_outage(pooled: &RatioTimeSeries, now: OldAndNewRatio) -> bool {
     // fix.
     let is_shared = now.old.total < MIN_BASELINE
         || (is_down(now.old, past + pooled.peers_past) && !now.old.has_odds_ratio(2.0, now.new));
-    is_down(now.new, past) && is_shared
+    (is_down(now.new, past) && is_shared) || hits_old_nodes_harder(pooled, now)
+}
+
+/// Whether the old nodes began to fail after the switch, and the switched nodes too, though less often. The change then fixes no
+/// earlier outage, and may be the cause: `concurrent_calls` can overload a shared backend while hiding most of its own failures.
+fn hits_old_nodes_harder(pooled: &RatioTimeSeries, now: OldAndNewRatio) -> bool {
+    let before = pooled.past_total() + pooled.peers_past;
+    let began_after_switch =
+        pooled.past_total().total >= MIN_BASELINE && !pooled.rose_before_switch();
+    began_after_switch
+        && is_down(now.old, before)
+        && now.new.count >= MIN_SHARED_FAILURES
+        && now.new.has_odds_ratio(3.0, before)
+        && now.new.z_score(before) >= 3.0
 }
 
 fn is_down(now: RequestRatio, before: RequestRatio) -> bool {

@@ -6,6 +6,7 @@ mod baselines;
 mod declarations;
 mod exemptions;
 mod judging;
+mod late_failures;
 mod life_cycle;
 mod membership;
 mod planning;

@@ -100,12 +100,15 @@ pub fn switched_counts(state: &ClusterState, rollout: &Rollout) -> (u32, u32) {
     (switched as u32, rollout.members().count() as u32)
 }
 
-/// The judge's notes to display. A suspected regression is shown only during verification, where it extends the window.
+/// The judge's notes to display. A suspected regression is shown only while it extends the window or blocks approval.
 fn notes<'s>(state: &'s ClusterState, rollout: &Rollout) -> impl Iterator<Item = &'s JudgeNote> {
-    let is_verifying = rollout.phase == RolloutPhase::Verifying;
+    let is_undecided = matches!(
+        rollout.phase,
+        RolloutPhase::Verifying | RolloutPhase::AwaitingApproval
+    );
     let notes = state.comparison_details(rollout).into_iter();
     let notes = notes.flat_map(|it| &it.1.notes);
-    notes.filter(move |it| is_verifying || !matches!(it, JudgeNote::Suspected(_)))
+    notes.filter(move |it| is_undecided || !matches!(it, JudgeNote::Suspected(_)))
 }
 
 /// The inactive nodes that block the rollout, because they exhaust `max_unavailable` or the current batch is still waiting for
