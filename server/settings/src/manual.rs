@@ -21,15 +21,21 @@ pub enum ManualError {
 pub fn completion_script(mut program: Command, shell: Shell) -> String {
     let name = program.get_name().to_owned();
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut program, name, &mut script);
-    String::from_utf8_lossy(&script).trim_end().to_owned()
+    clap_complete::generate(shell, &mut program, &name, &mut script);
+    let script = String::from_utf8_lossy(&script);
+    // In bash scripts, clap_complete spells a hyphen in the program's name in two ways, so that no subcommand would ever match.
+    let (in_labels, in_values) = (name.replace('-', "__subcmd__"), name.replace('-', "__"));
+    match shell {
+        Shell::Bash => script.trim_end().replace(&in_labels, &in_values),
+        _ => script.trim_end().to_owned(),
+    }
 }
 
 /// Writes one page for `program` and one for each of its commands, and returns their number.
 ///
 /// # Errors
 /// `directory` is `-`, or it or a page cannot be written.
-pub fn write_pages(mut program: Command, directory: &Path) -> Result<usize, ManualError> {
+pub fn write_pages(program: Command, directory: &Path) -> Result<usize, ManualError> {
     if crate::is_stdio(directory) {
         return Err(ManualError::NotADirectory);
     }
@@ -37,6 +43,8 @@ pub fn write_pages(mut program: Command, directory: &Path) -> Result<usize, Manu
         path: directory.to_owned(),
         source,
     })?;
+    // `help` gets no page, so the other pages must not refer to one.
+    let mut program = program.disable_help_subcommand(true);
     program.build();
     let footer = format!("{} {}", program.get_name(), env!("CARGO_PKG_VERSION"));
     write_page_tree(&program, program.get_name(), &footer, directory)
@@ -61,10 +69,42 @@ fn write_page_tree(
         .and_then(|()| std::fs::write(&path, page))
         .map_err(|source| ManualError::Write { path, source })?;
     let mut written = 1;
-    let commands = command.get_subcommands().filter(|it| !it.is_hide_set());
-    for command in commands.filter(|it| it.get_name() != "help") {
+    for command in command.get_subcommands().filter(|it| !it.is_hide_set()) {
         let name = format!("{name}-{}", command.get_name());
         written += write_page_tree(command, &name, footer, directory)?;
     }
     Ok(written)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn program() -> Command {
+        let config = Command::new("config").subcommand(Command::new("publish"));
+        Command::new("my-tool").subcommand(config)
+    }
+
+    #[test]
+    fn bash_completes_the_subcommands_of_a_program_with_a_hyphen() {
+        let script = completion_script(program(), Shell::Bash);
+        let complete = "COMP_WORDS=(my-tool config pub); COMP_CWORD=2; _my__tool my-tool pub config; echo ${COMPREPLY[*]}";
+        let mut bash = std::process::Command::new("bash");
+        let output = bash
+            .arg("-c")
+            .arg(format!("{script}\n{complete}"))
+            .output()
+            .unwrap();
+        assert_eq!(String::from_utf8_lossy(&output.stdout), "publish\n");
+    }
+
+    #[test]
+    fn no_page_refers_to_a_page_for_help() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(write_pages(program(), dir.path()).unwrap(), 3);
+        for name in ["my-tool.1", "my-tool-config.1"] {
+            let page = std::fs::read_to_string(dir.path().join(name)).unwrap();
+            assert!(!page.contains("help(1)"), "{page}");
+        }
+    }
 }
