@@ -40,7 +40,7 @@ impl Drop for TriggerGuard {
 pub fn run<T>(trigger: InterruptTrigger, work: impl FnOnce() -> T) -> Option<T> {
     TRIGGER.set(Some(trigger));
     let _guard = TriggerGuard;
-    catch::<InterruptPayload, T>(work)
+    catch::<InterruptPayload, T>(work).ok()
 }
 
 /// Interrupts the current computation if its trigger has fired. Does nothing outside [`run`].
@@ -61,11 +61,10 @@ fn is_triggered() -> bool {
     })
 }
 
-/// Returns `None` if `work` unwinds with a payload of type `P`. Any other unwinding goes on.
-pub fn catch<P: Any, T>(work: impl FnOnce() -> T) -> Option<T> {
-    match catch_unwind(AssertUnwindSafe(work)) {
-        Ok(result) => Some(result),
-        Err(payload) if payload.is::<P>() => None,
+/// Returns the payload if `work` unwinds with one of type `P`. Any other unwinding goes on.
+pub fn catch<P: Any, T>(work: impl FnOnce() -> T) -> Result<T, P> {
+    catch_unwind(AssertUnwindSafe(work)).map_err(|payload| match payload.downcast() {
+        Ok(payload) => *payload,
         Err(payload) => resume_unwind(payload),
-    }
+    })
 }

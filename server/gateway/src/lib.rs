@@ -28,6 +28,7 @@ mod send_buffer;
 mod server;
 mod statistics;
 mod tls;
+mod working_memory;
 mod yield_budget;
 
 pub use client::{ConnectionPool, HttpExchangeError, RequestBody, ResponseBody};

@@ -109,6 +109,16 @@ impl MemoryReservation {
         Ok(reservation)
     }
 
+    /// Reserves memory that is allocated already, even beyond the limit. Later requests are rejected until it is freed.
+    pub fn for_existing(bytes: usize) -> Self {
+        let mut reservation = Self::default();
+        if bytes > UNCOUNTED_BYTES {
+            reservation.bytes = bytes;
+            BUDGET.used_bytes.fetch_add(bytes, Relaxed);
+        }
+        reservation
+    }
+
     /// Returns the maximum size of a body, or an error if `bytes` exceeds it.
     pub fn check_body_size(&self, bytes: usize) -> Result<usize, MemoryBudgetError> {
         let body = check_limit(bytes, "max_body_bytes", &self.budget.max_body_bytes)?;
@@ -128,6 +138,33 @@ impl MemoryReservation {
             return Ok(());
         }
         let max_bytes = check_limit(bytes, "max_buffer_bytes", &self.budget.max_bytes)?;
+        self.grow_within(bytes, max_bytes)
+    }
+
+    /// Like [`MemoryReservation::grow_to`], for a computation whose need is not known in advance. It may take three quarters of
+    /// the budget, because its input counts too. A large one leaves a sixteenth free, so that small requests are still served.
+    ///
+    /// A failure releases the reservation at once, so that of two computations that compete for the budget, one completes.
+    pub fn grow_gradually_to(&mut self, bytes: usize) -> Result<(), MemoryBudgetError> {
+        if bytes <= self.bytes.max(UNCOUNTED_BYTES) {
+            return Ok(());
+        }
+        let max_bytes = self.budget.max_bytes.load(Relaxed);
+        let headroom = max_bytes / 16;
+        let result = if bytes > max_bytes / 4 * 3 {
+            Err(MemoryBudgetError::TooLarge(ExceededLimit {
+                setting: "max_buffer_bytes",
+                bytes: max_bytes,
+            }))
+        } else if bytes > headroom {
+            self.grow_within(bytes, max_bytes - headroom)
+        } else {
+            self.grow_within(bytes, max_bytes)
+        };
+        result.inspect_err(|_| *self = self.budget.reservation())
+    }
+
+    fn grow_within(&mut self, bytes: usize, max_bytes: usize) -> Result<(), MemoryBudgetError> {
         let added = bytes - self.bytes;
         let add = |used: usize| used.checked_add(added).filter(|sum| *sum <= max_bytes);
         let updated = self.budget.used_bytes.fetch_update(Relaxed, Relaxed, add);
@@ -164,14 +201,9 @@ impl Drop for MemoryReservation {
     }
 }
 
-/// Counts data that exists already, even beyond the limit: later requests are rejected until it has been sent.
+/// Counts data that exists already, until it is dropped. See [`MemoryReservation::for_existing`].
 pub(crate) fn count(data: Bytes) -> Bytes {
-    let mut reservation = MemoryReservation::default();
-    if data.len() > UNCOUNTED_BYTES {
-        reservation.bytes = data.len();
-        BUDGET.used_bytes.fetch_add(data.len(), Relaxed);
-    }
-    reservation.attach(data)
+    MemoryReservation::for_existing(data.len()).attach(data)
 }
 
 fn check_limit(
@@ -222,5 +254,25 @@ mod tests {
         assert_eq!(second.grow_to(100_000), Ok(()));
         let error = second.grow_to(100_001).expect_err("it never fits");
         assert!(error.to_string().ends_with("max_buffer_bytes is 100000"));
+    }
+
+    #[test]
+    fn gradual_growth_leaves_room_for_small_requests_and_for_one_competitor() {
+        static BUDGET: MemoryBudget = MemoryBudget::new(BufferLimits {
+            max_body_bytes: 0,
+            max_buffer_bytes: 1_600_000,
+        });
+        let [mut first, mut second, mut small] = [(); 3].map(|()| BUDGET.reservation());
+        assert_eq!(first.grow_gradually_to(750_000), Ok(()));
+        assert_eq!(second.grow_gradually_to(750_000), Ok(()));
+        assert_eq!(
+            first.grow_gradually_to(750_001),
+            Err(MemoryBudgetError::Exhausted)
+        );
+        assert_eq!(second.grow_gradually_to(1_200_000), Ok(()));
+        assert_eq!(first.grow_gradually_to(300_000), Ok(()));
+        assert_eq!(small.grow_gradually_to(100_000), Ok(()));
+        let result = second.grow_gradually_to(1_200_001);
+        assert!(matches!(result, Err(MemoryBudgetError::TooLarge(_))));
     }
 }

@@ -1,73 +1,94 @@
 //! Moves long computations off the threads that serve connections, so that one large message delays no other request.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use crate::cores;
+use crate::client::BackendCallError;
 use crate::interrupt::{self, InterruptTrigger};
-use crate::json::JsonShape;
+use crate::json::{JsonShape, LazyJson};
 use crate::memory_budget::{MemoryBudgetError, MemoryReservation, UNCOUNTED_BYTES};
+use crate::{cores, working_memory};
 
 /// A validation that takes longer starts again on a blocking thread.
 const MAX_INLINE_TIME: Duration = Duration::from_millis(1);
+/// Longer JSON is transformed on a blocking thread. Expanding every value of this much takes about a millisecond.
+pub const MAX_INLINE_TRANSFORM_BYTES: usize = 32 * 1024;
+/// The limit for work that only scans or copies JSON, which is far cheaper.
+pub const MAX_INLINE_SCAN_BYTES: usize = 256 * 1024;
 
-/// Allows one computation per core. Running more at a time would only use more memory.
-static WORKERS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(cores::count()));
+/// Runs the long computations of one layer of one endpoint, at most one per core at a time. No two layers share workers, so a
+/// costly layer delays only its own requests.
+pub struct Workers(Arc<Semaphore>);
 
-/// Runs `work` on a blocking thread. If the future is dropped before a worker is free, it never runs.
-pub async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    run_with_permit(WORKERS.acquire().await, work).await
-}
-
-async fn run_with_permit<T: Send + 'static>(
-    permit: impl Send + 'static,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> T {
-    let task = tokio::task::spawn_blocking(move || {
-        let _permit = permit;
-        work()
-    });
-    match task.await.map_err(tokio::task::JoinError::try_into_panic) {
-        Ok(result) => result,
-        Err(Ok(panic)) => std::panic::resume_unwind(panic),
-        // The runtime is shutting down, and drops this task next.
-        Err(Err(_)) => std::future::pending().await,
-    }
-}
-
-/// Runs `work`, which parses the JSON `text` into a tree. A large text gets a thread, and memory from the budget.
-pub async fn with_json_tree<T: Send + 'static>(
-    text: Bytes,
-    work: impl FnOnce(&Bytes) -> T + Send + 'static,
-) -> Result<T, MemoryBudgetError> {
-    if text.len() <= UNCOUNTED_BYTES {
-        return Ok(work(&text));
-    }
-    Box::pin(run(move || within_budget(&text, work))).await
-}
-
-fn within_budget<T>(text: &Bytes, work: impl FnOnce(&Bytes) -> T) -> Result<T, MemoryBudgetError> {
-    let _tree = MemoryReservation::try_new(JsonShape::measure(text).tree_bytes())?;
-    Ok(work(text))
-}
-
-/// The workers of one JSON schema or list of CEL rules. Each has its own, because even a small input can take very long to
-/// validate, which must not block other validations.
-pub struct ValidationWorkers(Arc<Semaphore>);
-
-impl Default for ValidationWorkers {
+impl Default for Workers {
     fn default() -> Self {
         Self(Arc::new(Semaphore::new(cores::count())))
     }
 }
 
-impl ValidationWorkers {
-    /// As [`with_json_tree`], for `work` that calls [`interrupt::checkpoint`]. Dropping the future interrupts it.
-    pub async fn run<T: Send + 'static>(
+impl Workers {
+    /// Runs `work` on a blocking thread. Dropping the future interrupts it at its next [`interrupt::checkpoint`].
+    async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        let token = CancellationToken::new();
+        let _cancel_on_drop = token.clone().drop_guard();
+        let permit = self.0.clone().acquire_owned().await;
+        let task = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            interrupt::run(InterruptTrigger::Cancellation(token), work)
+        });
+        match task.await.map_err(tokio::task::JoinError::try_into_panic) {
+            Ok(result) => {
+                result.expect("the work is interrupted only after this future is dropped")
+            }
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            // The runtime is shutting down, and drops this task next.
+            Err(Err(_)) => std::future::pending().await,
+        }
+    }
+
+    /// Runs `work` for a backend's response on a blocking thread, and counts its [`working_memory`].
+    pub async fn process_response<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, BackendCallError> + Send + 'static,
+    ) -> Result<T, BackendCallError> {
+        let result = Box::pin(self.run(|| working_memory::track(work))).await;
+        result.map_err(BackendCallError::from_response_budget)?
+    }
+
+    /// Changes the data of a response with `apply`. Large data gets a thread, and comes back compacted.
+    pub async fn transform<C: Send + Sync + 'static>(
+        &self,
+        config: &Arc<C>,
+        data: LazyJson,
+        apply: fn(&C, LazyJson) -> Result<LazyJson, BackendCallError>,
+    ) -> Result<LazyJson, BackendCallError> {
+        if !data.is_longer_than(MAX_INLINE_TRANSFORM_BYTES) {
+            return apply(config, data);
+        }
+        let config = config.clone();
+        let work = move || apply(&config, data).map(LazyJson::compact);
+        Box::pin(self.process_response(work)).await
+    }
+
+    /// Runs `work`, which parses all of the JSON `text` into a tree. A large text gets a thread, and memory from the budget.
+    pub async fn with_json_tree<T: Send + 'static>(
+        &self,
+        text: Bytes,
+        work: impl FnOnce(&Bytes) -> T + Send + 'static,
+    ) -> Result<T, MemoryBudgetError> {
+        if text.len() <= UNCOUNTED_BYTES {
+            return Ok(work(&text));
+        }
+        Box::pin(self.run(move || within_budget(&text, work))).await
+    }
+
+    /// As [`Workers::with_json_tree`], for `work` that can take very long even on a small text. It must call
+    /// [`interrupt::checkpoint`].
+    pub async fn validate<T: Send + 'static>(
         &self,
         text: Bytes,
         work: impl Fn(&Bytes) -> T + Send + 'static,
@@ -78,17 +99,13 @@ impl ValidationWorkers {
                 return Ok(result);
             }
         }
-        let token = CancellationToken::new();
-        let _cancel_on_drop = token.clone().drop_guard();
-        let permit = self.0.clone().acquire_owned().await;
-        let work = move || {
-            interrupt::run(InterruptTrigger::Cancellation(token), || {
-                within_budget(&text, work)
-            })
-        };
-        let result = run_with_permit(permit, work).await;
-        result.expect("the work is interrupted only after this future is dropped")
+        self.run(move || within_budget(&text, work)).await
     }
+}
+
+fn within_budget<T>(text: &Bytes, work: impl FnOnce(&Bytes) -> T) -> Result<T, MemoryBudgetError> {
+    let _tree = MemoryReservation::try_new(JsonShape::measure(text).tree_bytes())?;
+    Ok(work(text))
 }
 
 #[cfg(test)]
@@ -100,17 +117,20 @@ mod tests {
         let caller = std::thread::current().id();
         for (length, stays) in [(UNCOUNTED_BYTES, true), (UNCOUNTED_BYTES + 1, false)] {
             let text = Bytes::from(" ".repeat(length));
-            let thread = with_json_tree(text, |_| std::thread::current().id()).await;
+            let workers = Workers::default();
+            let thread = workers
+                .with_json_tree(text, |_| std::thread::current().id())
+                .await;
             assert_eq!(thread.expect("it fits") == caller, stays);
         }
     }
 
     #[tokio::test]
     async fn endless_validations_hold_up_no_other_and_end_when_they_are_dropped() {
-        let (costly, other) = (ValidationWorkers::default(), ValidationWorkers::default());
+        let (costly, other) = (Workers::default(), Workers::default());
         let large = Bytes::from(" ".repeat(UNCOUNTED_BYTES + 1));
         let endless = (0..cores::count()).map(|_| {
-            costly.run::<()>(Bytes::new(), |_| {
+            costly.validate::<()>(Bytes::new(), |_| {
                 loop {
                     interrupt::checkpoint()
                 }
@@ -119,15 +139,15 @@ mod tests {
         tokio::select! {
             biased;
             _ = futures::future::join_all(endless) => panic!("they have no end"),
-            result = other.run(large.clone(), |_| ()) => assert_eq!(result, Ok(())),
+            result = other.validate(large.clone(), |_| ()) => assert_eq!(result, Ok(())),
         }
-        assert_eq!(costly.run(large, |_| ()).await, Ok(()));
+        assert_eq!(costly.validate(large, |_| ()).await, Ok(()));
     }
 
     #[tokio::test]
     async fn a_small_text_with_a_huge_tree_is_not_parsed() {
         let text = Bytes::from("[{}],".repeat(2_000_000));
-        let result = with_json_tree(text, |_| ()).await;
+        let result = Workers::default().with_json_tree(text, |_| ()).await;
         assert!(matches!(result, Err(MemoryBudgetError::TooLarge(_))));
     }
 }

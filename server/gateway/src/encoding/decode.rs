@@ -6,6 +6,7 @@ use super::{feed, xml};
 use crate::client::BackendCallError;
 use crate::config::BackendEncoding;
 use crate::json::{JsonObject, LazyJson};
+use crate::memory_budget;
 
 pub fn data(
     encoding: BackendEncoding,
@@ -14,7 +15,8 @@ pub fn data(
 ) -> Result<LazyJson, BackendCallError> {
     let json = match encoding {
         BackendEncoding::String => {
-            return Ok(wrap_in_object("content", LazyJson::string_from_bytes(text)));
+            let content = count_copy(LazyJson::string_from_bytes(text), text);
+            return Ok(wrap_in_object("content", content));
         }
         BackendEncoding::Xml => {
             let document = xml::read(text)?;
@@ -27,6 +29,7 @@ pub fn data(
         BackendEncoding::Rss => return feed::parse(text),
         _ => LazyJson::parse(text).map_err(|error| BackendCallError::Decode(error.to_string()))?,
     };
+    let json = count_copy(json, text);
     let type_error = |expected: &str| {
         Err(BackendCallError::Decode(format!(
             "it is not {expected}; see the backend's encoding and is_collection"
@@ -50,6 +53,16 @@ pub fn data(
                 type_error("an object")
             }
         }
+    }
+}
+
+/// Counts the value against the buffer budget, unless it is a slice of `body`, which is counted already.
+fn count_copy(value: LazyJson, body: &Bytes) -> LazyJson {
+    match value {
+        LazyJson::Raw(text) if !body.as_ptr_range().contains(&text.as_ptr()) => {
+            LazyJson::Raw(memory_budget::count(text))
+        }
+        value => value,
     }
 }
 

@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use http::StatusCode;
 
 use crate::json::{JsonObject, LazyJson};
+use crate::{memory_budget, working_memory};
 
 const STATUS_KEY: &str = "http_status_code";
 const BODY_KEY: &str = "http_body";
@@ -20,13 +21,14 @@ pub fn to_json(backend: &str, status: StatusCode, body: &[u8], encoding: &[u8]) 
     for (name, text) in [(BODY_KEY, body), (ENCODING_KEY, encoding)] {
         if !text.is_empty() {
             let text = LazyJson::string_from_bytes(text).to_bytes();
-            let text = String::from_utf8_lossy(&text);
-            details.push_str(&format!(",\"{name}\":{text}"));
+            working_memory::charge(text.len());
+            let _ = write!(details, ",\"{name}\":{}", String::from_utf8_lossy(&text));
         }
     }
     details.push('}');
     let name = format!("{MEMBER_PREFIX}{backend}");
-    JsonObject::from([(name.into(), LazyJson::Raw(details.into()))]).into()
+    let details = LazyJson::Raw(memory_budget::count(details.into()));
+    JsonObject::from([(name.into(), details)]).into()
 }
 
 /// The error details, parsed back from the JSON for the XML and YAML writers.

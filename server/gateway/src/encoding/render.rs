@@ -10,7 +10,7 @@ use crate::config::OutputEncoding;
 use crate::exchange::GatewayBody;
 use crate::header_values;
 use crate::json::{JsonShape, LazyJson};
-use crate::offload::with_json_tree;
+use crate::offload::{MAX_INLINE_SCAN_BYTES, Workers};
 
 /// The writers of XML and YAML recurse, so each level costs stack.
 pub const MAX_MARKUP_DEPTH: usize = 500;
@@ -28,12 +28,39 @@ const NEGOTIABLE_TYPES: [(&str, OutputEncoding); 4] = [
 ];
 const TEXT_WITHOUT_CHARSET: HeaderValue = HeaderValue::from_static("text/plain");
 
-/// Like [`data`], for XML and YAML. They are rendered from a tree, so its memory and depth are checked first.
-pub async fn markup(
+/// Whether [`data`] would take too long for the thread that serves the connection, so that [`offloaded`] must be used.
+pub fn needs_worker(encoding: OutputEncoding, value: &LazyJson) -> bool {
+    match (encoding, value) {
+        (OutputEncoding::Xml | OutputEncoding::Yaml, _) => true,
+        (OutputEncoding::Json, LazyJson::Raw(_)) => false,
+        _ => value.is_longer_than(MAX_INLINE_SCAN_BYTES),
+    }
+}
+
+/// Like [`data`], on a worker and within the buffer budget.
+pub async fn offloaded(
+    workers: &Workers,
+    encoding: OutputEncoding,
+    mut value: LazyJson,
+    raw: Option<Bytes>,
+) -> Result<Response<GatewayBody>, BackendCallError> {
+    if !matches!(encoding, OutputEncoding::Xml | OutputEncoding::Yaml) {
+        let render = move || Ok(data(encoding, value, raw));
+        return workers.process_response(render).await;
+    }
+    if value.is_longer_than(MAX_INLINE_SCAN_BYTES) {
+        value = workers.process_response(|| Ok(value.compact())).await?;
+    }
+    markup(workers, encoding, value).await
+}
+
+/// XML and YAML are rendered from a tree, so its memory and depth are checked first.
+async fn markup(
+    workers: &Workers,
     encoding: OutputEncoding,
     value: LazyJson,
 ) -> Result<Response<GatewayBody>, BackendCallError> {
-    let rendering = with_json_tree(value.to_bytes(), move |text| {
+    let rendering = workers.with_json_tree(value.to_bytes(), move |text| {
         if JsonShape::measure(text).depth > MAX_MARKUP_DEPTH {
             return Err(BackendCallError::ResponseTooDeep(MAX_MARKUP_DEPTH));
         }
@@ -121,7 +148,14 @@ pub fn redirect(
 
 /// A response with a JSON body.
 pub fn json(status: StatusCode, value: &LazyJson) -> Response<GatewayBody> {
-    with_content_type(status, JSON, value.to_bytes())
+    let body = match value {
+        LazyJson::Raw(text) => GatewayBody::already_counted(text.clone()),
+        _ if value.is_longer_than(MAX_INLINE_SCAN_BYTES) => {
+            GatewayBody::full(value.to_large_bytes())
+        }
+        _ => GatewayBody::full(value.to_bytes()),
+    };
+    with_body(status, JSON, body)
 }
 
 /// A plain-text response with one of the router's own messages, as for 404 and 405.
@@ -146,7 +180,15 @@ fn with_content_type(
     content_type: HeaderValue,
     body: impl Into<bytes::Bytes>,
 ) -> Response<GatewayBody> {
-    let mut response = Response::new(GatewayBody::full(body));
+    with_body(status, content_type, GatewayBody::full(body))
+}
+
+fn with_body(
+    status: StatusCode,
+    content_type: HeaderValue,
+    body: GatewayBody,
+) -> Response<GatewayBody> {
+    let mut response = Response::new(body);
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, content_type);
     response

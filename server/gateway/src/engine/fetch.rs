@@ -25,14 +25,13 @@ use crate::layers::backend::http::BackendErrorPolicy;
 use crate::layers::backend::http_client;
 use crate::layers::modifier::martian::{MartianModifier, ReplacementBody};
 use crate::layers::websocket::WebSocketOptions;
-use crate::memory_budget::MemoryReservation;
-use crate::offload;
+use crate::offload::{MAX_INLINE_SCAN_BYTES, MAX_INLINE_TRANSFORM_BYTES, Workers};
+use crate::working_memory;
 
-/// A larger response is decoded on another thread. JSON needs no tree, and is far cheaper than markup.
-const INLINE_JSON_BYTES: usize = 256 * 1024;
+/// A larger XML document or feed is decoded on another thread.
 const INLINE_MARKUP_BYTES: usize = 16 * 1024;
-/// An estimate of the memory for one XML tag in the tree.
-const TAG_BYTES: usize = 200;
+/// An estimate of the memory for one XML tag or attribute in the tree.
+const MARKUP_NODE_BYTES: usize = 200;
 
 const CHUNKED: HeaderValue = HeaderValue::from_static("chunked");
 
@@ -42,7 +41,8 @@ pub struct BackendFetcher {
     encoding: BackendEncoding,
     is_collection: bool,
     manipulation: Arc<ResponseManipulation>,
-    on_error: BackendErrorPolicy,
+    workers: Workers,
+    on_error: Arc<BackendErrorPolicy>,
     /// The backend's method and URL pattern, for error messages.
     name: String,
     modifier: Option<Arc<MartianModifier>>,
@@ -64,7 +64,8 @@ impl BackendFetcher {
             encoding: backend.encoding,
             is_collection: backend.is_collection,
             manipulation: Arc::new(ResponseManipulation::new(backend)),
-            on_error: BackendErrorPolicy::for_backend(backend),
+            workers: Workers::default(),
+            on_error: Arc::new(BackendErrorPolicy::for_backend(backend)),
             name: format!("[{} {}]:", backend.method, pattern.to_go_template()),
             modifier: MartianModifier::for_backend(backend),
             is_websocket: WebSocketOptions::for_endpoint(endpoint).is_some(),
@@ -141,15 +142,7 @@ impl BackendFetcher {
         target: &Uri,
     ) -> Result<ProxyResponse, BackendCallError> {
         if !matches!(response.status(), StatusCode::OK | StatusCode::CREATED) {
-            let (parts, body) = response.into_parts();
-            let text = match self.on_error {
-                BackendErrorPolicy::Hide => Bytes::new(),
-                _ => buffer_body(body).await.unwrap_or_default(),
-            };
-            let target = || format!("{} {}", self.name, without_credentials(target));
-            return self
-                .on_error
-                .error_response(parts.status, &parts.headers, &text, target);
+            return Box::pin(self.error_response(response, target)).await;
         }
         let (mut parts, body) = response.into_parts();
         let text = match parts.extensions.remove() {
@@ -158,15 +151,11 @@ impl BackendFetcher {
             None if is_gzip(&parts.headers) => buffer_body(body.decompressed()).await?,
             None => buffer_body(body).await?,
         };
-        let inline_bytes = if self.is_markup() {
-            INLINE_MARKUP_BYTES
+        let data = self.decode(&text).await?;
+        let data = if self.manipulation.expands_data() {
+            let apply = |manipulation: &ResponseManipulation, data| Ok(manipulation.apply(data));
+            (self.workers.transform(&self.manipulation, data, apply)).await?
         } else {
-            INLINE_JSON_BYTES
-        };
-        let data = if text.len() > inline_bytes {
-            Box::pin(self.decode_large(text.clone())).await?
-        } else {
-            let data = decode::data(self.encoding, self.is_collection, &text)?;
             self.manipulation.apply(data)
         };
         let mut proxy_response = ProxyResponse::from_data(data);
@@ -176,21 +165,48 @@ impl BackendFetcher {
         Ok(proxy_response)
     }
 
-    fn is_markup(&self) -> bool {
-        matches!(self.encoding, BackendEncoding::Xml | BackendEncoding::Rss)
+    async fn error_response(
+        &self,
+        response: Response<BackendBody>,
+        target: &Uri,
+    ) -> Result<ProxyResponse, BackendCallError> {
+        let (parts, body) = response.into_parts();
+        let text = match *self.on_error {
+            BackendErrorPolicy::Hide => Bytes::new(),
+            _ => buffer_body(body).await.unwrap_or_default(),
+        };
+        let target = format!("{} {}", self.name, without_credentials(target));
+        let (policy, length) = (self.on_error.clone(), text.len());
+        let convert = move || {
+            working_memory::charge(length);
+            policy.error_response(parts.status, &parts.headers, &text, || target)
+        };
+        if length > MAX_INLINE_TRANSFORM_BYTES {
+            self.workers.process_response(convert).await
+        } else {
+            convert()
+        }
     }
 
-    async fn decode_large(&self, text: Bytes) -> Result<LazyJson, BackendCallError> {
+    async fn decode(&self, text: &Bytes) -> Result<LazyJson, BackendCallError> {
         let (encoding, is_collection) = (self.encoding, self.is_collection);
-        let (manipulation, is_markup) = (self.manipulation.clone(), self.is_markup());
-        let decoding = offload::run(move || {
-            let tags = is_markup.then(|| memchr::memchr_iter(b'<', &text).count());
-            let working_memory =
-                MemoryReservation::try_new(text.len() + tags.unwrap_or(0) * TAG_BYTES);
-            let _reservation = working_memory.map_err(BackendCallError::from_response_budget)?;
-            Ok(manipulation.apply(decode::data(encoding, is_collection, &text)?))
+        let is_markup = matches!(encoding, BackendEncoding::Xml | BackendEncoding::Rss);
+        let inline_bytes = if is_markup {
+            INLINE_MARKUP_BYTES
+        } else {
+            MAX_INLINE_SCAN_BYTES
+        };
+        if text.len() <= inline_bytes {
+            return decode::data(encoding, is_collection, text);
+        }
+        let text = text.clone();
+        let decoding = self.workers.process_response(move || {
+            let nodes = is_markup.then(|| memchr::memchr2_iter(b'<', b'=', &text).count());
+            working_memory::charge(text.len() + nodes.unwrap_or(0) * MARKUP_NODE_BYTES);
+            let data = decode::data(encoding, is_collection, &text)?;
+            Ok(if is_markup { data.compact() } else { data })
         });
-        decoding.await
+        Box::pin(decoding).await
     }
 }
 

@@ -57,6 +57,13 @@ impl ResponseManipulation {
         }
     }
 
+    /// Whether the data is expanded. `group` alone only wraps it.
+    pub fn expands_data(&self) -> bool {
+        !self.target.is_empty()
+            || !matches!(self.filter, FieldFilter::None)
+            || !self.mapping.is_empty()
+    }
+
     /// Applies all manipulations, in KrakenD's order, to an object or `null`.
     pub fn apply(&self, mut data: LazyJson) -> LazyJson {
         if data.is_null() && self.target.is_empty() {

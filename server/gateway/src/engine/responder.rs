@@ -20,6 +20,7 @@ use crate::exchange::{
 use crate::json::LazyJson;
 use crate::layers::websocket::WebSocketOptions;
 use crate::layers::{AccessLogErrors, GatewayLog, log_prefix};
+use crate::offload::Workers;
 
 /// The innermost responder of an endpoint.
 pub struct EndpointResponder {
@@ -28,6 +29,7 @@ pub struct EndpointResponder {
     input_headers: HeaderAllowList,
     input_query_strings: AllowList,
     encoding: OutputEncoding,
+    workers: Workers,
     cache_control: Option<HeaderValue>,
     version: VersionHeaders,
     returns_error_messages: bool,
@@ -52,6 +54,7 @@ impl EndpointResponder {
             input_headers: HeaderAllowList::for_endpoint(&endpoint.input_headers),
             input_query_strings: endpoint.input_query_strings.clone(),
             encoding: endpoint.output_encoding,
+            workers: Workers::default(),
             cache_control: cache_control.ok().filter(|_| !endpoint.cache_ttl.is_zero()),
             version: VersionHeaders::from_config(service),
             returns_error_messages: service.router.return_error_msg,
@@ -115,8 +118,9 @@ impl EndpointResponder {
                 *response.status_mut() = proxy_response.status;
                 response
             }
-            OutputEncoding::Xml | OutputEncoding::Yaml => {
-                match Box::pin(render::markup(encoding, data)).await {
+            _ if render::needs_worker(encoding, &data) => {
+                let raw = proxy_response.raw_text.take();
+                match Box::pin(render::offloaded(&self.workers, encoding, data, raw)).await {
                     Ok(response) => response,
                     Err(error) => return self.error_response(&error),
                 }

@@ -72,7 +72,11 @@ impl GatewayBody {
 
     /// Creates a body from data that is already in memory. It may be empty.
     pub fn full(bytes: impl Into<Bytes>) -> Self {
-        let bytes = memory_budget::count(bytes.into());
+        Self::already_counted(memory_budget::count(bytes.into()))
+    }
+
+    /// Like [`GatewayBody::full`], for data that counts against the buffer budget already.
+    pub(crate) fn already_counted(bytes: Bytes) -> Self {
         Self::new(BodySource::Full(
             Some(bytes).filter(|bytes| !bytes.is_empty()),
         ))

@@ -7,17 +7,15 @@ use futures::future::{BoxFuture, join_all};
 
 use super::{NextProxy, Proxy, ProxyRequest, ProxyResponse};
 use crate::client::BackendCallError;
-use crate::json::{JsonObject, LazyJson};
-use crate::offload;
-
-/// Larger responses are merged on a blocking thread, because splitting them into members takes milliseconds.
-const MAX_INLINE_BYTES: usize = 256 * 1024;
+use crate::json::LazyJson;
+use crate::offload::{MAX_INLINE_SCAN_BYTES, Workers};
 
 /// Calls all backends concurrently. If their responses have the same member, the backend that comes later in the configuration
 /// wins.
 pub struct ParallelMerge {
     backends: Vec<NextProxy>,
     timeout: std::time::Duration,
+    workers: Workers,
 }
 
 impl ParallelMerge {
@@ -26,6 +24,7 @@ impl ParallelMerge {
         Arc::new(ParallelMerge {
             backends,
             timeout: endpoint_timeout.mul_f64(0.85),
+            workers: Workers::default(),
         })
     }
 
@@ -41,7 +40,7 @@ impl ParallelMerge {
         let calls = self.backends.iter().map(|it| it.call(request.copy()));
         let mut merged = ResponseMerger::default();
         for part in join_all(calls).await {
-            merged.add(part).await;
+            merged.add(part, &self.workers).await?;
         }
         merged.finish(self.backends.len())
     }
@@ -65,17 +64,29 @@ pub struct ResponseMerger {
 }
 
 impl ResponseMerger {
-    pub async fn add(&mut self, part: Result<ProxyResponse, BackendCallError>) {
-        let is_large = |it: &ProxyResponse| matches!(&it.data, LazyJson::Raw(text) if text.len() > MAX_INLINE_BYTES);
-        if self.response.is_none() || !self.response.iter().chain(&part).any(is_large) {
-            return self.add_inline(part);
+    /// Adds a backend's result. Fails if the merge of large responses exceeds the buffer budget.
+    pub async fn add(
+        &mut self,
+        part: Result<ProxyResponse, BackendCallError>,
+        workers: &Workers,
+    ) -> Result<(), BackendCallError> {
+        let is_large = |it: &ProxyResponse| it.data.is_longer_than(MAX_INLINE_SCAN_BYTES);
+        let pair = self.response.as_ref().zip(part.as_ref().ok());
+        if !pair.is_some_and(|(merged, part)| is_large(merged) || is_large(part)) {
+            self.add_inline(part);
+            return Ok(());
         }
         let mut merger = std::mem::take(self);
-        let merging = offload::run(move || {
+        let merging = workers.process_response(move || {
             merger.add_inline(part);
-            merger
+            merger.response = merger.response.map(|merged| ProxyResponse {
+                data: merged.data.compact(),
+                ..merged
+            });
+            Ok(merger)
         });
-        *self = Box::pin(merging).await;
+        *self = Box::pin(merging).await?;
+        Ok(())
     }
 
     fn add_inline(&mut self, part: Result<ProxyResponse, BackendCallError>) {
@@ -104,12 +115,9 @@ impl ResponseMerger {
         merged.is_complete = is_complete && have_data;
     }
 
-    /// The members that have been merged so far.
-    pub fn members(&self) -> Option<&JsonObject> {
-        match &self.response.as_ref()?.data {
-            LazyJson::Object(members) => Some(members),
-            _ => None,
-        }
+    /// The data that has been merged so far.
+    pub fn data(&self) -> Option<&LazyJson> {
+        Some(&self.response.as_ref()?.data)
     }
 
     /// Returns the merged response. It is complete only if all `expected_count` responses arrived without errors.

@@ -2,6 +2,7 @@
 //! that Go's encoder would write: keys sorted, the last of duplicate keys kept, no whitespace, `<`, `>` and `&` escaped, and
 //! numbers copied verbatim. Code that changes a value expands it one level at a time; the rest is never parsed again.
 
+mod compact;
 mod normalize;
 mod shape;
 mod text;
@@ -17,6 +18,7 @@ use compact_str::CompactString;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
+pub use compact::{ENTRY_BYTES, OBJECT_BYTES};
 pub use normalize::JsonError;
 pub use shape::JsonShape;
 
@@ -167,6 +169,17 @@ impl LazyJson {
             LazyJson::Array(items) => Some(items),
             LazyJson::Raw(text) if text.first() == Some(&b'[') => Some(text::items(&text)),
             _ => None,
+        }
+    }
+
+    /// The number of members or items, counted without expanding the value.
+    pub fn entry_count(&self) -> usize {
+        match self {
+            LazyJson::Object(members) => members.len(),
+            LazyJson::Array(items) => items.len(),
+            LazyJson::Raw(text) if self.is_object() => text::count_tokens(text) / 2,
+            LazyJson::Raw(text) if self.is_array() => text::count_tokens(text),
+            _ => 0,
         }
     }
 

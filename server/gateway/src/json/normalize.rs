@@ -6,6 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::text::{plain_length, push_normalized_string, unquote};
+use crate::working_memory;
 
 /// The nesting limit of Go's decoder.
 const MAX_DEPTH: usize = 10_000;
@@ -210,6 +211,9 @@ impl JsonNormalizer<'_> {
             frame.is_sorted = frame.is_sorted
                 && previous
                     .is_none_or(|it| compare_names(self.text, &self.out, it, &member).is_lt());
+        }
+        if self.members.len() == self.members.capacity() {
+            working_memory::charge(self.members.len() * size_of::<MemberSpan>());
         }
         self.members.push(member);
         Ok(())

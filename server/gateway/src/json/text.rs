@@ -5,7 +5,11 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use compact_str::CompactString;
 
-use super::{JsonObject, LazyJson};
+use super::{ENTRY_BYTES, JsonObject, LazyJson};
+use crate::working_memory;
+
+/// An expansion charges its working memory once for this many members or items.
+const ENTRIES_PER_CHARGE: usize = 256;
 
 /// Marks the bytes of a string that cannot be copied verbatim.
 const IS_SPECIAL_BYTE: [bool; 256] = {
@@ -129,6 +133,7 @@ fn push_utf8(out: &mut Vec<u8>, run: &[u8], replacement: &[u8]) {
             out.extend_from_slice(chunk.valid().as_bytes())
         }
         for _ in chunk.invalid() {
+            working_memory::charge(replacement.len());
             out.extend_from_slice(replacement);
         }
     }
@@ -144,7 +149,10 @@ fn push_char(out: &mut Vec<u8>, char: char) {
         '\r' => b'r',
         '\t' => b't',
         '\0'..' ' | '<' | '>' | '&' | '\u{2028}' | '\u{2029}' => {
-            out.extend_from_slice(format!("\\u{:04x}", u32::from(char)).as_bytes());
+            let digit = |shift: u32| b"0123456789abcdef"[(char as usize >> shift) & 0xf];
+            let escape = [b'\\', b'u', digit(12), digit(8), digit(4), digit(0)];
+            working_memory::charge(escape.len());
+            out.extend_from_slice(&escape);
             return;
         }
         _ => {
@@ -240,7 +248,9 @@ pub fn members(text: &Bytes) -> JsonObject {
         let value = LazyJson::Raw(text.slice(value..end));
         members.insert(CompactString::from(unquote(&text[name])), value);
         offset = end + 1;
+        charge_full_batch(members.len());
     }
+    charge_last_batch(members.len());
     members
 }
 
@@ -252,6 +262,28 @@ pub fn items(text: &Bytes) -> Vec<LazyJson> {
         let end = offset + end_of_value(&text[offset..]);
         items.push(LazyJson::Raw(text.slice(offset..end)));
         offset = end + 1;
+        charge_full_batch(items.len());
     }
+    charge_last_batch(items.len());
     items
+}
+
+/// Counts the items of a normalised array, or the names and the values of a normalised object.
+pub fn count_tokens(text: &[u8]) -> usize {
+    let (mut count, mut offset) = (0, 1);
+    while offset < text.len() - 1 {
+        offset += end_of_value(&text[offset..]) + 1;
+        count += 1;
+    }
+    count
+}
+
+fn charge_full_batch(entries: usize) {
+    if entries.is_multiple_of(ENTRIES_PER_CHARGE) {
+        working_memory::charge(ENTRIES_PER_CHARGE * ENTRY_BYTES);
+    }
+}
+
+fn charge_last_batch(entries: usize) {
+    working_memory::charge(entries % ENTRIES_PER_CHARGE * ENTRY_BYTES);
 }

@@ -21,6 +21,7 @@ use crate::exchange::{
 use crate::json::LazyJson;
 use crate::layers::failing::RejectAllLayer;
 use crate::layers::{BuildContext, Diagnostics, LayerBuildError, ReadFileFn};
+use crate::offload::Workers;
 
 const OPTION_NAMES: [&str; 5] = ["alg", "kid", "typ", "full", "keys_to_sign"];
 
@@ -42,6 +43,11 @@ struct JwtSigner {
     source: KeySource,
     /// The key is loaded once and never refreshed, as in KrakenD.
     key: OnceCell<SigningKey>,
+}
+
+struct JwtSignerLayer {
+    signer: Arc<JwtSigner>,
+    workers: Workers,
     next: NextProxy,
 }
 
@@ -115,11 +121,14 @@ pub fn wrap(
         }
         KeySource::Remote(..) => OnceCell::new(),
     };
-    Ok(Arc::new(JwtSigner {
-        options,
-        algorithm,
-        source,
-        key,
+    Ok(Arc::new(JwtSignerLayer {
+        signer: Arc::new(JwtSigner {
+            options,
+            algorithm,
+            source,
+            key,
+        }),
+        workers: Workers::default(),
         next,
     }))
 }
@@ -157,31 +166,42 @@ impl Responder for SignerResponseLayer {
     }
 }
 
-impl JwtSigner {
+fn rejection(status: StatusCode, reason: impl ToString) -> BackendCallError {
+    BackendCallError::Rejected(Box::new(RejectionError::new(status, reason.to_string())))
+}
+
+impl JwtSignerLayer {
     async fn call_and_sign(
         &self,
         request: Box<ProxyRequest>,
     ) -> Result<ProxyResponse, BackendCallError> {
-        let reject = |status, reason: String| {
-            BackendCallError::Rejected(Box::new(RejectionError::new(status, reason)))
-        };
-        let key = self.source.signing_key(&self.options.kid, self.algorithm);
+        let signer = &self.signer;
+        let key = (signer.source).signing_key(&signer.options.kid, signer.algorithm);
         // Load the key before calling any backend: without a key, the backend's response could not be delivered.
-        let key = self.key.get_or_try_init(|| key).await;
-        let key = key.map_err(|reason| reject(StatusCode::UNAUTHORIZED, reason.to_string()))?;
+        let key = signer.key.get_or_try_init(|| key).await;
+        key.map_err(|reason| rejection(StatusCode::UNAUTHORIZED, reason))?;
         let response = self.next.call(request).await;
         // KrakenD responds with 400 to any failure behind a signer.
-        let bad_request = |reason: String| reject(StatusCode::BAD_REQUEST, reason);
-        let mut response = response.map_err(|error| bad_request(error.to_string()))?;
-        if let Some(members) = response.data.object_mut() {
+        let mut response = response.map_err(|error| rejection(StatusCode::BAD_REQUEST, error))?;
+        let signing = (self.workers).transform(signer, response.data, JwtSigner::sign_members);
+        response.data = signing.await?;
+        Ok(response)
+    }
+}
+
+impl JwtSigner {
+    fn sign_members(&self, mut data: LazyJson) -> Result<LazyJson, BackendCallError> {
+        let key = self.key.get().expect("the key is loaded before the call");
+        if let Some(members) = data.object_mut() {
             for name in &self.options.keys_to_sign {
                 if let Some(member) = members.get_mut(name.as_str()).filter(|it| it.is_object()) {
-                    let token = self.sign_token(key, member).map_err(bad_request)?;
+                    let token = self.sign_token(key, member);
+                    let token = token.map_err(|error| rejection(StatusCode::BAD_REQUEST, error))?;
                     *member = LazyJson::string(&token);
                 }
             }
         }
-        Ok(response)
+        Ok(data)
     }
 
     fn sign_token(&self, key: &SigningKey, claims: &LazyJson) -> Result<String, String> {
@@ -203,7 +223,7 @@ impl JwtSigner {
     }
 }
 
-impl Proxy for JwtSigner {
+impl Proxy for JwtSignerLayer {
     fn call(
         &self,
         request: Box<ProxyRequest>,

@@ -23,7 +23,7 @@ use crate::layers::{
     BuildContext, Diagnostics, LayerBuildError, OptionNames, ReadFileFn, go_names, url_query,
 };
 use crate::memory_budget;
-use crate::offload::with_json_tree;
+use crate::offload::Workers;
 
 pub const NAMESPACE: &str = "backend/graphql";
 
@@ -56,6 +56,7 @@ struct GraphQlOperation {
 
 struct GraphQlAdapter {
     operation: Arc<GraphQlOperation>,
+    workers: Workers,
     next: NextProxy,
 }
 
@@ -92,6 +93,7 @@ pub fn wrap(
     }
     Ok(Arc::new(GraphQlAdapter {
         operation: Arc::new(operation),
+        workers: Workers::default(),
         next,
     }))
 }
@@ -234,7 +236,7 @@ impl GraphQlAdapter {
         let members = if operation.kind == "mutation" {
             let body = request.body.read(request.deadline).await?;
             let operation = operation.clone();
-            let parsing = with_json_tree(body, move |body| {
+            let parsing = self.workers.with_json_tree(body, move |body| {
                 let variables = operation.variables_from_body(body);
                 variables.map(|it| operation.members(it))
             });

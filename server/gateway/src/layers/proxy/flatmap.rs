@@ -6,12 +6,14 @@ use compact_str::{CompactString, ToCompactString as _};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use serde_json::Value;
+use tokio::time::timeout_at;
 
 use crate::client::BackendCallError;
 use crate::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse};
-use crate::json::{JsonObject, LazyJson};
+use crate::json::LazyJson;
 use crate::layers::Diagnostics;
-use crate::offload::with_json_tree;
+use crate::offload::Workers;
+use crate::{interrupt, working_memory};
 
 pub const NAME: &str = "flatmap_filter";
 
@@ -107,24 +109,28 @@ impl FlatmapFilter {
 
 struct FlatmapLayer {
     flatmap: Arc<FlatmapFilter>,
+    workers: Workers,
     next: NextProxy,
 }
 
 /// Builds the layer that filters the merged response of several backends. A partial response is not filtered.
 pub fn wrap(flatmap: FlatmapFilter, next: NextProxy) -> NextProxy {
-    let flatmap = Arc::new(flatmap);
-    Arc::new(FlatmapLayer { flatmap, next })
+    Arc::new(FlatmapLayer {
+        flatmap: Arc::new(flatmap),
+        workers: Workers::default(),
+        next,
+    })
 }
 
 impl FlatmapLayer {
     async fn filter(&self, request: Box<ProxyRequest>) -> Result<ProxyResponse, BackendCallError> {
+        let deadline = request.deadline;
         let mut response = self.next.call(request).await?;
         if response.errors.is_empty() {
-            let (flatmap, data) = (self.flatmap.clone(), response.data);
-            let filtering = with_json_tree(data.to_bytes(), move |_| flatmap.apply(data));
-            response.data = filtering
-                .await
-                .map_err(BackendCallError::from_response_budget)?;
+            let apply = |flatmap: &FlatmapFilter, data| Ok(flatmap.apply(data));
+            let filtering = self.workers.transform(&self.flatmap, response.data, apply);
+            let result = timeout_at(deadline, filtering).await;
+            response.data = result.map_err(|_| BackendCallError::Timeout)??;
         }
         Ok(response)
     }
@@ -164,6 +170,7 @@ impl From<LazyJson> for LazyJsonNode {
 
 impl LazyJsonNode {
     fn expand(&mut self) -> &mut Vec<(CompactString, LazyJsonNode)> {
+        interrupt::checkpoint();
         if self.children.is_empty() && (self.value.is_object() || self.value.is_array()) {
             let value = std::mem::replace(&mut self.value, LazyJson::null());
             self.children = if self.is_list {
@@ -174,10 +181,10 @@ impl LazyJsonNode {
                     .collect()
             } else {
                 let members = value.clone().into_object().unwrap_or_default();
-                members
-                    .into_iter()
-                    .map(|(name, it)| (name, it.into()))
-                    .collect()
+                // `collect` would allocate room for four children at least.
+                let mut children = Vec::with_capacity(members.len());
+                children.extend(members.into_iter().map(|(name, it)| (name, it.into())));
+                children
             };
             if self.children.is_empty() {
                 self.value = value;
@@ -193,7 +200,7 @@ impl LazyJsonNode {
             (_, true) => LazyJson::Array(children.map(|(_, it)| it.into_json()).collect()),
             (_, false) => {
                 let members = children.map(|(name, it)| (name, it.into_json()));
-                LazyJson::Object(members.collect::<JsonObject>())
+                LazyJson::packed_object(members.collect())
             }
         }
     }
@@ -214,7 +221,13 @@ impl LazyJsonNode {
         if !self.is_list {
             self.expand().retain(|(it, _)| it != name);
         }
-        self.expand().push((name.clone(), child));
+        let children = self.expand();
+        if children.len() == children.capacity() {
+            let added = children.len().max(1);
+            working_memory::charge(added * size_of::<(CompactString, LazyJsonNode)>());
+            children.reserve_exact(added);
+        }
+        children.push((name.clone(), child));
     }
 
     /// Inserts a child at a path relative to this node, creating any missing intermediate nodes.
@@ -275,7 +288,10 @@ impl LazyJsonNode {
             };
             match to.get(parents.len()..) {
                 Some(below) if !below.is_empty() => parent.insert_at(below, child),
-                _ => moved_up.push((matched_path.clone(), child)),
+                _ => {
+                    working_memory::charge(size_of_val(&**matched_path) + size_of_val(&child));
+                    moved_up.push((matched_path.clone(), child));
+                }
             }
         });
         for (matched_path, child) in moved_up {

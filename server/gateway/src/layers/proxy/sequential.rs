@@ -14,12 +14,14 @@ use crate::config::{BackendConfig, EndpointConfig, UrlPattern};
 use crate::exchange::merge::ResponseMerger;
 use crate::exchange::{ClientBody, NextProxy, Proxy, ProxyRequest, ProxyResponse};
 use crate::json::{JsonObject, LazyJson};
+use crate::offload::{MAX_INLINE_TRANSFORM_BYTES, Workers};
 
 struct SequentialProxy {
     steps: Vec<SequentialStep>,
     timeout: Duration,
     /// Whether every backend gets the client's body. If all backends use GET or HEAD, by default only the first does.
     repeats_body: bool,
+    workers: Workers,
 }
 
 struct SequentialStep {
@@ -86,6 +88,7 @@ pub fn wrap(
         steps,
         timeout: endpoint_timeout.mul_f64(0.85),
         repeats_body,
+        workers: Workers::default(),
     })
 }
 
@@ -118,17 +121,32 @@ impl ResponseParam {
 
     /// Returns `None` if the earlier responses lack the value. The placeholder then stays in the URL, so that no shortened URL is
     /// requested.
-    fn value(&self, responses: &[EarlierResponse], merged: &ResponseMerger) -> Option<String> {
-        let response = responses.get(self.backend_index)?;
+    async fn value(
+        &self,
+        responses: &[EarlierResponse],
+        merged: &ResponseMerger,
+        workers: &Workers,
+    ) -> Result<Option<String>, BackendCallError> {
+        let response = responses.get(self.backend_index);
         if self.path.is_empty() {
-            return response.text.clone();
+            return Ok(response.and_then(|it| it.text.clone()));
         }
+        let Some(own_data) = response.map(|it| &it.data).filter(|it| it.is_object()) else {
+            return Ok(None);
+        };
         // As in KrakenD, `resp0` also includes the members that were merged in from later responses.
-        let own_members = response.data.clone().into_object()?;
-        let members = merged.members().filter(|_| self.backend_index == 0);
-        let found = lookup(members.unwrap_or(&own_members), &self.path);
-        found.map(|value| format_param(&value))
+        let merged_data = merged.data().filter(|_| self.backend_index == 0);
+        let data = merged_data.unwrap_or(own_data).clone();
+        if !data.is_longer_than(MAX_INLINE_TRANSFORM_BYTES) {
+            return Ok(param_at(data, &self.path));
+        }
+        let path = self.path.clone();
+        (workers.process_response(move || Ok(param_at(data, &path)))).await
     }
+}
+
+fn param_at(data: LazyJson, path: &[String]) -> Option<String> {
+    lookup(&data.into_object()?, path).map(|value| format_param(&value))
 }
 
 /// Returns the value at a path. If an intermediate object is missing, KrakenD looks up the last name in the deepest object that
@@ -197,7 +215,7 @@ impl SequentialProxy {
         for step in &self.steps {
             for param in &step.params {
                 if request.param(&param.name).is_none_or(str::is_empty)
-                    && let Some(value) = param.value(&responses, &merged)
+                    && let Some(value) = param.value(&responses, &merged, &self.workers).await?
                 {
                     set_param(&mut request, &param.name, value);
                 }
@@ -211,7 +229,7 @@ impl SequentialProxy {
                 // Nothing has been merged yet, so the client gets this error.
                 Err(error) if responses.is_empty() => return Err(error),
                 Err(error) => {
-                    merged.add(Err(error)).await;
+                    merged.add(Err(error), &self.workers).await?;
                     break;
                 }
             };
@@ -226,7 +244,7 @@ impl SequentialProxy {
             } else {
                 LazyJson::null()
             };
-            merged.add(Ok(response)).await;
+            merged.add(Ok(response), &self.workers).await?;
             if !is_complete {
                 break;
             }

@@ -10,6 +10,7 @@ use crate::client::BackendCallError;
 use crate::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse};
 use crate::json::{JsonObject, LazyJson};
 use crate::layers::{BuildContext, Diagnostics, LayerBuildError};
+use crate::offload::Workers;
 
 pub const NAME: &str = "static";
 
@@ -33,7 +34,8 @@ enum StaticDataStrategy {
 
 struct StaticDataLayer {
     strategy: StaticDataStrategy,
-    data: JsonObject,
+    data: Arc<JsonObject>,
+    workers: Workers,
     next: NextProxy,
 }
 
@@ -70,11 +72,11 @@ pub fn wrap(
         .iter()
         .find(|(name, _)| strategy.is_some_and(|it| it == name));
     let members = data.iter();
+    let members = members.map(|(name, value)| (name.as_str().into(), with_go_floats(value)));
     Ok(Arc::new(StaticDataLayer {
         strategy: known.map_or(StaticDataStrategy::Always, |(_, strategy)| *strategy),
-        data: members
-            .map(|(name, value)| (name.as_str().into(), with_go_floats(value)))
-            .collect(),
+        data: Arc::new(members.collect()),
+        workers: Workers::default(),
         next,
     }))
 }
@@ -96,7 +98,7 @@ impl StaticDataStrategy {
 }
 
 impl StaticDataLayer {
-    fn add(
+    async fn add(
         &self,
         result: Result<ProxyResponse, BackendCallError>,
     ) -> Result<ProxyResponse, BackendCallError> {
@@ -114,12 +116,12 @@ impl StaticDataLayer {
             response.errors.push(error);
             response
         });
-        if !response.data.is_object() {
-            response.data = LazyJson::empty_object();
-        }
-        if let Some(members) = response.data.object_mut() {
-            members.extend(self.data.clone());
-        }
+        let extend = |added: &JsonObject, data: LazyJson| {
+            let mut members = data.into_object().unwrap_or_default();
+            members.extend(added.clone());
+            Ok(members.into())
+        };
+        response.data = (self.workers.transform(&self.data, response.data, extend)).await?;
         Ok(response)
     }
 }
@@ -130,7 +132,7 @@ impl Proxy for StaticDataLayer {
         request: Box<ProxyRequest>,
     ) -> BoxFuture<'_, Result<ProxyResponse, BackendCallError>> {
         let future = self.next.call(request);
-        future.map(|result| self.add(result)).boxed()
+        future.then(|result| self.add(result)).boxed()
     }
 }
 

@@ -9,9 +9,11 @@ use tokio::time::Instant;
 use super::http_response::ScriptHttpResponse;
 use super::script_error;
 use super::value_tree::{ValueNode, ValueTree, ValueTreeError};
-use crate::client::HttpClient;
+use super::vm::MAX_REUSABLE_VM_BYTES;
+use crate::client::{BackendCallError, HttpClient};
 use crate::exchange::{ClientRequest, GatewayBody, ProxyRequest, ProxyResponse};
 use crate::json::LazyJson;
+use crate::memory_budget::MemoryReservation;
 
 /// The context of one request. It is stored in the Lua VM while a script runs, and taken out afterwards.
 pub struct ScriptContext {
@@ -24,6 +26,7 @@ pub struct ScriptContext {
     /// Lets the script block on I/O, which is safe because it runs on its own thread.
     pub runtime: Handle,
     pub deadline: Instant,
+    vm_memory: MemoryReservation,
 }
 
 impl ScriptContext {
@@ -37,11 +40,33 @@ impl ScriptContext {
             client: client.clone(),
             runtime: Handle::current(),
             deadline,
+            vm_memory: MemoryReservation::default(),
         }
     }
 
     pub fn is_past_deadline(&self) -> bool {
         Instant::now() >= self.deadline
+    }
+
+    /// Counts the memory of the script's Lua values against the buffer budget, except what an idle VM may retain.
+    pub fn count_vm_memory(&mut self, lua: &Lua) -> Result<(), ValueTreeError> {
+        let bytes = lua.used_memory().saturating_sub(MAX_REUSABLE_VM_BYTES);
+        Ok(self.vm_memory.grow_gradually_to(bytes)?)
+    }
+
+    /// Writes the script's changes back to the response's data, and frees the tree. Both take long for a large response, so this
+    /// runs on the script's thread.
+    pub fn finish(&mut self) -> Result<(), BackendCallError> {
+        let tree = std::mem::take(&mut self.tree);
+        if let Some(response) = &mut self.response
+            && let Some(node) = response.data_node.take()
+        {
+            response.data = tree.to_json(&node).map_err(|error| match error {
+                ValueTreeError::Budget(error) => BackendCallError::from_response_budget(error),
+                _ => BackendCallError::Decode(error.to_string()),
+            })?;
+        }
+        Ok(())
     }
 
     /// Returns the context of the request that this VM is serving.
@@ -116,25 +141,23 @@ impl ScriptResponse {
         Self::new(response)
     }
 
-    pub fn data(&mut self, tree: &mut ValueTree) -> ValueNode {
-        let data_node = self.data_node.take();
-        let data_node = data_node.unwrap_or_else(|| tree.expand(self.data.clone()));
-        self.data_node = Some(data_node.clone());
-        data_node
+    pub fn data(&mut self, tree: &mut ValueTree) -> Result<ValueNode, ValueTreeError> {
+        let node = match &self.data_node {
+            Some(node) => node.clone(),
+            None => tree.expand(self.data.clone())?,
+        };
+        Ok(self.data_node.insert(node).clone())
     }
 
-    pub fn into_response(self, tree: &ValueTree) -> Result<ProxyResponse, ValueTreeError> {
-        let data = match &self.data_node {
-            Some(node) => tree.to_json(node)?,
-            None => self.data,
-        };
-        Ok(ProxyResponse {
-            data,
+    /// Call [`ScriptContext::finish`] first, or the script's changes to the data are lost.
+    pub fn into_response(self) -> ProxyResponse {
+        ProxyResponse {
+            data: self.data,
             is_complete: self.is_complete,
             status: StatusCode::from_u16(self.status).unwrap_or(StatusCode::OK),
             headers: self.headers,
             body: self.body,
             ..self.original
-        })
+        }
     }
 }

@@ -4,7 +4,9 @@ use http::{HeaderValue, StatusCode};
 use mlua::Error;
 
 use super::options::LuaScriptOptions;
+use super::value_tree::ValueTreeError;
 use crate::exchange::RejectionError;
+use crate::memory_budget::MemoryBudgetError;
 
 /// Separates the fields of a `custom_error`. It matches KrakenD's, because scripts may catch such an error and raise it again.
 pub const SEPARATOR: &str = " || ";
@@ -15,6 +17,17 @@ pub enum ScriptSection {
     Sources,
     Pre,
     Post,
+}
+
+impl From<ValueTreeError> for Error {
+    fn from(error: ValueTreeError) -> Self {
+        Error::runtime(match error {
+            ValueTreeError::Budget(MemoryBudgetError::Exhausted) => {
+                format!("{error}{SEPARATOR}503")
+            }
+            _ => error.to_string(),
+        })
+    }
 }
 
 /// Returns an error's message as scripts see it, without the stack traceback and mlua's wrappers.

@@ -22,13 +22,13 @@ pub fn headers(
         let names = headers.keys().filter(|name| **name != HOST);
         let members = names.map(|name| {
             let values = headers.get_all(name).iter().map(HeaderValue::as_bytes);
-            (
+            Ok((
                 go_names::header(name.as_str()).into(),
-                strings(tree, values),
-            )
+                strings(tree, values)?,
+            ))
         });
-        let members: Vec<_> = members.collect();
-        return to_lua(lua, tree.table(members));
+        let members: Vec<_> = members.collect::<mlua::Result<_>>()?;
+        return to_lua(lua, tree.table(members)?);
     }
     let name = header_name_arg(lua, args)?;
     match args.get(1) {
@@ -58,10 +58,10 @@ pub fn header_list(
     let name = header_name_arg(lua, args)?;
     let Some(list) = args.get(1) else {
         let values = headers.get_all(&name).iter().map(HeaderValue::as_bytes);
-        let values = strings(tree, values);
+        let values = strings(tree, values)?;
         return to_lua(lua, values);
     };
-    let Some(items) = super::values::string_items(tree, list) else {
+    let Some(items) = super::values::string_items(tree, list)? else {
         return Err(script_error(lua, "invalid header value, must be a luaList"));
     };
     headers.remove(&name);

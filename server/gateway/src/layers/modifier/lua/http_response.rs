@@ -133,7 +133,7 @@ impl UserData for LuaHttpResponse {
                 Some(response) => response.headers.get_all(name),
                 None => return Err(script_error(lua, "response expected")),
             };
-            let values = strings(&mut context.tree, values.iter().map(HeaderValue::as_bytes));
+            let values = strings(&mut context.tree, values.iter().map(HeaderValue::as_bytes))?;
             to_lua(lua, values)
         });
         methods.add_method("body", |lua, this, _: LuaArgs| {

@@ -238,7 +238,7 @@ impl UserData for LuaResponse {
             let context = &mut *ScriptContext::current(lua)?;
             let response = context.response.as_mut();
             let response = response.ok_or_else(|| script_error(lua, "response expected"))?;
-            let data = response.data(&mut context.tree);
+            let data = response.data(&mut context.tree)?;
             to_lua(lua, data)
         });
         methods.add_method("headers", |lua, _, args: LuaArgs| {
@@ -314,7 +314,7 @@ fn params(
             let value = ValueNode::Leaf(LazyJson::string_from_bytes(&escape::bytes(value)));
             (script_name(name).into(), value)
         });
-        return to_lua(lua, context.tree.table(members));
+        return to_lua(lua, context.tree.table(members)?);
     }
     let param_name = string_arg(lua, args, 0)?;
     let found = params

@@ -117,12 +117,8 @@ impl LuaProxyLayer {
             };
         }
         drop(vm);
-        let response = context
-            .response
-            .take()
-            .map(|it| it.into_response(&context.tree));
-        let response = response.ok_or_else(aborted_error)?;
-        response.map_err(|error| BackendCallError::Decode(error.to_string()))
+        let response = context.response.ok_or_else(aborted_error)?;
+        Ok(response.into_response())
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::timeout_at;
 
@@ -70,7 +71,10 @@ impl LuaScript {
                 Some(vm) => vm,
                 None => script.acquire_vm()?,
             };
-            let context = vm.run(context, phase)?;
+            let mut context = vm.run(context, phase)?;
+            if phase == ScriptPhase::Post {
+                context.finish()?;
+            }
             Ok((vm, context))
         });
         match timeout_at(deadline, task).await {
@@ -129,12 +133,17 @@ impl PooledLuaVm {
 
 impl Drop for PooledLuaVm {
     fn drop(&mut self) {
+        let Some(mut vm) = self.vm.take() else { return };
+        if !vm.recycle() {
+            // Freeing a large VM takes too long for a thread that serves connections.
+            if let Ok(runtime) = Handle::try_current() {
+                runtime.spawn_blocking(move || drop(vm));
+            }
+            return;
+        }
         let idle = self.script.idle.lock();
         let mut idle = idle.unwrap_or_else(PoisonError::into_inner);
-        if let Some(mut vm) = self.vm.take()
-            && vm.recycle()
-            && idle.len() < MAX_IDLE_VMS
-        {
+        if idle.len() < MAX_IDLE_VMS {
             idle.push(vm);
         }
     }

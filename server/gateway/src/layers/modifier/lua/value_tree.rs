@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 
 use compact_str::CompactString;
 
-use crate::json::{JsonObject, LazyJson};
+use crate::json::{ENTRY_BYTES, LazyJson, OBJECT_BYTES};
+use crate::memory_budget::MemoryBudgetError;
+use crate::working_memory::{self, WorkingMemory};
 
-/// Maximum number of bytes that a script may add to its data.
-const MAX_ADDED_BYTES: usize = 256 * 1024 * 1024;
+/// Maximum memory for the data that a script accesses or adds.
+const MAX_TREE_BYTES: usize = 256 * 1024 * 1024;
 /// Maximum nesting depth: far more than real data needs, and too little to overflow a thread's stack.
 const MAX_DEPTH: usize = 500;
-/// Maximum number of values that are serialized. A value with several references counts once for each.
-const MAX_SERIALIZED_VALUES: usize = 20_000_000;
 
 /// A value in the tree. The objects and arrays of a backend's response stay leaves until a script accesses them.
 #[derive(Clone, Debug)]
@@ -34,8 +34,10 @@ pub struct ListSlice {
 
 #[derive(Debug, thiserror::Error)]
 pub enum ValueTreeError {
-    #[error("the script's data is too large")]
+    #[error("the script's data is too large: it may take {} MiB", MAX_TREE_BYTES >> 20)]
     TooLarge,
+    #[error("the script's data cannot be buffered: {0}")]
+    Budget(#[from] MemoryBudgetError),
     #[error("the script's data is circular, or is nested too deeply")]
     TooDeep,
 }
@@ -44,43 +46,53 @@ pub enum ValueTreeError {
 pub struct ValueTree {
     tables: Vec<BTreeMap<CompactString, ValueNode>>,
     arrays: Vec<Vec<ValueNode>>,
-    added_bytes: usize,
+    memory: WorkingMemory,
 }
 
 impl ValueTree {
-    pub fn expand(&mut self, json: LazyJson) -> ValueNode {
+    pub fn expand(&mut self, json: LazyJson) -> Result<ValueNode, ValueTreeError> {
         if json.is_object() {
-            let members = json.into_object().unwrap_or_default();
-            let members = members.into_iter();
-            return self.table(members.map(|(name, value)| (name, ValueNode::Leaf(value))));
-        }
-        if json.is_array() {
-            let items = json.into_array().unwrap_or_default();
-            self.list(items.into_iter().map(ValueNode::Leaf).collect())
+            self.charge(table_bytes(json.entry_count()))?;
+            let members = json.into_object().unwrap_or_default().into_iter();
+            let members = members.map(|(name, value)| (name, ValueNode::Leaf(value)));
+            Ok(self.push_table(members.collect()))
+        } else if json.is_array() {
+            self.charge((json.entry_count() + 1) * size_of::<ValueNode>())?;
+            let items = json.into_array().unwrap_or_default().into_iter();
+            let items = items.map(ValueNode::Leaf).collect();
+            Ok(ValueNode::ListSlice(self.array(items)))
         } else {
-            ValueNode::Leaf(json)
+            Ok(ValueNode::Leaf(json))
         }
     }
 
     pub fn table(
         &mut self,
         members: impl IntoIterator<Item = (CompactString, ValueNode)>,
-    ) -> ValueNode {
-        self.tables.push(members.into_iter().collect());
+    ) -> Result<ValueNode, ValueTreeError> {
+        let members: BTreeMap<_, _> = members.into_iter().collect();
+        let text_bytes = members.iter().map(|it| it.0.len() + text_length(it.1));
+        self.charge(table_bytes(members.len()) + text_bytes.sum::<usize>())?;
+        Ok(self.push_table(members))
+    }
+
+    fn push_table(&mut self, members: BTreeMap<CompactString, ValueNode>) -> ValueNode {
+        self.tables.push(members);
         ValueNode::Table(self.tables.len() - 1)
     }
 
-    pub fn list(&mut self, items: Vec<ValueNode>) -> ValueNode {
-        ValueNode::ListSlice(self.array(items))
+    pub fn list(&mut self, items: Vec<ValueNode>) -> Result<ValueNode, ValueTreeError> {
+        self.charge(size_of::<ValueNode>() + items.iter().map(node_size).sum::<usize>())?;
+        Ok(ValueNode::ListSlice(self.array(items)))
     }
 
     /// Creates a nil slice, which is what KrakenD converts a nested empty Lua table into.
-    pub fn null_list(&mut self) -> ValueNode {
-        let is_null = true;
-        ValueNode::ListSlice(ListSlice {
-            is_null,
+    pub fn null_list(&mut self) -> Result<ValueNode, ValueTreeError> {
+        self.charge(size_of::<ValueNode>())?;
+        Ok(ValueNode::ListSlice(ListSlice {
+            is_null: true,
             ..self.array(Vec::new())
-        })
+        }))
     }
 
     fn array(&mut self, items: Vec<ValueNode>) -> ListSlice {
@@ -97,32 +109,35 @@ impl ValueTree {
         self.tables.get(table)
     }
 
-    pub fn get(&mut self, table: usize, name: &str) -> Option<ValueNode> {
-        let node = self.tables.get(table)?.get(name)?.clone();
-        let expanded = self.expanded(node);
-        if let Some(slot) = self.tables.get_mut(table)?.get_mut(name) {
-            *slot = expanded.clone();
-        }
-        Some(expanded)
+    pub fn get(&mut self, table: usize, name: &str) -> Result<Option<ValueNode>, ValueTreeError> {
+        self.expand_slot(|tree| tree.tables.get_mut(table)?.get_mut(name))
     }
 
-    pub fn item(&mut self, list: ListSlice, index: usize) -> Option<ValueNode> {
-        if index >= list.length {
-            return None;
-        }
-        let node = self.arrays.get(list.array)?.get(index)?.clone();
-        let expanded = self.expanded(node);
-        if let Some(slot) = self.arrays.get_mut(list.array)?.get_mut(index) {
-            *slot = expanded.clone();
-        }
-        Some(expanded)
+    pub fn item(
+        &mut self,
+        list: ListSlice,
+        index: usize,
+    ) -> Result<Option<ValueNode>, ValueTreeError> {
+        self.expand_slot(|tree| {
+            let items = tree.arrays.get_mut(list.array)?;
+            items.get_mut(index).filter(|_| index < list.length)
+        })
     }
 
-    fn expanded(&mut self, node: ValueNode) -> ValueNode {
-        match node {
-            ValueNode::Leaf(json) => self.expand(json),
-            expanded => expanded,
+    /// Expands a member or an item in place, so that changes through the returned node reach its parent.
+    fn expand_slot(
+        &mut self,
+        find: impl Fn(&mut Self) -> Option<&mut ValueNode>,
+    ) -> Result<Option<ValueNode>, ValueTreeError> {
+        let node = find(self).cloned();
+        let Some(ValueNode::Leaf(json)) = node else {
+            return Ok(node);
+        };
+        let expanded = self.expand(json)?;
+        if let Some(slot) = find(self) {
+            *slot = expanded.clone();
         }
+        Ok(Some(expanded))
     }
 
     pub fn set(
@@ -131,7 +146,7 @@ impl ValueTree {
         name: String,
         value: ValueNode,
     ) -> Result<(), ValueTreeError> {
-        self.charge(name.len() + node_size(&value))?;
+        self.charge(ENTRY_BYTES + name.len() + text_length(&value))?;
         if let Some(members) = self.tables.get_mut(table) {
             members.insert(name.into(), value);
         }
@@ -188,39 +203,44 @@ impl ValueTree {
         }
     }
 
+    /// Counts an allocation against the script's own limit and against the buffer budget.
     pub fn charge(&mut self, bytes: usize) -> Result<(), ValueTreeError> {
-        self.added_bytes = self.added_bytes.saturating_add(bytes);
-        if self.added_bytes > MAX_ADDED_BYTES {
-            Err(ValueTreeError::TooLarge)
-        } else {
-            Ok(())
+        if self.memory.bytes().saturating_add(bytes) > MAX_TREE_BYTES {
+            return Err(ValueTreeError::TooLarge);
         }
+        Ok(self.memory.add(bytes)?)
     }
 
+    /// Converts a node to JSON. A value with several references is copied for each, so the result has its own memory limit.
     pub fn to_json(&self, node: &ValueNode) -> Result<LazyJson, ValueTreeError> {
-        self.serialize(node, 0, &mut { MAX_SERIALIZED_VALUES })
+        working_memory::track(|| {
+            let json = self.serialize(node, 0, &mut { MAX_TREE_BYTES })?;
+            Ok(json.compact())
+        })?
     }
 
     fn serialize(
         &self,
         node: &ValueNode,
         depth: usize,
-        remaining: &mut usize,
+        remaining_bytes: &mut usize,
     ) -> Result<LazyJson, ValueTreeError> {
-        *remaining = remaining.checked_sub(1).ok_or(ValueTreeError::TooLarge)?;
+        let left = remaining_bytes.checked_sub(size_of::<LazyJson>());
+        *remaining_bytes = left.ok_or(ValueTreeError::TooLarge)?;
         if depth > MAX_DEPTH {
             return Err(ValueTreeError::TooDeep);
         }
-        let mut inner = |node| self.serialize(node, depth + 1, remaining);
+        let mut inner = |node| self.serialize(node, depth + 1, remaining_bytes);
         Ok(match node {
             ValueNode::Leaf(json) => json.clone(),
             ValueNode::Table(table) => {
                 let members = self.tables.get(*table).into_iter().flatten();
                 let members = members.map(|(name, node)| Ok((name.clone(), inner(node)?)));
-                LazyJson::Object(members.collect::<Result<JsonObject, _>>()?)
+                LazyJson::packed_object(members.collect::<Result<_, ValueTreeError>>()?)
             }
             ValueNode::ListSlice(list) if list.is_null => LazyJson::null(),
             ValueNode::ListSlice(list) => {
+                working_memory::charge(list.length * size_of::<LazyJson>());
                 let array = self.arrays.get(list.array);
                 let items = array.and_then(|array| array.get(..list.length));
                 let items = items.unwrap_or_default().iter().map(inner);
@@ -236,9 +256,18 @@ impl ListSlice {
     }
 }
 
+/// The memory for a table. Its first B-tree node holds eleven members.
+fn table_bytes(members: usize) -> usize {
+    OBJECT_BYTES + members.saturating_sub(11) * ENTRY_BYTES
+}
+
 fn node_size(node: &ValueNode) -> usize {
+    size_of::<ValueNode>() + text_length(node)
+}
+
+pub fn text_length(node: &ValueNode) -> usize {
     match node {
-        ValueNode::Leaf(LazyJson::Raw(text)) => size_of::<ValueNode>() + text.len(),
-        _ => size_of::<ValueNode>(),
+        ValueNode::Leaf(LazyJson::Raw(text)) => text.len(),
+        _ => 0,
     }
 }

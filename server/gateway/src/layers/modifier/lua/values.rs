@@ -4,7 +4,7 @@ use mlua::{Lua, Table, UserData, UserDataMethods, Value, Variadic};
 
 use super::context::ScriptContext;
 use super::script_error;
-use super::value_tree::{ListSlice, ValueNode, ValueTree, ValueTreeError};
+use super::value_tree::{ListSlice, ValueNode, ValueTree, ValueTreeError, text_length};
 use crate::json::LazyJson;
 
 /// Tables that are nested more deeply are assumed to be cyclic.
@@ -24,11 +24,11 @@ pub fn register(lua: &Lua, globals: &Table) -> mlua::Result<()> {
         Ok::<_, mlua::Error>(table)
     };
     let new_table = lua.create_function(|lua, _: LuaArgs| {
-        let table = ScriptContext::current(lua)?.tree.table([]);
+        let table = ScriptContext::current(lua)?.tree.table([])?;
         to_lua(lua, table)
     })?;
     let new_list = lua.create_function(|lua, _: LuaArgs| {
-        let list = ScriptContext::current(lua)?.tree.list(Vec::new());
+        let list = ScriptContext::current(lua)?.tree.list(Vec::new())?;
         to_lua(lua, list)
     })?;
     let new_nil = lua.create_function(|lua, _: LuaArgs| lua.create_userdata(LuaNil))?;
@@ -61,27 +61,30 @@ pub fn to_lua(lua: &Lua, node: ValueNode) -> mlua::Result<Value> {
 }
 
 /// Creates a list of strings, such as a header's values.
-pub fn strings<'t>(tree: &mut ValueTree, strings: impl Iterator<Item = &'t [u8]>) -> ValueNode {
+pub fn strings<'t>(
+    tree: &mut ValueTree,
+    strings: impl Iterator<Item = &'t [u8]>,
+) -> Result<ValueNode, ValueTreeError> {
     let items =
         strings.map(|text| ValueNode::Leaf(LazyJson::string(&String::from_utf8_lossy(text))));
     tree.list(items.collect())
 }
 
 /// Returns the items of a `luaList` as strings, or `None` if the value is not a `luaList`.
-pub fn string_items(tree: &mut ValueTree, value: &Value) -> Option<Vec<String>> {
-    let Value::UserData(data) = value else {
-        return None;
+pub fn string_items(tree: &mut ValueTree, value: &Value) -> mlua::Result<Option<Vec<String>>> {
+    let Some(Ok(list)) = value.as_userdata().map(|it| it.borrow::<LuaList>()) else {
+        return Ok(None);
     };
-    let list = data.borrow::<LuaList>().ok()?.0;
-    let items = (0..list.len()).filter_map(|position| tree.item(list, position));
-    let items = items.map(|node| match node {
-        ValueNode::Leaf(json) => match json.as_str() {
-            Some(text) => text.into_owned(),
-            None => String::from_utf8_lossy(&json.to_bytes()).into_owned(),
-        },
-        _ => String::new(),
+    let items = (0..list.0.len()).map(|position| {
+        Ok(match tree.item(list.0, position)? {
+            Some(ValueNode::Leaf(json)) => match json.as_str() {
+                Some(text) => text.into_owned(),
+                None => String::from_utf8_lossy(&json.to_bytes()).into_owned(),
+            },
+            _ => String::new(),
+        })
     });
-    Some(items.collect())
+    items.collect::<mlua::Result<_>>().map(Some)
 }
 
 /// Returns the bytes of a required string argument. A number is converted to a string.
@@ -152,21 +155,20 @@ fn to_node(
                     Value::Boolean(key) => key.to_string(),
                     other => other.type_name().to_owned(),
                 };
-                let charged = tree.charge(key.len() + size_of::<ValueNode>());
-                charged.map_err(|error| script_error(lua, &error.to_string()))?;
                 if let Some(value) = to_node(lua, tree, &value, depth + 1)? {
+                    tree.charge(key.len() + text_length(&value))?;
                     members.push((key, value));
                 }
             }
             // Only nested tables become lists. A top-level table stays an object, with its numeric keys as names.
             let is_list = depth > 0 && members.iter().all(|it| it.0.parse::<i64>().is_ok());
             if !is_list {
-                tree.table(members.into_iter().map(|it| (it.0.into(), it.1)))
+                tree.table(members.into_iter().map(|it| (it.0.into(), it.1)))?
             } else if members.is_empty() {
-                tree.null_list()
+                tree.null_list()?
             } else {
                 members.sort_by_key(|it| it.0.parse::<i64>().unwrap_or_default());
-                tree.list(members.into_iter().map(|it| it.1).collect())
+                tree.list(members.into_iter().map(|it| it.1).collect())?
             }
         }
         Value::UserData(data) if data.is::<LuaTable>() => {
@@ -201,7 +203,7 @@ impl UserData for LuaTable {
         methods.add_method("get", |lua, this, args: LuaArgs| {
             require_arg_count(lua, &args, 1)?;
             let name = string_arg(lua, &args, 0)?;
-            let node = ScriptContext::current(lua)?.tree.get(this.0, &name);
+            let node = ScriptContext::current(lua)?.tree.get(this.0, &name)?;
             node.map_or(Ok(Value::Nil), |node| to_lua(lua, node))
         });
         methods.add_method("set", |lua, this, args: LuaArgs| {
@@ -211,8 +213,7 @@ impl UserData for LuaTable {
             let Some(value) = value_arg(lua, tree, &args)? else {
                 return Ok(());
             };
-            let result = tree.set(this.0, name, value);
-            result.map_err(|error| script_error(lua, &error.to_string()))
+            Ok(tree.set(this.0, name, value)?)
         });
         methods.add_method("len", |lua, this, _: LuaArgs| {
             Ok(ScriptContext::current(lua)?
@@ -231,7 +232,7 @@ impl UserData for LuaTable {
             let names = tree.members(this.0).into_iter().flatten();
             let names = names.map(|(name, _)| ValueNode::Leaf(LazyJson::string(name)));
             let names = names.collect();
-            to_lua(lua, tree.list(names))
+            to_lua(lua, tree.list(names)?)
         });
         methods.add_method("keyExists", |lua, this, args: LuaArgs| {
             require_arg_count(lua, &args, 1)?;
@@ -250,7 +251,7 @@ impl UserData for LuaList {
             let Some(position) = index_arg(lua, &args)? else {
                 return Ok(Value::Nil);
             };
-            let node = ScriptContext::current(lua)?.tree.item(this.0, position);
+            let node = ScriptContext::current(lua)?.tree.item(this.0, position)?;
             node.map_or(Ok(Value::Nil), |node| to_lua(lua, node))
         });
         methods.add_method_mut("set", |lua, this, args: LuaArgs| {
@@ -261,8 +262,7 @@ impl UserData for LuaList {
             else {
                 return Ok(());
             };
-            let result = tree.set_item(&mut this.0, position, value);
-            result.map_err(|error| script_error(lua, &error.to_string()))
+            Ok(tree.set_item(&mut this.0, position, value)?)
         });
         methods.add_method("len", |_, this, _: LuaArgs| Ok(this.0.len()));
         methods.add_method_mut("del", |lua, this, args: LuaArgs| {

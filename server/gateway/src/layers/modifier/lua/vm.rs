@@ -16,7 +16,7 @@ use crate::layers::LOG_TARGET;
 /// The memory limit for one VM's values. A body of the maximum size fits several times.
 pub const MAX_MEMORY_BYTES: usize = 256 * 1024 * 1024;
 /// A VM that has grown beyond this size is not returned to the pool.
-const MAX_REUSABLE_VM_BYTES: usize = 8 * 1024 * 1024;
+pub const MAX_REUSABLE_VM_BYTES: usize = 8 * 1024 * 1024;
 /// Checks the deadline often enough to stop a script in time, and rarely enough to cost almost nothing.
 const INSTRUCTIONS_PER_DEADLINE_CHECK: u32 = 10_000;
 
@@ -70,10 +70,9 @@ impl LuaVm {
                 HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_DEADLINE_CHECK);
             lua.set_global_hook(triggers, |lua, _| {
                 if is_past_deadline(lua) {
-                    Err(timeout_error())
-                } else {
-                    Ok(VmState::Continue)
+                    return Err(timeout_error());
                 }
+                count_memory(lua).map(|()| VmState::Continue)
             })?;
             Ok((lua, new_globals))
         };
@@ -143,6 +142,7 @@ impl LuaVm {
         };
         let set = chunk.set_environment(globals.clone());
         let result = set.and_then(|_| chunk.call::<()>(()));
+        let result = result.and_then(|()| count_memory(&self.lua));
         result.map_err(|error| (error, section))
     }
 
@@ -171,6 +171,13 @@ fn is_past_deadline(lua: &Lua) -> bool {
     // A VM without a request context is still being initialized, and has no deadline.
     let context = lua.try_app_data_ref::<ScriptContext>();
     context.is_ok_and(|context| context.is_some_and(|context| context.is_past_deadline()))
+}
+
+fn count_memory(lua: &Lua) -> mlua::Result<()> {
+    if let Ok(Some(mut context)) = lua.try_app_data_mut::<ScriptContext>() {
+        context.count_vm_memory(lua)?;
+    }
+    Ok(())
 }
 
 fn timeout_error() -> Error {

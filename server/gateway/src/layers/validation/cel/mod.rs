@@ -28,7 +28,7 @@ use crate::client::BackendCallError;
 use crate::exchange::{GatewayBody, NextProxy, Proxy, ProxyRequest, ProxyResponse, RejectionError};
 use crate::json::LazyJson;
 use crate::layers::{BuildContext, Diagnostics, LayerBuildError, PrefixedLog};
-use crate::offload::ValidationWorkers;
+use crate::offload::Workers;
 
 /// Token rules need their own timeout, because a token is checked before its endpoint's timeout begins.
 const TOKEN_RULE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -248,7 +248,7 @@ fn compile(source: &str) -> Result<Program, String> {
 /// The rules of one stage: token, request or response.
 struct CelRuleSet {
     rules: Vec<CelRule>,
-    workers: ValidationWorkers,
+    workers: Workers,
     log: PrefixedLog,
 }
 
@@ -266,7 +266,7 @@ impl CelRuleSet {
         let rules = rules
             .collect::<Result<Vec<_>, String>>()
             .map_err(LayerBuildError::InvalidRule)?;
-        let workers = ValidationWorkers::default();
+        let workers = Workers::default();
         Ok((!rules.is_empty()).then(|| {
             Arc::new(Self {
                 rules,
@@ -293,7 +293,7 @@ impl CelRuleSet {
         deadline: Instant,
     ) -> Result<Option<usize>, BackendCallError> {
         let rules = self.clone();
-        let evaluating = self.workers.run(response_data, move |data| {
+        let evaluating = self.workers.validate(response_data, move |data| {
             let mut bindings = bindings.clone();
             if !data.is_empty() {
                 bindings.push((RESPONSE_DATA, response_data_to_cel(data)));

@@ -38,7 +38,7 @@ impl Drop for ErrorBytesBudgetGuard {
 pub(super) fn with_error_limit<T>(body: &Value, collect: impl FnOnce() -> T) -> Option<T> {
     let _guard = ErrorBytesBudgetGuard;
     ERROR_BYTES_LEFT.set(Some(MAX_ERROR_BYTES + size_of_copy(body)));
-    interrupt::catch::<TooManyErrors, T>(collect)
+    interrupt::catch::<TooManyErrors, T>(collect).ok()
 }
 
 fn count_error(value: &Value) {

@@ -18,7 +18,7 @@ use self::patterns::OriginalPatterns;
 use crate::client::BackendCallError;
 use crate::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse, RejectionError};
 use crate::layers::{BuildContext, Diagnostics, LayerBuildError};
-use crate::offload::ValidationWorkers;
+use crate::offload::Workers;
 
 /// Upper bound on the errors in one response.
 const MAX_ERRORS: usize = 50;
@@ -27,7 +27,7 @@ const SCHEMA_URI: &str = "json-schema:///endpoint.json";
 
 struct JsonSchemaLayer {
     schema: Arc<CompiledSchema>,
-    workers: ValidationWorkers,
+    workers: Workers,
     next: NextProxy,
 }
 
@@ -52,7 +52,7 @@ pub fn wrap(
     let schema = Arc::new(compile(schema).map_err(LayerBuildError::InvalidSchema)?);
     Ok(Arc::new(JsonSchemaLayer {
         schema,
-        workers: ValidationWorkers::default(),
+        workers: Workers::default(),
         next,
     }))
 }
@@ -110,7 +110,7 @@ impl JsonSchemaLayer {
         let schema = self.schema.clone();
         let checking = self
             .workers
-            .run(body, move |body| schema.rejection_message(body));
+            .validate(body, move |body| schema.rejection_message(body));
         let checked = tokio::time::timeout_at(request.deadline, checking).await;
         let checked = checked.map_err(|_| BackendCallError::Timeout)?;
         match checked.map_err(BackendCallError::from_request_budget)? {
