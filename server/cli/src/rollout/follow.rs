@@ -92,7 +92,7 @@ pub async fn follow(
     deadline: WaitDeadline,
     output: OutputFormat,
 ) -> anyhow::Result<api::StagedRollout> {
-    let mut last_printed = String::new();
+    let (mut last_printed, mut last_window) = (String::new(), String::new());
     let mut last_response = Instant::now();
     loop {
         let mut window = String::new();
@@ -123,11 +123,13 @@ pub async fn follow(
             Err(_) => "no manager answers at the moment; still waiting".into(),
         };
         // With JSON or YAML output, standard error is reserved for problem documents.
-        if status != last_printed && output == OutputFormat::Table {
+        // A new leader starts the window again, under the same status.
+        let has_new_window = !window.is_empty() && window != last_window;
+        if (status != last_printed || has_new_window) && output == OutputFormat::Table {
             let now = jiff::Timestamp::now().strftime(TIME_FORMAT);
             print_stderr!("{now}  {}{window}", status.replace('\n', "\n           "));
         }
-        last_printed = status;
+        (last_printed, last_window) = (status, window);
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
