@@ -129,6 +129,22 @@ pub enum RolloutReason {
         subject: FindingSubject,
         requests: u64,
     },
+    /// The switched nodes call a backend more often, and since their switch the old nodes' calls to it fail or are slow.
+    Overload {
+        subject: FindingSubject,
+        /// The switched nodes' calls per request, as a percentage of the baseline's.
+        calls_percent: u64,
+        /// The latency limit that `now` and `before` refer to. `None` if they count failed calls.
+        slower_than_ms: Option<u64>,
+        now: RequestRatio,
+        before: RequestRatio,
+    },
+    /// Like `ClientErrors`, when most of them are 499: the clients gave up waiting.
+    Abandoned {
+        subject: FindingSubject,
+        new: RequestRatio,
+        old: RequestRatio,
+    },
 }
 
 impl RolloutReason {
@@ -140,7 +156,8 @@ impl RolloutReason {
             Self::Late { .. } => "late",
             Self::Lost { .. } => "lost",
             Self::Errors { .. } => "errors",
-            Self::ClientErrors { .. } => "client-errors",
+            Self::Overload { slower_than_ms, .. } => slower_than_ms.map_or("errors", |_| "slow"),
+            Self::ClientErrors { .. } | Self::Abandoned { .. } => "client-errors",
             Self::Redirects { .. } => "redirects",
             Self::RemovedInUse { .. } => "removed",
             Self::RejectionsGone { .. } => "rejections-gone",
@@ -176,6 +193,8 @@ impl RolloutReason {
             | Self::ClientErrors { subject, .. }
             | Self::Redirects { subject, .. }
             | Self::RemovedInUse { subject, .. }
+            | Self::Overload { subject, .. }
+            | Self::Abandoned { subject, .. }
             | Self::RejectionsGone { subject, .. }
             | Self::Slow { subject, .. }
             | Self::SlowPercentile { subject, .. } => Some(subject),
@@ -223,6 +242,8 @@ impl RolloutReason {
             Self::SlowPercentile { .. }
             | Self::Redirects { .. }
             | Self::RemovedInUse { .. }
+            | Self::Overload { .. }
+            | Self::Abandoned { .. }
             | Self::CheckFailed { .. }
             | Self::CheckUnreachable { .. } => super::JUDGE_LEVEL,
             _ => super::ROLLOUT_LEVEL,
@@ -309,6 +330,10 @@ impl fmt::Display for RolloutReason {
         match self {
             Self::Errors { subject, new, old } => shares(subject, new, "fail", old),
             Self::ClientErrors { subject, new, old } => shares(subject, new, "get 4xx", old),
+            Self::Abandoned { subject, new, old } => {
+                shares(subject, new, "get 4xx", old)?;
+                f.write_str("; most are 499, so their clients gave up waiting")
+            }
             Self::Redirects { subject, new, old } => shares(subject, new, "are redirected", old),
             Self::RejectionsGone { subject, new, old } => {
                 shares(subject, new, "get 401, 403 or 429", old)?;
@@ -346,6 +371,21 @@ impl fmt::Display for RolloutReason {
                 f,
                 "{subject} is removed, but the old nodes served {requests} requests for it"
             ),
+            Self::Overload {
+                subject,
+                calls_percent,
+                slower_than_ms,
+                now,
+                before,
+            } => {
+                let factor = *calls_percent as f64 / 100.0;
+                let effect =
+                    slower_than_ms.map_or("fail".into(), |ms| format!("take over {ms} ms"));
+                write!(
+                    f,
+                    "{subject} seems overloaded: the change calls it {factor:.1} times as often, and {now} of the old nodes' calls {effect} since the switch, {before} before"
+                )
+            }
             Self::NoTraffic { node, others } => write!(
                 f,
                 "{} got no requests while the old nodes got {others}, as if it had dropped out of the balancer",

@@ -138,7 +138,12 @@ impl RatioTimeSeries {
 
     /// The sum of the last two intervals.
     pub fn recent(&self) -> OldAndNewRatio {
-        sum(&self.intervals[self.intervals.len().saturating_sub(2)..])
+        self.since(self.intervals.len().saturating_sub(2))
+    }
+
+    /// The sum of the intervals from this index on.
+    pub fn since(&self, index: usize) -> OldAndNewRatio {
+        sum(&self.intervals[index..])
     }
 
     pub fn add(&mut self, other: &Self) {

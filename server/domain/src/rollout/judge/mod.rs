@@ -13,6 +13,7 @@ mod client_errors;
 mod comparison;
 mod latency;
 mod outage;
+mod overload;
 mod processes;
 mod significance;
 mod statistics;
@@ -96,6 +97,8 @@ struct FindingCollector {
     lacks_responses: bool,
     /// For each interval, whether it had a backend outage. See [`outage::by_interval`].
     outages: Vec<bool>,
+    /// A reason to pause: a backend that gets more calls with the change began to fail some time after the switch.
+    possible_overload: Option<RolloutReason>,
     confirmed: Option<RolloutReason>,
     suspected: Option<RolloutReason>,
     notes: Vec<JudgeNote>,
@@ -214,6 +217,7 @@ fn collect_findings(
         has_baseline,
         lacks_responses: endpoints.iter().any(|it| volume::is_starved(it, totals)),
         outages: outage::by_interval(input, endpoints),
+        possible_overload: None,
         confirmed: None,
         suspected: None,
         notes: Vec::new(),
@@ -238,6 +242,7 @@ fn collect_findings(
         Vec::new()
     };
     latency::check(input, endpoints, &backends, &mut findings);
+    findings.possible_overload = overload::check(input, &backends, totals, &mut findings);
     let mut node_findings = vec![processes::crashes(input)];
     if is_same_engine {
         // Backends are judged separately, because an endpoint with several backends responds with 200 even if one of them fails.
@@ -280,6 +285,7 @@ fn verdict(
     let is_inconclusive =
         findings.suspected.is_some() || findings.lacks_responses || idle.is_some();
     let is_warm = input.intervals.iter().any(|it| !it.new.warm.is_empty());
+    let outage = || outage::current(input, endpoints).or(findings.possible_overload.clone());
     if let Some(reason) = &findings.confirmed {
         JudgeVerdict::Worse(reason.clone())
     } else if input.intervals.is_empty() {
@@ -288,7 +294,7 @@ fn verdict(
         JudgeVerdict::Idle(reason)
     } else if let Some(reason) = statuses::removed_in_use(input, endpoints) {
         JudgeVerdict::Idle(reason)
-    } else if let Some(reason) = outage::current(input, endpoints).filter(is_new) {
+    } else if let Some(reason) = outage().filter(is_new) {
         JudgeVerdict::Outage(reason)
     } else if (!is_warm && !quiet) || (is_inconclusive && input.may_extend()) {
         JudgeVerdict::Undecided

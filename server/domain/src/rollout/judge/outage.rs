@@ -104,7 +104,7 @@ fn hits_old_nodes_harder(pooled: &RatioTimeSeries, now: OldAndNewRatio) -> bool 
         && now.new.z_score(before) >= 3.0
 }
 
-fn is_down(now: RequestRatio, before: RequestRatio) -> bool {
+pub(super) fn is_down(now: RequestRatio, before: RequestRatio) -> bool {
     if before.total < MIN_BASELINE {
         return mostly_fails(now, MIN_BASELINE);
     }

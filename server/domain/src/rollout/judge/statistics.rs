@@ -198,6 +198,11 @@ impl<'a> JudgeTargetStatistics<'a> {
         }
     }
 
+    /// The whole fleet's latencies before the latest batch switched.
+    pub fn fleet_latencies_before(&self) -> MergedSeries {
+        merged(&self.fleet_past)
+    }
+
     /// The old nodes' latencies in the intervals with these indexes, without the warm-up.
     pub fn old_latencies_in(&self, indexes: impl Iterator<Item = usize>) -> MergedSeries {
         merged(indexes.flat_map(|it| &self.warm[it].old))

@@ -71,3 +71,84 @@ fn an_outage_that_the_canary_partly_hides_pauses_the_rollout() {
         );
     }
 }
+
+/// A node's traffic when v2 makes `calls` backend calls per request, and hides the failure of all but one.
+fn with_backend(version: u64, calls: u64, failing_percent: u64, ms: f64) -> TestTraffic {
+    let calls = if version == 2 { calls } else { 1 };
+    TestTraffic {
+        backend_calls: Some(100 * calls),
+        backend_errors: failing_percent * calls,
+        backend_ms: Some(ms),
+        ..failing(if calls > 1 { 0 } else { failing_percent })
+    }
+}
+
+fn start_with_backend(judge_options: JudgeOptions) -> TestFleet {
+    let mut world = TestFleet::new(3, Some(canary_of_one()));
+    world.run(180, |_| with_backend(1, 1, 0, 10.0));
+    let published = world.publish_with(2, RolloutOptions::default(), judge_options);
+    published.expect("published");
+    world
+}
+
+#[test]
+fn a_version_whose_additional_calls_overload_a_backend_is_rolled_back() {
+    for (percent, ms, effect) in [
+        (30, 10.0, "30 % of the old nodes' calls fail"),
+        (0, 400.0, "calls take over 65 ms"),
+    ] {
+        let mut world = start_with_backend(JudgeOptions::default());
+        world.run(40, |version| with_backend(version, 3, percent, ms));
+        assert_eq!(world.serving(), [1; 3]);
+        let reason = world.reason();
+        assert!(
+            reason.contains("3.0 times as often") && reason.contains(effect),
+            "{reason}"
+        );
+    }
+}
+
+#[test]
+fn an_impaired_backend_is_not_blamed_on_a_version_without_additional_calls_or_after_a_burst() {
+    let mut world = start_with_backend(JudgeOptions::default());
+    world.run(90, |version| with_backend(version, 1, 0, 400.0));
+    assert_eq!(world.serving(), [2; 3]);
+
+    let mut world = start_with_backend(JudgeOptions::default());
+    world.run(20, |version| with_backend(version, 3, 30, 400.0));
+    world.run(90, |version| with_backend(version, 3, 0, 10.0));
+    assert_eq!(world.serving(), [2; 3]);
+
+    let mut world = start_with_backend(expecting("slow"));
+    world.run(90, |version| with_backend(version, 3, 0, 400.0));
+    assert_eq!(world.serving(), [2; 3]);
+}
+
+#[test]
+fn a_possible_overload_that_begins_later_pauses_the_rollout_until_it_ends() {
+    let mut world = TestFleet::new(
+        3,
+        Some(RolloutPolicy {
+            verify_s: Some(120),
+            ..canary_of_one()
+        }),
+    );
+    world.run(180, |_| with_backend(1, 1, 0, 10.0));
+    world
+        .publish(2, RolloutOptions::default())
+        .expect("published");
+    world.run(60, |version| with_backend(version, 3, 0, 10.0));
+    world.run(600, |version| with_backend(version, 3, 30, 10.0));
+    assert_eq!(world.serving(), [2, 1, 1], "{}", world.reason());
+    world.run(300, |version| with_backend(version, 3, 0, 10.0));
+    assert_eq!(world.serving(), [2; 3]);
+}
+
+#[test]
+fn requests_that_clients_give_up_are_named_in_the_finding() {
+    let mut world = start(canary_of_one());
+    world.run(60, |version| {
+        TestTraffic::new(&[("/orders", if version == 2 { 499 } else { 200 }, 100)])
+    });
+    assert!(world.reason().contains("gave up"), "{}", world.reason());
+}

@@ -11,6 +11,8 @@ pub struct TestTraffic {
     /// The number of backend calls. `None` means one per request.
     pub backend_calls: Option<u64>,
     pub backend_errors: u64,
+    /// The latency of every call to `backend`, if it is reported.
+    pub backend_ms: Option<f64>,
     /// The URL pattern, calls and errors of each additional backend.
     pub other_backends: Vec<(&'static str, u64, u64)>,
     pub memory_mib: u64,
@@ -35,6 +37,7 @@ impl TestTraffic {
             backend: "/stock",
             backend_calls: None,
             backend_errors: 0,
+            backend_ms: None,
             other_backends: Vec::new(),
             memory_mib: 60,
             restarts: 0,
@@ -53,6 +56,13 @@ impl TestTraffic {
             }
         });
         let calls = (self.backend_calls).unwrap_or(self.responses.iter().map(|it| it.2).sum());
+        let backend_latency = |calls| {
+            let mut latency = LatencySketch::default();
+            (0..calls)
+                .filter_map(|_| self.backend_ms)
+                .for_each(|ms| latency.add(ms));
+            latency
+        };
         let backends = [(self.backend, calls, self.backend_errors)];
         let backends = backends.iter().chain(&self.other_backends);
         let backends = backends.map(|&(pattern, calls, errors)| BackendSample {
@@ -61,7 +71,7 @@ impl TestTraffic {
             calls,
             errors,
             timeouts: 0,
-            latency: LatencySketch::default(),
+            latency: backend_latency(calls),
         });
         StatisticsSample {
             seq: start_ms / SAMPLE_MS,
