@@ -148,13 +148,7 @@ pub fn redirect(
 
 /// A response with a JSON body.
 pub fn json(status: StatusCode, value: &LazyJson) -> Response<GatewayBody> {
-    let body = match value {
-        LazyJson::Raw(text) => GatewayBody::already_counted(text.clone()),
-        _ if value.is_longer_than(MAX_INLINE_SCAN_BYTES) => {
-            GatewayBody::full(value.to_large_bytes())
-        }
-        _ => GatewayBody::full(value.to_bytes()),
-    };
+    let body = GatewayBody::already_counted(value.to_counted_bytes());
     with_body(status, JSON, body)
 }
 

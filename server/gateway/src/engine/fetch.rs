@@ -152,6 +152,10 @@ impl BackendFetcher {
             None => buffer_body(body).await?,
         };
         let data = self.decode(&text).await?;
+        // Any other body is dropped here, which leaves its part of the budget to the manipulation.
+        let raw_text = Some(text).filter(|it| {
+            self.encoding == BackendEncoding::String && std::str::from_utf8(it).is_err()
+        });
         let data = if self.manipulation.expands_data() {
             let apply = |manipulation: &ResponseManipulation, data| Ok(manipulation.apply(data));
             (self.workers.transform(&self.manipulation, data, apply)).await?
@@ -159,9 +163,7 @@ impl BackendFetcher {
             self.manipulation.apply(data)
         };
         let mut proxy_response = ProxyResponse::from_data(data);
-        if self.encoding == BackendEncoding::String && std::str::from_utf8(&text).is_err() {
-            proxy_response.raw_text = Some(text);
-        }
+        proxy_response.raw_text = raw_text;
         Ok(proxy_response)
     }
 

@@ -39,8 +39,8 @@ impl LazyJson {
         }
     }
 
-    /// Like [`LazyJson::to_bytes`] for large values: charges the working memory first, and allocates once.
-    pub fn to_large_bytes(&self) -> Bytes {
+    /// Like [`LazyJson::to_bytes`] for values that may be large. The text counts against the buffer budget until it is dropped.
+    pub fn to_counted_bytes(&self) -> Bytes {
         if let LazyJson::Raw(text) = self {
             return text.clone();
         }
@@ -48,7 +48,7 @@ impl LazyJson {
         working_memory::charge(length);
         let mut out = Vec::with_capacity(length);
         self.write(&mut out);
-        out.into()
+        memory_budget::count(out.into())
     }
 
     /// Builds an object, which is serialised at once if it is small. This shrinks the rows of a long list to a tenth.
@@ -58,7 +58,7 @@ impl LazyJson {
             working_memory::charge(OBJECT_BYTES + count * ENTRY_BYTES);
             return object;
         }
-        LazyJson::Raw(object.to_large_bytes())
+        LazyJson::Raw(object.to_counted_bytes())
     }
 
     /// Serialises the value, and counts the result against the buffer budget until it is dropped. The containers around a
@@ -82,7 +82,7 @@ impl LazyJson {
             }
             LazyJson::Array(items) if has_float => items.iter_mut().map(entry_bytes).sum(),
             _ => {
-                *self = LazyJson::Raw(memory_budget::count(self.to_large_bytes()));
+                *self = LazyJson::Raw(self.to_counted_bytes());
                 0
             }
         }

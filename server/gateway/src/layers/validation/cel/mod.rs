@@ -368,7 +368,9 @@ impl CelLayer {
             return Ok(response);
         };
         let bindings = rules.bind(|name| response_variable(name, &response, &now));
-        let data = rules.reads(RESPONSE_DATA).then(|| response.data.to_bytes());
+        let data = rules
+            .reads(RESPONSE_DATA)
+            .then(|| response.data.to_counted_bytes());
         match rules
             .first_failure(bindings, data.unwrap_or_default(), deadline)
             .await?
