@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::options::find_krakend;
+use jepsen_like_tests::wait::{PollResult, until};
 use serde_json::json;
 
 use crate::common;
@@ -194,4 +195,26 @@ fn newest_gateway_file_number(fleet: &TestFleet, index: usize) -> Result<u64> {
             .ok()
     });
     numbers.max().context("no KrakenD runs")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_completed_rollout_names_the_node_that_it_left_out() -> Result<()> {
+    let mut fleet = TestFleet::start(1).await?;
+    fleet.pool.kill(2).await?;
+    let path = format!("/v1/nodes/{}", fleet.pool.id(2));
+    let name = until("the node is unreachable", TIMEOUT, || async {
+        let node = fleet.get(&path).await?;
+        Ok(match node["name"].as_str() {
+            Some(name) if node["state"] != "active" => PollResult::Ready(name.to_owned()),
+            _ => PollResult::Pending(node.to_string()),
+        })
+    })
+    .await?;
+    let flags = "--canary 1 --verify 1s --when-quiet proceed --node-deadline 15s --wait";
+    let output = fleet.publish(&fleet.document("second"), flags, 0).await?;
+    ensure!(
+        output.contains(&format!("without unreachable {name}")),
+        "{output}"
+    );
+    Ok(())
 }

@@ -129,7 +129,7 @@ impl fmt::Display for JudgeNote {
             {
                 write!(
                     f,
-                    "expected: {reason}. No request succeeds any more: if one with valid credentials fails too, abort"
+                    "expected: {reason}. No request succeeds any more: abort if some should"
                 )
             }
             Self::Expected(reason) => write!(f, "expected: {reason}"),

@@ -213,12 +213,32 @@ fn status_message(state: &ClusterState, rollout: &Rollout, unconfirmed: &[&NodeR
         }
         RolloutPhase::Complete if rollout.is_unjudged() => {
             format!(
-                "Completed {subject} on {}, not judged",
-                plural(nodes, "node")
+                "Completed {subject} on {}{}, not judged",
+                plural(nodes, "node"),
+                left_out_suffix(state, rollout)
             )
         }
-        RolloutPhase::Complete => format!("Completed {subject} on {}", plural(nodes, "node")),
+        RolloutPhase::Complete => format!(
+            "Completed {subject} on {}{}",
+            plural(nodes, "node"),
+            left_out_suffix(state, rollout)
+        ),
         RolloutPhase::Superseded => format!("A newer publication replaced {subject}"),
+    }
+}
+
+/// Names the nodes that lack the fleet's latest version because they are away.
+fn left_out_suffix(state: &ClusterState, rollout: &Rollout) -> String {
+    if !rollout.is_latest || rollout.change != RolloutChange::Version {
+        return String::new();
+    }
+    let away = state.nodes_of(&rollout.fleet).filter(|it| {
+        matches!(it.state, NodeState::Unreachable | NodeState::Down)
+            && !it.serves(rollout.version, (0, 0))
+    });
+    match away.collect::<Vec<_>>().as_slice() {
+        [] => String::new(),
+        nodes => format!(", without unreachable {}", format_node_names(nodes)),
     }
 }
 
