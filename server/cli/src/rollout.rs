@@ -20,6 +20,7 @@ use super::{
     hint::fleet_flag,
     output::OutputFormat,
     policy::{self, lookup::require_judge_support},
+    response_error::ApiResponseError,
     tables::variant_name,
     watch::WatchArgs,
 };
@@ -219,9 +220,7 @@ impl RolloutSelector {
         if !parameters.is_empty() {
             path = format!("{path}?{}", parameters.join("&"));
         }
-        let updated = client
-            .request(ApiRequest::post(path, &serde_json::json!({})))
-            .await?;
+        let updated = post_action(client, &path, output).await?;
         let updated: api::RolloutSummary = serde_json::from_slice(&updated)?;
         // Retrying a rollout that is no longer the newest only allows its failed configuration to be published again. The manager
         // then returns the same id and starts no rollout, so there is nothing to wait for.
@@ -243,6 +242,28 @@ impl RolloutSelector {
             _ => verdict(&last.summary, deadline),
         };
         print_verdict(outcome, output)
+    }
+}
+
+/// Sends an action. After an election, an approval is repeated until the new leader has judged the switched nodes. The manager
+/// bounds that wait.
+async fn post_action(
+    client: &ApiClient,
+    path: &str,
+    output: OutputFormat,
+) -> anyhow::Result<Vec<u8>> {
+    let mut is_announced = output != OutputFormat::Table;
+    loop {
+        let request = ApiRequest::post(path.to_owned(), &serde_json::json!({}));
+        let result = client.request(request).await;
+        let error = result.as_ref().err().and_then(|it| it.downcast_ref());
+        if error.map(ApiResponseError::kind) != Some("not-judged-yet") {
+            return result;
+        }
+        if !std::mem::replace(&mut is_announced, true) {
+            print_stderr!("waiting for the new leader to judge the switched nodes");
+        }
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
     }
 }
 

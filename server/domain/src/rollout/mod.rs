@@ -43,6 +43,7 @@ pub use judge_options::{
     EndpointPattern, ExpectedFinding, FindingKind, JUDGE_LEVEL, JudgeOptions, JudgeSettings,
 };
 pub use membership::MEMBERSHIP_LEVEL;
+pub(crate) use planner::STATISTICS_TIMEOUT_MS;
 pub use planner::{Observations, next_step};
 pub use policy::{
     BatchSizes, CanarySelector, FailureAction, LowTrafficAction, NodeCountOrPercent, PolicyError,

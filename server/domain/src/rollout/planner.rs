@@ -19,7 +19,7 @@ const RECHECK_INTERVAL_MS: u64 = 60_000;
 /// While a rollout awaits approval, a suspected regression restarts a comparison that is at least this long.
 const MIN_RESTARTED_WAIT_MS: u64 = 180_000;
 /// How long to wait for statistics after a window's end. The first complete sample can end two minutes after a switch.
-const STATISTICS_TIMEOUT_MS: u64 = 150_000;
+pub(crate) const STATISTICS_TIMEOUT_MS: u64 = 150_000;
 /// A completed rollout is judged in windows of this length, so that a long healthy period cannot dilute a few minutes of failures.
 const WATCH_WINDOW_MS: u64 = 600_000;
 /// How long a switched node may be unreachable, as during a live migration or a route change, before it counts as lost.
@@ -445,7 +445,11 @@ impl<'a> StepPlanner<'a> {
 
     fn report(&self, comparison: &TrafficComparison, interval_ms: u64) -> Option<RolloutStep> {
         let last = self.rollout.comparison();
-        let is_due = last.is_none_or(|last| comparison.until_ms >= last.until_ms + interval_ms);
+        let is_due = last.is_none_or(|last| {
+            // A new leader reports at once, because approval waits for that.
+            comparison.until_ms >= last.until_ms + interval_ms
+                || last.until_ms < self.observed.leading_since_ms
+        });
         is_due.then(|| RolloutStep::Report(comparison.clone()))
     }
 

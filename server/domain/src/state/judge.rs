@@ -4,10 +4,11 @@ use std::sync::{Arc, LazyLock};
 
 use super::{ApplyTransaction, ClusterState};
 use crate::rollout::RolloutJudgeRecord;
+use crate::rollout::STATISTICS_TIMEOUT_MS;
 use crate::{
-    Command, CommandError, CommandOutput, ComparisonDetails, EventKind, ExternalCheck,
-    FleetJudgeConfig, FleetName, JUDGE_LEVEL, JudgeOptions, JudgeSettings, MAX_EXTERNAL_CHECKS,
-    RecordKey, Rollout, RolloutPhase, RolloutReason,
+    ClusterEvent, Command, CommandError, CommandOutput, ComparisonDetails, EventKind,
+    ExternalCheck, FleetJudgeConfig, FleetName, JUDGE_LEVEL, JudgeOptions, JudgeSettings,
+    MAX_EXTERNAL_CHECKS, Millis, RecordKey, Rollout, RolloutPhase, RolloutReason,
 };
 
 static DEFAULT_FLEET_JUDGE: LazyLock<FleetJudgeConfig> = LazyLock::new(FleetJudgeConfig::default);
@@ -34,6 +35,20 @@ impl ClusterState {
         details
             .suspicion()
             .filter(|_| rollout.phase == RolloutPhase::AwaitingApproval)
+    }
+
+    /// Whether the rollout's stored comparison predates the recent election of the leader of `term`. It then misses the failures
+    /// during the time without a leader, so approval waits for the new leader's first comparison, or until that is overdue.
+    pub fn is_unjudged_since_election(&self, rollout: &Rollout, term: u64, now: Millis) -> bool {
+        let Some(stored) = rollout.comparison() else {
+            return false;
+        };
+        let is_unrecorded = (self.meta.leader).is_some_and(|(_, recorded)| recorded < term);
+        let is_recent = |it: &&ClusterEvent| {
+            it.time_ms >= stored.until_ms && it.time_ms + STATISTICS_TIMEOUT_MS > now
+        };
+        let mut events = self.events().take_while(is_recent);
+        is_unrecorded || events.any(|it| it.kind == EventKind::LeaderElected)
     }
 
     pub(super) fn rollout_judge(&self, rollout: &Rollout) -> &RolloutJudgeRecord {

@@ -20,7 +20,7 @@ const PROBLEM_TYPES: &[(u16, &str)] = &[
         409,
         "already-newest ambiguous-name catching-up clock-held clock-not-held failed-content feature-level fleet-in-use frozen \
          gossip-key-awaited gossip-key-in-use last-admin-token last-voter no-krakend no-newer-secret no-such-file no-successor \
-         node-refuses node-silent not-restarted not-supported quorum-at-risk refused rejected removed-manager rollout-state \
+         node-refuses node-silent not-judged-yet not-restarted not-supported quorum-at-risk refused rejected removed-manager rollout-state \
          secret-not-held silent-manager stale-parent still-there token-text-gone too-many wiped-manager",
     ),
     (410, "events-gone version-pruned"),

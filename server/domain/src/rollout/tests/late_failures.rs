@@ -152,3 +152,25 @@ fn requests_that_clients_give_up_are_named_in_the_finding() {
     });
     assert!(world.reason().contains("gave up"), "{}", world.reason());
 }
+
+#[test]
+fn after_an_election_approval_waits_for_the_new_leaders_first_comparison() {
+    let mut world = awaiting_approval_for(10);
+    let elect = |world: &mut TestFleet, term| {
+        world.now += SAMPLE_MS;
+        world.fail_over();
+        let manager_id = Uuid::from_u128(9);
+        world.apply_ok(Command::LeaderElected { manager_id, term });
+    };
+    let must_wait = |world: &TestFleet, term| {
+        (world.state).is_unjudged_since_election(&world.rollout(), term, world.now)
+    };
+    elect(&mut world, 2);
+    assert!(must_wait(&world, 2));
+    world.run(10, on_canary(0));
+    assert!(!must_wait(&world, 2));
+    assert!(must_wait(&world, 3), "the election is not yet in the state");
+    elect(&mut world, 3);
+    world.now += STATISTICS_TIMEOUT_MS;
+    assert!(!must_wait(&world, 3), "no statistics will come");
+}

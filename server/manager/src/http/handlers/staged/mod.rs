@@ -28,6 +28,7 @@ use super::{
     tokens::parse_json,
 };
 use crate::{
+    clock::now_ms,
     http::{
         ApiContext,
         auth::access::{ApiCaller, RequireOperator, RequireViewer},
@@ -235,6 +236,9 @@ pub async fn apply_rollout_action(
             "only a retry takes the parameters of a rollout",
         ));
     };
+    if action == RolloutAction::Approve {
+        require_current_judgement(&api, &headers, &fleet, id).await?;
+    }
     let id = id.to_be_bytes();
     let mut fingerprint = vec![
         &b"POST steer"[..],
@@ -245,6 +249,25 @@ pub async fn apply_rollout_action(
     fingerprint.extend((!options_fingerprint.is_empty()).then_some(&options_fingerprint[..]));
     let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
     rollout_response(&api, &headers, &fleet, &written, StatusCode::OK).await
+}
+
+/// Rejects an approval that would rest on a comparison from before the latest election.
+async fn require_current_judgement(
+    api: &ApiContext,
+    headers: &HeaderMap,
+    fleet: &FleetName,
+    id: u64,
+) -> Result<(), ApiError> {
+    let state = linearizable(api, request_deadline(headers)?).await?.state;
+    let term = api.group.leadership().borrow().term;
+    let is_unjudged = state.rollout(fleet, id).is_some_and(|it| {
+        it.allows(RolloutAction::Approve) && state.is_unjudged_since_election(it, term, now_ms())
+    });
+    if is_unjudged {
+        let text = "the leader has changed, and has not judged the switched nodes yet: approve again in 20 seconds";
+        return Err(ApiError::new(StatusCode::CONFLICT, "not-judged-yet", text));
+    }
+    Ok(())
 }
 
 /// Responds with the summary of the rollout that a write affected, read after that write.
