@@ -39,7 +39,7 @@ pub struct StatisticsSample {
 pub struct EndpointSample {
     pub endpoint: String,
     pub method: String,
-    /// Request counts by status code. Also carries the response bytes, under [`EndpointSample::BYTES_SENT`].
+    /// Request counts by status code. Also carries [`EndpointSample::BYTES_SENT`] and [`EndpointSample::INCOMPLETE`].
     pub status: Vec<(u16, u64)>,
     pub latency: LatencySketch,
 }
@@ -47,6 +47,10 @@ pub struct EndpointSample {
 impl EndpointSample {
     /// A pseudo status code whose count is the number of response body bytes. No real response has this status.
     pub const BYTES_SENT: u16 = 1_000;
+
+    /// A pseudo status code whose count is the number of 200 responses that lack some backend's data. They count under 200 too.
+    /// Older nodes do not report it, and older managers store it without reading it.
+    pub const INCOMPLETE: u16 = 1_001;
 
     /// Request counts by status code, excluding pseudo codes such as [`Self::BYTES_SENT`].
     pub fn statuses(&self) -> impl Iterator<Item = (u16, u64)> + '_ {

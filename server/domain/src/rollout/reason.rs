@@ -145,6 +145,12 @@ pub enum RolloutReason {
         new: RequestRatio,
         old: RequestRatio,
     },
+    /// An increase in responses that are 5xx or lack some backend's data.
+    Incomplete {
+        subject: FindingSubject,
+        new: RequestRatio,
+        old: RequestRatio,
+    },
 }
 
 impl RolloutReason {
@@ -155,7 +161,7 @@ impl RolloutReason {
             Self::Refused { .. } => "refused",
             Self::Late { .. } => "late",
             Self::Lost { .. } => "lost",
-            Self::Errors { .. } => "errors",
+            Self::Errors { .. } | Self::Incomplete { .. } => "errors",
             Self::Overload { slower_than_ms, .. } => slower_than_ms.map_or("errors", |_| "slow"),
             Self::ClientErrors { .. } | Self::Abandoned { .. } => "client-errors",
             Self::Redirects { .. } => "redirects",
@@ -194,6 +200,7 @@ impl RolloutReason {
             | Self::Redirects { subject, .. }
             | Self::RemovedInUse { subject, .. }
             | Self::Overload { subject, .. }
+            | Self::Incomplete { subject, .. }
             | Self::Abandoned { subject, .. }
             | Self::RejectionsGone { subject, .. }
             | Self::Slow { subject, .. }
@@ -243,6 +250,7 @@ impl RolloutReason {
             | Self::Redirects { .. }
             | Self::RemovedInUse { .. }
             | Self::Overload { .. }
+            | Self::Incomplete { .. }
             | Self::Abandoned { .. }
             | Self::CheckFailed { .. }
             | Self::CheckUnreachable { .. } => super::JUDGE_LEVEL,
@@ -333,6 +341,9 @@ impl fmt::Display for RolloutReason {
             Self::Abandoned { subject, new, old } => {
                 shares(subject, new, "get 4xx", old)?;
                 f.write_str("; most are 499, so their clients gave up waiting")
+            }
+            Self::Incomplete { subject, new, old } => {
+                shares(subject, new, "fail or are incomplete", old)
             }
             Self::Redirects { subject, new, old } => shares(subject, new, "are redirected", old),
             Self::RejectionsGone { subject, new, old } => {

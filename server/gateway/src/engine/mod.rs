@@ -293,5 +293,12 @@ fn with_recorder(
     mut recorder: RequestRecorder,
 ) -> Response<GatewayBody> {
     recorder.set_status(response.status());
+    if response
+        .extensions()
+        .get::<responder::IncompleteResponse>()
+        .is_some()
+    {
+        recorder.set_incomplete();
+    }
     response.map(|body| body.with_recorder(recorder))
 }

@@ -22,6 +22,10 @@ use crate::layers::websocket::WebSocketOptions;
 use crate::layers::{AccessLogErrors, GatewayLog, log_prefix};
 use crate::offload::Workers;
 
+/// A response extension that marks a decoded response as lacking some backend's data.
+#[derive(Clone, Copy)]
+pub(super) struct IncompleteResponse;
+
 /// The innermost responder of an endpoint.
 pub struct EndpointResponder {
     pipeline: NextProxy,
@@ -108,7 +112,7 @@ impl EndpointResponder {
         }
         let has_data = proxy_response.data.has_members();
         let data = std::mem::replace(&mut proxy_response.data, LazyJson::null());
-        let response = match encoding {
+        let mut response = match encoding {
             OutputEncoding::NoOp => {
                 let body = proxy_response
                     .body
@@ -132,6 +136,9 @@ impl EndpointResponder {
             proxy_response.headers.clear();
         }
         proxy_response.is_complete &= has_data;
+        if !proxy_response.is_complete && encoding != OutputEncoding::NoOp {
+            response.extensions_mut().insert(IncompleteResponse);
+        }
         self.with_headers(response, proxy_response)
     }
 

@@ -21,6 +21,7 @@ pub struct RequestRecorder {
     series: Arc<EndpointSeries>,
     started: Instant,
     status: u16,
+    is_incomplete: bool,
     bytes_sent: u64,
     /// The time to the response head. It is used as the latency of an event stream, whose total duration says nothing about the
     /// gateway.
@@ -37,6 +38,7 @@ impl RequestRecorder {
             series,
             started,
             status: CLIENT_CLOSED_REQUEST,
+            is_incomplete: false,
             bytes_sent: 0,
             head_latency: None,
             timeout: None,
@@ -52,6 +54,11 @@ impl RequestRecorder {
     /// Sets the status of the response's head, or replaces it once the body has failed.
     pub fn set_status(&mut self, status: StatusCode) {
         self.status = status.as_u16();
+    }
+
+    /// Marks a decoded response as lacking some backend's data, which clients see as `X-Krakend-Completed: false`.
+    pub fn set_incomplete(&mut self) {
+        self.is_incomplete = true;
     }
 
     /// Adds bytes of the response's body.
@@ -86,6 +93,10 @@ impl Drop for RequestRecorder {
             self.set_status(StatusCode::GATEWAY_TIMEOUT);
         }
         let latency = self.head_latency.unwrap_or(elapsed);
-        self.series.record(self.status, latency, self.bytes_sent);
+        if self.is_incomplete && self.status == StatusCode::OK {
+            self.series.record_incomplete(latency, self.bytes_sent);
+        } else {
+            self.series.record(self.status, latency, self.bytes_sent);
+        }
     }
 }

@@ -131,12 +131,24 @@ impl<R: StatisticsRow> SeriesStorage<R> {
     }
 }
 
+impl EndpointStatistics {
+    fn add_request(&mut self, status: u16, latency: Duration, bytes_sent: u64) {
+        *self.status.entry(status).or_default() += 1;
+        self.bytes_sent += bytes_sent;
+        self.latency.add(millis(latency));
+    }
+}
+
 impl EndpointSeries {
     pub fn record(&self, status: u16, latency: Duration, bytes_sent: u64) {
+        self.add(|row| row.add_request(status, latency, bytes_sent));
+    }
+
+    /// Like [`Self::record`], for a response with status 200 that lacks some backend's data.
+    pub fn record_incomplete(&self, latency: Duration, bytes_sent: u64) {
         self.add(|row| {
-            *row.status.entry(status).or_default() += 1;
-            row.bytes_sent += bytes_sent;
-            row.latency.add(millis(latency));
+            row.add_request(200, latency, bytes_sent);
+            row.incomplete += 1;
         });
     }
 
@@ -166,6 +178,7 @@ impl StatisticsRow for EndpointStatistics {
             endpoint: endpoint.to_owned(),
             method: method.to_owned(),
             status: Default::default(),
+            incomplete: 0,
             bytes_sent: 0,
             latency: new_sketch(),
         }

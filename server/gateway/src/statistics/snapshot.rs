@@ -32,6 +32,8 @@ pub struct EndpointStatistics {
     pub method: String,
     /// Request counts by status code. 499 means that the client disconnected before the response.
     pub status: BTreeMap<u16, u64>,
+    /// The responses with status 200 that lack some backend's data, or have no data.
+    pub incomplete: u64,
     /// The bytes of response bodies, as sent to clients.
     pub bytes_sent: u64,
     /// The time from the request's head to the end of the response, in milliseconds.
@@ -79,6 +81,7 @@ impl std::fmt::Debug for EndpointStatistics {
             .field("endpoint", &self.endpoint)
             .field("method", &self.method)
             .field("status", &self.status)
+            .field("incomplete", &self.incomplete)
             .field("bytes_sent", &self.bytes_sent)
             .field("latency_count", &self.latency.count())
             .finish()

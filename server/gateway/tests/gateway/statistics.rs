@@ -37,6 +37,8 @@ async fn counts_equal_the_requests_sent() {
         ("/users/{id}", "GET", [(200, 30)].into()),
     ];
     assert_eq!(rows, expected);
+    let incomplete = interval.endpoints.iter().map(|row| row.incomplete);
+    assert_eq!(incomplete.collect::<Vec<_>>(), [0, 0, 30]);
     let backends: Vec<_> = interval
         .backends
         .iter()

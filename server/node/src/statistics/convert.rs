@@ -1,9 +1,7 @@
 //! Converts a snapshot of the gateway's statistics into the sample format of the managers.
 
-use std::collections::BTreeMap;
-
 use krakend_domain::{BackendSample, EndpointSample, StatisticsSample};
-use krakend_gateway::StatisticsSnapshot;
+use krakend_gateway::{EndpointStatistics, StatisticsSnapshot};
 
 /// Moves an interval's counters into a sample.
 pub fn fill(sample: &mut StatisticsSample, snapshot: StatisticsSnapshot) {
@@ -11,8 +9,8 @@ pub fn fill(sample: &mut StatisticsSample, snapshot: StatisticsSnapshot) {
     sample.endpoints = (snapshot.endpoints.into_iter())
         .map(|endpoint| EndpointSample {
             endpoint: redact(&endpoint.endpoint),
+            status: status_counts(&endpoint),
             method: endpoint.method,
-            status: status_counts(endpoint.status, endpoint.bytes_sent),
             latency: endpoint.latency.into(),
         })
         .collect();
@@ -33,7 +31,12 @@ fn redact(name: &str) -> String {
     krakend_log::redact(name).into_owned()
 }
 
-fn status_counts(by_code: BTreeMap<u16, u64>, bytes_sent: u64) -> Vec<(u16, u64)> {
-    let bytes = (bytes_sent > 0).then_some((EndpointSample::BYTES_SENT, bytes_sent));
-    by_code.into_iter().chain(bytes).collect()
+fn status_counts(endpoint: &EndpointStatistics) -> Vec<(u16, u64)> {
+    let pseudo_codes = [
+        (EndpointSample::BYTES_SENT, endpoint.bytes_sent),
+        (EndpointSample::INCOMPLETE, endpoint.incomplete),
+    ];
+    let statuses = endpoint.status.iter().map(|(code, count)| (*code, *count));
+    let pseudo_codes = pseudo_codes.into_iter().filter(|it| it.1 > 0);
+    statuses.chain(pseudo_codes).collect()
 }

@@ -15,6 +15,7 @@ mod latency;
 mod outage;
 mod overload;
 mod processes;
+mod shared_backends;
 mod significance;
 mod statistics;
 mod statuses;
@@ -243,11 +244,14 @@ fn collect_findings(
     };
     latency::check(input, endpoints, &backends, &mut findings);
     findings.possible_overload = overload::check(input, &backends, totals, &mut findings);
+    shared_backends::check(input, endpoints, &backends, &mut findings);
     let mut node_findings = vec![processes::crashes(input)];
     if is_same_engine {
         // Backends are judged separately, because an endpoint with several backends responds with 200 even if one of them fails.
         backends.retain(|it| {
-            !it.is_mirrored_by_callers(input) && !volume::has_usual_failures(it, totals)
+            !it.is_mirrored_by_callers(input)
+                && !shared_backends::has_only_added_callers(input, it)
+                && !volume::has_usual_failures(it, totals)
         });
         let all = FindingSubject::AllBackends;
         statuses::check_errors(

@@ -9,7 +9,7 @@ use super::{FindingCollector, JudgeInput, JudgeNote, volume};
 use crate::rollout::{FindingKind, FindingSubject, JUDGE_LEVEL, RequestRatio, RolloutReason};
 use crate::series::PackedSeries;
 
-const ERROR_ODDS: f64 = 1.5;
+pub(super) const ERROR_ODDS: f64 = 1.5;
 /// Replaces `ERROR_ODDS` when there are no old nodes to compare with. It is higher because backend error rates vary over time,
 /// and no control group shows by how much.
 const UNCONTROLLED_ERROR_ODDS: f64 = 1.8;

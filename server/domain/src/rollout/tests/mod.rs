@@ -12,6 +12,7 @@ mod membership;
 mod planning;
 mod properties;
 mod serving;
+mod shared_backends;
 mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
