@@ -134,6 +134,7 @@ impl LogRingBuffer {
                 .rev()
                 .find(|index| line.message.is_char_boundary(*index));
             line.message.truncate(end.unwrap_or(0));
+            line.message.shrink_to_fit();
         }
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let number = state.line_count;
@@ -208,6 +209,12 @@ mod tests {
         let bytes: usize = all.iter().map(|line| line.message.len()).sum();
         assert!(bytes <= MAX_BYTES, "{bytes}");
         assert!(bytes > MAX_BYTES / 2);
+        let retained = &ring.state.lock().unwrap().own.lines;
+        assert!(
+            retained
+                .iter()
+                .all(|(_, line)| line.message.capacity() <= MAX_LINE_BYTES)
+        );
     }
 
     #[test]
