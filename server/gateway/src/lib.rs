@@ -28,6 +28,7 @@ mod send_buffer;
 mod server;
 mod statistics;
 mod tls;
+mod truncated;
 mod working_memory;
 mod yield_budget;
 

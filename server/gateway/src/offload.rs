@@ -13,7 +13,7 @@ use crate::json::{JsonShape, LazyJson};
 use crate::memory_budget::{MemoryBudgetError, MemoryReservation, UNCOUNTED_BYTES};
 use crate::{cores, working_memory};
 
-/// A validation that takes longer starts again on a blocking thread.
+/// A validation or a rendering that takes longer starts again on a blocking thread.
 const MAX_INLINE_TIME: Duration = Duration::from_millis(1);
 /// Longer JSON is transformed on a blocking thread. Expanding every value of this much takes about a millisecond.
 pub const MAX_INLINE_TRANSFORM_BYTES: usize = 32 * 1024;
@@ -101,6 +101,16 @@ impl Workers {
         }
         self.run(move || within_budget(&text, work)).await
     }
+}
+
+/// Runs `work` for a small response on the calling thread, and counts its [`working_memory`]. Returns `None` if it takes long,
+/// so that it must start again on a worker.
+pub fn try_inline<T>(
+    work: impl FnOnce() -> Result<T, BackendCallError>,
+) -> Option<Result<T, BackendCallError>> {
+    let trigger = InterruptTrigger::Deadline(Instant::now() + MAX_INLINE_TIME);
+    let result = interrupt::run(trigger, || working_memory::track(work))?;
+    Some(result.unwrap_or_else(|error| Err(BackendCallError::from_response_budget(error))))
 }
 
 fn within_budget<T>(text: &Bytes, work: impl FnOnce(&Bytes) -> T) -> Result<T, MemoryBudgetError> {

@@ -11,6 +11,7 @@ use crate::memory_budget::{MemoryBudgetError, MemoryReservation};
 
 /// The reservation grows in steps, so that few allocations touch the budget's shared counter.
 const STEP_BYTES: usize = 64 * 1024;
+const MIN_OUTPUT_BYTES: usize = 512;
 
 /// The sum of a computation's allocations. Freed memory is not subtracted: all of it is returned on drop.
 #[derive(Debug, Default)]
@@ -57,4 +58,14 @@ pub fn charge(bytes: usize) {
     if let Err(error) = result {
         resume_unwind(Box::new(error));
     }
+}
+
+/// Makes room for `additional` bytes in an output whose size is not bounded by its input, and charges the growth.
+pub fn reserve(out: &mut String, additional: usize) {
+    if out.capacity() - out.len() >= additional {
+        return interrupt::checkpoint();
+    }
+    let added = additional.max(out.capacity() / 2).max(MIN_OUTPUT_BYTES);
+    charge(added);
+    out.reserve_exact(out.capacity() - out.len() + added);
 }

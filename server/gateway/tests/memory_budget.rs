@@ -72,9 +72,14 @@ async fn fixed_backend(status: u16, body: &str) -> SocketAddr {
 
 /// Serves one request through an endpoint with these backends, and returns the whole response.
 async fn fetch(backends: Value, extra_config: Value) -> String {
+    fetch_endpoint(json!({"endpoint": "/", "backend": backends, "extra_config": extra_config}))
+        .await
+}
+
+async fn fetch_endpoint(endpoint: Value) -> String {
     let server = start_gateway(&json!({
         "version": 3, "timeout": "1h", "extra_config": {"router": {"return_error_msg": true}},
-        "endpoints": [{"endpoint": "/", "backend": backends, "extra_config": extra_config}],
+        "endpoints": [endpoint],
     }));
     let mut client = TcpStream::connect(server.local_addr()).await.unwrap();
     client.write_all(b"GET / HTTP/1.0\r\n\r\n").await.unwrap();
@@ -216,4 +221,63 @@ async fn text_that_grows_when_it_is_escaped_is_counted() {
         let backend = json!({"url_pattern": "/", "host": [host], "encoding": encoding, "extra_config": details});
         assert_exceeds_budget(&fetch(json!([backend]), json!({})).await);
     }
+}
+
+#[tokio::test]
+async fn markup_that_is_far_longer_than_its_data_is_counted() {
+    let _budget = lock_budget().await;
+    let long_name = json!({"n".repeat(7_000): vec![0; 3_000]});
+    let deep_text = (0..400).fold(json!("a\n".repeat(20_000)), |it, _| json!({"a": it}));
+    for (encoding, data) in [("xml", long_name), ("yaml", deep_text)] {
+        let host = fixed_backend(200, &data.to_string()).await;
+        let backend = json!({"url_pattern": "/", "host": [host]});
+        let endpoint = json!({"endpoint": "/", "output_encoding": encoding, "backend": [backend]});
+        assert_exceeds_budget(&fetch_endpoint(endpoint).await);
+    }
+}
+
+#[tokio::test]
+async fn a_limit_of_the_gateway_never_causes_an_unfiltered_partial_response() {
+    let _budget = lock_budget().await;
+    let user = fixed_backend(200, r#"{"secret":1}"#).await;
+    let orders = fixed_backend(200, &long_list()).await;
+    let flatmap = |path| json!([{"type": "del", "args": [path]}]);
+    let fallback = json!({"strategy": "errored", "data": {"a": []}});
+    let walk = "local a = response.load():data():get('a'); for i = 0, a:len() - 1 do a:get(i) end";
+    for costly in [
+        json!({"proxy": {"flatmap_filter": flatmap("a.*.v")}}),
+        json!({"proxy": {"flatmap_filter": flatmap("a.*.v"), "static": fallback}}),
+        json!({"modifier/lua-backend": {"post": walk}}),
+    ] {
+        for is_sequential in [false, true] {
+            let backends = json!([
+                {"url_pattern": "/", "host": [user]},
+                {"url_pattern": "/", "host": [orders], "extra_config": costly},
+            ]);
+            let filter = json!({"proxy": {"sequential": is_sequential, "flatmap_filter": flatmap("secret")}});
+            assert_exceeds_budget(&fetch(backends, filter).await);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_long_error_response_reaches_the_client_whole() {
+    let _budget = lock_budget().await;
+    let text = "e".repeat(BODY_BYTES);
+    let extra_config = json!({"backend/http": {"return_error_code": true}});
+    let backend = json!({"url_pattern": "/", "host": [fixed_backend(404, &text).await], "extra_config": extra_config});
+    assert!(fetch(json!([backend]), json!({})).await.ends_with(&text));
+}
+
+#[tokio::test]
+async fn a_deeply_nested_value_can_be_a_parameter_of_the_next_backend() {
+    let _budget = lock_budget().await;
+    let deep = format!(r#"{{"a":{}{}}}"#, "[".repeat(9_999), "]".repeat(9_999));
+    let (first, second) = (
+        fixed_backend(200, &deep).await,
+        fixed_backend(200, "{}").await,
+    );
+    let backends = json!([{"url_pattern": "/", "host": [first]}, {"url_pattern": "/{resp0_a}", "host": [second]}]);
+    let response = fetch(backends, json!({"proxy": {"sequential": true}})).await;
+    assert!(response.starts_with("HTTP/1.0 200"));
 }

@@ -101,7 +101,19 @@ pub enum BackendCallError {
     BadRedirect(String),
 }
 
-/// Formats an error with the wording that clients know from KrakenD.
+/// Like [`error_message`], with a backend's error response in full.
+pub fn client_message(error: &BackendCallError) -> String {
+    match error {
+        BackendCallError::Rejected(rejection) => rejection.message.to_string(),
+        BackendCallError::Multiple(errors) => {
+            let messages: Vec<_> = errors.iter().map(client_message).collect();
+            messages.join("\n")
+        }
+        other => error_message(other),
+    }
+}
+
+/// Formats an error with the wording that users know from KrakenD.
 pub fn error_message(error: &BackendCallError) -> String {
     match error {
         BackendCallError::Timeout => "context deadline exceeded".to_owned(),
@@ -129,12 +141,23 @@ impl BackendCallError {
         }
     }
 
+    /// Whether the gateway could not process a backend's response, although the backend has not failed. That must not lead to a
+    /// partial response, which would skip the endpoint's filters.
+    pub fn is_gateway_limit(&self) -> bool {
+        match self {
+            Self::Overloaded | Self::ResponseTooLarge(_) | Self::BodyTooLarge(_) => true,
+            Self::Rejected(rejection) => rejection.is_gateway_limit,
+            _ => false,
+        }
+    }
+
     /// The status for a rejection by the gateway's own limits or for a bad request body, which says nothing about any backend.
     pub fn limit_status(&self) -> Option<StatusCode> {
         match self {
             Self::BodyTooLarge(_) => Some(StatusCode::PAYLOAD_TOO_LARGE),
             Self::RequestBody(error) => Some(error.status()),
             Self::Overloaded => Some(StatusCode::SERVICE_UNAVAILABLE),
+            Self::Rejected(rejection) if rejection.is_gateway_limit => Some(rejection.status),
             Self::Multiple(errors) => errors.iter().find_map(Self::limit_status),
             _ => None,
         }

@@ -10,7 +10,8 @@ use crate::config::OutputEncoding;
 use crate::exchange::GatewayBody;
 use crate::header_values;
 use crate::json::{JsonShape, LazyJson};
-use crate::offload::{MAX_INLINE_SCAN_BYTES, Workers};
+use crate::memory_budget::UNCOUNTED_BYTES;
+use crate::offload::{self, MAX_INLINE_SCAN_BYTES, Workers};
 
 /// The writers of XML and YAML recurse, so each level costs stack.
 pub const MAX_MARKUP_DEPTH: usize = 500;
@@ -41,34 +42,32 @@ pub fn needs_worker(encoding: OutputEncoding, value: &LazyJson) -> bool {
 pub async fn offloaded(
     workers: &Workers,
     encoding: OutputEncoding,
-    mut value: LazyJson,
+    value: LazyJson,
     raw: Option<Bytes>,
 ) -> Result<Response<GatewayBody>, BackendCallError> {
     if !matches!(encoding, OutputEncoding::Xml | OutputEncoding::Yaml) {
         let render = move || Ok(data(encoding, value, raw));
         return workers.process_response(render).await;
     }
-    if value.is_longer_than(MAX_INLINE_SCAN_BYTES) {
-        value = workers.process_response(|| Ok(value.compact())).await?;
+    let is_small = !value.is_longer_than(UNCOUNTED_BYTES);
+    match is_small.then(|| offload::try_inline(|| markup(encoding, value.clone()))) {
+        Some(Some(result)) => result,
+        _ => {
+            workers
+                .process_response(move || markup(encoding, value))
+                .await
+        }
     }
-    markup(workers, encoding, value).await
 }
 
-/// XML and YAML are rendered from a tree, so its memory and depth are checked first.
-async fn markup(
-    workers: &Workers,
+fn markup(
     encoding: OutputEncoding,
     value: LazyJson,
 ) -> Result<Response<GatewayBody>, BackendCallError> {
-    let rendering = workers.with_json_tree(value.to_bytes(), move |text| {
-        if JsonShape::measure(text).depth > MAX_MARKUP_DEPTH {
-            return Err(BackendCallError::ResponseTooDeep(MAX_MARKUP_DEPTH));
-        }
-        Ok(data(encoding, value, None))
-    });
-    rendering
-        .await
-        .map_err(BackendCallError::from_response_budget)?
+    if JsonShape::measure(&value.to_counted_bytes()).depth > MAX_MARKUP_DEPTH {
+        return Err(BackendCallError::ResponseTooDeep(MAX_MARKUP_DEPTH));
+    }
+    Ok(data(encoding, value, None))
 }
 
 /// Renders merged data in the endpoint's output encoding, with status 200. `raw` has the backend's original bytes if its text is

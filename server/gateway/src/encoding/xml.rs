@@ -7,6 +7,7 @@ use super::error_details::BackendErrorDetails;
 use super::xml_tree::{self, XmlElement, XmlNode};
 use crate::client::BackendCallError;
 use crate::json::{JsonObject, LazyJson};
+use crate::working_memory;
 
 const TEXT_KEY: &str = "#text";
 /// The name of the root element for data that would otherwise have no top-level element, or several.
@@ -104,7 +105,7 @@ fn push_element(out: &mut String, name: &str, value: LazyJson) -> Option<()> {
     push_parts(out, &["<", name]);
     if !value.is_object() {
         match &*escaped_scalar(&value)? {
-            "" => out.push_str("/>"),
+            "" => push_parts(out, &["/>"]),
             text => push_parts(out, &[">", text, "</", name, ">"]),
         }
         return Some(());
@@ -124,13 +125,13 @@ fn push_element(out: &mut String, name: &str, value: LazyJson) -> Option<()> {
         );
     }
     if inner.is_empty() {
-        out.push_str("/>");
+        push_parts(out, &["/>"]);
         return Some(());
     }
-    out.push('>');
+    push_parts(out, &[">"]);
     if let Some(index) = inner.iter().position(|(name, _)| name == TEXT_KEY) {
         let (_, text) = inner.remove(index);
-        out.push_str(&escaped_scalar(&text)?);
+        push_parts(out, &[&escaped_scalar(&text)?]);
     }
     for (name, value) in inner {
         push_element(out, &name, value)?;
@@ -140,6 +141,8 @@ fn push_element(out: &mut String, name: &str, value: LazyJson) -> Option<()> {
 }
 
 fn push_parts(out: &mut String, parts: &[&str]) {
+    // A list repeats its name for each item, so the output can be thousands of times as long as the data.
+    working_memory::reserve(out, parts.iter().map(|it| it.len()).sum());
     parts.iter().for_each(|part| out.push_str(part));
 }
 

@@ -4,6 +4,10 @@ use std::fmt::Write as _;
 
 use super::error_details::BackendErrorDetails;
 use crate::json::LazyJson;
+use crate::working_memory;
+
+/// Room for the separators, escape or short scalar that may follow a reservation.
+const MAX_PUNCTUATION_BYTES: usize = 64;
 
 /// Strings that must be quoted, because YAML parsers would read them as null or as a boolean.
 const RESERVED_WORDS: [&str; 26] = [
@@ -28,7 +32,7 @@ fn push_value(out: &mut String, value: LazyJson, indent: usize) -> Option<()> {
     let mut is_first = true;
     let mut start_line = |out: &mut String| {
         if !std::mem::take(&mut is_first) {
-            out.extend(std::iter::repeat_n(' ', indent));
+            push_indent(out, indent);
         }
     };
     if value.has_members() {
@@ -44,6 +48,7 @@ fn push_value(out: &mut String, value: LazyJson, indent: usize) -> Option<()> {
     } else if has_items(&value) {
         for item in value.into_array()? {
             start_line(out);
+            working_memory::reserve(out, MAX_PUNCTUATION_BYTES);
             out.push_str("- ");
             push_value(out, item, indent + 2)?;
         }
@@ -64,7 +69,7 @@ fn push_member(out: &mut String, value: LazyJson, indent: usize) -> Option<()> {
         }
     };
     out.push('\n');
-    out.extend(std::iter::repeat_n(' ', inner_indent));
+    push_indent(out, inner_indent);
     push_value(out, value, inner_indent)
 }
 
@@ -73,7 +78,7 @@ fn push_member(out: &mut String, value: LazyJson, indent: usize) -> Option<()> {
 fn push_details(out: &mut String, details: &BackendErrorDetails, indent: usize) {
     let start_line = |out: &mut String, indent| {
         out.push('\n');
-        out.extend(std::iter::repeat_n(' ', indent));
+        push_indent(out, indent);
     };
     start_line(out, indent + 2);
     out.push_str("httpresponseerror:");
@@ -88,6 +93,12 @@ fn push_details(out: &mut String, details: &BackendErrorDetails, indent: usize) 
         }
     }
     out.push('\n');
+}
+
+/// Indents a line. Deep nesting makes the output hundreds of times as long as the data.
+fn push_indent(out: &mut String, indent: usize) {
+    working_memory::reserve(out, indent + MAX_PUNCTUATION_BYTES);
+    out.extend(std::iter::repeat_n(' ', indent));
 }
 
 fn has_items(value: &LazyJson) -> bool {
@@ -116,6 +127,7 @@ fn push_scalar(out: &mut String, value: &LazyJson, indent: usize) {
 }
 
 fn push_text(out: &mut String, text: &str, indent: usize) {
+    working_memory::reserve(out, text.len() + MAX_PUNCTUATION_BYTES);
     if needs_quotes(text) {
         return push_quoted(out, text);
     }
@@ -130,7 +142,8 @@ fn push_text(out: &mut String, text: &str, indent: usize) {
     });
     for line in text.strip_suffix('\n').unwrap_or(text).split('\n') {
         out.push('\n');
-        out.extend(std::iter::repeat_n(' ', indent + 2));
+        push_indent(out, indent + 2);
+        working_memory::reserve(out, line.len() + MAX_PUNCTUATION_BYTES);
         out.push_str(line);
     }
 }
@@ -194,6 +207,7 @@ fn is_time(text: &str) -> bool {
 fn push_quoted(out: &mut String, text: &str) {
     out.push('"');
     for char in text.chars() {
+        working_memory::reserve(out, MAX_PUNCTUATION_BYTES);
         let escape = match char {
             '"' | '\\' => char,
             '\u{7}' => 'a',

@@ -9,7 +9,7 @@ use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use http::{Response, StatusCode};
 
 use super::websocket::{self, WebSocketHandshake};
-use crate::client::{BackendCallError, error_message};
+use crate::client::{BackendCallError, client_message, error_message};
 use crate::config::{AllowList, EndpointConfig, OutputEncoding, ServiceConfig};
 use crate::encoding::render;
 use crate::exchange::headers::{self, HeaderAllowList, VersionHeaders};
@@ -124,7 +124,9 @@ impl EndpointResponder {
             }
             _ if render::needs_worker(encoding, &data) => {
                 let raw = proxy_response.raw_text.take();
-                match Box::pin(render::offloaded(&self.workers, encoding, data, raw)).await {
+                let rendering = render::offloaded(&self.workers, encoding, data, raw);
+                let rendering = Box::pin(tokio::time::timeout(self.timeout, rendering));
+                match rendering.await.unwrap_or(Err(BackendCallError::Timeout)) {
                     Ok(response) => response,
                     Err(error) => return self.error_response(&error),
                 }
@@ -228,7 +230,7 @@ impl EndpointResponder {
         );
         let has_text = self.returns_error_messages || is_public;
         let text = if has_text {
-            error_message(error)
+            client_message(error)
         } else {
             String::new()
         };

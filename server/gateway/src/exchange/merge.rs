@@ -121,7 +121,14 @@ impl ResponseMerger {
     }
 
     /// Returns the merged response. It is complete only if all `expected_count` responses arrived without errors.
-    pub fn finish(self, expected_count: usize) -> Result<ProxyResponse, BackendCallError> {
+    pub fn finish(mut self, expected_count: usize) -> Result<ProxyResponse, BackendCallError> {
+        if let Some(index) = self
+            .errors
+            .iter()
+            .position(BackendCallError::is_gateway_limit)
+        {
+            return Err(self.errors.swap_remove(index));
+        }
         let Some(mut response) = self.response else {
             return Err(BackendCallError::Multiple(self.errors));
         };

@@ -26,6 +26,8 @@ use tokio::time::Instant;
 use self::attempt::AttemptProgress;
 use crate::client::BackendCallError;
 use crate::json::LazyJson;
+use crate::memory_budget::MemoryReservation;
+use crate::truncated::Truncated;
 
 /// The path parameters by name, and the values that layers add to them, such as `JWT.sub`.
 pub type PathParams = Vec<(String, String)>;
@@ -153,7 +155,7 @@ pub trait Proxy: Send + Sync {
 
 /// A layer's rejection of a request. It determines the response that the client gets instead of the backends' data.
 #[derive(Debug, thiserror::Error)]
-#[error("{message}")]
+#[error("{}", Truncated(.message))]
 pub struct RejectionError {
     pub status: StatusCode,
     /// The message for the log. The client also receives it if `return_error_msg` is set.
@@ -163,13 +165,19 @@ pub struct RejectionError {
     pub headers: HeaderMap,
     /// A condition in the configuration has skipped the backend, so there is no call to count.
     pub is_skip: bool,
+    /// The request has reached one of the gateway's own limits. See [`BackendCallError::is_gateway_limit`].
+    pub is_gateway_limit: bool,
+    _message_memory: MemoryReservation,
 }
 
 impl RejectionError {
     pub fn new(status: StatusCode, message: impl Into<Cow<'static, str>>) -> Self {
+        let message = message.into();
         RejectionError {
             status,
-            message: message.into(),
+            _message_memory: MemoryReservation::for_existing(message.len()),
+            message,
+            is_gateway_limit: false,
             content_type: None,
             headers: HeaderMap::new(),
             is_skip: false,

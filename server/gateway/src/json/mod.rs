@@ -4,6 +4,7 @@
 
 mod compact;
 mod normalize;
+mod reordering;
 mod shape;
 mod text;
 

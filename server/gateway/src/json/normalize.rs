@@ -5,11 +5,14 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+use super::reordering::{self, DeferredObject};
 use super::text::{plain_length, push_normalized_string, unquote};
-use crate::working_memory;
+use crate::{interrupt, working_memory};
 
 /// The nesting limit of Go's decoder.
 const MAX_DEPTH: usize = 10_000;
+/// Objects are sorted in place until this many times the text has been moved. The remaining ones are sorted together at the end.
+const MAX_SORTING_PASSES: usize = 8;
 
 /// The reason why a text is not valid JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -52,6 +55,8 @@ struct JsonNormalizer<'t> {
     frames: Vec<ContainerFrame>,
     members: Vec<MemberSpan>,
     sorted: Vec<u8>,
+    moved_bytes: usize,
+    deferred: Vec<DeferredObject>,
 }
 
 /// Returns the first value in `text` as Go's encoder would write it.
@@ -64,13 +69,18 @@ pub fn normalize(text: &Bytes) -> Result<Bytes, JsonError> {
         frames: Vec::with_capacity(8),
         members: Vec::with_capacity(32),
         sorted: Vec::new(),
+        moved_bytes: 0,
+        deferred: Vec::new(),
     };
     normalizer.value()?;
     if normalizer.out.is_empty() {
         return Ok(text.slice(normalizer.copied..normalizer.offset));
     }
     normalizer.flush();
-    Ok(normalizer.out.into())
+    if normalizer.deferred.is_empty() {
+        return Ok(normalizer.out.into());
+    }
+    Ok(reordering::apply(&normalizer.out, normalizer.deferred).into())
 }
 
 impl JsonNormalizer<'_> {
@@ -228,23 +238,29 @@ impl JsonNormalizer<'_> {
             return;
         }
         self.flush();
-        let (text, out, sorted) = (self.text, &mut self.out, &mut self.sorted);
+        let (text, out) = (self.text, &self.out);
         let members = &mut self.members[frame.first_member..];
+        let comma = members[0].end..members[0].end + 1;
         // The sort is stable, so the last of several duplicate names stays last.
         members.sort_by(|a, b| compare_names(text, out, a, b));
-        sorted.clear();
-        for (index, member) in members.iter().enumerate() {
+        let unique = members.iter().enumerate().filter(|(index, member)| {
             let next = members.get(index + 1);
-            if next.is_some_and(|next| compare_names(text, out, member, next).is_eq()) {
-                continue;
-            }
-            if !sorted.is_empty() {
-                sorted.push(b',');
-            }
-            sorted.extend_from_slice(&out[member.start..member.end]);
+            next.is_none_or(|next| compare_names(text, out, member, next).is_ne())
+        });
+        let parts = unique
+            .flat_map(|(_, it)| [comma.clone(), it.start..it.end])
+            .skip(1);
+        self.moved_bytes += out.len() - frame.start;
+        if self.moved_bytes > MAX_SORTING_PASSES * text.len() {
+            let (contents, parts) = (frame.start..out.len(), parts.collect::<Vec<_>>());
+            working_memory::charge(2 * (size_of::<DeferredObject>() + size_of_val(&*parts)));
+            self.deferred.push(DeferredObject { contents, parts });
+        } else {
+            self.sorted.clear();
+            parts.for_each(|it| self.sorted.extend_from_slice(&out[it]));
+            self.out.truncate(frame.start);
+            self.out.extend_from_slice(&self.sorted);
         }
-        out.truncate(frame.start);
-        out.extend_from_slice(sorted);
         self.members.truncate(frame.first_member);
     }
 
@@ -331,6 +347,7 @@ fn compare_names(text: &[u8], out: &[u8], a: &MemberSpan, b: &MemberSpan) -> Ord
             _ => a.cmp(b),
         };
     }
+    interrupt::checkpoint();
     let content = |it: &MemberSpan| match &it.escaped {
         Some(range) => unquote(&out[range.clone()]).into_owned().into_bytes(),
         None => text[it.name.clone()].to_vec(),

@@ -46,14 +46,13 @@ impl JsonShape {
         shape
     }
 
-    /// An estimate of the memory for the parsed tree, or for an indented rendering.
+    /// An estimate of the memory for the parsed tree.
     pub fn tree_bytes(&self) -> usize {
-        let entry_bytes = FURTHER_ENTRY_BYTES.max(2 * self.depth);
         let parts = [
             self.objects.saturating_mul(OBJECT_BYTES),
             self.arrays.saturating_mul(ARRAY_BYTES),
             self.members.saturating_mul(MEMBER_BYTES),
-            self.commas.saturating_mul(entry_bytes),
+            self.commas.saturating_mul(FURTHER_ENTRY_BYTES),
         ];
         parts.into_iter().fold(self.length, usize::saturating_add)
     }

@@ -143,3 +143,15 @@ fn a_body_with_broken_characters_is_decoded_and_one_with_a_tail_is_not() {
     assert_eq!(decode(b"\"Z\xfcrich\"").as_deref(), Some("Z\u{fffd}rich"));
     assert_eq!(decode(br#""\ud83d" 1"#), None);
 }
+
+#[test]
+fn deeply_nested_unsorted_objects_are_sorted_at_every_level() {
+    let (mut text, mut expected) = ("[]".to_owned(), "[]".to_owned());
+    for level in 0..300 {
+        text = format!(
+            r#"{{"d":{{"y":0,"x":1}}, "b":0,"\u0061":[{text},{{"z":2,"z":3}}],"b":{level}}}"#
+        );
+        expected = format!(r#"{{"a":[{expected},{{"z":3}}],"b":{level},"d":{{"x":1,"y":0}}}}"#);
+    }
+    assert_eq!(LazyJson::parse(&text.into()).unwrap().to_bytes(), expected);
+}

@@ -16,6 +16,9 @@ use crate::exchange::{ClientBody, NextProxy, Proxy, ProxyRequest, ProxyResponse}
 use crate::json::{JsonObject, LazyJson};
 use crate::offload::{MAX_INLINE_TRANSFORM_BYTES, Workers};
 
+/// Deeper levels of a parameter's value stay JSON, because each level costs stack and another copy of the value.
+const MAX_PARAM_DEPTH: usize = 32;
+
 struct SequentialProxy {
     steps: Vec<SequentialStep>,
     timeout: Duration,
@@ -173,26 +176,32 @@ fn format_param(value: &LazyJson) -> String {
     match value.clone().into_array() {
         Some(items) => items
             .iter()
-            .map(format_like_go)
+            .map(|it| format_like_go(it, 0))
             .collect::<Vec<_>>()
             .join(","),
-        None => format_like_go(value),
+        None => format_like_go(value, 0),
     }
 }
 
 /// Formats a value like Go's `%v`.
-fn format_like_go(value: &LazyJson) -> String {
+fn format_like_go(value: &LazyJson, depth: usize) -> String {
+    if depth > MAX_PARAM_DEPTH {
+        return String::from_utf8_lossy(&value.to_bytes()).into_owned();
+    }
     if let Some(text) = value.as_str() {
         return text.into_owned();
     }
     if let Some(items) = value.clone().into_array() {
-        let items: Vec<_> = items.iter().map(format_like_go).collect();
+        let items: Vec<_> = items
+            .iter()
+            .map(|it| format_like_go(it, depth + 1))
+            .collect();
         return format!("[{}]", items.join(" "));
     }
     if let Some(members) = value.clone().into_object() {
         let members = members.iter();
         let members: Vec<_> = members
-            .map(|(name, it)| format!("{name}:{}", format_like_go(it)))
+            .map(|(name, it)| format!("{name}:{}", format_like_go(it, depth + 1)))
             .collect();
         return format!("map[{}]", members.join(" "));
     }

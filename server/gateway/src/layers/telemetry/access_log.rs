@@ -15,6 +15,7 @@ use super::logging::LOG_TARGET;
 use crate::exchange::escape::decode;
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
 use crate::layers::{BuildContext, Diagnostics, LayerBuildError};
+use crate::truncated::Truncated;
 
 /// A response extension with the request's errors, which the access log prints.
 #[derive(Clone, Debug)]
@@ -22,7 +23,12 @@ pub struct AccessLogErrors(Arc<[String]>);
 
 impl AccessLogErrors {
     pub fn new<E: Display>(errors: impl IntoIterator<Item = E>) -> Self {
-        AccessLogErrors(errors.into_iter().map(|it| it.to_string()).collect())
+        AccessLogErrors(
+            errors
+                .into_iter()
+                .map(|it| Truncated(it).to_string())
+                .collect(),
+        )
     }
 
     pub fn attach_to(self, response: &mut Response<GatewayBody>) {

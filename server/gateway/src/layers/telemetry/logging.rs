@@ -15,6 +15,7 @@ use super::syslog::SyslogWriter;
 use crate::config::ExtraConfig;
 use crate::exchange::NextResponder;
 use crate::layers::{BuildContext, Diagnostics, LayerBuildError};
+use crate::truncated::Truncated;
 
 /// Target of the lines that a KrakenD would write to its standard output.
 pub const LOG_TARGET: &str = "gateway::output";
@@ -150,7 +151,7 @@ impl GatewayLog {
             sequence: self.sequence.fetch_add(1, Ordering::Relaxed) + 1,
             time: Zoned::now(),
             level: level.name(),
-            message: message.to_string(),
+            message: Truncated(message).to_string(),
         };
         if let Some((prefix, pattern)) = &self.output {
             emit(level, format_args!("{prefix}{}", pattern.format(&record)));

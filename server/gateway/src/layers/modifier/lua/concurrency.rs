@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::errors::SEPARATOR;
+use super::errors::limit_error;
 use crate::cores::MAX_BLOCKING_THREADS;
 
 /// The number of slots (concurrent runs) per script, so that a script that never ends leaves threads for the others.
@@ -40,8 +40,8 @@ pub fn block_on_io<T>(runtime: &Handle, io: impl Future<Output = T>) -> mlua::Re
     let Ok(_waiting) = IO_WAIT_PERMITS.try_acquire() else {
         let free = SLOT.with_borrow(|it| it.as_ref().map(|it| it.semaphore().available_permits()));
         if free.is_some_and(|it| MAX_RUNNING - it > MAX_WAITING_IN_SLOTS) {
-            let message = format!("too many scripts are waiting for the network{SEPARATOR}503");
-            return Err(mlua::Error::runtime(message));
+            let message = "too many scripts are waiting for the network";
+            return Err(limit_error(message, http::StatusCode::SERVICE_UNAVAILABLE));
         }
         return Ok(runtime.block_on(io));
     };

@@ -9,9 +9,9 @@ use tokio::time::Instant;
 use super::http_response::ScriptHttpResponse;
 use super::script_error;
 use super::value_tree::{ValueNode, ValueTree, ValueTreeError};
-use super::vm::MAX_REUSABLE_VM_BYTES;
+use super::vm::{MAX_REUSABLE_VM_BYTES, timeout_error};
 use crate::client::{BackendCallError, HttpClient};
-use crate::exchange::{ClientRequest, GatewayBody, ProxyRequest, ProxyResponse};
+use crate::exchange::{ClientRequest, GatewayBody, ProxyRequest, ProxyResponse, RejectionError};
 use crate::json::LazyJson;
 use crate::memory_budget::MemoryReservation;
 
@@ -63,16 +63,26 @@ impl ScriptContext {
         {
             response.data = tree.to_json(&node).map_err(|error| match error {
                 ValueTreeError::Budget(error) => BackendCallError::from_response_budget(error),
-                _ => BackendCallError::Decode(error.to_string()),
+                _ => {
+                    let status = StatusCode::INTERNAL_SERVER_ERROR;
+                    let mut rejection = RejectionError::new(status, error.to_string());
+                    rejection.is_gateway_limit = true;
+                    BackendCallError::Rejected(Box::new(rejection))
+                }
             })?;
         }
         Ok(())
     }
 
-    /// Returns the context of the request that this VM is serving.
+    /// Returns the context of the request that this VM is serving. Fails after the deadline, because a few calls on large data
+    /// can take long without reaching the VM's instruction hook.
     pub fn current(lua: &Lua) -> mlua::Result<AppDataRefMut<'_, ScriptContext>> {
         let context = lua.app_data_mut::<ScriptContext>();
-        context.ok_or_else(|| script_error(lua, "the request has ended"))
+        match context {
+            Some(context) if context.is_past_deadline() => Err(timeout_error()),
+            Some(context) => Ok(context),
+            None => Err(script_error(lua, "the request has ended")),
+        }
     }
 }
 

@@ -1,5 +1,7 @@
 //! Converts a script's error into the error response for the client.
 
+use std::fmt::Display;
+
 use http::{HeaderValue, StatusCode};
 use mlua::Error;
 
@@ -19,14 +21,39 @@ pub enum ScriptSection {
     Post,
 }
 
+/// The error of a script that has reached one of the gateway's limits.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct ScriptLimitError(String);
+
+/// Creates the error for a limit. Its text has the format of a `custom_error`, so that the client gets `status`.
+pub fn limit_error(message: impl Display, status: StatusCode) -> Error {
+    let status = status.as_u16();
+    Error::external(ScriptLimitError(format!("{message}{SEPARATOR}{status}")))
+}
+
+/// Creates the error for data that does not fit into the buffer budget.
+pub fn budget_error(message: impl Display, error: MemoryBudgetError) -> Error {
+    match error {
+        MemoryBudgetError::Exhausted => limit_error(message, StatusCode::SERVICE_UNAVAILABLE),
+        MemoryBudgetError::TooLarge(_) => limit_error(message, StatusCode::INTERNAL_SERVER_ERROR),
+    }
+}
+
 impl From<ValueTreeError> for Error {
     fn from(error: ValueTreeError) -> Self {
-        Error::runtime(match error {
-            ValueTreeError::Budget(MemoryBudgetError::Exhausted) => {
-                format!("{error}{SEPARATOR}503")
-            }
-            _ => error.to_string(),
-        })
+        match error {
+            ValueTreeError::Budget(cause) => budget_error(error, cause),
+            _ => limit_error(error, StatusCode::INTERNAL_SERVER_ERROR),
+        }
+    }
+}
+
+fn is_limit(error: &Error) -> bool {
+    match error {
+        Error::CallbackError { cause, .. } => is_limit(cause),
+        Error::ExternalError(error) => error.is::<ScriptLimitError>(),
+        other => matches!(other, Error::MemoryError(_)),
     }
 }
 
@@ -49,8 +76,17 @@ pub fn rejection(
     section: ScriptSection,
     options: &LuaScriptOptions,
 ) -> RejectionError {
-    let text = error_text(error);
-    let (line, detail) = split_line_number(&text);
+    let mut rejection = rejection_from_text(&error_text(error), section, options);
+    rejection.is_gateway_limit = is_limit(error);
+    rejection
+}
+
+fn rejection_from_text(
+    text: &str,
+    section: ScriptSection,
+    options: &LuaScriptOptions,
+) -> RejectionError {
+    let (line, detail) = split_line_number(text);
     let mut parts = detail.split(SEPARATOR);
     let message = parts.next().unwrap_or_default();
     let Some(status) = parts.next() else {

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::concurrency::block_on_io;
 use super::context::{ScriptContext, ScriptResponse};
-use super::errors::SEPARATOR;
+use super::errors::{budget_error, limit_error};
 use super::headers::{header_list, headers, is_canonical};
 use super::script_error;
 use super::value_tree::ValueNode;
@@ -17,7 +17,6 @@ use crate::body_buffer::{ReadBodyError, read_body};
 use crate::exchange::{ClientBody, ClientRequest, GatewayBody, PathParams, ProxyRequest, escape};
 use crate::json::LazyJson;
 use crate::layers::{go_names, url_query};
-use crate::memory_budget::MemoryBudgetError;
 
 struct LuaRequest;
 struct LuaResponse;
@@ -271,9 +270,7 @@ impl UserData for LuaResponse {
             };
             let result = block_on_io(&runtime, read_body(body))?;
             let bytes = result.map_err(|error| match error {
-                ReadBodyError::Budget(MemoryBudgetError::Exhausted) => {
-                    script_error(lua, &format!("{error}{SEPARATOR}503"))
-                }
+                ReadBodyError::Budget(cause) => budget_error(error, cause),
                 _ => script_error(lua, &error.to_string()),
             })?;
             response.body = Some(GatewayBody::full(bytes.clone()));
@@ -349,9 +346,8 @@ fn client_body(
     }
     let result = block_on_io(runtime, body.read(deadline))?;
     let result = result.map_err(|error| match error.limit_status() {
-        // Format the error like a `custom_error`, so that the client gets this status.
-        Some(status) => format!("{error}{SEPARATOR}{}", status.as_u16()),
-        None => error.to_string(),
+        Some(status) => limit_error(error, status),
+        None => script_error(lua, &error.to_string()),
     });
-    string(lua, result.map_err(|message| script_error(lua, &message))?)
+    string(lua, result?)
 }

@@ -12,6 +12,7 @@ use super::{
     ScriptLoadError, http_response, messages, random, script_error, string_library, values,
 };
 use crate::layers::LOG_TARGET;
+use crate::truncated::Truncated;
 
 /// The memory limit for one VM's values. A body of the maximum size fits several times.
 pub const MAX_MEMORY_BYTES: usize = 256 * 1024 * 1024;
@@ -180,7 +181,7 @@ fn count_memory(lua: &Lua) -> mlua::Result<()> {
     Ok(())
 }
 
-fn timeout_error() -> Error {
+pub fn timeout_error() -> Error {
     Error::runtime("the script exceeded its endpoint's timeout")
 }
 
@@ -212,7 +213,7 @@ fn install_api(lua: &Lua, kind: ScriptLayerKind, opens_libraries: bool) -> mlua:
     })?;
     let log = lua.create_function(|_, text: mlua::LuaString| {
         // As in KrakenD, a script prints to standard output regardless of `telemetry/logging`.
-        tracing::info!(target: LOG_TARGET, "{}", text.to_string_lossy());
+        tracing::info!(target: LOG_TARGET, "{}", Truncated(text.display()));
         Ok(())
     })?;
     let compile_chunk =
