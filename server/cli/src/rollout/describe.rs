@@ -102,7 +102,7 @@ pub fn advice(rollout: &api::RolloutSummary) -> Option<String> {
     });
     let mut suggestions: Vec<_> = suggestions.collect();
     if rollout.phase == Phase::RolledBack && rollout.change == api::RolloutChange::Version {
-        suggestions.insert(0, "publish a corrected version".into());
+        suggestions.insert(0, first_remedy(rollout));
         // A finding about a backend or about requests without a route cannot be declared with `--expect`, but can be accepted.
         let is_finding = |kind: &str| {
             [
@@ -119,13 +119,30 @@ pub fn advice(rollout: &api::RolloutSummary) -> Option<String> {
             let retry = suggested_command("retry --accept", rollout);
             let declaration = reason.expect.as_deref().map(shell_quote);
             let declaration = declaration.map(|it| format!(" or publish with --expect {it}"));
-            let declaration = declaration.unwrap_or_default();
+            let declaration = declaration.unwrap_or_else(|| match reason.kind.as_str() {
+                kind @ ("errors" | "slow") => {
+                    format!(" or publish with --expect {kind}:ENDPOINT for each changed endpoint that it concerns")
+                }
+                _ => String::new(),
+            });
             suggestions.push(format!(
                 "if the finding is intended, use {retry}{declaration}"
             ));
         }
     }
     (!suggestions.is_empty()).then(|| suggestions.join(", or "))
+}
+
+/// The first thing to do after a version was rolled back.
+fn first_remedy(rollout: &api::RolloutSummary) -> String {
+    let lost = rollout.reason.as_ref().filter(|it| it.kind == "lost");
+    match lost.and_then(|it| it.node.as_ref()) {
+        Some(node) => format!(
+            "the fleet stays on v{}, which {node} gets when it returns: check its machine and its log",
+            rollout.from_version
+        ),
+        None => "publish a corrected version".into(),
+    }
 }
 
 /// Whether the rollout's verification window has ended with too few requests to judge.
@@ -192,6 +209,27 @@ mod tests {
             advice_for(Phase::RolledBack, &[Action::Retry]).expect("advice"),
             "publish a corrected version, or `rollout retry 7 --fleet edge` tries the same again"
         );
+    }
+
+    #[test]
+    fn the_advice_after_a_rollback_fits_its_reason() {
+        for (kind, expected) in [
+            (
+                "lost",
+                "the fleet stays on v1, which gw-1 gets when it returns",
+            ),
+            ("errors", "--expect errors:ENDPOINT"),
+        ] {
+            let mut rollout = summary(Phase::RolledBack, &[Action::Retry]);
+            rollout.reason = Some(api::RolloutReason {
+                kind: kind.into(),
+                message: String::new(),
+                node: Some("gw-1".into()),
+                expect: None,
+            });
+            let advice = advice(&rollout).expect("advice");
+            assert!(advice.contains(expected), "{advice}");
+        }
     }
 
     #[test]
