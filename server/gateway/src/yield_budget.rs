@@ -1,25 +1,25 @@
-//! Lets a body that computes as it streams, such as gzip, share its core with other connections.
+//! Lets a task that always has more input, such as gzip or a pipelining connection, share its core with other connections.
 
 use std::pin::pin;
 use std::task::{Context, Poll};
 
-/// Counts the bytes that a task has processed since it last yielded.
+/// Counts the bytes or requests that a task has processed since it last yielded.
 #[derive(Debug, Default)]
-pub struct YieldBudget<const MAX_BYTES: usize> {
-    bytes: usize,
+pub struct YieldBudget<const LIMIT: usize> {
+    used: usize,
 }
 
-impl<const MAX_BYTES: usize> YieldBudget<MAX_BYTES> {
-    pub fn consume(&mut self, bytes: usize) {
-        self.bytes += bytes;
+impl<const LIMIT: usize> YieldBudget<LIMIT> {
+    pub fn consume(&mut self, amount: usize) {
+        self.used += amount;
     }
 
     /// Yields once if the budget is used up.
     pub fn poll_proceed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if self.bytes < MAX_BYTES {
+        if self.used < LIMIT {
             return Poll::Ready(());
         }
-        self.bytes = 0;
+        self.used = 0;
         // A task that wakes itself would run 61 more times before Tokio polls the other connections' sockets.
         pin!(tokio::task::yield_now()).poll(cx)
     }

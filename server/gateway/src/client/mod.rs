@@ -141,11 +141,15 @@ impl BackendCallError {
         }
     }
 
-    /// Whether the gateway could not process a backend's response, although the backend has not failed. That must not lead to a
+    /// Whether the gateway has refused to call a backend or to process its response, although the backend has not failed. That must not lead to a
     /// partial response, which would skip the endpoint's filters.
     pub fn is_gateway_limit(&self) -> bool {
         match self {
-            Self::Overloaded | Self::ResponseTooLarge(_) | Self::BodyTooLarge(_) => true,
+            Self::Overloaded
+            | Self::ResponseTooLarge(_)
+            | Self::BodyTooLarge(_)
+            | Self::Address(_)
+            | Self::PathTraversal => true,
             Self::Rejected(rejection) => rejection.is_gateway_limit,
             _ => false,
         }

@@ -278,6 +278,7 @@ fn fold_segment(segment: &str) -> String {
     if name.is_ascii() {
         name.to_ascii_lowercase()
     } else {
-        name.to_uppercase().to_lowercase()
+        // Java and .NET fold `İ` to `i`, whereas Rust keeps its dot as a combining character.
+        name.replace('İ', "i").to_uppercase().to_lowercase()
     }
 }

@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::activity::ConnectionActivity;
 use super::client_stream::ClientStream;
+use super::large_heads::LargeHeadQueue;
 use super::session::Http1Session;
 use super::{IncomingBody, PortSettings, RequestHandler, ServerPhase, UpgradedConnection, http2};
 use crate::header_values::is_event_stream;
@@ -64,6 +65,7 @@ pub(super) struct ClientConnection<H> {
     pub(super) closing: CancellationToken,
     /// Requests a graceful close. HTTP/2 needs this, because its responses cannot carry `Connection: close`.
     pub(super) close_requested: Notify,
+    pub(super) large_heads: LargeHeadQueue,
 }
 
 impl<H: RequestHandler> ClientConnection<H> {
@@ -141,6 +143,7 @@ pub(super) async fn serve<H: RequestHandler>(
         is_closing: AtomicBool::new(false),
         closing: CancellationToken::new(),
         close_requested: Notify::new(),
+        large_heads: LargeHeadQueue::default(),
     });
     let Some(tls) = &settings.tls else {
         let is_http2 = if settings.h2c {

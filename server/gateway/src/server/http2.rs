@@ -24,6 +24,7 @@ use super::activity::ActiveRequestGuard;
 use super::connection::{ClientConnection, ServerSignals, drive, is_endless_stream};
 use super::http2_body::{ConnectionUploads, Http2RequestBody};
 use super::incoming::BodyDeadlines;
+use super::large_heads::MAX_ORDINARY_HEAD_BYTES;
 use super::{IncomingBody, PortSettings, RequestHandler};
 use crate::memory_budget::MemoryReservation;
 
@@ -127,8 +128,15 @@ async fn respond<H: RequestHandler>(
 ) -> io::Result<Response<Http2ResponseBody<H::Body>>> {
     let busy = client.activity.begin_request();
     // One connection may have hundreds of large heads. Beyond the budget, the stream is reset.
-    let head_bytes = request.headers().values().map(HeaderValue::len).sum();
+    let head_bytes: usize = request.headers().values().map(HeaderValue::len).sum();
     let _head_memory = MemoryReservation::try_new(head_bytes).map_err(io::Error::other)?;
+    let target_bytes = request
+        .uri()
+        .path_and_query()
+        .map_or(0, |it| it.as_str().len());
+    if head_bytes + target_bytes > MAX_ORDINARY_HEAD_BYTES {
+        Box::pin(client.large_heads.wait_for_turn()).await;
+    }
     let mut request = request.map(|body| {
         if body.is_end_stream() {
             return IncomingBody::Empty;

@@ -10,6 +10,7 @@ mod half_close;
 mod http2;
 mod http2_body;
 mod incoming;
+mod large_heads;
 mod proxy_protocol;
 mod rejecting_handler;
 mod session;

@@ -21,11 +21,15 @@ use super::client_stream::ClientStream;
 use super::connection::{ClientConnection, is_endless_stream};
 use super::half_close::HalfCloseProbe;
 use super::incoming::BodyDeadlines;
+use super::large_heads::MAX_ORDINARY_HEAD_BYTES;
 use super::settings::PortSettings;
 use super::upgrade::{OnUpgrade, UpgradeTask};
 use crate::http1::{self, BodyFraming, BodyWriter, RequestHead, RequestParseError, WriteBuffer};
 use crate::memory_budget::MemoryReservation;
+use crate::yield_budget::YieldBudget;
 
+/// After this many requests that were already waiting to be read, a connection lets the others of its core run.
+const MAX_PIPELINED_REQUESTS: usize = 8;
 /// The timeout for a request head if the configuration sets none. It starts at the head's first byte, so it does not limit an
 /// idle connection.
 const DEFAULT_HEAD_TIMEOUT: Duration = Duration::from_secs(75);
@@ -68,6 +72,8 @@ pub(super) struct Http1Session<S> {
     pub(super) is_read_closed: bool,
     /// The memory reserved for the head of the current request, if that is large.
     head_memory: MemoryReservation,
+    /// The size of the latest complete head.
+    head_bytes: usize,
     /// Takes the connection over once [`Http1Session::run`] has returned.
     pub(super) upgrade: Option<UpgradeTask>,
 }
@@ -123,6 +129,7 @@ impl<S: ClientStream> Http1Session<S> {
             resets_on_close: false,
             is_read_closed: false,
             head_memory: MemoryReservation::default(),
+            head_bytes: 0,
             upgrade: None,
         }
     }
@@ -132,8 +139,18 @@ impl<S: ClientStream> Http1Session<S> {
         &mut self,
         client: &ClientConnection<H>,
     ) -> io::Result<()> {
+        let mut pipelined = YieldBudget::<MAX_PIPELINED_REQUESTS>::default();
         loop {
-            let head = poll_fn(|cx| self.poll_head(client, cx)).await?;
+            let head = poll_fn(|cx| {
+                ready!(pipelined.poll_proceed(cx));
+                let polled = self.poll_head(client, cx);
+                match polled {
+                    Poll::Ready(_) => pipelined.consume(1),
+                    Poll::Pending => pipelined = YieldBudget::default(),
+                }
+                polled
+            });
+            let head = head.await?;
             let head = match head {
                 None => return Ok(()),
                 Some(Ok(head)) => head,
@@ -144,6 +161,9 @@ impl<S: ClientStream> Http1Session<S> {
                 }
             };
             let _busy = self.activity.begin_request();
+            if self.head_bytes > MAX_ORDINARY_HEAD_BYTES {
+                Box::pin(client.large_heads.wait_for_turn()).await;
+            }
             if !self.serve_request(client, head).await? {
                 return Ok(());
             }
@@ -179,7 +199,7 @@ impl<S: ClientStream> Http1Session<S> {
             }
             if let Some(end) = end {
                 let head = self.read_buffer.split_to(end).freeze();
-                self.scanned = 0;
+                (self.scanned, self.head_bytes) = (0, end);
                 return Poll::Ready(Ok(Some(http1::parse_request(&head))));
             }
             if self.head_memory.grow_to(self.read_buffer.len()).is_err() {

@@ -94,3 +94,26 @@ async fn large_responses_merge_like_small_ones() {
         .json();
     assert!(merged == serde_json::json!({"padding": padding, "from": "small"}));
 }
+
+#[tokio::test]
+async fn a_request_that_the_gateway_refuses_to_forward_gets_no_unfiltered_partial_response() {
+    let backend = MockBackend::start().await;
+    let gateway = TestGateway::start(
+        &backend,
+        r#"{"endpoint": "/a/{id}", "method": "POST", "backend": [
+            {"url_pattern": "/user", "method": "GET"},
+            {"url_pattern": "/user?a={id}&b={id}", "method": "GET"},
+            {"url_pattern": "/user", "extra_config": {"backend/graphql": {"type": "mutation", "query": "mutation {a}"}}}
+        ]}"#,
+    );
+    let deep = format!(r#"{{"a":{}{}}}"#, "[".repeat(130), "]".repeat(130));
+    for (id, body, status) in [
+        ("1".to_owned(), "{}", 200),
+        ("1".repeat(40_000), "{}", 500),
+        ("1".to_owned(), &deep, 500),
+    ] {
+        let request = hyper::Request::post(gateway.url(&format!("/a/{id}")));
+        let response = send_body(&client(), request, body.to_owned()).await;
+        assert_eq!(response.status, status, "{} {}", id.len(), body.len());
+    }
+}

@@ -114,6 +114,7 @@ async fn no_spelling_gets_around_a_token_check_or_out_of_the_prefix() {
             "secret%2Fa",
             "secret%5Ca",
             "%C5%BFecret/a",
+            "adm%C4%B0n",
         ] {
             let code = status(&gateway.exchange(&format!("GET /v1/{path}"), "").await);
             assert!(

@@ -16,7 +16,7 @@ use serde_json::{Map, Value};
 
 use crate::client::BackendCallError;
 use crate::exchange::{ClientBody, NextProxy, Proxy, ProxyRequest, ProxyResponse, RejectionError};
-use crate::json::LazyJson;
+use crate::json::{JsonShape, LazyJson};
 use crate::layers::option_reader::lowercased;
 use crate::layers::proxy::static_response::with_go_floats;
 use crate::layers::{
@@ -38,6 +38,9 @@ const OPTION_NAMES: OptionNames<'_> = OptionNames {
     ],
     restricting: &[],
 };
+
+/// The nesting limit of `serde_json`.
+const MAX_VARIABLE_DEPTH: usize = 127;
 
 type GraphQlVariables = Map<String, Value>;
 
@@ -170,10 +173,9 @@ impl GraphQlOperation {
     fn variables_from_body(&self, body: &[u8]) -> Result<GraphQlVariables, BackendCallError> {
         let from_client: GraphQlVariables = crate::json::decode_lossy(body).map_err(|error| {
             let message = format!("the body must be a JSON object of variables: {error}");
-            BackendCallError::Rejected(Box::new(RejectionError::new(
-                StatusCode::INTERNAL_SERVER_ERROR,
-                message,
-            )))
+            let mut rejection = RejectionError::new(StatusCode::INTERNAL_SERVER_ERROR, message);
+            rejection.is_gateway_limit = JsonShape::measure(body).depth > MAX_VARIABLE_DEPTH;
+            BackendCallError::Rejected(Box::new(rejection))
         })?;
         let mut variables = self.variables.clone();
         variables.extend(from_client);
