@@ -4,7 +4,7 @@ use std::io::{self, Write as _};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use flate2::write::MultiGzDecoder;
 use http::{HeaderMap, header};
 use hyper::body::{Body, Frame, SizeHint};
@@ -15,8 +15,6 @@ use crate::exchange::BodyError;
 use crate::server::UpgradedConnection;
 use crate::yield_budget::YieldBudget;
 
-/// The compressed bytes that are decoded in one step. This is small, because the output may be a thousand times larger.
-const DECOMPRESS_CHUNK_BYTES: usize = 4 * 1024;
 /// The number of bytes that are decompressed before the task yields to other requests.
 const SLICE_BYTES: usize = 256 * 1024;
 
@@ -189,16 +187,52 @@ impl GzipDecoder {
 
     /// Returns the next decompressed data that is available without reading from the backend.
     fn next_chunk(&mut self) -> io::Result<Bytes> {
-        while !self.compressed.is_empty() && self.decoder.get_ref().is_empty() {
-            let chunk = self
-                .compressed
-                .split_to(self.compressed.len().min(DECOMPRESS_CHUNK_BYTES));
+        if !self.compressed.is_empty() {
             self.state = GzipDecoderState::Decoding;
-            self.decoder.write_all(&chunk)?;
-            // Without a flush, the decoder would hold back a stream's latest event until the next one arrives.
-            self.decoder.flush()?;
         }
-        self.budget.consume(self.decoder.get_ref().len());
-        Ok(std::mem::take(self.decoder.get_mut()).into())
+        let chunk = decompress_step(&mut self.decoder, &mut self.compressed)?;
+        self.budget.consume(chunk.len());
+        Ok(chunk)
+    }
+}
+
+/// Decodes the beginning of `compressed`. The output may be a thousand times larger, and a client that does not read retains it
+/// outside the buffer budget, so this stops at the first output. Each `write` yields at most the decoder's own buffer of 32 KiB.
+fn decompress_step(
+    decoder: &mut MultiGzDecoder<Vec<u8>>,
+    compressed: &mut Bytes,
+) -> io::Result<Bytes> {
+    while !compressed.is_empty() && decoder.get_ref().is_empty() {
+        match decoder.write(compressed)? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            consumed => compressed.advance(consumed),
+        }
+        if compressed.is_empty() {
+            // Without a flush, the decoder would hold back a stream's latest event until the next one arrives.
+            decoder.flush()?;
+        }
+    }
+    Ok(std::mem::take(decoder.get_mut()).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use flate2::{Compression, write::GzEncoder};
+
+    use super::*;
+
+    #[test]
+    fn highly_compressed_members_are_decoded_in_small_chunks() {
+        let plain = b"0,".repeat(3_000_000);
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
+        encoder.write_all(&plain).unwrap();
+        let mut compressed = Bytes::from(encoder.finish().unwrap().repeat(2));
+        let (mut decoder, mut decoded) = (MultiGzDecoder::new(Vec::new()), Vec::new());
+        while !compressed.is_empty() {
+            let chunk = decompress_step(&mut decoder, &mut compressed).unwrap();
+            assert!(chunk.len() <= 128 * 1024, "{}", chunk.len());
+            decoded.extend_from_slice(&chunk);
+        }
+        assert!(decoded == plain.repeat(2));
     }
 }
