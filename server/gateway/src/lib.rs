@@ -28,7 +28,7 @@ mod send_buffer;
 mod server;
 mod statistics;
 mod tls;
-mod truncated;
+mod truncated_message;
 mod working_memory;
 mod yield_budget;
 

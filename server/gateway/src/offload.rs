@@ -15,7 +15,7 @@ use crate::{cores, working_memory};
 
 /// A validation or a rendering that takes longer starts again on a blocking thread.
 const MAX_INLINE_TIME: Duration = Duration::from_millis(1);
-/// Longer JSON is transformed on a blocking thread. Expanding every value of this much takes about a millisecond.
+/// Longer JSON is transformed on a blocking thread. A transform may expand every value.
 pub const MAX_INLINE_TRANSFORM_BYTES: usize = 32 * 1024;
 /// The limit for work that only scans or copies JSON, which is far cheaper.
 pub const MAX_INLINE_SCAN_BYTES: usize = 256 * 1024;

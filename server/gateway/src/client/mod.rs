@@ -141,8 +141,8 @@ impl BackendCallError {
         }
     }
 
-    /// Whether the gateway has refused to call a backend or to process its response, although the backend has not failed. That must not lead to a
-    /// partial response, which would skip the endpoint's filters.
+    /// Whether the error comes from a limit of the gateway rather than from the backend. It fails the whole request, because a
+    /// partial response would skip the endpoint's filters.
     pub fn is_gateway_limit(&self) -> bool {
         match self {
             Self::Overloaded

@@ -27,7 +27,7 @@ use self::attempt::AttemptProgress;
 use crate::client::BackendCallError;
 use crate::json::LazyJson;
 use crate::memory_budget::MemoryReservation;
-use crate::truncated::Truncated;
+use crate::truncated_message::TruncatedMessage;
 
 /// The path parameters by name, and the values that layers add to them, such as `JWT.sub`.
 pub type PathParams = Vec<(String, String)>;
@@ -155,7 +155,7 @@ pub trait Proxy: Send + Sync {
 
 /// A layer's rejection of a request. It determines the response that the client gets instead of the backends' data.
 #[derive(Debug, thiserror::Error)]
-#[error("{}", Truncated(.message))]
+#[error("{}", TruncatedMessage(.message))]
 pub struct RejectionError {
     pub status: StatusCode,
     /// The message for the log. The client also receives it if `return_error_msg` is set.

@@ -11,7 +11,7 @@ use crate::{interrupt, working_memory};
 
 /// The nesting limit of Go's decoder.
 const MAX_DEPTH: usize = 10_000;
-/// Objects are sorted in place until this many times the text has been moved. The remaining ones are sorted together at the end.
+/// Limits the bytes that sorting in place moves, as a multiple of the text's length. Further objects are sorted together at the end.
 const MAX_SORTING_PASSES: usize = 8;
 
 /// The reason why a text is not valid JSON.

@@ -7,7 +7,7 @@ use tokio::sync::Mutex;
 
 use crate::cores;
 
-/// A head up to this size is processed at once. All streams of an HTTP/2 connection then take about 100 ms at most.
+/// A head up to this size is processed at once. Ordinary cookies and tokens fit.
 pub(super) const MAX_ORDINARY_HEAD_BYTES: usize = 16 * 1024;
 
 static CORE_QUEUES: LazyLock<Vec<Mutex<()>>> =

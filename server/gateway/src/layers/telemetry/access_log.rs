@@ -15,7 +15,7 @@ use super::logging::LOG_TARGET;
 use crate::exchange::escape::decode;
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
 use crate::layers::{BuildContext, Diagnostics, LayerBuildError};
-use crate::truncated::Truncated;
+use crate::truncated_message::TruncatedMessage;
 
 /// A response extension with the request's errors, which the access log prints.
 #[derive(Clone, Debug)]
@@ -26,7 +26,7 @@ impl AccessLogErrors {
         AccessLogErrors(
             errors
                 .into_iter()
-                .map(|it| Truncated(it).to_string())
+                .map(|it| TruncatedMessage(it).to_string())
                 .collect(),
         )
     }

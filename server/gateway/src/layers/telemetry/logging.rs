@@ -15,7 +15,7 @@ use super::syslog::SyslogWriter;
 use crate::config::ExtraConfig;
 use crate::exchange::NextResponder;
 use crate::layers::{BuildContext, Diagnostics, LayerBuildError};
-use crate::truncated::Truncated;
+use crate::truncated_message::TruncatedMessage;
 
 /// Target of the lines that a KrakenD would write to its standard output.
 pub const LOG_TARGET: &str = "gateway::output";
@@ -151,7 +151,7 @@ impl GatewayLog {
             sequence: self.sequence.fetch_add(1, Ordering::Relaxed) + 1,
             time: Zoned::now(),
             level: level.name(),
-            message: Truncated(message).to_string(),
+            message: TruncatedMessage(message).to_string(),
         };
         if let Some((prefix, pattern)) = &self.output {
             emit(level, format_args!("{prefix}{}", pattern.format(&record)));

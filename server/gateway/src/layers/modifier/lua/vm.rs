@@ -12,7 +12,7 @@ use super::{
     ScriptLoadError, http_response, messages, random, script_error, string_library, values,
 };
 use crate::layers::LOG_TARGET;
-use crate::truncated::Truncated;
+use crate::truncated_message::TruncatedMessage;
 
 /// The memory limit for one VM's values. A body of the maximum size fits several times.
 pub const MAX_MEMORY_BYTES: usize = 256 * 1024 * 1024;
@@ -213,7 +213,7 @@ fn install_api(lua: &Lua, kind: ScriptLayerKind, opens_libraries: bool) -> mlua:
     })?;
     let log = lua.create_function(|_, text: mlua::LuaString| {
         // As in KrakenD, a script prints to standard output regardless of `telemetry/logging`.
-        tracing::info!(target: LOG_TARGET, "{}", Truncated(text.display()));
+        tracing::info!(target: LOG_TARGET, "{}", TruncatedMessage(text.display()));
         Ok(())
     })?;
     let compile_chunk =

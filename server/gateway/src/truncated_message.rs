@@ -5,7 +5,7 @@ use std::fmt::{self, Display, Write};
 const MAX_MESSAGE_BYTES: usize = 16 * 1024;
 
 /// Displays the beginning of a message, and `…` if there is more. The rest is never formatted.
-pub struct Truncated<T>(pub T);
+pub struct TruncatedMessage<T>(pub T);
 
 struct LimitedWriter<'a, 'f> {
     out: &'a mut fmt::Formatter<'f>,
@@ -23,7 +23,7 @@ impl Write for LimitedWriter<'_, '_> {
     }
 }
 
-impl<T: Display> Display for Truncated<T> {
+impl<T: Display> Display for TruncatedMessage<T> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let remaining = Some(MAX_MESSAGE_BYTES);
         let mut writer = LimitedWriter { out, remaining };
@@ -42,8 +42,8 @@ mod tests {
     #[test]
     fn a_long_message_is_cut_between_characters() {
         let longest = "é".repeat(MAX_MESSAGE_BYTES / 2);
-        assert_eq!(Truncated(&longest).to_string(), longest);
-        let cut = Truncated(format_args!("a{longest}{longest}")).to_string();
+        assert_eq!(TruncatedMessage(&longest).to_string(), longest);
+        let cut = TruncatedMessage(format_args!("a{longest}{longest}")).to_string();
         assert_eq!(cut, format!("a{}…", &longest[2..]));
     }
 }
