@@ -224,3 +224,20 @@ async fn a_response_to_an_identified_or_anonymous_client_reaches_no_other_client
         );
     }
 }
+
+#[tokio::test]
+async fn a_changed_script_file_gets_no_response_that_was_stored_for_the_old_one() {
+    let backend = numbering_backend(|_| "Cache-Control: max-age=600").await;
+    let script = tempfile::NamedTempFile::new().unwrap();
+    let lua =
+        json!({"sources": [script.path()], "pre": "request.load():headers('X-Tenant', tenant)"});
+    let extra = json!({"qos/http-cache": {}, "modifier/lua-backend": lua});
+    let endpoint = json!({"endpoint": "/a", "output_encoding": "no-op", "backend": [{"url_pattern": "/", "extra_config": extra}]});
+    let document = json!({"version": 3, "host": [backend], "endpoints": [endpoint]});
+    let gateway = TestGateway::unconfigured();
+    for (tenant, number) in [("one", "0"), ("one", "0"), ("other", "1")] {
+        std::fs::write(&script, format!("tenant = '{tenant}'")).unwrap();
+        gateway.apply_document(&document.to_string());
+        assert_eq!(gateway.get("/a").await.header("x-number"), Some(number));
+    }
+}

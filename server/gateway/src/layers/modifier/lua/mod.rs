@@ -33,7 +33,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use context::{ScriptContext, ScriptResponse};
-pub use options::{check, check_endpoint};
+pub use options::{check, check_endpoint, sources_hash};
 use script::{LuaScript, ScriptPhase, aborted_error};
 pub use syntax_check::check_files;
 use vm::ScriptLayerKind;

@@ -1,5 +1,6 @@
 //! Parses the options of the three Lua namespaces, and loads the source files that they name.
 
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::Path;
 
 use md5::{Digest as _, Md5};
@@ -78,6 +79,13 @@ pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
             );
         }
     }
+}
+
+/// A hash of the current contents of the files in `sources`.
+pub fn sources_hash(options: &Value) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    source_paths(options).for_each(|(_, path)| read_bytes(path).ok().hash(&mut hasher));
+    hasher.finish()
 }
 
 /// The paths in `sources`, with their indexes.

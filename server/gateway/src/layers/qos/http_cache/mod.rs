@@ -19,6 +19,7 @@ pub use self::cache_control::has_directive;
 pub use self::response::{CacheFreshness, CachedResponse, CredentialSource};
 use crate::config::{BackendConfig, ServiceConfig};
 use crate::layers::auth::validator;
+use crate::layers::modifier::lua;
 use crate::layers::{BuildContext, Diagnostics, RetainedLayerStates};
 
 pub const NAMESPACE: &str = "qos/http-cache";
@@ -89,10 +90,11 @@ pub fn backend_cache(context: &BuildContext<'_>) -> Option<BackendCache> {
     identity_headers.dedup();
     let extra = &context.backend?.extra;
     let modifiers = MODIFIERS.map(|it| extra.get(it));
+    let scripts = extra.get("modifier/lua-backend").map(lua::sources_hash);
     Some(BackendCache {
         store,
         credentials,
-        scope: format!("{modifiers:?}{identity_headers:?}").into(),
+        scope: format!("{modifiers:?}{scripts:?}{identity_headers:?}").into(),
         identity_headers: identity_headers.into(),
     })
 }
@@ -128,7 +130,7 @@ fn store(context: &BuildContext<'_>) -> Option<Arc<HttpCache>> {
 pub struct BackendCache {
     pub store: Arc<HttpCache>,
     pub credentials: CredentialSource,
-    /// Identifies the backend's [`MODIFIERS`] and `identity_headers`. A backend gets only the responses that were stored with the
+    /// Identifies the backend's [`MODIFIERS`], script files and `identity_headers`. A backend gets only the responses that were stored with the
     /// same scope.
     pub scope: Arc<str>,
     /// The request headers that can identify the client to the backend.
