@@ -61,7 +61,7 @@ pub(super) struct ClientConnection<H> {
     closes_after_response: AtomicBool,
     /// Whether the connection is closing, and must not wait for another request.
     is_closing: AtomicBool,
-    /// Cancelled when the connection is closing, to end streams that would never end by themselves.
+    /// Cancelled when the connection is closing or its client may no longer be trusted, to end streams that would never end by themselves.
     pub(super) closing: CancellationToken,
     /// Requests a graceful close. HTTP/2 needs this, because its responses cannot carry `Connection: close`.
     pub(super) close_requested: Notify,
@@ -95,7 +95,7 @@ impl<H: RequestHandler> ClientConnection<H> {
         }
     }
 
-    fn record_rejection(&self, method: &str, status: StatusCode) {
+    pub(super) fn record_rejection(&self, method: &str, status: StatusCode) {
         let statistics = self.handler.statistics();
         statistics.record_request(NO_ROUTE, method, status.as_u16(), Duration::ZERO, 0);
     }
@@ -338,7 +338,14 @@ async fn wait_for_close_signal<H: RequestHandler>(
                 }
                 phase == ServerPhase::Closing
             }
-            Ok(()) = signals.settings.changed() => !signals.settings.borrow_and_update().admits_clients_of(settings),
+            Ok(()) = signals.settings.changed() => {
+                let current = signals.settings.borrow_and_update();
+                // The connection closes after its next response, which a WebSocket or an event stream would delay for ever.
+                if !current.has_all_cas_of(settings) {
+                    client.closing.cancel();
+                }
+                !current.admits_clients_of(settings)
+            }
             Ok(()) = signals.close_idle.changed() => client.activity.idle_time() >= IDLE_TIMEOUT_AT_LIMIT,
             () = idle.as_mut() => true,
             () = client.close_requested.notified() => true,

@@ -310,8 +310,12 @@ impl<S: ClientStream> Http1Session<S> {
             send_timeout: client.send_timeout,
             stalled: None,
         };
+        let mut closing = is_endless.then(|| Box::pin(client.closing.cancelled()));
         let sent = poll_fn(|cx| {
-            if is_endless && client.is_closing() {
+            if closing
+                .take_if(|it| it.as_mut().poll(cx).is_ready())
+                .is_some()
+            {
                 body_writer.end_early();
             }
             self.poll_send::<H>(&mut body_writer, &mut body_reader, &mut deadlines, cx)

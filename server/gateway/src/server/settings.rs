@@ -97,12 +97,17 @@ impl PortSettings {
     pub(super) fn is_equivalent_to(&self, earlier: &Self) -> bool {
         self.tls.as_ref().map(LoadedServerTls::settings)
             == earlier.tls.as_ref().map(LoadedServerTls::settings)
-            && (self.tls.iter().zip(&earlier.tls))
-                .all(|(current, earlier)| current.has_all_cas_of(earlier))
+            && self.has_all_cas_of(earlier)
             && self.idle_timeout == earlier.idle_timeout
             && self.timeouts == earlier.timeouts
             && self.max_head_bytes == earlier.max_head_bytes
             && self.h2c == earlier.h2c
+    }
+
+    /// Whether the files of `ca_certs` have lost none of the CAs that they had under `earlier`.
+    pub(super) fn has_all_cas_of(&self, earlier: &Self) -> bool {
+        let mut both = self.tls.iter().zip(&earlier.tls);
+        both.all(|(current, earlier)| current.has_all_cas_of(earlier))
     }
 
     /// Whether a connection that was accepted under `earlier` may stay open, because these settings have no stricter TLS

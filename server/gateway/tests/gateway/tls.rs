@@ -16,6 +16,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use crate::raw;
 use crate::support::*;
 
 const USER: &str =
@@ -298,10 +299,7 @@ async fn a_connection_that_never_begins_its_handshake_counts_as_idle() {
     gateway
         .server
         .set_port_settings(PortSettings::load(root.as_object().unwrap()).unwrap());
-    assert_eq!(
-        crate::raw::read_to_end(&mut gateway.write("").await).await,
-        ""
-    );
+    assert_eq!(raw::read_to_end(&mut gateway.write("").await).await, "");
 }
 
 #[tokio::test]
@@ -310,7 +308,14 @@ async fn a_connection_ends_after_its_authority_is_replaced_in_place() {
     issue_certificate(dir.path(), "a.test", &first);
     let ca_file = dir.path().join("ca.pem");
     let tls = json!({"keys": [key_pair_config(dir.path(), "a.test")], "enable_mtls": true, "ca_certs": [ca_file], "disable_system_ca_pool": true});
-    let gateway = TestGateway::start(&MockBackend::start().await, USER);
+    let endless_events = raw::backend(|mut stream| async move {
+        raw::read_head(&mut stream).await;
+        let head = b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\ndata: 1\n\n";
+        stream.write_all(head).await.unwrap();
+        let _ = stream.read_u8().await;
+    });
+    let endpoint = json!({"output_encoding": "no-op", "timeout": "1h"});
+    let gateway = TestGateway::with_endpoint(endless_events.await, endpoint);
     let trust = |pem: String| {
         std::fs::write(&ca_file, pem).unwrap();
         gateway.server.set_port_settings(port(tls.clone()));
@@ -321,13 +326,25 @@ async fn a_connection_ends_after_its_authority_is_replaced_in_place() {
         ..client(&first)
     };
     let mut stream = client.connect(&gateway, "a.test").await.unwrap();
+    let mut events = client.connect(&gateway, "a.test").await.unwrap();
+    events
+        .write_all(b"GET /a HTTP/1.1\r\nHost: x\r\n\r\n")
+        .await
+        .unwrap();
+    assert_eq!(
+        raw::status(&raw::read_head(&mut events).await.unwrap()),
+        200
+    );
     for (pem, closes) in [(first.pem() + &second.pem(), false), (second.pem(), true)] {
         trust(pem);
         stream
             .write_all(b"HEAD /user HTTP/1.1\r\nHost: x\r\n\r\n")
             .await
             .unwrap();
-        let head = crate::raw::read_head(&mut stream).await.unwrap();
+        let head = raw::read_head(&mut stream).await.unwrap();
         assert_eq!(head.contains("Connection: close"), closes, "{head}");
     }
+    // The last chunk ends with an empty line, as a head does.
+    let ended = tokio::time::timeout(raw::TEST_TIMEOUT, raw::read_head(&mut events)).await;
+    assert!(ended.unwrap().is_some(), "the event stream is cut");
 }
