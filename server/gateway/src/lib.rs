@@ -23,6 +23,7 @@ mod json;
 mod layers;
 mod memory_budget;
 mod offload;
+mod open_files;
 pub mod parsers;
 mod send_buffer;
 mod server;

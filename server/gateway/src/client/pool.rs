@@ -17,6 +17,7 @@ use super::connection::{BackendConnection, BackendOrigin, ResponseBody, SendRequ
 use crate::config::TransportConfig;
 use crate::cores;
 use crate::error_chain::find_cause;
+use crate::open_files;
 use crate::server::RequestBodyError;
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -169,6 +170,11 @@ impl<B: RequestBody> ConnectionPool<B> {
         let connecting = self.connector.clone().call(uri.clone());
         let stream = connecting
             .await
+            .inspect_err(|cause| {
+                find_cause(&**cause)
+                    .into_iter()
+                    .for_each(open_files::record_error)
+            })
             .map_err(|cause| HttpExchangeError::Connect {
                 to: String::from_utf8_lossy(host.as_bytes()).into_owned(),
                 cause,
@@ -293,8 +299,13 @@ impl<B: RequestBody> Drop for IdleReaperGuard<B> {
 
 async fn run_reaper<B: RequestBody>(mut guard: IdleReaperGuard<B>) {
     loop {
+        let shortages = open_files::shortage_count();
         tokio::time::sleep(REAP_INTERVAL).await;
-        if !guard.0.upgrade().is_some_and(|shard| shard.reap_idle()) {
+        let shard = guard.0.upgrade();
+        if open_files::shortage_count() != shortages {
+            shard.iter().for_each(|shard| shard.close_all());
+        }
+        if !shard.is_some_and(|shard| shard.reap_idle()) {
             // Disarm the guard, because another reaper may already have started.
             guard.0 = Weak::new();
             return;

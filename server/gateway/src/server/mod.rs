@@ -29,6 +29,7 @@ pub(crate) use upgrade::{OnUpgrade, UpgradedConnection, UpgradedStream};
 use crate::cores;
 use crate::engine::Engine;
 use crate::exchange::GatewayBody;
+use crate::open_files;
 use crate::statistics::GatewayStatistics;
 use crate::tls::TlsError;
 
@@ -331,6 +332,7 @@ async fn accept_loop<H: RequestHandler>(
             }
             Err(error) => {
                 tracing::warn!(%error, "a client connection could not be accepted");
+                open_files::record_error(&error);
                 tokio::time::sleep(ACCEPT_BACKOFF).await;
             }
         }
