@@ -9,10 +9,11 @@ use anyhow::{Context, Result, ensure};
 
 use crate::{build, run};
 
-const TARGETS: [&str; 9] = [
+const TARGETS: [&str; 10] = [
     "request",
     "response",
     "chunked",
+    "http2",
     "json",
     "markup",
     "token",

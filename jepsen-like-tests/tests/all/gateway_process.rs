@@ -13,8 +13,9 @@ use jepsen_like_tests::options::sibling_bin_dir;
 use jepsen_like_tests::ports::{loopback, reserve_many};
 use jepsen_like_tests::process::ChildProcess;
 use jepsen_like_tests::wait::{PollResult, until};
+use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -23,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct GatewayProcess {
     port: u16,
-    _process: ChildProcess,
+    process: ChildProcess,
     _dir: tempfile::TempDir,
 }
 
@@ -53,7 +54,7 @@ impl GatewayProcess {
         .await?;
         Ok(Self {
             port,
-            _process: process,
+            process,
             _dir: dir,
         })
     }
@@ -82,7 +83,7 @@ async fn the_environment_turns_on_the_compression_of_telemetry() -> Result<()> {
 }
 
 #[tokio::test]
-async fn large_http2_heads_beyond_the_buffer_budget_are_reset_and_the_connection_goes_on()
+async fn large_http2_heads_beyond_the_buffer_budget_get_503_and_the_connection_goes_on()
 -> Result<()> {
     let silent_backend = TcpListener::bind(loopback(0)).await?;
     let host = format!("http://{}", silent_backend.local_addr()?);
@@ -100,8 +101,51 @@ async fn large_http2_heads_beyond_the_buffer_budget_are_reset_and_the_connection
         responses.spawn(sender.send_request(request.body(Empty::<Bytes>::new())?));
     }
     let first = timeout(TIMEOUT, responses.join_next()).await?;
-    ensure!(first.context("a request")??.is_err(), "it got a response");
+    ensure!(first.context("a request")???.status() == 503);
     let health = Request::get("http://x/__health").body(Empty::new())?;
     ensure!(sender.send_request(health).await?.status() == 200);
+    Ok(())
+}
+
+#[tokio::test]
+async fn idle_backend_connections_make_room_when_open_files_run_out() -> Result<()> {
+    const CONNECTIONS: usize = 40;
+    let backend = TcpListener::bind(loopback(0)).await?;
+    let host = format!("http://{}", backend.local_addr()?);
+    let backends = vec![json!({"host": [host], "url_pattern": "/"}); CONNECTIONS];
+    let endpoint = json!({"endpoint": "/a", "backend": backends});
+    let document =
+        json!({"timeout": "1h", "max_idle_connections_per_host": 100_000, "endpoints": [endpoint]});
+    let gateway = GatewayProcess::start(document, &[]).await?;
+    let mut client = TcpStream::connect(loopback(gateway.port)).await?;
+    client
+        .write_all(b"GET /a HTTP/1.1\r\nHost: x\r\n\r\n")
+        .await?;
+    let mut upstreams = Vec::new();
+    for _ in 0..CONNECTIONS {
+        let (mut upstream, _) = timeout(TIMEOUT, backend.accept()).await??;
+        upstream.read_u8().await?;
+        upstreams.push(upstream);
+    }
+    for upstream in &mut upstreams {
+        upstream
+            .write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
+            .await?;
+    }
+    timeout(TIMEOUT, client.read_u8()).await??;
+
+    let pid = gateway.process.pid();
+    let open_files = std::fs::read_dir(format!("/proc/{pid}/fd"))?.count();
+    let limit = Some((open_files - CONNECTIONS / 2) as u64);
+    prlimit(
+        Pid::from_raw(pid),
+        Resource::Nofile,
+        Rlimit {
+            current: limit,
+            maximum: limit,
+        },
+    )?;
+    let health = HttpRequest::get("/__health");
+    ensure!(health.send(loopback(gateway.port), TIMEOUT).await?.status == 200);
     Ok(())
 }

@@ -6,6 +6,7 @@
 mod bodies;
 mod configuration;
 mod http1;
+mod http2;
 mod revocations;
 mod template;
 mod token;
@@ -18,10 +19,11 @@ pub struct FuzzTarget {
     pub seeds: &'static [&'static [u8]],
 }
 
-pub static TARGETS: [FuzzTarget; 9] = [
+pub static TARGETS: [FuzzTarget; 10] = [
     http1::REQUEST,
     http1::RESPONSE,
     http1::CHUNKED,
+    http2::FRAMES,
     bodies::JSON,
     bodies::MARKUP,
     token::TOKEN,

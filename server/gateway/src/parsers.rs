@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 pub use crate::http1::{BodyDecoder, end_of_head, parse_request, parse_response};
+pub use crate::server::{HeadTranscoder, TranscodeStep};
 
 use crate::config::{BackendEncoding, OutputEncoding};
 use crate::encoding::{decode, render};

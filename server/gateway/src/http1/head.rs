@@ -8,6 +8,7 @@ use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{Method, Request, Response, StatusCode, Uri, Version, request, response};
 use httparse::{EMPTY_HEADER, Header, ParserConfig, Status};
 use memchr::memchr;
+use percent_encoding::percent_encode_byte;
 
 use super::BodyDecoder;
 use crate::MAX_HEADERS;
@@ -16,7 +17,7 @@ use crate::MAX_HEADERS;
 /// every message.
 const INLINE_HEADERS: usize = 32;
 /// The maximum length of a [`Uri`].
-const MAX_TARGET_BYTES: usize = 65_534;
+pub const MAX_TARGET_BYTES: usize = 65_534;
 
 /// The reason why a request head is rejected. The messages match those of Go's server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -275,15 +276,17 @@ fn check_host(
     }
 }
 
-/// Parses a request target. Go's server accepts characters that [`Uri`] rejects (`?q="a"`, `?filter=price>10`), so these are
-/// percent-encoded first.
 fn parse_target(head: &Bytes, target: &[u8]) -> Result<Uri, RequestParseError> {
-    let parse = |target: Bytes| {
-        if target.len() > MAX_TARGET_BYTES {
-            return Err(RequestParseError::TargetTooLong);
-        }
-        Uri::from_maybe_shared(target).map_err(|_| RequestParseError::Malformed)
-    };
+    let target = escape_target(target).map_or_else(|| head.slice_ref(target), Bytes::from);
+    if target.len() > MAX_TARGET_BYTES {
+        return Err(RequestParseError::TargetTooLong);
+    }
+    Uri::from_maybe_shared(target).map_err(|_| RequestParseError::Malformed)
+}
+
+/// Percent-encodes the characters of a request target that Go's server accepts and [`Uri`] rejects (`?q="a"`,
+/// `?filter=price>10`). Returns `None` if there are none.
+pub fn escape_target(target: &[u8]) -> Option<Vec<u8>> {
     let needs_escape = |byte: &u8| {
         matches!(
             byte,
@@ -291,17 +294,17 @@ fn parse_target(head: &Bytes, target: &[u8]) -> Result<Uri, RequestParseError> {
         )
     };
     if !target.iter().any(needs_escape) {
-        return parse(head.slice_ref(target));
+        return None;
     }
-    let mut escaped = String::with_capacity(target.len() + 32);
+    let mut escaped = Vec::with_capacity(target.len() + 32);
     for byte in target {
         if needs_escape(byte) {
-            escaped.push_str(&format!("%{byte:02X}"))
+            escaped.extend_from_slice(percent_encode_byte(*byte).as_bytes());
         } else {
-            escaped.push(char::from(*byte))
+            escaped.push(*byte);
         }
     }
-    parse(Bytes::from(escaped))
+    Some(escaped)
 }
 
 /// Parses a complete response head. Returns `None` for an interim response (1xx other than 101), which another head follows.

@@ -15,7 +15,8 @@ pub use body_channel::{BodyReceiver, BodySender, body_channel};
 pub use body_decoder::BodyDecoder;
 pub use body_writer::BodyWriter;
 pub use head::{
-    RequestHead, RequestParseError, ResponseHead, end_of_head, parse_request, parse_response,
+    MAX_TARGET_BYTES, RequestHead, RequestParseError, ResponseHead, end_of_head, escape_target,
+    parse_request, parse_response,
 };
 pub use write::{BodyFraming, write_content_length, write_headers, write_response_head};
 pub use write_buffer::WriteBuffer;

@@ -8,7 +8,6 @@ mod connection;
 mod connection_limit;
 mod half_close;
 mod http2;
-mod http2_body;
 mod incoming;
 mod large_heads;
 mod proxy_protocol;
@@ -20,6 +19,7 @@ mod upgrade;
 
 pub use bind::{BindError, dual_stack, listen};
 pub use connection_limit::ConnectionLimits;
+pub use http2::{HeadTranscoder, TranscodeStep};
 pub use incoming::{IncomingBody, RequestBodyError};
 pub use proxy_protocol::TrustedNetwork;
 pub use settings::PortSettings;

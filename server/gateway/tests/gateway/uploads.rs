@@ -12,10 +12,10 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use krakend_gateway::ConnectionLimits;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
 use crate::raw::{self, read_head, read_to_end, status};
+use crate::raw_http2::*;
 use crate::support::*;
 
 const POST: &str = "POST /a HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n";
@@ -75,60 +75,8 @@ async fn a_body_that_keeps_coming_outlasts_the_send_timeout() {
     assert_eq!(status(&read_to_end(&mut client).await), 200);
 }
 
-const DATA: u8 = 0;
-const HEADERS: u8 = 1;
-const RST_STREAM: u8 = 3;
-const SETTINGS: u8 = 4;
-const GOAWAY: u8 = 7;
-const END_STREAM: u8 = 1;
-const END_HEADERS: u8 = 4;
-const NO_ERROR: [u8; 4] = [0; 4];
-/// `POST http://x/a` in HPACK.
-const REQUEST_HEAD: &[u8] = b"\x83\x86\x04\x02/a\x01\x01x";
 /// `POST http://x/b` in HPACK. No endpoint matches this path.
 const UNROUTED_HEAD: &[u8] = b"\x83\x86\x04\x02/b\x01\x01x";
-
-/// Encodes an HTTP/2 frame by hand, because hyper's client cannot choose the code of a reset or the order of frames.
-fn frame(kind: u8, flags: u8, stream_id: u32, payload: &[u8]) -> Vec<u8> {
-    let header = [0, 0, payload.len() as u8, kind, flags];
-    [&header[..], &stream_id.to_be_bytes(), payload].concat()
-}
-
-async fn write_frame(client: &mut TcpStream, kind: u8, flags: u8, stream_id: u32, payload: &[u8]) {
-    let bytes = frame(kind, flags, stream_id, payload);
-    client.write_all(&bytes).await.unwrap();
-}
-
-/// Opens an HTTP/2 connection, with an unfinished upload on stream 1.
-async fn begin_upload(gateway: &TestGateway) -> TcpStream {
-    let mut client = gateway.write("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await;
-    client.set_nodelay(true).unwrap();
-    write_frame(&mut client, SETTINGS, 0, 0, b"").await;
-    write_frame(&mut client, HEADERS, END_HEADERS, 1, REQUEST_HEAD).await;
-    write_frame(&mut client, DATA, 0, 1, b"ab").await;
-    client
-}
-
-/// Reads up to the head of this stream's response. Returns whether a graceful `GOAWAY` came before it, and fails on any other.
-async fn await_response(client: &mut TcpStream, stream_id: u32) -> bool {
-    let mut is_closing = false;
-    loop {
-        let mut header = [0; 9];
-        let read = tokio::time::timeout(raw::TEST_TIMEOUT, client.read_exact(&mut header));
-        read.await.unwrap().expect("the connection stays open");
-        let mut payload = vec![0; usize::from(u16::from_be_bytes([header[1], header[2]]))];
-        client.read_exact(&mut payload).await.unwrap();
-        match header[3] {
-            HEADERS if header[5..] == stream_id.to_be_bytes() => return is_closing,
-            GOAWAY => {
-                let debug_data = String::from_utf8_lossy(&payload[8..]);
-                assert_eq!(payload[4..8], NO_ERROR, "{debug_data}");
-                is_closing = true;
-            }
-            _ => {}
-        }
-    }
-}
 
 #[tokio::test]
 async fn refused_http2_uploads_end_their_connection_gracefully_and_cost_no_other_response() {
@@ -137,7 +85,7 @@ async fn refused_http2_uploads_end_their_connection_gracefully_and_cost_no_other
     let mut rejected = 0;
     for stream_id in (3..).step_by(2) {
         write_frame(&mut client, HEADERS, END_HEADERS, stream_id, UNROUTED_HEAD).await;
-        if await_response(&mut client, stream_id).await {
+        if await_stream(&mut client, stream_id).await.is_closing {
             break;
         }
         write_frame(&mut client, DATA, END_STREAM, stream_id, b"late").await;
@@ -145,7 +93,7 @@ async fn refused_http2_uploads_end_their_connection_gracefully_and_cost_no_other
         assert!(rejected < 3_000, "the connection never ends");
     }
     write_frame(&mut client, DATA, END_STREAM, 1, b"").await;
-    await_response(&mut client, 1).await;
+    assert_eq!(await_stream(&mut client, 1).await.status, Some(200));
 }
 
 #[tokio::test]
@@ -159,7 +107,7 @@ async fn http2_requests_that_are_cancelled_at_once_cost_no_other_response() {
     let cancelled: Vec<_> = cancelled.collect();
     client.write_all(&cancelled).await.unwrap();
     write_frame(&mut client, DATA, END_STREAM, 1, b"").await;
-    assert!(!await_response(&mut client, 1).await);
+    assert_eq!(await_stream(&mut client, 1).await, responded(200));
 }
 
 #[tokio::test]

@@ -1,16 +1,26 @@
 //! Serves a client's HTTP/2 connection through hyper, with the deadlines that HTTP/1 has.
 
+mod head;
+mod hpack;
+mod request_body;
+mod transcoded_stream;
+mod transcoder;
+
+pub use transcoder::{HeadTranscoder, TranscodeStep};
+
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{CONTENT_LENGTH, COOKIE, HOST, HeaderValue};
+use http::header::{CONTENT_LENGTH, COOKIE, HOST, HeaderValue, RETRY_AFTER};
 use http::{Method, Request, Response, StatusCode};
+use http_body_util::{Either, Empty};
 use hyper::body::{Body, Frame, SizeHint};
 use hyper::rt::Executor;
 use hyper::server::conn::http2;
@@ -22,18 +32,22 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::activity::ActiveRequestGuard;
 use super::connection::{ClientConnection, ServerSignals, drive, is_endless_stream};
-use super::http2_body::{ConnectionUploads, Http2RequestBody};
 use super::incoming::BodyDeadlines;
 use super::large_heads::MAX_ORDINARY_HEAD_BYTES;
 use super::{IncomingBody, PortSettings, RequestHandler};
 use crate::memory_budget::MemoryReservation;
+use request_body::{ConnectionUploads, Http2RequestBody};
+use transcoded_stream::TranscodedStream;
 
 /// The maximum number of concurrent streams on a connection, as in Go.
 const MAX_STREAMS: u32 = 250;
 /// The resets that we send for a client's errors are limited, because they queue up for a client that does not read
 /// (RUSTSEC-2024-0003). Late data of an abandoned upload counts as such an error, so this must be well above
-/// [`super::http2_body::MAX_ABANDONED_UPLOADS`].
+/// [`request_body::MAX_ABANDONED_UPLOADS`] and [`MAX_UNACCEPTED_STREAMS`].
 const MAX_ERROR_RESETS: usize = 4_096;
+/// After this many streams that were malformed, refused or cancelled before they reached the handler, a connection is shut down
+/// gracefully, so that it does not reach [`MAX_ERROR_RESETS`].
+const MAX_UNACCEPTED_STREAMS: usize = 1_000;
 /// Body frames are split at this size. hyper would queue a larger frame whole and end the stream's task, after which no deadline
 /// could apply.
 const MAX_FRAME_BYTES: usize = 64 * 1024;
@@ -53,9 +67,17 @@ pub(super) async fn serve<H, S>(
     H: RequestHandler,
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let responding = client.clone();
     let uploads = Arc::new(ConnectionUploads::default());
-    let service = service_fn(move |request| respond(responding.clone(), uploads.clone(), request));
+    let unaccepted_streams = AtomicUsize::new(0);
+    let stream = TranscodedStream::new(stream, settings.max_head_bytes, || {
+        if unaccepted_streams.fetch_add(1, Ordering::Relaxed) >= MAX_UNACCEPTED_STREAMS {
+            client.close_requested.notify_one();
+        }
+    });
+    let service = service_fn(|request| {
+        unaccepted_streams.fetch_sub(1, Ordering::Relaxed);
+        respond(client.clone(), uploads.clone(), request)
+    });
     let max_head_bytes = u32::try_from(settings.max_head_bytes).unwrap_or(u32::MAX);
     let executor = StreamExecutor {
         write_timeout: settings.timeouts.response,
@@ -67,6 +89,7 @@ pub(super) async fn serve<H, S>(
         .max_pending_accept_reset_streams(MAX_STREAMS as usize)
         .max_local_error_reset_streams(MAX_ERROR_RESETS)
         .max_header_list_size(max_head_bytes)
+        .max_frame_size(transcoder::MAX_PAYLOAD_BYTES as u32)
         .max_send_buf_size(MAX_FRAME_BYTES)
         .serve_connection(TokioIo::new(stream), service);
     let shut_down = |connection: Pin<&mut _>| http2::Connection::graceful_shutdown(connection);
@@ -125,16 +148,20 @@ async fn respond<H: RequestHandler>(
     client: Arc<ClientConnection<H>>,
     uploads: Arc<ConnectionUploads>,
     request: Request<hyper::body::Incoming>,
-) -> io::Result<Response<Http2ResponseBody<H::Body>>> {
+) -> io::Result<Response<Either<Http2ResponseBody<H::Body>, Empty<Bytes>>>> {
     let busy = client.activity.begin_request();
-    // One connection may have hundreds of large heads. Beyond the budget, the stream is reset.
+    // One connection may have hundreds of large heads.
     let head_bytes: usize = request.headers().values().map(HeaderValue::len).sum();
-    let _head_memory = MemoryReservation::try_new(head_bytes).map_err(io::Error::other)?;
+    let head_memory = MemoryReservation::try_new(head_bytes);
+    let overloaded = head_memory
+        .is_err()
+        .then_some(StatusCode::SERVICE_UNAVAILABLE);
+    let rejection = head::rejection_status(request.headers()).or(overloaded);
     let target_bytes = request
         .uri()
         .path_and_query()
         .map_or(0, |it| it.as_str().len());
-    if head_bytes + target_bytes > MAX_ORDINARY_HEAD_BYTES {
+    if rejection.is_none() && head_bytes + target_bytes > MAX_ORDINARY_HEAD_BYTES {
         Box::pin(client.large_heads.wait_for_turn()).await;
     }
     let mut request = request.map(|body| {
@@ -150,6 +177,20 @@ async fn respond<H: RequestHandler>(
         let body = Http2RequestBody::new(body, deadlines, uploads.clone());
         IncomingBody::Wrapped(Box::new(body))
     });
+    if let Some(status) = rejection {
+        if status == StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE {
+            client.record_rejection(request.method().as_str(), status);
+        }
+        request_close_if_due(&client, &uploads);
+        let mut response = Response::new(Either::Right(Empty::new()));
+        *response.status_mut() = status;
+        if status == StatusCode::SERVICE_UNAVAILABLE {
+            response
+                .headers_mut()
+                .insert(RETRY_AFTER, HeaderValue::from_static("1"));
+        }
+        return Ok(response);
+    }
     set_host_header(&mut request);
     join_cookies(&mut request);
     let method = request.method().clone();
@@ -160,9 +201,7 @@ async fn respond<H: RequestHandler>(
         response.headers(),
         response.body().size_hint().exact(),
     );
-    if client.closes_after_response() || uploads.are_too_many_abandoned() {
-        client.close_requested.notify_one();
-    }
+    request_close_if_due(&client, &uploads);
     let response = response.map(|inner| Http2ResponseBody {
         deadline: H::deadline(&inner),
         inner,
@@ -173,7 +212,16 @@ async fn respond<H: RequestHandler>(
         _busy: busy,
     });
     response.body().reset_send_deadline();
-    Ok(response)
+    Ok(response.map(Either::Left))
+}
+
+fn request_close_if_due<H: RequestHandler>(
+    client: &ClientConnection<H>,
+    uploads: &ConnectionUploads,
+) {
+    if client.closes_after_response() || uploads.are_too_many_abandoned() {
+        client.close_requested.notify_one();
+    }
 }
 
 /// Returns whether a response must go without its body, which hyper would send. A response to HEAD keeps its length.

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use super::incoming::{BodyDeadlines, RequestBodyError};
+use crate::server::incoming::{BodyDeadlines, RequestBodyError};
 
 /// After this many abandoned uploads, a connection is shut down gracefully. Otherwise h2 would later close it abruptly, and lose
 /// the responses in flight.
