@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use http_body_util::Empty;
 use hyper::Request;
-use hyper::client::conn::http2;
+use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::options::sibling_bin_dir;
@@ -147,5 +147,57 @@ async fn idle_backend_connections_make_room_when_open_files_run_out() -> Result<
     )?;
     let health = HttpRequest::get("/__health");
     ensure!(health.send(loopback(gateway.port), TIMEOUT).await?.status == 200);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_lack_of_open_files_ejects_no_host() -> Result<()> {
+    let backends = [
+        TcpListener::bind(loopback(0)).await?,
+        TcpListener::bind(loopback(0)).await?,
+    ];
+    let hosts =
+        [backends[0].local_addr()?, backends[1].local_addr()?].map(|it| format!("http://{it}"));
+    let backend =
+        json!({"host": hosts, "url_pattern": "/", "extra_config": {"krakend-node/failover": {}}});
+    let gateway = GatewayProcess::start(
+        json!({"endpoints": [{"endpoint": "/a", "backend": [backend]}]}),
+        &[],
+    )
+    .await?;
+    let stream = TokioIo::new(TcpStream::connect(loopback(gateway.port)).await?);
+    let (mut sender, connection) = http1::handshake(stream).await?;
+    tokio::spawn(connection);
+    let mut get = async |path: &str| {
+        sender.ready().await?;
+        let request = Request::get(path)
+            .header("host", "x")
+            .body(Empty::<Bytes>::new())?;
+        anyhow::Ok(sender.send_request(request).await?.status())
+    };
+    ensure!(get("/__health").await? == 200);
+    let none = Rlimit {
+        current: Some(3),
+        maximum: Some(3),
+    };
+    prlimit(Pid::from_raw(gateway.process.pid()), Resource::Nofile, none)?;
+    for _ in 0..20 {
+        ensure!(get("/a").await? == 500);
+    }
+    // The log is ordered, so an ejection would precede this line.
+    get("/last").await?;
+    let log = until("the last request is logged", TIMEOUT, || async {
+        let log = std::fs::read_to_string(gateway.process.log())?;
+        Ok(if log.contains("/last") {
+            PollResult::Ready(log)
+        } else {
+            PollResult::Pending(log)
+        })
+    });
+    let log = log.await?;
+    ensure!(
+        log.contains("Too many open files") && !log.contains("ejected"),
+        "{log}"
+    );
     Ok(())
 }

@@ -7,12 +7,16 @@ use rustix::io::Errno;
 
 static SHORTAGES: AtomicU64 = AtomicU64::new(0);
 
-/// Counts a shortage if a socket could not be opened because of the limit on open files.
-pub(crate) fn record_error(error: &io::Error) {
-    if matches!(
+/// Whether a socket could not be opened because of the limit on open files.
+pub(crate) fn is_shortage(error: &io::Error) -> bool {
+    matches!(
         Errno::from_io_error(error),
         Some(Errno::MFILE | Errno::NFILE)
-    ) {
+    )
+}
+
+pub(crate) fn record_error(error: &io::Error) {
+    if is_shortage(error) {
         SHORTAGES.fetch_add(1, Ordering::Relaxed);
     }
 }

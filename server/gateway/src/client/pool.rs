@@ -62,6 +62,11 @@ impl HttpExchangeError {
         !matches!(self, Self::Broken(_) | Self::Stale(_))
     }
 
+    /// Whether the gateway had no open file left for a connection, which says nothing about the server.
+    pub fn is_local_shortage(&self) -> bool {
+        find_cause(self).is_some_and(open_files::is_shortage)
+    }
+
     /// Returns the error of the client's request body, if that caused the failure.
     pub fn request_body_error(&self) -> Option<RequestBodyError> {
         find_cause(self).copied()

@@ -110,6 +110,9 @@ impl BackendFetcher {
             Err(error) => {
                 let error = payload_limit::attribute_to_client(error);
                 match &error {
+                    BackendCallError::Exchange(cause) if cause.is_local_shortage() => {
+                        set_stage(AttemptStage::NotStarted)
+                    }
                     BackendCallError::Exchange(cause) if cause.is_unsent() => {
                         set_stage(AttemptStage::Unsent)
                     }

@@ -15,7 +15,8 @@ use crate::client::BackendCallError;
 /// How far the exchange with the host got.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AttemptStage {
-    /// The host was not contacted, because a layer such as an open circuit breaker or the cache ended the call.
+    /// The host was not contacted, because a layer such as an open circuit breaker or the cache ended the call, or no socket
+    /// could be opened.
     #[default]
     NotStarted,
     Waiting,

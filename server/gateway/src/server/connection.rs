@@ -33,6 +33,8 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(75);
 /// When the connection limit is reached, connections that have been idle for this long are closed to make room.
 const IDLE_TIMEOUT_AT_LIMIT: Duration = Duration::from_secs(10);
+/// How long an HTTP/2 client that has been idle for `IDLE_TIMEOUT_AT_LIMIT` gets to acknowledge the `GOAWAY`.
+const IDLE_GOAWAY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The first byte that a TLS client sends.
 const TLS_HANDSHAKE_RECORD: u8 = 0x16;
 /// The response to a plain HTTP request on a TLS port. Go's server sends the same.
@@ -301,6 +303,8 @@ where
     if !is_graceful {
         return false;
     }
+    // A client that was active recently may still be reading the end of a response. Others may have vanished.
+    let is_long_idle = client.activity.idle_time() >= IDLE_TIMEOUT_AT_LIMIT;
     begin_close(connection.as_mut());
     client.closing.cancel();
     let server_dropped = async { while signals.phase.changed().await.is_ok() {} };
@@ -309,6 +313,12 @@ where
         () = server_dropped => false,
         // HTTP/2 waits for the client to acknowledge the shutdown, so this wait needs a timeout.
         () = async {
+            if is_long_idle {
+                tokio::time::sleep(IDLE_GOAWAY_TIMEOUT).await;
+                if client.activity.idle_time() >= IDLE_TIMEOUT_AT_LIMIT {
+                    return;
+                }
+            }
             client.activity.touch();
             client.activity.wait_until_idle_for(Some(client.send_timeout)).await;
         } => false,

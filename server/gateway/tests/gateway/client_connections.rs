@@ -196,3 +196,37 @@ async fn an_http_1_0_client_gets_a_reset_only_if_a_response_without_a_length_is_
         assert_eq!(read.err().map(|it| it.kind()), error);
     }
 }
+
+#[tokio::test]
+async fn an_idle_http2_client_that_ignores_the_goaway_frees_its_slot() {
+    let backend = MockBackend::start().await;
+    let limits = ConnectionLimits {
+        max_connections: 1,
+        send_timeout: Duration::from_secs(3_600),
+    };
+    let gateway = TestGateway::with_limits(
+        limits,
+        &json!({"use_h2c": true}),
+        backend.address,
+        json!({}),
+    );
+    let _silent = gateway
+        .write("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0")
+        .await;
+    eventually("it has the slot", || {
+        gateway.statistics.snapshot().open_connections == 1
+    })
+    .await;
+    let served = async {
+        while !gateway
+            .exchange("GET /a", "")
+            .await
+            .starts_with("HTTP/1.1 200")
+        {
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+    };
+    timeout(2 * TEST_TIMEOUT, served)
+        .await
+        .expect("the slot is freed");
+}

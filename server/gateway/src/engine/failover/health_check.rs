@@ -14,6 +14,7 @@ use crate::client::exchange;
 use crate::engine::hosts::BackendHost;
 use crate::exchange::ClientBody;
 use crate::exchange::attempt::HostFailure;
+use crate::open_files;
 
 const MAX_CONCURRENT_CHECKS: usize = 32;
 /// A body up to this size is read, so that the connection can be reused.
@@ -41,8 +42,12 @@ async fn check_all(pool: &HostPool) {
     let distinct: BTreeMap<_, _> = hosts.iter().map(|it| (it.address.as_str(), it)).collect();
     pool.state().retain(&distinct.keys().copied().collect());
     let checks = distinct.into_values().map(|host| async {
+        let shortages = open_files::shortage_count();
         if !is_healthy(pool, host).await {
-            pool.record_failure(host, HostFailure::HealthCheck, &hosts);
+            // The gateway's own lack of open files is no failure of the host.
+            if open_files::shortage_count() == shortages {
+                pool.record_failure(host, HostFailure::HealthCheck, &hosts);
+            }
         } else if pool.state().record_passed_check(&host.address) {
             log_recovery(host);
         }
