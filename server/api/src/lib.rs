@@ -11,6 +11,7 @@ mod configuration;
 mod event;
 mod feature_level;
 mod fleet;
+mod incident;
 mod join_token;
 mod judge;
 mod keyring;
@@ -18,6 +19,7 @@ mod license;
 mod manager;
 mod measurements;
 mod node;
+mod notification;
 mod policy;
 mod problem;
 mod rollout;
@@ -26,6 +28,7 @@ mod session;
 mod staged;
 mod statistics;
 mod template;
+mod timeline;
 mod token;
 
 pub use audit::{AuditActor, AuditList, AuditRecord, AuditVerification};
@@ -38,6 +41,10 @@ pub use configuration::{
 pub use event::{Event, EventKind, EventList};
 pub use feature_level::{FeatureLevel, FeatureLevelRaised, ManagerFeatureLevel};
 pub use fleet::{Fleet, FleetList};
+pub use incident::{
+    Incident, IncidentList, IncidentRemedy, IncidentStatus, IncidentSubject, IncidentValue,
+    Severity, SilenceRequest,
+};
 pub use join_token::{JoinRole, JoinToken, JoinTokenList, NewJoinToken};
 pub use judge::{
     DeclarableChange, ExternalCheck, ExternalCheckRequest, FileDiff, JudgeSettings, RolloutNote,
@@ -52,6 +59,10 @@ pub use measurements::{ManagerBehind, Measurements};
 pub use node::{
     EjectedHost, FormerNode, GatewayKind, LogLevel, ManagerLog, Node, NodeGossip, NodeList,
     NodeLog, NodeLogLine, NodeMove, NodeRestart, NodeState,
+};
+pub use notification::{
+    Destination, DestinationList, DestinationRequest, Notification, NotificationTestResult,
+    StoredDestination,
 };
 pub use policy::{
     FleetPolicy, Freeze, FreezeRequest, OnFailure, RolloutPolicy, RolloutPreview, RolloutRules,
@@ -71,4 +82,5 @@ pub use statistics::{
     ProcessPoint, SeriesPoint, Statistics, StatisticsDetail, StatisticsPoint, Totals,
 };
 pub use template::{Rendered, Template};
+pub use timeline::{Timeline, TimelineEntry};
 pub use token::{Token, TokenList};

@@ -135,6 +135,9 @@ pub struct GroupStatus {
     pub nodes_down: u32,
     pub nodes_total: u32,
     pub alarms: Vec<Alarm>,
+    /// The open incidents, the most urgent first. They include every alarm.
+    #[serde(default)]
+    pub incidents: Vec<crate::Incident>,
     /// The newest backup that a leader wrote by itself.
     #[serde(default)]
     pub last_backup: Option<LastBackup>,

@@ -8,12 +8,14 @@ use super::{
     client::ApiClient,
     clock, configuration, debug_archive, events, feature_level,
     fleets::FleetsCommand,
+    incidents::{IncidentListArgs, IncidentsCommand},
     keyring, logs,
     members::{self, ManagersCommand},
     nodes,
+    notifications::NotificationsCommand,
     options::ClientOptions,
     output::OutputFormat,
-    rollout, secret, stats, status, tokens, watch,
+    rollout, secret, stats, status, timeline, tokens, watch,
 };
 
 #[derive(clap::Subcommand)]
@@ -54,6 +56,21 @@ pub enum OperatorCommand {
         #[command(flatten)]
         of: rollout::RolloutProgressArgs,
     },
+    /// Manage incidents, the problems that need an operator: list, show, acknowledge, unacknowledge, silence, unsilence
+    #[command(args_conflicts_with_subcommands = true)]
+    Incidents {
+        #[command(subcommand)]
+        command: Option<IncidentsCommand>,
+        #[command(flatten)]
+        list: IncidentListArgs,
+    },
+    /// Manage the destinations that are notified of incidents: list, add, remove, test
+    Notifications {
+        #[command(subcommand)]
+        command: Option<NotificationsCommand>,
+    },
+    /// Show what happened to a fleet: traffic, incidents, versions, elections and nodes
+    Timeline(timeline::TimelineArgs),
     /// List events, newest last
     Events(events::EventsArgs),
     /// Show requests, errors, latency and bytes by endpoint, and calls by backend, for the last hour or another range
@@ -112,6 +129,19 @@ pub async fn run(
             None => of.run(&client, output).await,
             Some(command) => command.run(&client, output).await,
         },
+        OperatorCommand::Incidents { command, list } => {
+            command
+                .unwrap_or(IncidentsCommand::List(list))
+                .run(&client, output)
+                .await
+        }
+        OperatorCommand::Notifications { command } => {
+            command
+                .unwrap_or(NotificationsCommand::List)
+                .run(&client, output)
+                .await
+        }
+        OperatorCommand::Timeline(timeline) => timeline.run(&client, output).await,
         OperatorCommand::Token(token) => token.run(&client, output).await,
         OperatorCommand::Clock(clock) => clock.run(&client, output).await,
         OperatorCommand::FeatureLevel(level) => level.run(&client, output).await,

@@ -19,6 +19,7 @@ mod fleets;
 mod follow;
 mod former_nodes;
 mod hint;
+mod incidents;
 mod input;
 mod keyring;
 pub mod license;
@@ -26,6 +27,7 @@ mod logs;
 mod members;
 mod node_lookup;
 mod nodes;
+mod notifications;
 mod options;
 pub mod output;
 mod policy;
@@ -40,6 +42,7 @@ mod table;
 pub mod tables;
 #[cfg(test)]
 mod test_support;
+mod timeline;
 mod tokens;
 mod watch;
 

@@ -258,7 +258,7 @@ pub fn events(list: &api::EventList) -> String {
 }
 
 /// Formats the overall request count, error rate, bytes and latency on one line.
-fn format_totals(statistics: &api::Statistics) -> String {
+pub fn format_totals(statistics: &api::Statistics) -> String {
     let (totals, latency) = (&statistics.totals, &statistics.latency);
     if totals.requests == 0 {
         return "no requests in this period".into();

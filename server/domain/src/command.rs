@@ -6,12 +6,13 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{
-    AuditActor, BackupReport, ClusterIncident, Digest, ExternalCheck, FileDrift, FleetName,
-    GatewayKind, GossipKeyId, GossipKeyRecord, INCIDENT_LEVEL, JUDGE_LEVEL, JoinTokenRecord,
-    JudgeOptions, JudgeSettings, LicenseRecord, ManagerChange, ManagerId, Millis, NewEpoch,
-    NodeCertificateInfo, NodeId, NodeLabels, NodeProfile, NodeState, PROFILE_LEVEL, RELEASED_LEVEL,
-    ROLLOUT_LEVEL, RolloutAction, RolloutOptions, RolloutPolicy, RolloutStep, SampleStreamId,
-    SecretId, StatisticsSample, TokenId, TokenRecord, TokenScope, UploadChunk,
+    ALARM_EVENT_LEVEL, AlarmEventKey, AuditActor, BackupReport, Digest, ExternalCheck, FileDrift,
+    FleetName, GatewayKind, GossipKeyId, GossipKeyRecord, INCIDENT_LEVEL, IncidentCommand,
+    JUDGE_LEVEL, JoinTokenRecord, JudgeOptions, JudgeSettings, LicenseRecord, ManagerChange,
+    ManagerId, Millis, NewEpoch, NodeCertificateInfo, NodeId, NodeLabels, NodeProfile, NodeState,
+    NotificationCommand, PROFILE_LEVEL, RELEASED_LEVEL, ROLLOUT_LEVEL, RolloutAction,
+    RolloutOptions, RolloutPolicy, RolloutStep, SampleStreamId, SecretId, StatisticsSample,
+    TokenId, TokenRecord, TokenScope, UploadChunk,
 };
 
 pub use payloads::{ManagerRecord, NodeRegistration, RolloutRetry, VersionPublication};
@@ -281,9 +282,9 @@ pub enum Command {
         gateway: GatewayKind,
         by: String,
     },
-    /// Records that an incident has begun, described by `message`, or has ended (`None`).
-    ReportIncident {
-        incident: ClusterIncident,
+    /// Emits the event for an alarm that was raised, described by `message`, or cleared (`None`).
+    ReportAlarmEvent {
+        key: AlarmEventKey,
         message: Option<String>,
     },
     /// Publishes a version with rollout options. If `upload` is set, its chunks hold the body.
@@ -375,6 +376,8 @@ pub enum Command {
         by: String,
     },
     RetryRollout(Box<RolloutRetry>),
+    Incident(Box<IncidentCommand>),
+    Notification(Box<NotificationCommand>),
 }
 
 impl Command {
@@ -390,6 +393,7 @@ impl Command {
             | Self::SetJudgeSettings { .. }
             | Self::SetExternalCheck { .. }
             | Self::RetryRollout(_) => JUDGE_LEVEL,
+            Self::Incident(_) | Self::Notification(_) => INCIDENT_LEVEL,
             Self::AdvanceRollout { step, .. } => step.needs_level(),
             Self::PublishWith { options, .. } | Self::BeginRollout { options, .. } => {
                 options.policy.needs_level()
@@ -398,7 +402,7 @@ impl Command {
                 .as_ref()
                 .map_or(ROLLOUT_LEVEL, RolloutPolicy::needs_level),
             Self::DeclareFleet { .. } => 11,
-            Self::ReportIncident { .. } => INCIDENT_LEVEL,
+            Self::ReportAlarmEvent { .. } => ALARM_EVENT_LEVEL,
             Self::SetFreeze { .. }
             | Self::SteerRollout { .. }
             | Self::SetLabels { .. }

@@ -3,6 +3,7 @@
 //! A [`Command`] arrives through the Raft log, [`ClusterState::apply`] changes the state in the same way on every manager, and
 //! [`ClusterEvent`]s are emitted. Code that needs the time reads it from the [`LogEntry`].
 
+mod alarm_event;
 mod audit;
 mod backup;
 mod clock;
@@ -20,6 +21,7 @@ mod managers;
 mod node;
 mod node_operations;
 mod node_profile;
+mod notification;
 mod outcome;
 mod record;
 mod rollout;
@@ -34,6 +36,7 @@ mod topic;
 mod upload;
 mod version;
 
+pub use alarm_event::{ALARM_EVENT_LEVEL, AlarmEventKey, AlarmEventTracker};
 pub use audit::{AuditActor, AuditAnchor, AuditChainError, AuditChannel, AuditRecord};
 pub use backup::{BackupReport, BackupStatus, FailedBackup, SavedBackup};
 pub use clock::{
@@ -50,7 +53,12 @@ pub use health::{
 };
 pub use idempotency::IdempotencyRecord;
 pub use ids::{Digest, DigestError, FleetName, FleetNameError, ManagerId, NodeId, TokenId};
-pub use incident::{ClusterIncident, INCIDENT_LEVEL, IncidentTracker};
+pub use incident::{
+    INCIDENT_LEVEL, Incident, IncidentAcknowledgement, IncidentCommand, IncidentKey,
+    IncidentObservation, IncidentSeverity, IncidentSilence, IncidentStatus, IncidentSubject,
+    IncidentTracker, IncidentValue, MANAGER_UNREACHABLE_KIND, MAX_INCIDENTS, MAX_OPEN_INCIDENTS,
+    NO_LEADER_KIND, NODES_NOT_READY_KIND, NODES_UNREACHABLE_KIND,
+};
 pub use keyring::{GossipKeyId, GossipKeyRecord, GossipKeyring};
 pub use license::{
     FREE_LEVEL, FREE_MAX_NODES, LicenseCheck, LicenseClaims, LicenseLimits, LicenseRecord,
@@ -71,6 +79,10 @@ pub use node::{
 pub use node_operations::{ActiveDrain, DrainOrder, FileDrift};
 pub use node_profile::{
     EjectedHost, MAX_EJECTED_HOSTS, NodeCapability, NodeProfile, PROFILE_LEVEL,
+};
+pub use notification::{
+    DeliveredState, DeliveryFailure, Destination, DestinationConfig, MAX_DESTINATIONS,
+    NotificationCommand, NotificationEvent, NotificationFormat, PendingNotification, SecretText,
 };
 pub use outcome::{ApplyOutcome, CommandError, CommandOutput};
 pub use record::{RecordDecodeError, RecordKey};

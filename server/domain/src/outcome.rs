@@ -188,6 +188,12 @@ pub enum CommandError {
         "the fleet has no file with the SHA-256 {0}: publish the bundle's directory, which stores its files first"
     )]
     NoSuchFile(Digest),
+    #[error(
+        "there is no incident {0}: `krakend-cluster-manager incidents --all` lists those that are retained"
+    )]
+    NoSuchIncident(u64),
+    #[error("there is no destination {0:?}: `krakend-cluster-manager notifications` lists them")]
+    NoSuchDestination(String),
 }
 
 fn stale_parent(newest: Option<&(u64, Digest)>) -> String {

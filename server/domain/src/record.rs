@@ -90,6 +90,12 @@ pub enum RecordKey {
     FleetJudge(FleetName),
     /// A rollout's judge options and the details of its latest traffic comparison, from feature level 12 on.
     RolloutJudge(FleetName, u64),
+    /// An incident, by id, from feature level 12 on.
+    Incident(u64),
+    /// The silences of all incidents, from feature level 12 on.
+    Silences,
+    /// A destination of notifications, by name, from feature level 12 on.
+    Destination(String),
 }
 
 /// A persisted record that cannot be read.

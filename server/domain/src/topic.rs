@@ -19,10 +19,11 @@ pub enum WatchTopic {
     Events,
     Clock,
     Audit,
+    Incidents,
 }
 
 impl WatchTopic {
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Managers,
         Self::Nodes,
         Self::Fleets,
@@ -33,6 +34,7 @@ impl WatchTopic {
         Self::Events,
         Self::Clock,
         Self::Audit,
+        Self::Incidents,
     ];
 
     /// The topic that a record belongs to, or `None` for internal records that cannot be watched.
@@ -70,6 +72,9 @@ impl WatchTopic {
             RecordKey::Event(..) => Some(Self::Events),
             RecordKey::Clock => Some(Self::Clock),
             RecordKey::Audit(_) => Some(Self::Audit),
+            RecordKey::Incident(_) | RecordKey::Silences | RecordKey::Destination(_) => {
+                Some(Self::Incidents)
+            }
             RecordKey::Meta
             | RecordKey::Lineage
             | RecordKey::Backup

@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use crate::{
+    alarm::ActiveAlarm,
     clock,
     headroom::{DiskHeadroom, SpaceCheckedWriter},
     propose::propose,
@@ -229,7 +230,7 @@ pub fn last_backup(state: &ClusterState) -> Option<api::LastBackup> {
 }
 
 /// Returns an alarm if backups are failing, or are overdue according to this manager's settings.
-pub fn alarm(manager: &ManagerConfig, state: &ClusterState) -> Option<api::Alarm> {
+pub fn alarm(manager: &ManagerConfig, state: &ClusterState) -> Option<ActiveAlarm> {
     alarm_at(
         state.backup(),
         manager.backups.as_ref(),
@@ -241,26 +242,20 @@ fn alarm_at(
     status: &BackupStatus,
     settings: Option<&BackupSettings>,
     now_ms: Millis,
-) -> Option<api::Alarm> {
+) -> Option<ActiveAlarm> {
     if let Some(failing) = &status.failing {
-        return Some(api::Alarm {
-            kind: "backup-failing".into(),
-            message: format!("backups are failing: {}", failing.reason),
-            since: clock::rfc3339(failing.since_ms),
-            fleet: None,
-        });
+        return Some(ActiveAlarm::new(
+            "backup-failing",
+            failing.since_ms,
+            format!("backups are failing: {}", failing.reason),
+        ));
     }
     let last = status.last.as_ref()?;
     let due_ms = last.at_ms + settings?.interval_ms.saturating_mul(2);
-    (now_ms > due_ms.saturating_add(RETRY_DELAY_MS)).then(|| api::Alarm {
-        kind: "backup-overdue".into(),
-        message: format!(
+    (now_ms > due_ms.saturating_add(RETRY_DELAY_MS)).then(|| ActiveAlarm::new("backup-overdue", due_ms, format!(
             "the last backup is from {}: set `backup_dir` on every manager, because only the leader writes backups",
             clock::rfc3339(last.at_ms)
-        ),
-        since: clock::rfc3339(due_ms),
-        fleet: None,
-    })
+        )))
 }
 
 #[cfg(test)]
@@ -322,7 +317,7 @@ mod tests {
         let now = 100 * HOUR;
         let kind = |last, failing, settings| {
             let found = alarm_at(&BackupStatus { last, failing }, settings, now);
-            found.map(|alarm| alarm.kind)
+            found.map(|alarm| alarm.to_api().kind)
         };
         let settings = settings();
         assert_eq!(kind(saved(now), None, Some(&settings)), None);

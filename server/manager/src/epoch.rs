@@ -3,13 +3,12 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use krakend_api as api;
 use krakend_domain::{ClusterState, NodeId, plural};
 use krakend_gossip::GossipHandle;
 use krakend_proto::node::{Acknowledgement, Hello};
 use krakend_raft::GroupHandle;
 
-use crate::clock;
+use crate::alarm::ActiveAlarm;
 
 fn advice(state: &ClusterState, newer: u64) -> String {
     let epoch = newer.saturating_add(1);
@@ -72,26 +71,21 @@ pub fn alarm(
     gossip: &GossipHandle,
     newest_applied: &NewestAppliedOrder,
     state: &ClusterState,
-) -> Option<api::Alarm> {
+) -> Option<ActiveAlarm> {
     let reported = gossip.hint().borrow().generation;
     let reported = reported.max(newest_applied.get());
     let ours = (state.meta().epoch, state.meta().generation);
     // A follower may lag behind the generation that its leader has announced, so it compares only the epoch.
     let is_leader = group.leadership().borrow().is_me;
     let is_behind = reported.0 > ours.0 || (is_leader && reported > ours);
-    (is_behind && state.meta().group_id.is_some()).then(|| api::Alarm {
-        kind: "epoch-behind".into(),
-        message: format!(
+    (is_behind && state.meta().group_id.is_some()).then(|| ActiveAlarm::new("epoch-behind", state.meta().time_ms, format!(
             "nodes know epoch {}, generation {}, this group is at epoch {}, generation {}, so they ignore its orders: {}",
             reported.0,
             reported.1,
             ours.0,
             ours.1,
             advice(state, reported.0)
-        ),
-        since: clock::rfc3339(state.meta().time_ms),
-        fleet: None,
-    })
+        )))
 }
 
 /// Returns the epoch of the node's lease if that makes the node reject this group's leases. A node accepts another group's leases

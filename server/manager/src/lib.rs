@@ -4,6 +4,7 @@
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
 mod advertise;
+mod alarm;
 pub mod app;
 mod backups;
 pub mod cli;
@@ -20,12 +21,14 @@ mod gossip;
 mod group_metrics;
 mod headroom;
 mod http;
+mod incidents;
 mod influx;
 mod join;
 pub mod license;
 mod licensing;
 pub mod log;
 mod nodes;
+mod notifications;
 mod propose;
 mod provision;
 mod publishing;

@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use zeroize::Zeroizing;
 
 use crate::{
+    alarm::ActiveAlarm,
     clock::{self, rfc3339},
     license::{self, GroupLineage, LicenseError, LicenseKey, LicenseKeyError},
     propose::propose,
@@ -381,13 +382,7 @@ pub fn checks(state: &ClusterState) -> Vec<api::LicenseCheck> {
 }
 
 /// Returns an alarm for each manager that cannot verify the installed licence.
-pub fn alarms(licensing: &LicenseService, view: &StateView) -> Vec<api::Alarm> {
-    let alarm = |kind: &str, message: String, since: String| api::Alarm {
-        kind: kind.into(),
-        message,
-        since,
-        fleet: None,
-    };
+pub fn alarms(licensing: &LicenseService, view: &StateView) -> Vec<ActiveAlarm> {
     let mut alarms = Vec::new();
     let own = licensing
         .verifier
@@ -397,15 +392,20 @@ pub fn alarms(licensing: &LicenseService, view: &StateView) -> Vec<api::Alarm> {
     let mut unverified: Vec<_> = checks(&view.state)
         .into_iter()
         .filter(|it| it.problem.is_some() && it.manager != *name)
-        .map(|it| (it.manager, it.problem.unwrap_or_default(), it.at))
+        .map(|it| {
+            (
+                it.manager,
+                it.problem.unwrap_or_default(),
+                crate::clock::parse_rfc3339(&it.at).unwrap_or_default(),
+            )
+        })
         .collect();
     if let Some(own) = own {
-        let since = rfc3339(own.at_ms);
-        unverified.push((name.clone(), own.problem.unwrap_or_default(), since));
+        unverified.push((name.clone(), own.problem.unwrap_or_default(), own.at_ms));
     }
-    for (manager, problem, since) in unverified {
+    for (manager, problem, since_ms) in unverified {
         let text = format!("{manager} cannot verify the installed licence: {problem}");
-        alarms.push(alarm("license-unverified", text, since));
+        alarms.push(ActiveAlarm::new("license-unverified", since_ms, text).manager(&manager));
     }
     alarms
 }

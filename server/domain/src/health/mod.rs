@@ -1,7 +1,9 @@
 //! Detects problems that node liveness alone would hide: 5xx responses, 4xx responses that began with a configuration version, a
 //! drop in traffic, gateways that restart unexpectedly, and nodes that serve but report no statistics. The only inputs are the
-//! per-minute statistics and the versions.
+//! per-minute statistics, the versions and the stored incidents.
 
+mod failures;
+mod onset;
 mod recent_counts;
 mod removed_endpoints;
 #[cfg(test)]
@@ -11,10 +13,13 @@ mod version_timeline;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::series::{
-    MINUTE_MS, NO_ROUTE, PackedWindow, SeriesKind, TieredWindowKey, WindowTier, align_down,
+    LIVE_WINDOW_MS, MINUTE_MS, PackedWindow, SeriesKind, TieredWindowKey, WindowTier, align_down,
 };
-use crate::{ClusterState, FleetName, Millis, NodeId, NodeState};
-use recent_counts::{RecentRequestCounts, RequestCounts};
+use crate::{
+    ClusterState, FleetName, Incident, IncidentKey, IncidentSubject, IncidentValue, Millis, NodeId,
+    NodeState,
+};
+use recent_counts::RequestCounts;
 use removed_endpoints::ServedEndpoints;
 pub use removed_endpoints::{EndpointReader, EndpointSet};
 use version_timeline::{TOTAL, VersionTimeline};
@@ -23,10 +28,8 @@ use version_timeline::{TOTAL, VersionTimeline};
 const LOOKBACK_MINUTES: u64 = 10;
 /// An active node that reports no statistics for this long counts as silent.
 const SILENCE_TIMEOUT_MS: u64 = 3 * MINUTE_MS;
-/// How many minutes to look back for the time at which an error rate began to exceed its limit.
-const MAX_ONSET_MINUTES: u64 = 60;
-/// Maximum number of endpoints, of backends and of nodes reported per fleet, worst first.
-const MAX_FINDINGS_PER_KIND: usize = 3;
+/// Maximum number of endpoints with new 4xx responses that are reported per fleet, worst first.
+const MAX_REJECTING_ENDPOINTS: usize = 3;
 
 /// Thresholds at which a problem is reported. `None` or 0 disables a check.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -113,6 +116,86 @@ pub enum HealthSymptom {
     TrafficDrop { before: u64, current: u64 },
 }
 
+impl HealthSymptom {
+    pub fn value(&self) -> IncidentValue {
+        match *self {
+            Self::Fleet {
+                requests,
+                failed: count,
+                ..
+            }
+            | Self::Endpoint {
+                requests,
+                failed: count,
+                ..
+            }
+            | Self::Backend {
+                requests,
+                failed: count,
+                ..
+            }
+            | Self::Node {
+                requests,
+                failed: count,
+                ..
+            }
+            | Self::RemovedEndpoints {
+                requests,
+                missed: count,
+                ..
+            }
+            | Self::Rejected {
+                requests,
+                rejected: count,
+                ..
+            } => IncidentValue::share(count, requests),
+            Self::Restarts { restarts, .. } => IncidentValue::count(restarts),
+            Self::Silent { ref nodes } => IncidentValue::count(nodes.len() as u64),
+            Self::TrafficDrop { before, current } => {
+                IncidentValue::share(before.saturating_sub(current), before)
+            }
+        }
+    }
+
+    /// The identity of the incident that reports this symptom.
+    pub fn incident_key(&self, fleet: &FleetName) -> IncidentKey {
+        let endpoint = |(path, method): &(String, String)| IncidentSubject::Endpoint {
+            method: method.clone(),
+            path: path.clone(),
+        };
+        let (kind, subject) = match self {
+            Self::Fleet { .. } => ("requests-failing", IncidentSubject::Fleet),
+            Self::Endpoint { name, .. } => ("endpoint-failing", endpoint(name)),
+            Self::Backend {
+                name: (host, url_pattern),
+                ..
+            } => (
+                "backend-failing",
+                IncidentSubject::Backend {
+                    host: host.clone(),
+                    url_pattern: url_pattern.clone(),
+                },
+            ),
+            Self::Node { id, .. } => ("node-failing", IncidentSubject::Node(*id)),
+            Self::Restarts { id, .. } => ("gateway-restarting", IncidentSubject::Node(*id)),
+            Self::Silent { .. } => ("statistics-silent", IncidentSubject::Fleet),
+            Self::RemovedEndpoints { .. } => ("endpoints-gone", IncidentSubject::Fleet),
+            Self::Rejected {
+                fleet_wide: false,
+                endpoint: Some(name),
+                ..
+            } => ("endpoint-refusing", endpoint(name)),
+            Self::Rejected { .. } => ("requests-refused", IncidentSubject::Fleet),
+            Self::TrafficDrop { .. } => ("traffic-fallen", IncidentSubject::Fleet),
+        };
+        IncidentKey {
+            kind: kind.into(),
+            fleet: Some(fleet.clone()),
+            subject,
+        }
+    }
+}
+
 /// A problem found in one fleet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthFinding {
@@ -143,8 +226,16 @@ pub fn check_health(
     now: Millis,
 ) -> HealthReport {
     let mut report = HealthReport::default();
+    let latest_incidents = state
+        .incidents()
+        .rev()
+        .map(|it| (&it.key, it.as_ref()))
+        .collect();
     for fleet in state.fleets() {
         let check = FleetHealthCheck {
+            latest_incidents: &latest_incidents,
+            last_switch_ms: last_switch_ms(state, &fleet.name),
+            error_free_ms: error_free_ms(state, &fleet.name, now),
             state,
             limits,
             endpoints,
@@ -171,7 +262,7 @@ pub fn check_health(
             .extend(target.map(|target| (fleet.name.clone(), target)));
         let first_finding = report.findings.len();
         check.check_requests(timeline.as_ref(), &mut report.findings);
-        check.node_findings(&mut report.findings);
+        check.check_nodes(&mut report.findings);
         check.check_silent_nodes(&mut report.findings);
         if check.is_healthy(timeline.as_ref(), &report.findings[first_finding..]) {
             report.healthy_fleets.insert(fleet.name.clone());
@@ -180,8 +271,54 @@ pub fn check_health(
     report
 }
 
+/// When an active node last changed from one version to another. The version that a node gets when it joins is no change.
+fn last_switch_ms(state: &ClusterState, fleet: &FleetName) -> Option<Millis> {
+    let active = state
+        .nodes_of(fleet)
+        .filter(|it| it.state == NodeState::Active);
+    let switches = active.filter_map(|node| {
+        let applied = node.applied.as_ref()?;
+        let is_newer_than_node = state
+            .version(fleet, applied.number)
+            .is_some_and(|it| it.published_ms > node.joined_ms);
+        (is_newer_than_node || applied.at_ms > node.joined_ms + MINUTE_MS).then_some(applied.at_ms)
+    });
+    switches.max()
+}
+
+/// How long the whole fleet has served requests without a 5xx response, up to two minutes. The ten-second totals show a recovery
+/// before the current minute does.
+fn error_free_ms(state: &ClusterState, fleet: &FleetName, now: Millis) -> u64 {
+    let starts =
+        (0..12).map_while(|age| align_down(now, LIVE_WINDOW_MS).checked_sub(age * LIVE_WINDOW_MS));
+    let windows = starts.filter_map(|start| {
+        state.series(&TieredWindowKey::for_fleet(
+            WindowTier::FleetLive,
+            start,
+            fleet,
+        ))
+    });
+    let counts = windows.filter_map(|it| {
+        Some(RequestCounts::from_series(&it.find(
+            SeriesKind::Total,
+            "",
+            "",
+        )?))
+    });
+    let error_free = counts
+        .filter(|it| it.total > 0)
+        .take_while(|it| it.failed == 0)
+        .count() as u64;
+    // The newest window may lack the samples of some nodes.
+    error_free.saturating_sub(1) * LIVE_WINDOW_MS
+}
+
 /// The inputs for checking one fleet at one point in time.
 struct FleetHealthCheck<'a> {
+    /// The newest incident of each key.
+    latest_incidents: &'a BTreeMap<&'a IncidentKey, &'a Incident>,
+    last_switch_ms: Option<Millis>,
+    error_free_ms: u64,
     state: &'a ClusterState,
     limits: &'a HealthLimits,
     endpoints: &'a EndpointReader<'a>,
@@ -196,6 +333,12 @@ impl FleetHealthCheck<'_> {
     fn minutes(&self) -> impl Iterator<Item = Millis> {
         let minute = self.minute;
         (0..LOOKBACK_MINUTES).map_while(move |age| minute.checked_sub(age * MINUTE_MS))
+    }
+
+    fn latest_incident(&self, symptom: &HealthSymptom) -> Option<&Incident> {
+        self.latest_incidents
+            .get(&symptom.incident_key(self.fleet))
+            .copied()
     }
 
     fn finding(
@@ -238,7 +381,7 @@ impl FleetHealthCheck<'_> {
         let windows: Vec<_> = windows.collect();
         let served = self.served_endpoints();
         self.check_rejections(timeline, &served, &windows, out);
-        self.check_failures(timeline, &served, &windows, out);
+        self.check_failures(&served, &windows, out);
     }
 
     /// Adds findings for 4xx responses and for drops in traffic that began with a configuration version.
@@ -281,7 +424,7 @@ impl FleetHealthCheck<'_> {
             })
             .collect();
         rejected.sort_by_key(|(_, _, count)| std::cmp::Reverse(count.rejected));
-        rejected.truncate(MAX_FINDINGS_PER_KIND);
+        rejected.truncate(MAX_REJECTING_ENDPOINTS);
         // Attribute the fleet's 4xx to removed endpoints if those account for at least half. Their count can be too low, because
         // a restarted node no longer knows the names of removed endpoints.
         let is_due_to_removal = missed * 2 >= timeline.recent.get(TOTAL).rejected;
@@ -301,162 +444,6 @@ impl FleetHealthCheck<'_> {
                 rejected: count.rejected,
             };
             out.push(self.finding(since(version), Some(version), symptom));
-        }
-    }
-
-    fn check_failures(
-        &self,
-        timeline: Option<&VersionTimeline<'_>>,
-        served: &ServedEndpoints,
-        windows: &[(Millis, PackedWindow)],
-        out: &mut Vec<HealthFinding>,
-    ) {
-        let mut recent = RecentRequestCounts::default();
-        for (start, window) in windows {
-            recent.add(self.minute - start, window);
-        }
-        let first_bad_version = |name, limit| {
-            let is_exceeded = |count| self.limits.is_exceeded(count, limit);
-            timeline.and_then(|timeline| timeline.first_bad_version(name, is_exceeded))
-        };
-        let fleet_is_bad = self
-            .limits
-            .is_exceeded(recent.total, self.limits.fleet_error_rate);
-        if fleet_is_bad {
-            let since = self.onset_ms(SeriesKind::Total, ("", ""), self.limits.fleet_error_rate);
-            let symptom = HealthSymptom::Fleet {
-                requests: recent.total.total,
-                failed: recent.total.failed,
-                worst: recent.most_failed(),
-            };
-            out.push(self.finding(
-                since,
-                first_bad_version(TOTAL, self.limits.fleet_error_rate),
-                symptom,
-            ));
-        }
-        let limit = self.limits.individual_error_rate;
-        for kind in [SeriesKind::Endpoint, SeriesKind::Backend] {
-            let mut bad: Vec<_> = recent.of_kind(kind).collect();
-            bad.retain(|(name, count)| {
-                let is_ignored = match kind {
-                    SeriesKind::Backend => timeline.is_some_and(|it| it.is_backend_unused(*name)),
-                    // Requests without a route never succeed, so their failures count only towards the fleet and the node.
-                    _ => name.0 == NO_ROUTE || !served.contains(*name),
-                };
-                self.limits.is_exceeded(*count, limit) && !is_ignored
-            });
-            bad.sort_by_key(|(_, count)| std::cmp::Reverse(count.failed));
-            bad.truncate(MAX_FINDINGS_PER_KIND);
-            // Skip the endpoint with the most failures if the fleet-wide finding already names it.
-            bad.retain(|(name, _)| {
-                !(fleet_is_bad && kind == SeriesKind::Endpoint && recent.is_most_failed(name))
-            });
-            for ((first, second), count) in bad {
-                let since = self.onset_ms(kind, (first, second), limit);
-                let name = (first.to_owned(), second.to_owned());
-                let (requests, failed) = (count.total, count.failed);
-                let symptom = match kind {
-                    SeriesKind::Backend => HealthSymptom::Backend {
-                        name,
-                        requests,
-                        failed,
-                    },
-                    _ => HealthSymptom::Endpoint {
-                        name,
-                        requests,
-                        failed,
-                    },
-                };
-                let version = first_bad_version((kind, first, second), limit);
-                out.push(self.finding(since, version, symptom));
-            }
-        }
-    }
-
-    /// Returns the time since which the series' error rate has reached `limit` in every minute.
-    fn onset_ms(
-        &self,
-        kind: SeriesKind,
-        (first, second): (&str, &str),
-        limit: Option<f64>,
-    ) -> Millis {
-        let mut onset_ms = self.minute;
-        for age in 0..MAX_ONSET_MINUTES {
-            let Some(start) = self.minute.checked_sub(age * MINUTE_MS) else {
-                break;
-            };
-            let key = TieredWindowKey::for_fleet(WindowTier::FleetMinute, start, self.fleet);
-            let window = self.state.series(&key);
-            let series = (window.as_ref()).and_then(|window| window.find(kind, first, second));
-            let count = series
-                .map(|series| RequestCounts::from_series(&series))
-                .unwrap_or_default();
-            let bad = limit.is_some_and(|limit| {
-                count.failed > 0 && count.failed as f64 >= limit * count.total as f64
-            });
-            // The current minute may still be empty, and so may the previous one if samples are late.
-            let awaits_samples = age < 2 && count.total == 0;
-            if bad {
-                onset_ms = start;
-            } else if !awaits_samples {
-                break;
-            }
-        }
-        onset_ms
-    }
-
-    /// Adds findings for nodes that fail while others do not, and for gateways that restart.
-    fn node_findings(&self, out: &mut Vec<HealthFinding>) {
-        let node_findings = self.state.nodes();
-        let active =
-            node_findings.filter(|it| it.fleet == *self.fleet && it.state == NodeState::Active);
-        let mut failing = Vec::new();
-        let mut restarting = Vec::new();
-        let mut active_count = 0;
-        for node in active {
-            active_count += 1;
-            let (mut count, mut restarts, mut first) = (RequestCounts::default(), 0, self.minute);
-            for start in self.minutes() {
-                let key =
-                    TieredWindowKey::for_node(WindowTier::NodeMinute, start, self.fleet, node.id);
-                let Some(window) = self.state.series(&key) else {
-                    continue;
-                };
-                if recent_counts::is_in_lookback(self.minute - start, count)
-                    && let Some(series) = window.find(SeriesKind::Total, "", "")
-                {
-                    count += RequestCounts::from_series(&series);
-                }
-                if window.header().restarts > 0 {
-                    restarts += window.header().restarts;
-                    first = start;
-                }
-            }
-            if self
-                .limits
-                .is_exceeded(count, self.limits.individual_error_rate)
-            {
-                failing.push((node.id, count));
-            }
-            if self.limits.restarts > 0 && restarts >= self.limits.restarts {
-                restarting.push((node.id, restarts, first));
-            }
-        }
-        // Report failing nodes individually only if some nodes do not fail. If all fail, the fleet-wide finding covers them.
-        if failing.len() < active_count {
-            failing.sort_by_key(|(_, count)| std::cmp::Reverse(count.failed));
-            for (id, count) in failing.into_iter().take(MAX_FINDINGS_PER_KIND) {
-                let symptom = HealthSymptom::Node {
-                    id,
-                    requests: count.total,
-                    failed: count.failed,
-                };
-                out.push(self.finding(self.minute, None, symptom));
-            }
-        }
-        for (id, restarts, since) in restarting.into_iter().take(MAX_FINDINGS_PER_KIND) {
-            out.push(self.finding(since, None, HealthSymptom::Restarts { id, restarts }));
         }
     }
 

@@ -1,14 +1,18 @@
-//! Sums the most recent requests of each series: two minutes for a busy series, and for a quiet one as many minutes as it takes
-//! to have enough requests.
+//! The request counts of one series in the last minutes, and whether they show a recovery.
 
-use std::collections::BTreeMap;
 use std::ops::AddAssign;
 
+use super::LOOKBACK_MINUTES;
 use crate::EndpointSample;
-use crate::series::{MINUTE_MS, PackedSeries, PackedWindow, SeriesKind};
+use crate::series::{MINUTE_MS, PackedSeries, SeriesKind};
 
 /// Statistics from before the previous minute are added to a series' recent counts only while it has fewer requests than this.
-const ENOUGH_REQUESTS: u64 = 100;
+pub(super) const ENOUGH_REQUESTS: u64 = 100;
+/// A run of successful requests shows a recovery if the earlier error rate would have caused this many failures in it. Without a
+/// recovery, the chance of none is below 1 %.
+const MIN_EXPECTED_FAILURES: f64 = 5.0;
+/// An error rate that is only a little below its limit counts as recovered after this many minutes.
+const BELOW_LIMIT_MINUTES: usize = 5;
 
 /// The number of requests or backend calls, and how many of them failed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,6 +46,11 @@ impl RequestCounts {
         out
     }
 
+    /// The share of failures, from 0 to 1. It is 0 without requests.
+    pub fn error_rate(self) -> f64 {
+        self.failed as f64 / self.total.max(1) as f64
+    }
+
     pub fn successful(self) -> u64 {
         self.total.saturating_sub(self.rejected + self.failed)
     }
@@ -55,55 +64,72 @@ impl AddAssign for RequestCounts {
     }
 }
 
-/// Whether statistics of age `age_ms` count as recent. The current and the previous minute always do, and older minutes only
-/// while `count` has too few requests.
-pub(super) fn is_in_lookback(age_ms: u64, count: RequestCounts) -> bool {
-    age_ms <= MINUTE_MS || count.total < ENOUGH_REQUESTS
-}
+/// One series' counts in each minute of the lookback period, newest first. The first minute is incomplete.
+#[derive(Clone, Debug, Default)]
+pub(super) struct MinuteCounts([RequestCounts; LOOKBACK_MINUTES as usize]);
 
-/// Recent request counts, in total and per series.
-#[derive(Default)]
-pub(super) struct RecentRequestCounts<'a> {
-    pub total: RequestCounts,
-    series: BTreeMap<(SeriesKind, &'a str, &'a str), RequestCounts>,
-}
-
-impl<'a> RecentRequestCounts<'a> {
-    /// Adds a window. Windows must be added newest first.
-    pub fn add(&mut self, age_ms: u64, window: &'a PackedWindow) {
-        for series in window.series() {
-            let sum = match series.kind {
-                SeriesKind::Total => &mut self.total,
-                kind => (self.series.entry((kind, series.first, series.second))).or_default(),
-            };
-            if is_in_lookback(age_ms, *sum) {
-                *sum += RequestCounts::from_series(&series);
-            }
+impl MinuteCounts {
+    pub fn set(&mut self, age_ms: u64, counts: RequestCounts) {
+        if let Some(minute) = self.0.get_mut((age_ms / MINUTE_MS) as usize) {
+            *minute = counts;
         }
     }
 
-    pub fn of_kind(
-        &self,
-        kind: SeriesKind,
-    ) -> impl Iterator<Item = ((&'a str, &'a str), RequestCounts)> {
-        let all = self.series.iter().filter(move |(key, _)| key.0 == kind);
-        all.map(|((_, first, second), count)| ((*first, *second), *count))
+    /// Drops the minutes that are older than `max_age_ms`.
+    pub fn truncate(&mut self, max_age_ms: u64) {
+        let older = self
+            .0
+            .iter_mut()
+            .skip((max_age_ms / MINUTE_MS) as usize + 1);
+        older.for_each(|it| *it = RequestCounts::default());
     }
 
-    fn worst_endpoint(&self) -> Option<(&'a str, &'a str)> {
-        let worst = self
-            .of_kind(SeriesKind::Endpoint)
-            .max_by_key(|(_, it)| it.failed);
-        worst.filter(|(_, it)| it.failed > 0).map(|(name, _)| name)
+    pub fn has_failures(&self) -> bool {
+        self.0.iter().any(|it| it.failed > 0)
     }
 
-    /// The endpoint with the most failures.
-    pub fn most_failed(&self) -> Option<(String, String)> {
-        let (first, second) = self.worst_endpoint()?;
-        Some((first.to_owned(), second.to_owned()))
+    /// Sums the current and the previous minute, and for a quiet series as many more as it takes to have enough requests.
+    pub fn recent(&self) -> RequestCounts {
+        let mut recent = RequestCounts::default();
+        for (age, counts) in self.0.iter().enumerate() {
+            if age <= 1 || recent.total < ENOUGH_REQUESTS {
+                recent += *counts;
+            }
+        }
+        recent
     }
 
-    pub fn is_most_failed(&self, name: &(&str, &str)) -> bool {
-        self.worst_endpoint() == Some(*name)
+    /// Whether failures at the pace of the last two minutes would almost certainly have shown within this time.
+    pub fn would_have_failed_within(&self, duration_ms: u64) -> bool {
+        let failures_per_ms = sum(self.0[..2].iter()).failed as f64 / (2 * MINUTE_MS) as f64;
+        failures_per_ms * duration_ms as f64 >= MIN_EXPECTED_FAILURES
     }
+
+    /// Whether a series whose error rate reached `limit` has recovered. Its incident has been open for `open_ms`.
+    pub fn has_recovered(&self, limit: f64, open_ms: u64) -> bool {
+        for newest_minutes in 1..=self.0.len() {
+            let (after, before) = self.0.split_at(newest_minutes);
+            let after = sum(after.iter());
+            if after.error_rate() >= limit / 2.0 {
+                break;
+            }
+            let failing = sum(before.iter().filter(|it| it.error_rate() >= limit));
+            if failing.total == 0
+                || after.total as f64 * failing.error_rate() >= MIN_EXPECTED_FAILURES
+            {
+                return true;
+            }
+        }
+        open_ms >= BELOW_LIMIT_MINUTES as u64 * MINUTE_MS
+            && self.recent().error_rate() < limit
+            && self.0[..BELOW_LIMIT_MINUTES]
+                .windows(2)
+                .all(|it| sum(it.iter()).error_rate() < limit)
+    }
+}
+
+fn sum<'a>(minutes: impl Iterator<Item = &'a RequestCounts>) -> RequestCounts {
+    let mut sum = RequestCounts::default();
+    minutes.for_each(|it| sum += *it);
+    sum
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::{FleetHealthCheck, HealthSymptom, recent_counts::RequestCounts};
 use crate::series::{HOUR_MS, MINUTE_MS, PackedWindow, SeriesKind, align_down};
-use crate::{Millis, VersionRecord};
+use crate::{Millis, VersionRecord, VersionStatus};
 
 /// A version's endpoints: methods by path.
 pub type EndpointSet = BTreeMap<String, BTreeSet<String>>;
@@ -138,7 +138,11 @@ impl FleetHealthCheck<'_> {
     /// The version that removed the endpoint: it lacks the endpoint, and its predecessor has it.
     fn removed_by(&self, (path, method): (&str, &str)) -> Option<&VersionRecord> {
         let mut first_without = None;
-        for version in self.state.versions(self.fleet).take(MAX_VERSIONS) {
+        let versions = self.state.versions(self.fleet).take(MAX_VERSIONS);
+        let is_undone = |it: &VersionRecord| {
+            self.state.version_status(self.fleet, it.number) == VersionStatus::RolledBack
+        };
+        for version in versions.filter(|it| self.was_served(it) && !is_undone(it)) {
             let endpoints = (self.endpoints)(version)?;
             if endpoints.get(path).is_some_and(|it| it.contains(method)) {
                 return first_without;

@@ -3,6 +3,7 @@
 mod versions;
 
 use super::*;
+use crate::series::NO_ROUTE;
 use crate::series::tests::{TestCluster, backend, endpoint, id, sample};
 use crate::{EndpointSample, StatisticsSample};
 

@@ -101,7 +101,7 @@ impl FleetHealthCheck<'_> {
     }
 
     /// Whether the fleet has served the version, or any node currently serves it.
-    fn was_served(&self, version: &VersionRecord) -> bool {
+    pub(super) fn was_served(&self, version: &VersionRecord) -> bool {
         let mut nodes = self.state.nodes_of(self.fleet);
         nodes.any(|node| {
             node.applied
@@ -283,20 +283,6 @@ impl<'a> VersionTimeline<'a> {
         self.later.last().map_or(0, |(version, _)| version.number)
     }
 
-    /// The first version under which `is_bad` holds for the series' request counts, provided that it did not hold under the last
-    /// healthy version.
-    pub fn first_bad_version(
-        &self,
-        name: SeriesName<'_>,
-        is_bad: impl Fn(RequestCounts) -> bool,
-    ) -> Option<u64> {
-        let before = self.baseline.as_ref()?.get(name);
-        if before.total == 0 || is_bad(before) {
-            return None;
-        }
-        self.first_version_where(|counts, _| is_bad(counts.get(name)))
-    }
-
     /// The first version under which this series' requests got 4xx, although they succeeded under the last healthy version.
     pub fn rejected_since(&self, name: SeriesName<'_>) -> Option<u64> {
         let rejects_more = |counts: &TrafficCounts<'_>, baseline: &TrafficCounts<'_>| {
@@ -304,15 +290,6 @@ impl<'a> VersionTimeline<'a> {
         };
         rejects_more(&self.recent, self.baseline.as_ref()?)
             .then(|| self.first_version_where(rejects_more))?
-    }
-
-    /// Whether the current version has served for a while without calling this backend, and so may no longer have it.
-    pub fn is_backend_unused(&self, (host, path): (&str, &str)) -> bool {
-        let current = self.later.last();
-        let calls =
-            |counts: &TrafficCounts<'_>| counts.get((SeriesKind::Backend, host, path)).total;
-        current.is_some_and(|(_, first)| first.minutes.len() > 1 && calls(first) == 0)
-            && calls(&self.recent) == 0
     }
 
     /// The version after whose publication steady traffic dropped, and the requests per minute before the drop.

@@ -14,8 +14,7 @@
 //!   queries need no special case for late samples.
 //! - The size limit for windows is part of the state, because all managers must evict the same ones (`state/series.rs`).
 //! - Ten-second windows of individual nodes, endpoints and backends exist only in the leader's memory ([`LiveSeries`]).
-//! - Traffic alarms are computed on request from the most recent minutes ([`crate::check_health`]), so they need no log entry and
-//!   are unaffected by a failover.
+//! - Traffic alarms are computed on request from the most recent minutes ([`crate::check_health`]).
 
 mod bins;
 mod bits;

@@ -1,65 +1,234 @@
-//! Tracks open incidents in the replicated state, so that each emits exactly one start event and one end event, even across
-//! leader changes.
+//! Stores incidents and their silences.
 
-use super::ApplyTransaction;
+use std::sync::Arc;
+
+use super::summary::AuditSummary;
+use super::{ApplyTransaction, ClusterState};
 use crate::{
-    ClusterIncident, CommandError, CommandOutput, EventKind, ManagerId, RecordKey,
-    incident::MAX_INCIDENTS,
+    CommandError, CommandOutput, DeliveredState, Incident, IncidentAcknowledgement,
+    IncidentCommand, IncidentKey, IncidentObservation, IncidentSilence, IncidentStatus,
+    MAX_INCIDENTS, MAX_OPEN_INCIDENTS, MINUTE_MS, Millis, RecordKey, format_duration,
 };
 
-impl ApplyTransaction<'_> {
-    pub(super) fn apply_report_incident(
-        &mut self,
-        incident: &ClusterIncident,
-        message: Option<&str>,
-    ) -> Result<CommandOutput, CommandError> {
-        let open = &mut self.state.incidents;
-        let is_change = match message {
-            Some(_) => open.len() < MAX_INCIDENTS && open.insert(incident.clone()).is_none(),
-            None => open.remove(incident).is_some(),
-        };
-        if !is_change {
-            return Ok(CommandOutput::Unchanged);
-        }
-        self.mark_changed(RecordKey::Troubles);
-        match incident {
-            ClusterIncident::UnreachableManager(id) => {
-                self.report_manager_reachability(*id, message)
-            }
-            ClusterIncident::Alarm { kind, fleet } => {
-                let event = match message {
-                    Some(text) => self.emit(
-                        EventKind::AlarmRaised,
-                        format!("alarm {kind} raised: {text}"),
-                    ),
-                    None => self.emit(EventKind::AlarmCleared, format!("alarm {kind} cleared")),
-                };
-                event.fleet.clone_from(fleet);
-                event.subject_name = Some(kind.clone());
-            }
-        }
-        Ok(CommandOutput::Done)
+/// An incident that opens within this time after the previous one with its key is a recurrence.
+const RECURRENCE_WINDOW_MS: u64 = 30 * MINUTE_MS;
+const MAX_SILENCES: usize = 1_000;
+
+impl ClusterState {
+    /// All retained incidents, newest first.
+    pub fn incidents(&self) -> impl DoubleEndedIterator<Item = &Arc<Incident>> {
+        self.incidents.values().rev()
     }
 
-    fn report_manager_reachability(&mut self, id: ManagerId, reason: Option<&str>) {
-        // Removing a manager also ends its incident, but must not report it as reachable again.
-        let member = self
+    pub fn open_incidents(&self) -> impl Iterator<Item = &Arc<Incident>> {
+        self.incidents().filter(|it| it.is_open())
+    }
+
+    pub fn incident(&self, id: u64) -> Result<&Arc<Incident>, CommandError> {
+        self.incidents
+            .get(&id)
+            .ok_or(CommandError::NoSuchIncident(id))
+    }
+
+    /// The silence of a key, unless it has expired.
+    pub fn silence(&self, key: &IncidentKey, now: Millis) -> Option<&IncidentSilence> {
+        self.silences.get(key).filter(|it| now < it.until_ms)
+    }
+
+    pub(super) fn summarize_incident_command(&self, command: &IncidentCommand) -> AuditSummary {
+        let (action, after) = match command {
+            IncidentCommand::SetAcknowledged {
+                is_acknowledged: true,
+                ..
+            } => ("acknowledge-incident", None),
+            IncidentCommand::SetAcknowledged { .. } => ("unacknowledge-incident", None),
+            IncidentCommand::SetSilence {
+                duration_ms: Some(ms),
+                ..
+            } => (
+                "silence-incident",
+                Some(format!("for {}", format_duration(*ms))),
+            ),
+            IncidentCommand::SetSilence { .. } => ("unsilence-incident", None),
+            _ => ("record-incident", None),
+        };
+        let incident = command
+            .operator_target()
+            .and_then(|id| self.incidents.get(&id));
+        AuditSummary {
+            action: action.into(),
+            subject: incident.map_or_else(String::new, |it| {
+                format!("incident {} ({})", it.id, it.key.kind)
+            }),
+            fleet: incident.and_then(|it| it.key.fleet.clone()),
+            before: None,
+            after,
+        }
+    }
+}
+
+impl ApplyTransaction<'_> {
+    pub(super) fn apply_incident_command(
+        &mut self,
+        command: &IncidentCommand,
+    ) -> Result<CommandOutput, CommandError> {
+        let now = self.now;
+        match command {
+            IncidentCommand::Observe(observation) => Ok(self.observe_incident(observation)),
+            IncidentCommand::BeginRecovery { id } => self.change_incident(*id, |it| {
+                if it.status == IncidentStatus::Active {
+                    it.status = IncidentStatus::Recovering { since_ms: now };
+                }
+            }),
+            IncidentCommand::End { id } => {
+                let was_silenced = self
+                    .state
+                    .silence(&self.state.incident(*id)?.key, now)
+                    .is_some();
+                self.change_incident(*id, |it| {
+                    if let IncidentStatus::Recovering { since_ms } = it.status {
+                        it.status = IncidentStatus::Ended {
+                            at_ms: since_ms.max(it.started_ms),
+                            was_silenced,
+                        };
+                    }
+                })
+            }
+            IncidentCommand::RecordLeaderless {
+                observation,
+                ended_ms,
+                notified,
+            } => Ok(self.record_leaderless(observation, *ended_ms, notified)),
+            IncidentCommand::SetAcknowledged {
+                id,
+                is_acknowledged,
+                by,
+            } => self.change_incident(*id, |it| {
+                let new = IncidentAcknowledgement {
+                    by: by.clone(),
+                    at_ms: now,
+                };
+                it.acknowledgement =
+                    is_acknowledged.then(|| it.acknowledgement.take().unwrap_or(new));
+            }),
+            IncidentCommand::SetSilence {
+                id,
+                duration_ms,
+                by,
+            } => {
+                let silence = duration_ms.map(|ms| IncidentSilence {
+                    by: by.clone(),
+                    until_ms: now.saturating_add(ms),
+                });
+                self.set_silence(self.state.incident(*id)?.key.clone(), silence)
+            }
+        }
+    }
+
+    fn observe_incident(&mut self, observation: &IncidentObservation) -> CommandOutput {
+        let previous = self.state.incidents().find(|it| it.key == observation.key);
+        if let Some(open) = previous.filter(|it| it.is_open()) {
+            return open
+                .updated(observation)
+                .map_or(CommandOutput::Unchanged, |it| self.store_incident(it));
+        }
+        if self.state.open_incidents().count() >= MAX_OPEN_INCIDENTS {
+            return CommandOutput::Unchanged;
+        }
+        let mut incident = Incident::from_observation(observation, self.now);
+        if let Some(ended_ms) = previous.and_then(|it| it.ended_ms()) {
+            incident.started_ms = incident.started_ms.max(ended_ms.min(self.now));
+            incident.is_recurrence = self.now.saturating_sub(ended_ms) < RECURRENCE_WINDOW_MS;
+        }
+        self.add_incident(incident)
+    }
+
+    fn record_leaderless(
+        &mut self,
+        observation: &IncidentObservation,
+        ended_ms: Millis,
+        notified: &[String],
+    ) -> CommandOutput {
+        // The start stays as the manager reported it, because the ids of its notifications derive from it.
+        let mut incident = Incident::from_observation(observation, observation.since_ms);
+        if self
             .state
-            .manager(id)
-            .filter(|_| !self.state.is_removed_manager(id));
-        let Some(name) = member.map(|it| it.name.clone()) else {
-            return;
+            .incidents()
+            .any(|it| it.key == incident.key && it.started_ms == incident.started_ms)
+        {
+            return CommandOutput::Unchanged;
+        }
+        incident.status = IncidentStatus::Ended {
+            at_ms: ended_ms.max(incident.started_ms),
+            was_silenced: self.state.silence(&incident.key, self.now).is_some(),
         };
-        let (kind, text) = match reason {
-            Some(reason) => (
-                EventKind::ManagerUnreachable,
-                format!("{name} is unreachable: {reason}"),
-            ),
-            None => (
-                EventKind::ManagerReachable,
-                format!("{name} is reachable again"),
-            ),
+        let opened = DeliveredState::Open {
+            severity: incident.severity,
+            is_acknowledged: false,
         };
-        self.emit(kind, text).subject(id, &name);
+        let notified = notified
+            .iter()
+            .filter(|name| self.state.destinations.contains_key(*name));
+        incident.delivered = notified.map(|name| (name.clone(), opened)).collect();
+        self.add_incident(incident)
+    }
+
+    fn add_incident(&mut self, mut incident: Incident) -> CommandOutput {
+        incident.id = self.state.incidents.get_max().map_or(0, |(id, _)| *id) + 1;
+        let oldest_ended = self
+            .state
+            .incidents()
+            .rfind(|it| !it.is_open())
+            .map(|it| it.id);
+        if let Some(id) = oldest_ended.filter(|_| self.state.incidents.len() >= MAX_INCIDENTS) {
+            self.state.incidents.remove(&id);
+            self.mark_changed(RecordKey::Incident(id));
+        }
+        self.store_incident(incident)
+    }
+
+    pub(super) fn change_incident(
+        &mut self,
+        id: u64,
+        change: impl FnOnce(&mut Incident),
+    ) -> Result<CommandOutput, CommandError> {
+        let stored = self.state.incident(id)?;
+        let mut incident = Incident::clone(stored);
+        change(&mut incident);
+        if incident == **stored {
+            return Ok(CommandOutput::Unchanged);
+        }
+        Ok(self.store_incident(incident))
+    }
+
+    fn store_incident(&mut self, incident: Incident) -> CommandOutput {
+        self.mark_changed(RecordKey::Incident(incident.id));
+        self.state.incidents.insert(incident.id, Arc::new(incident));
+        CommandOutput::Done
+    }
+
+    fn set_silence(
+        &mut self,
+        key: IncidentKey,
+        silence: Option<IncidentSilence>,
+    ) -> Result<CommandOutput, CommandError> {
+        if self.state.silence(&key, self.now) == silence.as_ref() {
+            return Ok(CommandOutput::Unchanged);
+        }
+        let mut silences = self.state.silences.clone();
+        silences = silences
+            .into_iter()
+            .filter(|(other, it)| *other != key && self.now < it.until_ms)
+            .collect();
+        silences.extend(silence.map(|it| (key, it)));
+        if silences.len() > MAX_SILENCES {
+            return Err(CommandError::TooMany {
+                resource: "silences".into(),
+                limit: MAX_SILENCES as u64,
+            });
+        }
+        self.state.silences = silences;
+        self.mark_changed(RecordKey::Silences);
+        Ok(CommandOutput::Done)
     }
 }

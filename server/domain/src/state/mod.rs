@@ -1,11 +1,13 @@
 //! The replicated state and how commands change it.
 
 mod address_changes;
+mod alarm_events;
 mod auditing;
 mod backup;
 mod bundle_files;
 mod clock;
 mod configuration;
+mod destinations;
 mod epoch;
 mod expired_tokens;
 mod fleet_rules;
@@ -59,14 +61,15 @@ use uuid::Uuid;
 use crate::rollout::FleetVersionAssignments;
 use crate::series::WindowStore;
 use crate::{
-    ActiveSecretRecord, ApplyOutcome, AuditAnchor, AuditRecord, BackupStatus, ClockRecord,
-    ClusterEvent, ClusterIncident, Command, CommandError, CommandOutput, Digest, DrainOrder,
-    EventKind, FileDrift, FleetName, FormerGroup, FormerNode, GatewayKind, GossipBlockage,
-    GossipKeyring, IdempotencyRecord, JoinTokenRecord, LicenseRecord, LicenseState,
-    LicenseTracking, LogEntry, ManagerId, ManagerRecord, Millis, NodeAddressChange,
-    NodeCertificateInfo, NodeId, NodeLabels, NodeProfile, PendingUpload, Rollout, RolloutFreeze,
-    RolloutOptions, RolloutPolicy, SampleSummary, SeriesMeta, TokenId, TokenRecord, TokenScope,
-    TopicChanges, VersionHistory, VersionRecord, WindowKey, statistics::LegacyNodeWindow,
+    ActiveSecretRecord, AlarmEventKey, ApplyOutcome, AuditAnchor, AuditRecord, BackupStatus,
+    ClockRecord, ClusterEvent, Command, CommandError, CommandOutput, Destination, Digest,
+    DrainOrder, EventKind, FileDrift, FleetName, FormerGroup, FormerNode, GatewayKind,
+    GossipBlockage, GossipKeyring, IdempotencyRecord, Incident, IncidentKey, IncidentSilence,
+    JoinTokenRecord, LicenseRecord, LicenseState, LicenseTracking, LogEntry, ManagerId,
+    ManagerRecord, Millis, NodeAddressChange, NodeCertificateInfo, NodeId, NodeLabels, NodeProfile,
+    PendingUpload, Rollout, RolloutFreeze, RolloutOptions, RolloutPolicy, SampleSummary,
+    SeriesMeta, TokenId, TokenRecord, TokenScope, TopicChanges, VersionHistory, VersionRecord,
+    WindowKey, statistics::LegacyNodeWindow,
 };
 pub use bundle_files::StoredBundleFile;
 use node_table::NodeTable;
@@ -122,8 +125,8 @@ pub struct ClusterState {
     pub(crate) former_nodes: OrdMap<NodeId, FormerNode>,
     /// The gateway kind that operators declared for each fleet.
     pub(crate) fleet_gateways: OrdMap<FleetName, GatewayKind>,
-    /// The open incidents: their start has been reported as an event, but their end has not.
-    pub(crate) incidents: OrdSet<ClusterIncident>,
+    /// The alarms whose start has been reported as an event, but not their end.
+    pub(crate) raised_alarms: OrdSet<AlarmEventKey>,
     pub(crate) policies: OrdMap<FleetName, RolloutPolicy>,
     pub(crate) freezes: OrdMap<FleetName, RolloutFreeze>,
     pub(crate) orders: OrdMap<FleetName, FleetVersionAssignments>,
@@ -137,6 +140,9 @@ pub struct ClusterState {
     pub(crate) revoked_nodes: OrdMap<NodeId, Millis>,
     pub(crate) fleet_judges: OrdMap<FleetName, crate::FleetJudgeConfig>,
     pub(crate) rollout_judges: OrdMap<(FleetName, u64), Arc<crate::rollout::RolloutJudgeRecord>>,
+    pub(crate) incidents: OrdMap<u64, Arc<Incident>>,
+    pub(crate) silences: OrdMap<IncidentKey, IncidentSilence>,
+    pub(crate) destinations: OrdMap<String, Arc<Destination>>,
 }
 
 /// Cluster-wide metadata of the replicated state.
@@ -319,8 +325,8 @@ impl ApplyTransaction<'_> {
                 until_ms,
                 hold_seat,
             } => self.apply_return_lease(*node_id, *until_ms, *hold_seat),
-            Command::ReportIncident { incident, message } => {
-                self.apply_report_incident(incident, message.as_deref())
+            Command::ReportAlarmEvent { key, message } => {
+                self.apply_report_alarm_event(key, message.as_deref())
             }
             Command::DeclareFleet { name, gateway, by } => {
                 self.apply_declare_fleet(name, *gateway, by)
@@ -379,6 +385,8 @@ impl ApplyTransaction<'_> {
                 check,
                 by,
             } => self.apply_set_external_check(fleet, name, check.as_deref(), by),
+            Command::Incident(command) => self.apply_incident_command(command),
+            Command::Notification(command) => self.apply_notification_command(command),
             Command::RetryRollout(retry) => self.apply_retry_rollout(retry),
             Command::SetLabels { node_id, labels } => self.apply_set_labels(*node_id, labels),
             Command::SetNodeProfile { node_id, profile } => {

@@ -80,7 +80,9 @@ impl ClusterState {
             RecordKey::NodeMove(id) => self.address_changes.get(id).map(encode),
             RecordKey::FormerNode(id) => self.former_nodes.get(id).map(encode),
             RecordKey::FleetGateway(name) => self.fleet_gateways.get(name).map(encode),
-            RecordKey::Troubles => (!self.incidents.is_empty()).then(|| encode(&self.incidents)),
+            RecordKey::Troubles => {
+                (!self.raised_alarms.is_empty()).then(|| encode(&self.raised_alarms))
+            }
             RecordKey::Policy(fleet) => self.policies.get(fleet).map(encode),
             RecordKey::Freeze(fleet) => self.freezes.get(fleet).map(encode),
             RecordKey::Orders(fleet) => self.orders.get(fleet).map(encode),
@@ -96,6 +98,9 @@ impl ClusterState {
                 .version_histories
                 .get(&(fleet.clone(), *number))
                 .map(encode),
+            RecordKey::Incident(id) => self.incidents.get(id).map(encode),
+            RecordKey::Silences => (!self.silences.is_empty()).then(|| encode(&self.silences)),
+            RecordKey::Destination(name) => self.destinations.get(name).map(encode),
             RecordKey::File(fleet, sha256) => self.file(fleet, sha256).map(encode),
             RecordKey::Bundle(fleet, number) => self.files_of(fleet, *number).as_ref().map(encode),
         }
@@ -215,6 +220,14 @@ impl ClusterState {
             .chain(
                 (self.rollout_judges.keys()).map(|it| RecordKey::RolloutJudge(it.0.clone(), it.1)),
             )
+            .chain(self.incidents.keys().copied().map(RecordKey::Incident))
+            .chain([RecordKey::Silences])
+            .chain(
+                self.destinations
+                    .keys()
+                    .cloned()
+                    .map(RecordKey::Destination),
+            )
     }
 
     /// Encodes all records, grouped by kind and sorted by key, so that equal states produce identical bytes.
@@ -327,7 +340,7 @@ impl ClusterState {
             RecordKey::FormerNode(id) => {
                 self.former_nodes.insert(*id, decode(&key, value)?);
             }
-            RecordKey::Troubles => self.incidents = decode(&key, value)?,
+            RecordKey::Troubles => self.raised_alarms = decode(&key, value)?,
             RecordKey::Policy(fleet) => {
                 self.policies.insert(fleet.clone(), decode(&key, value)?);
             }
@@ -369,6 +382,13 @@ impl ClusterState {
             RecordKey::VersionHistory(fleet, number) => {
                 self.version_histories
                     .insert((fleet.clone(), *number), decode(&key, value)?);
+            }
+            RecordKey::Incident(id) => {
+                self.incidents.insert(*id, decode(&key, value)?);
+            }
+            RecordKey::Silences => self.silences = decode(&key, value)?,
+            RecordKey::Destination(name) => {
+                self.destinations.insert(name.clone(), decode(&key, value)?);
             }
             RecordKey::FleetGateway(name) => {
                 self.fleet_gateways

@@ -204,6 +204,8 @@ pub(super) fn summarize(state: &ClusterState, command: &Command) -> AuditSummary
             summary.after.clone_from(after);
             summary
         }
+        Command::Incident(command) => state.summarize_incident_command(command),
+        Command::Notification(command) => state.summarize_notification_command(command),
         command => summarize_rollout_command(state, command),
     }
 }

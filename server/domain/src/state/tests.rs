@@ -1,12 +1,12 @@
 //! Tests of `ClusterState::apply`, and the helpers that the test modules share.
 
 mod address_changes;
+mod alarm_events;
 mod bundle_files;
 mod expired_tokens;
 mod fleets;
 mod former_nodes;
 mod forming;
-mod incidents;
 mod leases;
 mod node_leave;
 mod node_operations;

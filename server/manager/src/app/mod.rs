@@ -32,6 +32,7 @@ use crate::{
     influx, join,
     licensing::{self, LicenseService, LicenseVerifier},
     nodes::{self, NodeServiceContext, RejectionReporter, SessionRegistry},
+    notifications,
     provision::{self, Provisioner},
     rate_limit::RateLimiter,
     settings::{ManagerConfig, TimersProfile},
@@ -88,8 +89,10 @@ fn spawn_tasks(app: &ManagerApp, ports: ManagerListeners) -> JoinSet<anyhow::Res
     tasks.spawn(control::stay_reachable(app.control.clone()));
     tasks.spawn(control::drive_rollouts(app.nodes.clone(), http::impact));
     let alarms_api = api.clone();
-    let alarms = Arc::new(move |view: &_| http::all_alarms(&alarms_api, view));
-    tasks.spawn(control::record_alarm_events(group(), alarms, stop()));
+    let alarms = Arc::new(move |view: &_| http::evaluate_rules(&alarms_api, view));
+    tasks.spawn(control::record_incidents(group(), alarms, stop()));
+    tasks.spawn(notifications::deliver(group(), stop()));
+    tasks.spawn(notifications::LeaderlessReporter::new(app.control.clone()).run());
     let locator = app.locator.clone();
     tasks.spawn(gossip::refresh_address(
         settings(),

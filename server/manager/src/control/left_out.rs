@@ -1,11 +1,11 @@
 //! Detects that the group is running without this manager, because it was removed or only gossip reaches it. Such a manager sees
 //! no leader, and would otherwise report that the whole group is down.
 
-use krakend_api as api;
 use krakend_gossip::{ClusterHint, GossipHandle, GossipMember, MemberState};
 use krakend_raft::{GroupHandle, StateView};
 use uuid::Uuid;
 
+use crate::alarm::ActiveAlarm;
 use crate::clock;
 
 /// After this long without a leader, any election has finished and gossip has spread the result.
@@ -33,13 +33,12 @@ pub fn left_out_reason(
 }
 
 /// Returns the message of `left_out_reason` as an alarm.
-pub fn alarm(group: &GroupHandle, gossip: &GossipHandle, view: &StateView) -> Option<api::Alarm> {
-    Some(api::Alarm {
-        kind: "left-out".into(),
-        message: left_out_reason(group, gossip, view)?,
-        since: clock::rfc3339(clock::now_ms().saturating_sub(view.staleness_ms)),
-        fleet: None,
-    })
+pub fn alarm(group: &GroupHandle, gossip: &GossipHandle, view: &StateView) -> Option<ActiveAlarm> {
+    Some(ActiveAlarm::new(
+        "left-out",
+        clock::now_ms().saturating_sub(view.staleness_ms),
+        left_out_reason(group, gossip, view)?,
+    ))
 }
 
 fn live_leader(me: Uuid, hint: &ClusterHint, members: &[GossipMember]) -> Option<Uuid> {

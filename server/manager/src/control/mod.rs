@@ -1,8 +1,8 @@
 //! The control loops. They run only on the leader, and act only by proposing commands.
 
-mod alarm_events;
 mod check_runner;
 mod clock_skew;
+mod incidents;
 mod left_out;
 mod membership;
 mod node_observer;
@@ -40,7 +40,7 @@ use node_observer::NodeObserver;
 use pruning::VersionPruner;
 use seeds::GossipSeeder;
 
-pub use alarm_events::record_alarm_events;
+pub use incidents::record_incidents;
 pub use left_out::{alarm as left_out_alarm, left_out_reason};
 pub use membership::change_command;
 pub use reachability::stay_reachable;

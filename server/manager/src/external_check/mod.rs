@@ -15,7 +15,7 @@ use krakend_domain::{CheckKind, CheckOutcome, ExternalCheck, Millis, Rollout};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-pub use validation::validate;
+pub use validation::{authorization_header, validate};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;

@@ -97,19 +97,24 @@ pub fn validate(request: ExternalCheckRequest) -> Result<ExternalCheck, InvalidC
         authorization: request
             .authorization
             .as_deref()
-            .map(credential)
+            .map(|it| {
+                authorization_header(it)
+                    .map(CheckCredential)
+                    .ok_or(InvalidCheckError::Authorization)
+            })
             .transpose()?,
         ca_pem: request.ca_pem,
     })
 }
 
-fn credential(text: &str) -> Result<CheckCredential, InvalidCheckError> {
+/// Returns the value of an `Authorization` header for a bearer token or a whole value, or `None` if the text is neither.
+pub fn authorization_header(text: &str) -> Option<String> {
     let text = text.trim();
     if text.is_empty() || !text.is_ascii() || HeaderValue::from_str(text).is_err() {
-        return Err(InvalidCheckError::Authorization);
+        return None;
     }
     let scheme = if text.contains(' ') { "" } else { "Bearer " };
-    Ok(CheckCredential(format!("{scheme}{text}")))
+    Some(format!("{scheme}{text}"))
 }
 
 #[cfg(test)]

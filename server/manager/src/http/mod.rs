@@ -46,15 +46,15 @@ use crate::{
 };
 use handlers::{
     assets, audit, bundles, clock, configuration, cookie, difference, discovery, events,
-    feature_level, fleets, group, join_tokens, keyring, licensing, managers, measurements, nodes,
-    operations, restart, rollout, secret, snapshot,
+    feature_level, fleets, group, incidents, join_tokens, keyring, licensing, managers,
+    measurements, nodes, notifications, operations, restart, rollout, secret, snapshot,
     staged::{self, policy},
-    statistics, tokens,
+    statistics, timeline, tokens,
 };
 use middleware::{body_limit, compression, conditional, deadline, security_headers};
 use server::{https, listener, workers};
 
-pub use alarms::all_alarms;
+pub use alarms::evaluate_rules;
 pub use endpoints::impact;
 pub use listener::bind;
 pub use peer_status::handle_request as handle_peer_status_request;
@@ -258,6 +258,23 @@ fn routes() -> Vec<ApiRoute> {
         ("/v1/statistics", get(statistics::query)),
         ("/v1/discovery/prometheus", get(discovery::prometheus)),
         ("/v1/events", get(events::events)),
+        ("/v1/incidents", get(incidents::list)),
+        ("/v1/incidents/{incident}", get(incidents::show)),
+        (
+            "/v1/incidents/{incident}/acknowledgement",
+            put(incidents::acknowledge).delete(incidents::unacknowledge),
+        ),
+        (
+            "/v1/incidents/{incident}/silence",
+            put(incidents::silence).delete(incidents::unsilence),
+        ),
+        ("/v1/timeline", get(timeline::show)),
+        ("/v1/notifications", get(notifications::list)),
+        (
+            "/v1/notifications/{name}",
+            put(notifications::set).delete(notifications::remove),
+        ),
+        ("/v1/notifications/{name}/test", post(notifications::test)),
         ("/v1/audit", get(audit::list)),
         ("/v1/audit/export", get(audit::export)),
         ("/v1/audit/verify", get(audit::verify)),

@@ -142,6 +142,8 @@ impl From<CommandError> for ApiError {
             CommandError::Frozen { .. } => (StatusCode::CONFLICT, "frozen"),
             CommandError::FailedContent { .. } => (StatusCode::CONFLICT, "failed-content"),
             CommandError::NoSuchRollout(_) => (StatusCode::NOT_FOUND, "no-such-rollout"),
+            CommandError::NoSuchIncident(_) => (StatusCode::NOT_FOUND, "no-such-incident"),
+            CommandError::NoSuchDestination(_) => (StatusCode::NOT_FOUND, "no-such-destination"),
             CommandError::NoSuchFile(_) => (StatusCode::CONFLICT, "no-such-file"),
             CommandError::RolloutState(_) => (StatusCode::CONFLICT, "rollout-state"),
             _ => (StatusCode::CONFLICT, "rejected"),

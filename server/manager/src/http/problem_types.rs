@@ -13,7 +13,8 @@ const PROBLEM_TYPES: &[(u16, &str)] = &[
     (403, "cross-site forbidden outside-scope"),
     (
         404,
-        "no-such-fleet no-such-gossip-key no-such-manager no-such-node no-such-rollout no-such-token not-found",
+        "no-such-destination no-such-fleet no-such-gossip-key no-such-incident no-such-manager no-such-node no-such-rollout \
+         no-such-token not-found",
     ),
     (405, "method-not-allowed"),
     (
@@ -28,7 +29,7 @@ const PROBLEM_TYPES: &[(u16, &str)] = &[
     (415, "unsupported-media-type"),
     (
         422,
-        "bad-policy idempotency-key-reused invalid-configuration license-algorithm license-claims license-disputed \
+        "bad-destination bad-policy idempotency-key-reused invalid-configuration license-algorithm license-claims license-disputed \
          license-expired license-malformed license-not-yet-valid license-other-group license-signature malformed",
     ),
     (428, "precondition-required"),

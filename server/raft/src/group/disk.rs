@@ -284,7 +284,9 @@ fn is_node_upkeep(command: &Command) -> bool {
             | Command::SetNodeProfile { .. }
             | Command::RegisterNodeWith { .. }
             | Command::RevokeNode { .. }
-            | Command::ReportIncident { .. }
+            | Command::ReportAlarmEvent { .. }
+            | Command::Incident(_)
+            | Command::Notification(_)
             | Command::ReportGossip { .. }
             | Command::ReportDrift { .. }
             | Command::DrainNode { .. }

@@ -207,6 +207,8 @@ fn kind_label(key: &RecordKey) -> &'static str {
         | RecordKey::Series(_)
         | RecordKey::SeriesMeta => "statistics",
         RecordKey::Event(..) | RecordKey::Troubles => "events",
+        RecordKey::Incident(_) | RecordKey::Silences => "incidents",
+        RecordKey::Destination(_) => "destinations",
         RecordKey::Policy(_)
         | RecordKey::Freeze(_)
         | RecordKey::Orders(_)

@@ -172,7 +172,7 @@ fn an_outage_is_still_reported_after_the_nodes_restart() {
 fn an_endpoint_that_is_gone_has_no_alarm_of_its_own_any_more() {
     let mut group = with_healthy_v1();
     serve(&mut group, 1, &[("/a", 503, 50), ("/b", 200, 500)]);
-    assert_eq!(symptoms(&group).len(), 1);
+    assert_eq!(symptoms(&group).len(), 2, "the fleet and the endpoint");
     publish(&mut group, 3, None);
     serve(&mut group, 1, &[("/b", 200, 9_000)]);
     assert_eq!(symptoms(&group), []);
@@ -248,7 +248,13 @@ fn failures_name_the_version_with_which_they_began_if_they_began_with_one() {
     serve(&mut group, 2, &[("/a", 503, 50), ("/b", 200, 10)]);
     let all = symptoms(&group);
     assert!(
-        matches!(all[..], [(Some(2), HealthSymptom::Fleet { .. })]),
+        matches!(
+            all[..],
+            [
+                (Some(2), HealthSymptom::Fleet { .. }),
+                (Some(2), HealthSymptom::Endpoint { .. })
+            ]
+        ),
         "{all:?}"
     );
     assert_eq!(rollback_target(&group), Some(1));
@@ -258,7 +264,13 @@ fn failures_name_the_version_with_which_they_began_if_they_began_with_one() {
     serve(&mut group, 2, &[("/a", 503, 50), ("/b", 200, 10)]);
     let all = symptoms(&group);
     assert!(
-        matches!(all[..], [(None, HealthSymptom::Fleet { .. })]),
+        matches!(
+            all[..],
+            [
+                (None, HealthSymptom::Fleet { .. }),
+                (None, HealthSymptom::Endpoint { .. })
+            ]
+        ),
         "{all:?}"
     );
 }

@@ -1,7 +1,7 @@
 //! Tests that the wording of stored texts depends on the feature level.
 
 use super::{
-    incidents::{register_manager, remove_manager},
+    alarm_events::{register_manager, remove_manager},
     *,
 };
 

@@ -1,25 +1,15 @@
 //! Alarms about managers whose clocks jumped or are off.
 
-use krakend_api as api;
 use krakend_domain::{ClusterState, ManagerId, format_duration};
 use krakend_raft::StateView;
 
-use crate::{
-    clock::{self, rfc3339},
-    http::ApiContext,
-};
+use crate::{alarm::ActiveAlarm, clock, http::ApiContext};
 
 /// A clock that lags the state's time by more than this raises an alarm, because nothing expires until it catches up.
 const MAX_CLOCK_LAG_MS: u64 = 60_000;
 
 /// Alarms for clock problems that need an operator's attention.
-pub fn alarms(api: &ApiContext, view: &StateView) -> Vec<api::Alarm> {
-    let alarm = |kind: &str, since_ms: u64, message: String| api::Alarm {
-        kind: kind.into(),
-        message,
-        since: rfc3339(since_ms),
-        fleet: None,
-    };
+pub fn alarms(api: &ApiContext, view: &StateView) -> Vec<ActiveAlarm> {
     let state = &view.state;
     let time_ms = state.meta().time_ms;
     let mut alarms = Vec::new();
@@ -27,7 +17,7 @@ pub fn alarms(api: &ApiContext, view: &StateView) -> Vec<api::Alarm> {
         let leader_name = hold
             .by
             .map_or("a leader".into(), |id| manager_name(state, id));
-        alarms.push(alarm(
+        alarms.push(ActiveAlarm::new(
             "clock-held",
             hold.from_ms,
             format!(
@@ -38,7 +28,7 @@ pub fn alarms(api: &ApiContext, view: &StateView) -> Vec<api::Alarm> {
     }
     for (id, ahead_ms) in state.skewed_clocks() {
         let direction = if *ahead_ms > 0 { "ahead of" } else { "behind" };
-        alarms.push(alarm(
+        alarms.push(ActiveAlarm::new(
             "clock-off",
             time_ms,
             format!(
@@ -46,19 +36,19 @@ pub fn alarms(api: &ApiContext, view: &StateView) -> Vec<api::Alarm> {
                 manager_name(state, *id),
                 format_duration(ahead_ms.unsigned_abs())
             ),
-        ));
+        ).manager(&manager_name(state, *id)));
     }
     let behind_ms = time_ms.saturating_sub(clock::now_ms());
     if behind_ms > MAX_CLOCK_LAG_MS {
         let me = &api.settings.name;
-        alarms.push(alarm(
+        alarms.push(ActiveAlarm::new(
             "clock-behind",
             time_ms,
             format!(
                 "the clock of {me} is {} behind the group's time: nothing expires while it leads; check NTP, or run `clock reset` if the group's time is wrong",
                 format_duration(behind_ms)
             ),
-        ));
+        ).manager(me));
     }
     alarms
 }

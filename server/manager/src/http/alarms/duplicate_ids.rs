@@ -1,10 +1,9 @@
 //! Detects ids that two running processes share, because a data directory was copied or a machine was cloned.
 
-use krakend_api as api;
-use krakend_domain::NodeId;
+use krakend_domain::{IncidentSubject, NodeId};
 use krakend_raft::StateView;
 
-use crate::{clock, http::ApiContext, nodes::DuplicateNodeId};
+use crate::{alarm::ActiveAlarm, clock, http::ApiContext, nodes::DuplicateNodeId};
 
 /// All duplicate ids detected by node sessions or by gossip, each listed once. Sessions can distinguish two machines behind one
 /// address, because each reports the address that it serves on.
@@ -43,7 +42,7 @@ fn from_gossip(api: &ApiContext) -> impl Iterator<Item = DuplicateNodeId> {
 }
 
 /// One alarm for each duplicate id.
-pub fn alarms(api: &ApiContext, view: &StateView) -> Vec<api::Alarm> {
+pub fn alarms(api: &ApiContext, view: &StateView) -> Vec<ActiveAlarm> {
     let state = &view.state;
     let now_ms = clock::group_time_ms(state);
     let alarms = all_duplicates(api).into_iter().map(|duplicate| {
@@ -56,13 +55,14 @@ pub fn alarms(api: &ApiContext, view: &StateView) -> Vec<api::Alarm> {
             (None, Some(manager)) => format!("the manager {} ({})", manager.node.name, id.0),
             (None, None) => id.to_prefixed_string(),
         };
-        api::Alarm {
-            kind: "duplicate-id".into(),
-            message: format!(
-                "two processes run as {name}, at {one} and at {other}: a data directory was copied or a machine cloned. Stop one of them, empty its data directory, and let it enrol under an id of its own"
-            ),
-            since: clock::rfc3339(now_ms.saturating_sub(duplicate.age_ms)),
-            fleet: state.node(id).map(|node| node.fleet.to_string()),
+        let description = format!(
+            "two processes run as {name}, at {one} and at {other}: a data directory was copied or a machine cloned. Stop one of them, empty its data directory, and let it enrol under an id of its own"
+        );
+        let alarm = ActiveAlarm::new("duplicate-id", now_ms.saturating_sub(duplicate.age_ms), description);
+        match (state.node(id), manager) {
+            (Some(node), _) => alarm.fleet(&node.fleet).subject(IncidentSubject::Node(id)),
+            (None, Some(manager)) => alarm.manager(&manager.node.name),
+            (None, None) => alarm.subject(IncidentSubject::Node(id)),
         }
     });
     alarms.collect()

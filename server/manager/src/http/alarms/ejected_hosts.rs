@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use krakend_api as api;
-use krakend_domain::{ClusterState, EjectedHost, FleetName, NodeRecord, plural};
+use krakend_domain::{ClusterState, EjectedHost, FleetName, IncidentValue, NodeRecord, plural};
 
+use crate::alarm::ActiveAlarm;
 use crate::clock::rfc3339;
 
 /// An alarm names at most this many hosts.
@@ -34,7 +35,7 @@ pub fn by_fleet(state: &ClusterState) -> BTreeMap<&FleetName, FleetEjections<'_>
 }
 
 /// One alarm for each fleet that has ejected hosts.
-pub fn alarms(state: &ClusterState) -> Vec<api::Alarm> {
+pub fn alarms(state: &ClusterState) -> Vec<ActiveAlarm> {
     let alarms = by_fleet(state).into_iter().filter_map(|(fleet, hosts)| {
         let since_ms = hosts.values().flatten().map(|it| it.since_ms).min()?;
         let listed = hosts
@@ -53,15 +54,18 @@ pub fn alarms(state: &ClusterState) -> Vec<api::Alarm> {
         } else {
             ""
         };
-        Some(api::Alarm {
-            kind: "backend-host-ejected".into(),
-            message: format!(
-                "fleet {fleet} has ejected {}: {listed}{more}",
-                plural(hosts.len(), "backend host")
-            ),
-            since: rfc3339(since_ms),
-            fleet: Some(fleet.to_string()),
-        })
+        Some(
+            ActiveAlarm::new(
+                "backend-host-ejected",
+                since_ms,
+                format!(
+                    "fleet {fleet} has ejected {}: {listed}{more}",
+                    plural(hosts.len(), "backend host")
+                ),
+            )
+            .fleet(fleet)
+            .value(IncidentValue::count(hosts.len() as u64)),
+        )
     });
     alarms.collect()
 }

@@ -7,19 +7,22 @@ use std::{
     time::{Duration, Instant},
 };
 
-use krakend_api as api;
 use krakend_domain::{
     ClusterState, FleetName, HealthFinding, HealthSymptom, MINUTE_MS, NodeId, WindowTier,
     check_health,
 };
 
 use crate::{
+    alarm::ActiveAlarm,
     clock,
     http::{ApiContext, endpoints::EndpointCache},
 };
 
 /// An alarm is raised when the export of statistics lags by this much.
 const MAX_EXPORT_LAG_MS: u64 = 5 * MINUTE_MS;
+
+/// From this share of a fleet's requests, failures and requests for removed endpoints are critical.
+const OUTAGE_SHARE: f64 = 0.1;
 
 /// The refresh interval is at least this multiple of the last evaluation's duration, because evaluating many versions with many
 /// endpoints is expensive.
@@ -36,14 +39,14 @@ struct HealthSnapshot {
     /// The state's generation at the last evaluation. It invalidates the cache, so that a rollback right after a publication does
     /// not get an outdated target.
     generation: u64,
-    alarms: Vec<api::Alarm>,
+    alarms: Vec<ActiveAlarm>,
     rollback_targets: BTreeMap<FleetName, u64>,
     healthy_fleets: BTreeSet<FleetName>,
     endpoints: EndpointCache,
 }
 
 /// Alarms for failing requests, drops in traffic, restarting gateways, nodes that send no statistics and a lagging export.
-pub fn alarms(api: &ApiContext, state: &ClusterState) -> Vec<api::Alarm> {
+pub fn alarms(api: &ApiContext, state: &ClusterState) -> Vec<ActiveAlarm> {
     with_snapshot(api, state, |snapshot| snapshot.alarms.clone())
 }
 
@@ -94,10 +97,10 @@ fn to_alarm(
     state: &ClusterState,
     finding: &HealthFinding,
     rollback_target: Option<&u64>,
-) -> api::Alarm {
+) -> ActiveAlarm {
     let fleet = &finding.fleet;
     // Each message starts with its subject, because narrow displays truncate it.
-    let (kind, message) = match &finding.symptom {
+    let description = match &finding.symptom {
         HealthSymptom::Fleet {
             requests,
             failed,
@@ -107,7 +110,7 @@ fn to_alarm(
                 format!(", most at {method} {path}")
             });
             let share = format_failure_rate(*failed, *requests, "requests");
-            ("requests-failing", format!("fleet {fleet}: {share}{worst}"))
+            format!("fleet {fleet}: {share}{worst}")
         }
         HealthSymptom::Endpoint {
             name: (path, method),
@@ -115,10 +118,7 @@ fn to_alarm(
             failed,
         } => {
             let share = format_failure_rate(*failed, *requests, "requests");
-            (
-                "endpoint-failing",
-                format!("{method} {path}: {share}, in fleet {fleet}"),
-            )
+            format!("{method} {path}: {share}, in fleet {fleet}")
         }
         HealthSymptom::Backend {
             name: (host, path),
@@ -126,10 +126,7 @@ fn to_alarm(
             failed,
         } => {
             let share = format_failure_rate(*failed, *requests, "calls");
-            (
-                "backend-failing",
-                format!("{host}{path}: {share}, from fleet {fleet}"),
-            )
+            format!("{host}{path}: {share}, from fleet {fleet}")
         }
         HealthSymptom::Node {
             id,
@@ -140,19 +137,11 @@ fn to_alarm(
                 node_name(state, *id),
                 format_failure_rate(*failed, *requests, "requests"),
             );
-            (
-                "node-failing",
-                format!(
-                    "{name}: {share}, unlike on other nodes of fleet {fleet}: `nodes log` shows why, `nodes drain` takes it out of traffic"
-                ),
-            )
+            format!("{name}: {share}, unlike on other nodes of fleet {fleet}")
         }
-        HealthSymptom::Restarts { id, restarts } => (
-            "gateway-restarting",
-            format!(
-                "{}: its gateway restarted {restarts} times in ten minutes without being asked to; `nodes log` shows why",
-                node_name(state, *id)
-            ),
+        HealthSymptom::Restarts { id, restarts } => format!(
+            "{}: its gateway restarted {restarts} times in ten minutes without being asked to",
+            node_name(state, *id)
         ),
         HealthSymptom::Silent { nodes } => {
             let names: Vec<_> = nodes
@@ -161,12 +150,9 @@ fn to_alarm(
                 .map(|id| node_name(state, *id))
                 .collect();
             let more = if nodes.len() > 5 { " and others" } else { "" };
-            (
-                "statistics-silent",
-                format!(
-                    "{}{more}: active in fleet {fleet}, but sending no statistics, so this traffic is not counted; `nodes log` shows why",
-                    names.join(", ")
-                ),
+            format!(
+                "{}{more}: active in fleet {fleet}, but sending no statistics, so this traffic is not counted",
+                names.join(", ")
             )
         }
         HealthSymptom::RemovedEndpoints {
@@ -175,11 +161,8 @@ fn to_alarm(
             worst: (path, method),
         } => {
             let share = format_share(*missed, *requests);
-            (
-                "endpoints-gone",
-                format!(
-                    "fleet {fleet}: {share} requests are for endpoints that are gone, most for {method} {path}"
-                ),
+            format!(
+                "fleet {fleet}: {share} requests are for endpoints that are gone, most for {method} {path}"
             )
         }
         HealthSymptom::Rejected {
@@ -193,47 +176,52 @@ fn to_alarm(
             let names = names.map(|(path, method)| format!("{method} {path}"));
             let names = names.unwrap_or_default();
             match (*whole, names.as_str()) {
-                (false, _) => (
-                    "endpoint-refusing",
-                    format!("{names}: {share} requests are answered with 4xx, in fleet {fleet}"),
-                ),
-                (true, "") => (
-                    "requests-refused",
-                    format!("fleet {fleet}: {share} requests are answered with 4xx"),
-                ),
-                (true, _) => (
-                    "requests-refused",
-                    format!(
-                        "fleet {fleet}: {share} requests are answered with 4xx, most at {names}"
-                    ),
+                (false, _) => {
+                    format!("{names}: {share} requests are answered with 4xx, in fleet {fleet}")
+                }
+                (true, "") => format!("fleet {fleet}: {share} requests are answered with 4xx"),
+                (true, _) => format!(
+                    "fleet {fleet}: {share} requests are answered with 4xx, most at {names}"
                 ),
             }
         }
         HealthSymptom::TrafficDrop {
             before,
             current: at_present,
-        } => (
-            "traffic-fallen",
-            format!(
-                "fleet {fleet}: traffic fell to {} requests a minute, from {}",
-                format_thousands(*at_present),
-                format_thousands(*before)
-            ),
+        } => format!(
+            "fleet {fleet}: traffic fell to {} requests a minute, from {}",
+            format_thousands(*at_present),
+            format_thousands(*before)
         ),
     };
-    let message = match finding.version {
-        Some(version) => format!(
-            "{message}; {}",
+    let advice = match finding.symptom {
+        HealthSymptom::Node { .. } => {
+            ": `nodes log` shows why, `nodes drain` takes it out of traffic"
+        }
+        HealthSymptom::Restarts { .. } | HealthSymptom::Silent { .. } => "; `nodes log` shows why",
+        _ => "",
+    };
+    let hint = finding.version.map(|version| {
+        format!(
+            "; {}",
             format_rollback_hint(fleet, version, rollback_target)
-        ),
-        None => message,
-    };
-    api::Alarm {
-        kind: kind.into(),
-        message,
-        since: clock::rfc3339(finding.since_ms),
-        fleet: Some(fleet.to_string()),
-    }
+        )
+    });
+    let (key, value) = (finding.symptom.incident_key(fleet), finding.symptom.value());
+    let is_fleet_outage = matches!(
+        finding.symptom,
+        HealthSymptom::Fleet { .. } | HealthSymptom::RemovedEndpoints { .. }
+    ) && value
+        .total
+        .is_some_and(|total| value.count as f64 >= OUTAGE_SHARE * total as f64);
+    ActiveAlarm::new(&key.kind, finding.since_ms, description)
+        .fleet(fleet)
+        .subject(key.subject)
+        .value(value)
+        .version(finding.version)
+        .critical_if(is_fleet_outage)
+        .advice(advice)
+        .advice(&hint.unwrap_or_default())
 }
 
 /// Names the version with which the problem began, and the rollback command if there is a version to roll back to.
@@ -286,7 +274,7 @@ fn node_name(state: &ClusterState, id: NodeId) -> String {
 }
 
 /// Raises an alarm if the export of statistics to InfluxDB is overdue.
-fn export_lag_alarm(state: &ClusterState, now: u64) -> Option<api::Alarm> {
+fn export_lag_alarm(state: &ClusterState, now: u64) -> Option<ActiveAlarm> {
     let meta = state.series_meta();
     let since_ms = match meta.exported_until_ms {
         0 => {
@@ -299,15 +287,10 @@ fn export_lag_alarm(state: &ClusterState, now: u64) -> Option<api::Alarm> {
         until => until,
     };
     let lag_ms = meta.folded_until_ms.min(now).saturating_sub(since_ms);
-    (lag_ms >= MAX_EXPORT_LAG_MS).then(|| api::Alarm {
-        kind: "influx-behind".into(),
-        message: format!(
+    (lag_ms >= MAX_EXPORT_LAG_MS).then(|| ActiveAlarm::new("influx-behind", since_ms, format!(
             "statistics have not reached InfluxDB for {} minutes: the leader's log says why; nothing is lost while they are kept here",
             lag_ms / MINUTE_MS
-        ),
-        since: clock::rfc3339(since_ms),
-        fleet: None,
-    })
+        )))
 }
 
 #[cfg(test)]
@@ -321,7 +304,7 @@ mod tests {
             version,
             symptom,
         };
-        let alarm = to_alarm(&ClusterState::default(), &finding, Some(&7));
+        let alarm = to_alarm(&ClusterState::default(), &finding, Some(&7)).to_api();
         assert_eq!(alarm.fleet.as_deref(), Some(fleet));
         (alarm.kind, alarm.message)
     }

@@ -1,6 +1,7 @@
 //! Alarm rules. This module collects all alarms, and has the rules about managers and nodes.
 
 pub mod clock_problems;
+mod conditions;
 pub mod duplicate_ids;
 pub mod ejected_hosts;
 pub mod health;
@@ -8,13 +9,15 @@ pub mod rollouts;
 
 use std::collections::BTreeMap;
 
-use krakend_api as api;
-use krakend_domain::{ClusterState, NodeId, NodeState, plural};
+use krakend_domain::{ClusterState, IncidentValue, NodeId, NodeState, plural};
 use krakend_raft::{AlarmKind, StateView};
 use uuid::Uuid;
 
 use super::{ApiContext, handlers::secret};
-use crate::{backups, clock, control, epoch, group_metrics};
+use crate::{
+    alarm::ActiveAlarm, alarm::AlarmReport, backups, clock, control, epoch, group_metrics,
+    incidents::IncidentView,
+};
 
 /// A manager whose alarms are listed.
 struct AlarmManagerInfo {
@@ -23,8 +26,34 @@ struct AlarmManagerInfo {
     voter: bool,
 }
 
-/// Evaluates every alarm rule.
-pub fn all_alarms(api: &ApiContext, view: &StateView) -> Vec<api::Alarm> {
+/// Evaluates every rule.
+pub fn evaluate_rules(api: &ApiContext, view: &StateView) -> AlarmReport {
+    AlarmReport {
+        alarms: all_alarms(api, view),
+        conditions: conditions::evaluate(api, view),
+    }
+}
+
+/// The stored incidents, with this manager's current observations.
+pub fn incident_view<'a>(api: &ApiContext, view: &'a StateView) -> IncidentView<'a> {
+    incident_view_of(api, view, evaluate_rules(api, view))
+}
+
+pub fn incident_view_of<'a>(
+    api: &ApiContext,
+    view: &'a StateView,
+    report: AlarmReport,
+) -> IncidentView<'a> {
+    IncidentView {
+        state: &view.state,
+        now: clock::group_time_ms(&view.state),
+        observations: report.into_observations(),
+        rollback_targets: health::rollback_targets(api, &view.state),
+    }
+}
+
+/// Evaluates the rules whose results are listed as alarms.
+pub fn all_alarms(api: &ApiContext, view: &StateView) -> Vec<ActiveAlarm> {
     let state: &ClusterState = &view.state;
     let alarms = [
         backups::alarm(&api.settings, state),
@@ -50,7 +79,7 @@ pub fn all_alarms(api: &ApiContext, view: &StateView) -> Vec<api::Alarm> {
 }
 
 /// The alarms that each manager reports about itself. Any manager can list all of them.
-pub fn manager_alarms(api: &ApiContext) -> Vec<api::Alarm> {
+pub fn manager_alarms(api: &ApiContext) -> Vec<ActiveAlarm> {
     let members = api.group.status().members.into_iter();
     let mut managers: Vec<_> = members
         .map(|it| AlarmManagerInfo {
@@ -73,22 +102,20 @@ pub fn manager_alarms(api: &ApiContext) -> Vec<api::Alarm> {
 }
 
 /// Alarms for managers that cannot be reached at their `advertise` address.
-pub fn wrong_address_alarms(api: &ApiContext) -> impl Iterator<Item = api::Alarm> {
+pub fn wrong_address_alarms(api: &ApiContext) -> impl Iterator<Item = ActiveAlarm> {
     let members = api.group.status().members.into_iter();
     members.filter_map(|member| {
         let wrong = member.wrong_address?;
         let since_ms = clock::now_ms().saturating_sub(wrong.duration.as_millis() as u64);
         let error = krakend_raft::MembershipError::WrongAddress {
-            name: member.node.name,
+            name: member.node.name.clone(),
             address: wrong.address,
             error: wrong.error,
         };
-        Some(api::Alarm {
-            kind: "wrong-address".into(),
-            message: error.to_string(),
-            since: clock::rfc3339(since_ms),
-            fleet: None,
-        })
+        Some(
+            ActiveAlarm::new("wrong-address", since_ms, error.to_string())
+                .manager(&member.node.name),
+        )
     })
 }
 
@@ -97,7 +124,7 @@ pub fn wrong_address_alarms(api: &ApiContext) -> impl Iterator<Item = api::Alarm
 fn with_manager_names(
     managers: &[AlarmManagerInfo],
     reported: &group_metrics::alarm::AlarmsByManager,
-) -> Vec<api::Alarm> {
+) -> Vec<ActiveAlarm> {
     let mut alarms = Vec::new();
     let mut low_disks = Vec::new();
     for manager in managers {
@@ -105,16 +132,11 @@ fn with_manager_names(
             if manager.voter && alarm.kind == AlarmKind::DiskLow.as_str() {
                 low_disks.push((alarm.since_ms, manager.name.as_str()));
             }
-            let message = if alarm.kind == group_metrics::alarm::NO_SEAT {
-                alarm.message.clone()
+            alarms.push(if alarm.kind == group_metrics::alarm::NO_SEAT {
+                ActiveAlarm::new(&alarm.kind, alarm.since_ms, &alarm.message)
             } else {
-                format!("{}: {}", manager.name, alarm.message)
-            };
-            alarms.push(api::Alarm {
-                kind: alarm.kind.clone(),
-                message,
-                since: clock::rfc3339(alarm.since_ms),
-                fleet: None,
+                let description = format!("{}: {}", manager.name, alarm.message);
+                ActiveAlarm::new(&alarm.kind, alarm.since_ms, description).manager(&manager.name)
             });
         }
     }
@@ -125,7 +147,7 @@ fn with_manager_names(
 
 /// Raises an alarm if the voters with enough disk space are not a majority. Any leader then rejects ordinary writes, even if its
 /// own disk has space. `low_disks` holds the alarm's start time and the name of each voter that is low on space.
-fn disk_low_majority_alarm(voters: usize, mut low_disks: Vec<(u64, &str)>) -> Option<api::Alarm> {
+fn disk_low_majority_alarm(voters: usize, mut low_disks: Vec<(u64, &str)>) -> Option<ActiveAlarm> {
     let threshold = voters - voters / 2;
     // With a single voter, that manager's own disk alarm is enough.
     if voters < 2 || low_disks.len() < threshold {
@@ -137,16 +159,15 @@ fn disk_low_majority_alarm(voters: usize, mut low_disks: Vec<(u64, &str)>) -> Op
         names.join(", ")
     );
     low_disks.sort_unstable();
-    Some(api::Alarm {
-        kind: "disk-low-majority".into(),
+    Some(ActiveAlarm::new(
+        "disk-low-majority",
+        low_disks[threshold - 1].0,
         message,
-        since: clock::rfc3339(low_disks[threshold - 1].0),
-        fleet: None,
-    })
+    ))
 }
 
 /// One alarm for all nodes that have a session but cannot be reached by gossip.
-pub fn gossip_blocked_alarm(state: &ClusterState) -> Option<api::Alarm> {
+pub fn gossip_blocked_alarm(state: &ClusterState) -> Option<ActiveAlarm> {
     let blocked = state.nodes().filter_map(|node| {
         let note = state.gossip_blockage(node.id)?;
         Some((note.gossip_blocked_since_ms, node.name.as_str()))
@@ -155,20 +176,19 @@ pub fn gossip_blocked_alarm(state: &ClusterState) -> Option<api::Alarm> {
     let since_ms = blocked.iter().map(|(since_ms, _)| *since_ms).min()?;
     let names: Vec<_> = blocked.iter().take(5).map(|(_, name)| *name).collect();
     let more = if blocked.len() > 5 { " and others" } else { "" };
-    Some(api::Alarm {
-        kind: "gossip-blocked".into(),
-        message: format!(
+    Some(ActiveAlarm::new(
+        "gossip-blocked",
+        since_ms,
+        format!(
             "gossip does not reach {} with a working session ({}{more}): open UDP port 7000 between managers and nodes, in both directions",
             plural(blocked.len(), "node"),
             names.join(", ")
         ),
-        since: clock::rfc3339(since_ms),
-        fleet: None,
-    })
+    ))
 }
 
 /// One alarm for all running nodes whose gateway configuration file was modified externally.
-pub fn drift_alarm(state: &ClusterState) -> Option<api::Alarm> {
+pub fn drift_alarm(state: &ClusterState) -> Option<ActiveAlarm> {
     let running = state
         .nodes()
         .filter(|node| matches!(node.state, NodeState::Active | NodeState::Unreachable));
@@ -184,15 +204,19 @@ pub fn drift_alarm(state: &ClusterState) -> Option<api::Alarm> {
     let fleet = &drifted[0].1.fleet;
     let is_single_fleet = drifted.iter().all(|(_, node)| node.fleet == *fleet);
     let more = if drifted.len() > 5 { " and others" } else { "" };
-    Some(api::Alarm {
-        kind: "drift".into(),
-        message: format!(
-            "the gateway's file was changed on {} ({}{more}): `nodes show NODE` names the file; `nodes restart NODE` restores it",
-            plural(drifted.len(), "node"),
-            names.join(", ")
-        ),
-        since: clock::rfc3339(since_ms),
-        fleet: is_single_fleet.then(|| fleet.to_string()),
+    let description = format!(
+        "the gateway's file was changed on {} ({}{more})",
+        plural(drifted.len(), "node"),
+        names.join(", ")
+    );
+    let alarm = ActiveAlarm::new("drift", since_ms, description)
+        .value(IncidentValue::count(drifted.len() as u64));
+    let alarm =
+        alarm.advice(": `nodes show NODE` names the file; `nodes restart NODE` restores it");
+    Some(if is_single_fleet {
+        alarm.fleet(fleet)
+    } else {
+        alarm
     })
 }
 
@@ -200,7 +224,7 @@ pub fn drift_alarm(state: &ClusterState) -> Option<api::Alarm> {
 pub fn not_serving_alarms(
     state: &ClusterState,
     is_not_ready: impl Fn(NodeId) -> bool,
-) -> Vec<api::Alarm> {
+) -> Vec<ActiveAlarm> {
     let mut fleets = BTreeMap::<_, Vec<_>>::new();
     for node in state.nodes().filter(|it| it.state == NodeState::Active) {
         if node.refusal.is_some()
@@ -214,17 +238,20 @@ pub fn not_serving_alarms(
     }
     let alarms = fleets.into_iter().filter_map(|(fleet, nodes)| {
         let (name, refusal) = nodes.iter().min_by_key(|(_, refusal)| refusal.at_ms)?;
-        Some(api::Alarm {
-            kind: "node-not-serving".into(),
-            message: format!(
-                "fleet {fleet}: nothing is served by {}; {name} refuses v{}: {}",
-                plural(nodes.len(), "node"),
-                refusal.number,
-                refusal.text
-            ),
-            since: clock::rfc3339(refusal.at_ms),
-            fleet: Some(fleet.to_string()),
-        })
+        Some(
+            ActiveAlarm::new(
+                "node-not-serving",
+                refusal.at_ms,
+                format!(
+                    "fleet {fleet}: nothing is served by {}; {name} refuses v{}: {}",
+                    plural(nodes.len(), "node"),
+                    refusal.number,
+                    refusal.text
+                ),
+            )
+            .fleet(fleet)
+            .value(IncidentValue::count(nodes.len() as u64)),
+        )
     });
     alarms.collect()
 }
@@ -269,7 +296,7 @@ mod tests {
             .iter()
             .map(|n| (Uuid::from_u128(*n), vec![disk_low(*n)]));
         let alarms = with_manager_names(&managers, &reported.collect()).into_iter();
-        alarms.map(|it| (it.kind, it.message)).collect()
+        alarms.map(|it| (it.kind().into(), it.message())).collect()
     }
 
     #[test]
@@ -292,7 +319,7 @@ mod tests {
         assert_eq!(kind, "disk-low-majority");
         assert!(message.contains("the disks of m2, m3 are"), "{message}");
         let since = disk_low_majority_alarm(3, vec![(9, "a"), (1, "b"), (5, "c")]);
-        assert_eq!(since.map(|it| it.since), Some(clock::rfc3339(5)));
+        assert_eq!(since.map(|it| it.observation.since_ms), Some(5));
         assert_eq!(
             disk_low_majority_alarm(1, vec![(1, "a")]),
             None,
@@ -315,7 +342,7 @@ mod tests {
             }),
         });
         let alarm = drift_alarm(&group.state).expect("it is told");
-        assert_eq!(alarm.fleet.as_deref(), Some("default"));
+        assert_eq!(alarm.to_api().fleet.as_deref(), Some("default"));
         group.apply(Command::LeaveNode {
             node_id: NODE,
             hold_seat: true,
@@ -349,7 +376,7 @@ mod tests {
         });
         assert_eq!(not_serving_alarms(&group.state, |_| false), []);
         let alarms = not_serving_alarms(&group.state, |_| true);
-        let messages: Vec<_> = alarms.iter().map(|it| &it.message).collect();
+        let messages: Vec<_> = alarms.iter().map(|it| it.message()).collect();
         assert_eq!(
             messages,
             [

@@ -1,18 +1,18 @@
 //! Alarms and metrics for staged rollouts. Waiting for traffic or for approval raises no alarm.
 
-use krakend_api as api;
 use krakend_domain::{
-    ClusterState, Millis, Rollout, RolloutChange, RolloutPhase, RolloutReason, WATCH_MS, plural,
+    ClusterState, IncidentSubject, Millis, Rollout, RolloutChange, RolloutPhase, RolloutReason,
+    WATCH_MS, plural,
 };
 use prometheus_client::{
     metrics::{family::Family, gauge::Gauge},
     registry::Registry,
 };
 
-use crate::{clock::rfc3339, http::handlers::staged::rollout_view};
+use crate::{alarm::ActiveAlarm, http::handlers::staged::rollout_view};
 
 /// Returns at most one alarm per fleet, for its latest rollout.
-pub fn alarms(state: &ClusterState, now: Millis) -> Vec<api::Alarm> {
+pub fn alarms(state: &ClusterState, now: Millis) -> Vec<ActiveAlarm> {
     let latest = state
         .fleets()
         .filter_map(|it| state.latest_rollout(&it.name));
@@ -21,12 +21,13 @@ pub fn alarms(state: &ClusterState, now: Millis) -> Vec<api::Alarm> {
         .collect()
 }
 
-fn rollout_alarm(state: &ClusterState, rollout: &Rollout, now: Millis) -> Option<api::Alarm> {
+fn rollout_alarm(state: &ClusterState, rollout: &Rollout, now: Millis) -> Option<ActiveAlarm> {
     let reason = rollout.reason.as_ref()?;
     let (switched, nodes) = rollout_view::switched_counts(state, rollout);
     let progress = format!("{switched} of {}", plural(nodes, "node"));
     let (abort, resume) = (rollout.command("abort"), rollout.command("resume"));
-    let client_impact = if reason.affects_clients() && switched > 0 {
+    let affects_clients = reason.affects_clients() && switched > 0;
+    let client_impact = if affects_clients {
         "Clients are affected"
     } else {
         "Clients are not known to be affected"
@@ -85,14 +86,16 @@ fn rollout_alarm(state: &ClusterState, rollout: &Rollout, now: Millis) -> Option
     } else {
         "."
     };
-    Some(api::Alarm {
-        kind: kind.into(),
-        message: format!(
-            "fleet {fleet}: {subject} by {author} {status}: {reason}{punctuation} {advice}"
-        ),
-        since: rfc3339(rollout.since_ms),
-        fleet: Some(fleet.to_string()),
-    })
+    let description =
+        format!("fleet {fleet}: {subject} by {author} {status}: {reason}{punctuation}");
+    let alarm = ActiveAlarm::new(kind, rollout.since_ms, description)
+        .fleet(fleet)
+        .advice(&format!(" {advice}"));
+    Some(
+        alarm
+            .subject(IncidentSubject::Rollout(rollout.id))
+            .critical_if(affects_clients),
+    )
 }
 
 /// Registers the metrics of each fleet's latest rollout.

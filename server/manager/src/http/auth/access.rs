@@ -271,6 +271,12 @@ impl ApiCaller {
         };
         let fleet = match command.without_judge_options() {
             Command::RetryRollout(retry) => Some(&retry.fleet),
+            Command::Incident(command) => {
+                let incident = command
+                    .operator_target()
+                    .and_then(|id| state.incident(id).ok());
+                incident.and_then(|it| it.key.fleet.as_ref())
+            }
             Command::SetPolicy { fleet, .. }
             | Command::SetJudgeSettings { fleet, .. }
             | Command::SetExternalCheck { fleet, .. }

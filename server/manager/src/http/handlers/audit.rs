@@ -14,8 +14,9 @@ use krakend_domain::{AuditRecord, ClusterState, Digest, WatchTopic};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
+use super::incidents::parse_time;
 use crate::{
-    clock::{self, parse_rfc3339, rfc3339},
+    clock::{self, rfc3339},
     http::{
         ApiContext,
         auth::access::RequireOperator,
@@ -69,21 +70,12 @@ struct AuditFilter {
 
 impl AuditFilter {
     fn from_query(query: &AuditQuery) -> Result<Self, ApiError> {
-        let time = |name: &str, text: &Option<String>| match text {
-            None => Ok(None),
-            Some(text) => parse_rfc3339(text).map(Some).ok_or_else(|| {
-                ApiError::bad_request(
-                    "bad-time",
-                    format!("{name} is {text:?}: expected a time like 2026-11-21T10:00:00Z"),
-                )
-            }),
-        };
         Ok(Self {
             fleet: query.fleet.clone(),
             actor: query.actor.clone(),
             action: query.action.clone(),
-            from_ms: time("from", &query.from)?.unwrap_or(0),
-            to_ms: time("to", &query.to)?.unwrap_or(u64::MAX),
+            from_ms: parse_time("from", query.from.as_deref())?.unwrap_or(0),
+            to_ms: parse_time("to", query.to.as_deref())?.unwrap_or(u64::MAX),
             text: query.q.as_ref().map(|text| text.to_lowercase()),
             index: (query.q.as_ref()).and_then(|text| text.replace(',', "").parse().ok()),
         })

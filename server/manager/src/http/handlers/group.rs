@@ -29,7 +29,8 @@ const LEADER_STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 const MAX_READY_STALENESS_MS: u64 = 5_000;
 
 /// The topics whose changes affect the status response.
-const STATUS_TOPICS: [WatchTopic; 5] = [
+const STATUS_TOPICS: [WatchTopic; 6] = [
+    WatchTopic::Incidents,
     WatchTopic::Managers,
     WatchTopic::Nodes,
     WatchTopic::Fleets,
@@ -245,6 +246,7 @@ pub fn group_status(api: &ApiContext, view: &StateView, status: &GroupStatus) ->
         count(NodeState::Unreachable),
         count(NodeState::Down),
     );
+    let report = alarms::evaluate_rules(api, view);
     api::GroupStatus {
         group_id: meta.group_id.map(|id| id.to_string()).unwrap_or_default(),
         answered_by: me.to_string(),
@@ -263,7 +265,8 @@ pub fn group_status(api: &ApiContext, view: &StateView, status: &GroupStatus) ->
         nodes_unreachable: unreachable,
         nodes_down: down,
         nodes_total: active + unreachable + down,
-        alarms: alarms::all_alarms(api, view),
+        alarms: report.alarms.iter().map(|it| it.to_api()).collect(),
+        incidents: alarms::incident_view_of(api, view, report).open(),
         last_backup: backups::last_backup(&view.state),
         now: clock::rfc3339(clock::now_ms()),
         version: env!("CARGO_PKG_VERSION").into(),

@@ -19,6 +19,7 @@ use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
 use crate::{
+    alarm::ActiveAlarm,
     clock::{self, rfc3339},
     http::{
         ApiContext,
@@ -286,20 +287,19 @@ pub async fn rotate(
 }
 
 /// An alarm for nodes that have not renewed their certificates in time. Managers raise their own alarms for theirs.
-pub fn certificate_alarm(api: &ApiContext, state: &ClusterState) -> Option<api::Alarm> {
+pub fn certificate_alarm(api: &ApiContext, state: &ClusterState) -> Option<ActiveAlarm> {
     let now_ms = clock::group_time_ms(state);
     let overdue: Vec<_> = overdue_nodes(state, api.trust.lifetime, now_ms).collect();
     let first = overdue.first()?;
-    Some(api::Alarm {
-        kind: "certificate-expiring".into(),
-        message: format!(
+    Some(ActiveAlarm::new(
+        "certificate-expiring",
+        now_ms,
+        format!(
             "certificates are expiring or have expired on {}, such as {}: renewal needs a session with the leader, so check the connection",
             plural(overdue.len(), "node"),
             first.name
         ),
-        since: rfc3339(now_ms),
-        fleet: None,
-    })
+    ))
 }
 
 /// The active or unreachable nodes whose certificate renewal is overdue.

@@ -64,7 +64,7 @@ pub fn register(api: &ApiContext, view: &StateView, registry: &mut Registry) {
     let alarms = Family::<MetricLabels, Gauge>::default();
     for alarm in all_alarms(api, view) {
         alarms
-            .get_or_create(&vec![("kind".into(), alarm.kind)])
+            .get_or_create(&vec![("kind".into(), alarm.kind().to_owned())])
             .set(1);
     }
     registry.register("alarm", "1 for each alarm that this manager shows", alarms);

@@ -1,7 +1,9 @@
 //! Fixture steps that create and remove versions, fleets and nodes.
 
 use krakend_domain::{
-    Command, Digest, FleetName, GatewayKind, JoinTokenRecord, NodeId, VersionPublication,
+    Command, DestinationConfig, Digest, FleetName, GatewayKind, IncidentCommand, IncidentKey,
+    IncidentObservation, IncidentSeverity, IncidentSubject, IncidentValue, JoinTokenRecord, NodeId,
+    NotificationCommand, NotificationFormat, SecretText, VersionPublication,
 };
 use uuid::Uuid;
 
@@ -112,8 +114,8 @@ pub fn level_11_steps() -> Vec<FixtureStep> {
         gateway: GatewayKind::Krakend,
         by: "admin".into(),
     });
-    let alarm = Command::ReportIncident {
-        incident: krakend_domain::ClusterIncident::Alarm {
+    let alarm = Command::ReportAlarmEvent {
+        key: krakend_domain::AlarmEventKey::Alarm {
             kind: "no-seat".into(),
             fleet: None,
         },
@@ -198,6 +200,13 @@ pub fn level_12_steps() -> Vec<FixtureStep> {
     vec![
         fixed_step(Command::SetNodeProfile { node_id, profile }),
         fixed_step(Command::RevokeNode { node_id: revoked }),
+        fixed_step(add_destination()),
+        fixed_step(open_incident()),
+        fixed_step(Command::Incident(Box::new(IncidentCommand::SetSilence {
+            id: 1,
+            duration_ms: Some(1_000),
+            by: "admin".into(),
+        }))),
         fixed_step(Command::SetJudgeSettings {
             fleet: bundled(),
             settings: krakend_domain::JudgeSettings {
@@ -232,4 +241,40 @@ pub fn rejected_command() -> Command {
 
 fn fixed_step(command: Command) -> FixtureStep {
     Box::new(move |_, _| command.clone())
+}
+
+fn open_incident() -> Command {
+    let subject = IncidentSubject::Endpoint {
+        method: "GET".into(),
+        path: "/a".into(),
+    };
+    Command::Incident(Box::new(IncidentCommand::Observe(IncidentObservation {
+        key: IncidentKey {
+            kind: "endpoint-failing".into(),
+            fleet: Some(FleetName::default_fleet()),
+            subject,
+        },
+        severity: IncidentSeverity::Critical,
+        since_ms: 0,
+        value: Some(IncidentValue::share(1, 2)),
+        version: Some(1),
+        description: "half of its requests fail".into(),
+    })))
+}
+
+fn add_destination() -> Command {
+    let config = DestinationConfig {
+        format: NotificationFormat::Slack,
+        url: SecretText("http://127.0.0.1:9/hook".into()),
+        key: None,
+        authorization: None,
+        ca_pem: None,
+        dashboard_url: None,
+        fleets: [FleetName::default_fleet()].into(),
+        min_severity: IncidentSeverity::Warning,
+    };
+    Command::Notification(Box::new(NotificationCommand::SetDestination {
+        name: "team".into(),
+        config: Some(config),
+    }))
 }

@@ -81,6 +81,9 @@ pub fn record_kind(key: &RecordKey) -> &'static str {
         RecordKey::FleetJudge(_) => "fleet's judge",
         RecordKey::RolloutJudge(..) => "rollout's judge",
         RecordKey::VersionHistory(..) => "version history",
+        RecordKey::Incident(_) => "incident",
+        RecordKey::Silences => "silences",
+        RecordKey::Destination(_) => "destination",
     }
 }
 
@@ -137,6 +140,9 @@ pub fn kinds_at_level(level: u32) -> Vec<&'static str> {
             "revoked node",
             "fleet's judge",
             "rollout's judge",
+            "incident",
+            "silences",
+            "destination",
         ]);
     }
     kinds

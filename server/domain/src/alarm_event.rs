@@ -1,4 +1,4 @@
-//! Turns incidents (alarms and unreachable managers) into debounced start and end events.
+//! Turns alarms and unreachable managers into debounced start and end events.
 
 use std::collections::BTreeMap;
 
@@ -6,15 +6,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ClusterState, Command, FleetName, ManagerId, Millis};
 
-/// The feature level that introduced incident events.
-pub const INCIDENT_LEVEL: u32 = 11;
-/// Maximum number of open incidents. Further ones emit no events, but still appear as alarms.
-pub(crate) const MAX_INCIDENTS: usize = 1_000;
+/// The feature level that introduced these events.
+pub const ALARM_EVENT_LEVEL: u32 = 11;
+/// Maximum number of raised alarms. Further ones emit no events, but still appear as alarms.
+pub(crate) const MAX_RAISED_ALARMS: usize = 1_000;
 
 /// An ongoing problem whose start and end are reported as events. Append variants at the end: the position is the stored format.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum ClusterIncident {
-    /// All alarms of one kind in one fleet, which count as a single incident. Individual alarms cannot be tracked, because their
+pub enum AlarmEventKey {
+    /// All alarms of one kind in one fleet, which count as one. Individual alarms cannot be tracked, because their
     /// messages contain changing numbers.
     Alarm {
         kind: String,
@@ -24,8 +24,8 @@ pub enum ClusterIncident {
     UnreachableManager(ManagerId),
 }
 
-impl ClusterIncident {
-    /// How long the incident must be present, or absent, before an event is emitted.
+impl AlarmEventKey {
+    /// How long the alarm must be present, or absent, before an event is emitted.
     fn debounce_ms(&self, is_present: bool) -> Millis {
         match (self, is_present) {
             (Self::Alarm { .. }, true) => 0,
@@ -38,35 +38,35 @@ impl ClusterIncident {
     }
 }
 
-/// The leader's local debounce state. For each incident whose observed status differs from the replicated state, it records since
-/// when the incident has been present (`true`) or absent.
+/// The leader's local debounce state. For each alarm whose observed status differs from the replicated state, it records since
+/// when the alarm has been present (`true`) or absent.
 #[derive(Debug, Default)]
-pub struct IncidentTracker(BTreeMap<(ClusterIncident, bool), Millis>);
+pub struct AlarmEventTracker(BTreeMap<(AlarmEventKey, bool), Millis>);
 
-impl IncidentTracker {
-    /// Returns the reports that the leader should propose. `present` maps each current incident to its description, and `now` may
+impl AlarmEventTracker {
+    /// Returns the reports that the leader should propose. `present` maps each current alarm to its description, and `now` may
     /// come from any monotonic clock.
     pub fn plan(
         &mut self,
         state: &ClusterState,
-        present: &BTreeMap<ClusterIncident, String>,
+        present: &BTreeMap<AlarmEventKey, String>,
         now: Millis,
     ) -> Vec<Command> {
-        let open = &state.incidents;
+        let open = &state.raised_alarms;
         let started = present.keys().filter(|it| !open.contains(*it));
-        let started = started.take(MAX_INCIDENTS.saturating_sub(open.len()));
+        let started = started.take(MAX_RAISED_ALARMS.saturating_sub(open.len()));
         let ended = open.iter().filter(|it| !present.contains_key(it));
-        let since = |it: &ClusterIncident| {
+        let since = |it: &AlarmEventKey| {
             let change = (it.clone(), present.contains_key(it));
             let since = self.0.get(&change).copied().unwrap_or(now);
             (change, since)
         };
         self.0 = started.chain(ended).map(since).collect();
-        let settled = self.0.iter().filter_map(|((incident, is_present), since)| {
-            let message = present.get(incident).cloned();
-            let is_due = now.saturating_sub(*since) >= incident.debounce_ms(*is_present);
-            is_due.then(|| Command::ReportIncident {
-                incident: incident.clone(),
+        let settled = self.0.iter().filter_map(|((key, is_present), since)| {
+            let message = present.get(key).cloned();
+            let is_due = now.saturating_sub(*since) >= key.debounce_ms(*is_present);
+            is_due.then(|| Command::ReportAlarmEvent {
+                key: key.clone(),
                 message,
             })
         });

@@ -1,7 +1,7 @@
 //! Tests that alarms and unreachable managers emit exactly one start event and one end event.
 
 use super::*;
-use crate::{ClusterIncident, FEATURE_LEVEL, IncidentTracker, ManagerChange, ManagerRecord};
+use crate::{AlarmEventKey, AlarmEventTracker, FEATURE_LEVEL, ManagerChange, ManagerRecord};
 
 pub(super) const MANAGER: Uuid = Uuid::from_u128(77);
 
@@ -25,19 +25,19 @@ pub(super) fn remove_manager(by: &str) -> Command {
     }
 }
 
-fn setup() -> (TestCluster, IncidentTracker) {
+fn setup() -> (TestCluster, AlarmEventTracker) {
     let mut group = TestCluster::bootstrapped();
     group.raise_level(FEATURE_LEVEL);
     group.apply_ok(register_manager());
-    (group, IncidentTracker::default())
+    (group, AlarmEventTracker::default())
 }
 
 /// Runs the tracker once, and returns the messages of the new events. Each command is applied twice, as in a retry after a lost
 /// response.
 fn poll(
     group: &mut TestCluster,
-    tracker: &mut IncidentTracker,
-    present: Option<&ClusterIncident>,
+    tracker: &mut AlarmEventTracker,
+    present: Option<&AlarmEventKey>,
     second: u64,
 ) -> String {
     let before = group.state.events().count();
@@ -58,7 +58,7 @@ fn poll(
 #[test]
 fn an_alarm_that_flickers_across_a_failover_begins_and_ends_once() {
     let (mut group, mut tracker) = setup();
-    let alarm = Some(&ClusterIncident::Alarm {
+    let alarm = Some(&AlarmEventKey::Alarm {
         kind: "no-seat".into(),
         fleet: None,
     });
@@ -67,7 +67,7 @@ fn an_alarm_that_flickers_across_a_failover_begins_and_ends_once() {
         "alarm no-seat raised: at 0 s"
     );
     group.state = ClusterState::from_records(group.state.records()).expect("a state");
-    let mut tracker = IncidentTracker::default();
+    let mut tracker = AlarmEventTracker::default();
     for (present, second) in [(None, 1), (None, 12), (alarm, 13), (None, 20), (None, 34)] {
         assert_eq!(
             poll(&mut group, &mut tracker, present, second),
@@ -85,7 +85,7 @@ fn an_alarm_that_flickers_across_a_failover_begins_and_ends_once() {
 #[test]
 fn a_quick_restart_is_no_event_and_a_removed_manager_does_not_come_back() {
     let (mut group, mut tracker) = setup();
-    let silent = Some(&ClusterIncident::UnreachableManager(MANAGER));
+    let silent = Some(&AlarmEventKey::UnreachableManager(MANAGER));
     for (present, second, event) in [
         (silent, 0, ""),
         (None, 4, ""),
@@ -102,5 +102,5 @@ fn a_quick_restart_is_no_event_and_a_removed_manager_does_not_come_back() {
     for second in [20, 30] {
         assert_eq!(poll(&mut group, &mut tracker, None, second), "");
     }
-    assert!(group.state.incidents.is_empty());
+    assert!(group.state.raised_alarms.is_empty());
 }

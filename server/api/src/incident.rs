@@ -1,0 +1,123 @@
+//! API types for incidents.
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// Nothing is wrong, but an operator's decision is awaited.
+    Info,
+    Warning,
+    /// Clients are affected, or the group accepts no changes.
+    Critical,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum IncidentStatus {
+    Active,
+    /// The problem is gone, but the incident stays open for a while in case it returns.
+    Recovering,
+    Ended,
+}
+
+/// A problem that needs an operator, from its start to its end. At most one with the same kind, fleet and subject is open.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct Incident {
+    /// Null for a problem that is not stored: not yet, below feature level 12, without a leader, or because only the responding
+    /// manager sees it.
+    pub id: Option<u64>,
+    /// Stable, kebab-case. Later releases add kinds.
+    pub kind: String,
+    /// Null for an incident of the managers or of the whole group.
+    pub fleet: Option<String>,
+    pub subject: IncidentSubject,
+    /// The part of the product that shows the problem: `traffic`, `nodes`, `configuration`, `drift`, `managers`, `license` or
+    /// `notifications`. Later releases add areas.
+    pub area: String,
+    /// The highest severity so far.
+    pub severity: Severity,
+    pub status: IncidentStatus,
+    /// One short line for people.
+    pub title: String,
+    /// Details for people. Programs use the other fields.
+    pub description: String,
+    /// When the problem began. For traffic, this is the start of its first failing minute.
+    pub started_at: String,
+    pub ended_at: Option<String>,
+    /// The value of an active incident, if its kind has one.
+    pub current: Option<IncidentValue>,
+    pub worst: Option<IncidentValue>,
+    /// The version with which the problem began.
+    pub version: Option<u64>,
+    pub acknowledged_by: Option<String>,
+    pub acknowledged_at: Option<String>,
+    pub silenced_by: Option<String>,
+    pub silenced_until: Option<String>,
+    /// The actions that may end an active incident, the most likely first.
+    pub remedies: Vec<IncidentRemedy>,
+}
+
+/// The thing that an incident is about. Only the fields of its kind are set.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct IncidentSubject {
+    /// `group`, `fleet`, `manager`, `node`, `endpoint`, `backend`, `rollout` or `destination`. Later releases add kinds.
+    pub kind: String,
+    /// A name for people, such as `GET /users/{id}`.
+    pub name: String,
+    pub node_id: Option<String>,
+    pub method: Option<String>,
+    /// An endpoint's path, or a backend's URL pattern.
+    pub path: Option<String>,
+    /// A backend's host.
+    pub host: Option<String>,
+    pub rollout: Option<u64>,
+}
+
+/// The number of affected requests, calls or nodes, or the number of restarts.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct IncidentValue {
+    pub count: u64,
+    /// Set if `count` is a share of a total.
+    pub total: Option<u64>,
+    /// The share from 0 to 100, rounded to one decimal.
+    pub percent: Option<f64>,
+}
+
+/// An action on an incident's subject.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct IncidentRemedy {
+    /// `roll-back`, `drain`, `restart`, or a rollout's `approve`, `resume`, `abort` or `retry`. Later releases add actions.
+    pub action: String,
+    /// The text for a button.
+    pub label: String,
+    /// The version to roll back to.
+    pub version: Option<u64>,
+    /// The same action on the command line.
+    pub command: String,
+}
+
+/// Response of `GET /v1/incidents`, newest first.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct IncidentList {
+    pub incidents: Vec<Incident>,
+    /// Pass as `cursor` for the next page; absent on the last.
+    pub next_cursor: Option<String>,
+}
+
+/// Body of `PUT /v1/incidents/{incident}/silence`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct SilenceRequest {
+    /// At most a year.
+    #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 31_622_400))]
+    pub duration_s: u64,
+}

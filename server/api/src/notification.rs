@@ -1,0 +1,95 @@
+//! API types for the destinations of notifications, and for the body of a generic webhook.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Incident, Severity};
+
+/// Body of `PUT /v1/notifications/{name}`.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct DestinationRequest {
+    /// `json` (the default), `slack`, `pagerduty`, `alertmanager` or `heartbeat`.
+    pub format: Option<String>,
+    /// A secret. Required, except for `pagerduty`.
+    pub url: Option<String>,
+    /// A secret: PagerDuty's routing key, or the key that signs `json` (`whsec_` and Base64). Without one, `json` keeps its key or
+    /// gets a new one.
+    pub key: Option<String>,
+    /// A secret: a bearer token, or the whole value of the `Authorization` header.
+    pub authorization: Option<String>,
+    /// CA certificates (PEM) to trust instead of the system's.
+    pub ca_pem: Option<String>,
+    /// The dashboard's address, for links in notifications.
+    pub dashboard_url: Option<String>,
+    /// If not empty, only the incidents of these fleets are sent, and none of the managers.
+    pub fleets: Vec<String>,
+    /// The lowest severity that is sent. The default is `info`.
+    pub severity: Option<Severity>,
+}
+
+/// A receiver of notifications, without its secrets.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct Destination {
+    pub name: String,
+    pub format: String,
+    /// The URL's scheme. Admins also see its host and port.
+    pub origin: String,
+    pub dashboard_url: Option<String>,
+    pub fleets: Vec<String>,
+    pub severity: Severity,
+    /// The number of incidents with a notification that is not delivered yet.
+    pub pending: u32,
+    /// When the destination last accepted a notification about an incident.
+    pub last_delivery_at: Option<String>,
+    /// Set from a failed request until the next successful one.
+    pub failing_since: Option<String>,
+    pub last_error: Option<String>,
+}
+
+/// Response of `PUT /v1/notifications/{name}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct StoredDestination {
+    pub destination: Destination,
+    /// The key that signs a `json` destination's requests, unless the request gave one.
+    pub signing_key: Option<String>,
+}
+
+/// Response of `GET /v1/notifications`, sorted by name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct DestinationList {
+    pub destinations: Vec<Destination>,
+    /// Pass as `cursor` for the next page; absent on the last.
+    pub next_cursor: Option<String>,
+}
+
+/// Response of `POST /v1/notifications/{name}/test`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct NotificationTestResult {
+    pub delivered: bool,
+    /// The name of the manager that sent the test.
+    pub manager: String,
+    pub error: Option<String>,
+}
+
+/// The body that a `json` destination receives.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Notification {
+    /// The same for each repetition of this notification, and also sent as the header `webhook-id`.
+    pub id: String,
+    /// `incident.opened`, `incident.escalated`, `incident.acknowledged` or `incident.resolved`.
+    #[serde(rename = "type")]
+    pub kind: String,
+    pub timestamp: String,
+    pub group_id: String,
+    /// The same for all notifications about one incident, even if it has no id yet.
+    pub incident_uid: String,
+    /// The incident's page, if the destination has a `dashboard_url`.
+    pub url: Option<String>,
+    /// The incident at the time of the request.
+    pub incident: Incident,
+}

@@ -1,0 +1,200 @@
+//! `notifications`: manages the destinations that are notified of incidents.
+
+use std::path::PathBuf;
+
+use anyhow::Context as _;
+use http::Method;
+use krakend_api as api;
+use serde_json::json;
+
+use super::{
+    api_path::percent_encode,
+    client::{ApiClient, ApiRequest, delete},
+    input::read_file,
+    output::{ExitCodeError, OutputFormat},
+    tables::{or_dash, table, variant_name},
+};
+
+#[derive(clap::Subcommand)]
+pub enum NotificationsCommand {
+    /// List the destinations, with their last delivery or error
+    List,
+    /// Add or replace a destination; needs an admin token
+    Add(Box<AddDestinationArgs>),
+    /// Remove a destination; needs an admin token
+    Remove {
+        /// Destination name, as shown by `notifications`
+        name: String,
+    },
+    /// Send a test notification, and exit with 1 if it fails; needs an admin token
+    Test {
+        /// Destination name, as shown by `notifications`
+        name: String,
+    },
+}
+
+#[derive(clap::Args)]
+pub struct AddDestinationArgs {
+    /// Destination name, used in messages
+    name: String,
+    /// URL that receives the notifications [default for pagerduty: its Events API]
+    #[arg(long, value_name = "URL")]
+    url: Option<String>,
+    /// File with the URL, which keeps a secret one out of the process list and the shell's history
+    #[arg(long, value_name = "FILE", conflicts_with = "url")]
+    url_file: Option<PathBuf>,
+    /// Format of the requests; `heartbeat` sends no incidents, but a request each minute while the group has a leader
+    #[arg(long, default_value = "json", ignore_case = true, value_parser = ["json", "slack", "pagerduty", "alertmanager", "heartbeat"])]
+    format: String,
+    /// Only send the incidents of these fleets, and none of the managers [default: all incidents]
+    #[arg(
+        long,
+        visible_alias = "fleets",
+        value_delimiter = ',',
+        value_name = "FLEET"
+    )]
+    fleet: Vec<String>,
+    /// Lowest severity to send [default: info]
+    #[arg(long, ignore_case = true, value_parser = ["info", "warning", "critical"])]
+    severity: Option<String>,
+    /// File with PagerDuty's integration key, or with the key that signs json [default for json: a generated key]
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    /// File with a bearer token, or with the whole value of the Authorization header
+    #[arg(long, value_name = "FILE")]
+    authorization_file: Option<PathBuf>,
+    /// CA certificates (PEM) to trust for this destination, instead of the system's
+    #[arg(long, value_name = "FILE")]
+    destination_ca_file: Option<PathBuf>,
+    /// Address of the dashboard, for links in notifications
+    #[arg(long, value_name = "URL")]
+    dashboard_url: Option<String>,
+}
+
+impl NotificationsCommand {
+    pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
+        let path = |name: &str| format!("/v1/notifications/{}", percent_encode(name));
+        match self {
+            Self::List => output.print(&client.get("/v1/notifications").await?, format_list),
+            Self::Add(add) => {
+                let request =
+                    ApiRequest::post(path(&add.name), &serde_json::to_value(add.request()?)?);
+                let response = client
+                    .request(ApiRequest {
+                        method: Method::PUT,
+                        ..request
+                    })
+                    .await?;
+                let stored: api::StoredDestination = serde_json::from_slice(&response)?;
+                if stored.signing_key.is_some() {
+                    krakend_settings::restrict_stdout_permissions();
+                }
+                output.print(&stored, format_stored)
+            }
+            Self::Remove { name } => {
+                delete(client, &path(&name)).await?;
+                output.print_confirmation(
+                    "remove-destination",
+                    &name,
+                    &format!("removed the destination {name}"),
+                )
+            }
+            Self::Test { name } => {
+                // A test may wait ten seconds for each of two requests.
+                let timeout = std::time::Duration::from_secs(30);
+                let request = ApiRequest {
+                    timeout,
+                    ..ApiRequest::post(path(&name) + "/test", &json!({}))
+                };
+                let result: api::NotificationTestResult =
+                    serde_json::from_slice(&client.request(request).await?)?;
+                output.print(&result, |it| match &it.error {
+                    None => format!("{name} accepted the test from {}", it.manager),
+                    Some(error) => {
+                        format!("the test from {} to {name} failed: {error}", it.manager)
+                    }
+                })?;
+                if result.delivered {
+                    Ok(())
+                } else {
+                    Err(ExitCodeError::with_code(1, ""))
+                }
+            }
+        }
+    }
+}
+
+impl AddDestinationArgs {
+    fn request(&self) -> anyhow::Result<api::DestinationRequest> {
+        let read = |file: &Option<PathBuf>| {
+            let text = |file: &PathBuf| {
+                krakend_settings::decode(&read_file(file)?)
+                    .with_context(|| format!("reading {}", file.display()))
+            };
+            file.as_ref().map(text).transpose()
+        };
+        Ok(api::DestinationRequest {
+            format: Some(self.format.clone()),
+            url: read(&self.url_file)?.or(self.url.clone()),
+            key: read(&self.key_file)?,
+            authorization: read(&self.authorization_file)?,
+            ca_pem: read(&self.destination_ca_file)?,
+            dashboard_url: self.dashboard_url.clone(),
+            fleets: krakend_settings::parse_list(&self.fleet),
+            severity: serde_json::from_value(json!(
+                self.severity.as_ref().map(|it| it.to_lowercase())
+            ))?,
+        })
+    }
+}
+
+fn format_stored(stored: &api::StoredDestination) -> String {
+    let api::Destination {
+        name,
+        format,
+        origin,
+        ..
+    } = &stored.destination;
+    let key = stored
+        .signing_key
+        .as_ref()
+        .map(|it| format!("\nits requests are signed with {it}"));
+    format!(
+        "{name} is notified at {origin} as {format}; try it with `notifications test {name}`{}",
+        key.unwrap_or_default()
+    )
+}
+
+fn format_list(list: &api::DestinationList) -> String {
+    if list.destinations.is_empty() {
+        return "no destinations: add one with `notifications add NAME --url URL`".into();
+    }
+    let mut table = table(&[
+        "name",
+        "format",
+        "to",
+        "fleets",
+        "from",
+        "pending",
+        "last delivery",
+        "error",
+    ]);
+    for it in &list.destinations {
+        let error = it.last_error.as_ref().zip(it.failing_since.as_ref());
+        table.add_row([
+            it.name.clone(),
+            it.format.clone(),
+            it.origin.clone(),
+            if it.fleets.is_empty() {
+                "all".into()
+            } else {
+                it.fleets.join(",")
+            },
+            variant_name(it.severity),
+            it.pending.to_string(),
+            or_dash(it.last_delivery_at.as_ref()),
+            or_dash(error.map(|(error, since)| format!("{error}, since {since}"))),
+        ]);
+    }
+    table.to_string()
+}

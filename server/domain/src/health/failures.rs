@@ -1,0 +1,239 @@
+//! Finds the fleets, endpoints, backends and nodes whose requests fail.
+//!
+//! A problem begins when its recent error rate reaches the limit. While its incident is open, it ends only on evidence: enough
+//! successful requests, a fleet without any error, five minutes below the limit, or a change of version after which nothing has failed.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use super::onset::FailureOnset;
+use super::recent_counts::{MinuteCounts, RequestCounts};
+use super::removed_endpoints::ServedEndpoints;
+use super::{FleetHealthCheck, HealthFinding, HealthSymptom};
+use crate::series::{
+    MINUTE_MS, NO_ROUTE, PackedWindow, SeriesKind, SeriesName, TieredWindowKey, WindowTier,
+    align_down,
+};
+use crate::{Millis, NodeState};
+
+/// Maximum number of endpoints, of backends and of nodes reported per fleet. Those with an open incident come first.
+const MAX_FINDINGS_PER_KIND: usize = 10;
+/// The maximum while the whole fleet fails, when further findings would only repeat that.
+const MAX_FINDINGS_IN_OUTAGE: usize = 3;
+/// The time within which a minute's first samples arrive.
+const SAMPLE_DELAY_MS: u64 = 20_000;
+
+/// A symptom of failing requests, before its start and its version are known.
+struct Failure {
+    symptom: HealthSymptom,
+    counts: RequestCounts,
+    is_open: bool,
+}
+
+impl FleetHealthCheck<'_> {
+    pub(super) fn check_failures(
+        &self,
+        served: &ServedEndpoints,
+        windows: &[(Millis, PackedWindow)],
+        out: &mut Vec<HealthFinding>,
+    ) {
+        let mut series = BTreeMap::<SeriesName<'_>, MinuteCounts>::new();
+        for (start, window) in windows {
+            for it in window.series() {
+                series
+                    .entry(it.key())
+                    .or_default()
+                    .set(self.minute - start, RequestCounts::from_series(&it));
+            }
+        }
+        let of_kind = |kind| series.iter().filter(move |(name, _)| name.0 == kind);
+        let worst = of_kind(SeriesKind::Endpoint)
+            .map(|(name, it)| (it.recent().failed, name))
+            .filter(|it| it.0 > 0)
+            .max();
+        let worst = worst.map(|(_, (_, path, method))| ((*path).to_owned(), (*method).to_owned()));
+        let mut failures: Vec<_> = of_kind(SeriesKind::Total)
+            .filter_map(|(name, minutes)| {
+                let symptom = |requests, failed| HealthSymptom::Fleet {
+                    requests,
+                    failed,
+                    worst: worst.clone(),
+                };
+                Some((
+                    *name,
+                    self.assess(minutes, self.limits.fleet_error_rate, symptom)?,
+                ))
+            })
+            .collect();
+        let limit = self.limits.individual_error_rate;
+        let is_outage = failures
+            .iter()
+            .any(|(_, it)| self.limits.is_exceeded(it.counts, limit));
+        for kind in [SeriesKind::Endpoint, SeriesKind::Backend] {
+            // Requests without a route never succeed, so their failures count only towards the fleet and the node.
+            let candidates = of_kind(kind).filter(|((_, first, second), _)| {
+                kind == SeriesKind::Backend
+                    || (*first != NO_ROUTE && served.contains((first, second)))
+            });
+            let failing = candidates.filter_map(|(&(_, first, second), minutes)| {
+                let symptom = |requests, failed| {
+                    let name = (first.to_owned(), second.to_owned());
+                    match kind {
+                        SeriesKind::Backend => HealthSymptom::Backend {
+                            name,
+                            requests,
+                            failed,
+                        },
+                        _ => HealthSymptom::Endpoint {
+                            name,
+                            requests,
+                            failed,
+                        },
+                    }
+                };
+                Some(((kind, first, second), self.assess(minutes, limit, symptom)?))
+            });
+            let max = if is_outage {
+                MAX_FINDINGS_IN_OUTAGE
+            } else {
+                MAX_FINDINGS_PER_KIND
+            };
+            failures.extend(most_important(failing.collect(), max));
+        }
+        let mut blamed = None;
+        for (name, failure) in failures {
+            let limit = if name.0 == SeriesKind::Total {
+                self.limits.fleet_error_rate
+            } else {
+                limit
+            };
+            let limit = limit.unwrap_or(1.0);
+            let incident = self
+                .latest_incident(&failure.symptom)
+                .filter(|it| it.is_open());
+            let since_ms = incident.map_or_else(|| self.onset_ms(name, limit), |it| it.started_ms);
+            let detected_ms = incident.map_or(self.now, |it| it.opened_ms);
+            let onset = FailureOnset {
+                name,
+                limit,
+                since_ms,
+                detected_ms,
+                counts: failure.counts,
+            };
+            let version = incident
+                .and_then(|it| it.version)
+                .or_else(|| self.introducing_version(&onset, blamed));
+            blamed = blamed.or(version);
+            out.push(self.finding(since_ms, version, failure.symptom));
+        }
+    }
+
+    /// Returns the failure if the counts show one. `symptom` takes the numbers of requests and of failures.
+    fn assess(
+        &self,
+        minutes: &MinuteCounts,
+        limit: Option<f64>,
+        symptom: impl Fn(u64, u64) -> HealthSymptom,
+    ) -> Option<Failure> {
+        let rate = limit.filter(|limit| *limit > 0.0 && minutes.has_failures())?;
+        let incident = self.latest_incident(&symptom(0, 0));
+        let mut minutes = minutes.clone();
+        if let Some(ended_ms) = incident.and_then(|it| it.ended_ms()) {
+            // The failures of an incident that has ended must not open the next one.
+            minutes.truncate(
+                self.minute
+                    .checked_sub(ended_ms.next_multiple_of(MINUTE_MS))?,
+            );
+        }
+        if let Some(age_ms) = self.last_switch_age_ms() {
+            let mut since_switch = minutes.clone();
+            since_switch.truncate(age_ms);
+            if !since_switch.has_failures() {
+                return None;
+            }
+        }
+        let counts = minutes.recent();
+        let open = incident.filter(|it| it.is_open());
+        let counts_5xx = !matches!(symptom(0, 0), HealthSymptom::Backend { .. });
+        let is_failing = match open {
+            Some(_) if counts_5xx && minutes.would_have_failed_within(self.error_free_ms) => false,
+            Some(incident) => {
+                !minutes.has_recovered(rate, self.now.saturating_sub(incident.opened_ms))
+            }
+            None => self.limits.is_exceeded(counts, limit),
+        };
+        is_failing.then(|| Failure {
+            symptom: symptom(counts.total, counts.failed),
+            counts,
+            is_open: open.is_some(),
+        })
+    }
+
+    /// The age of the first minute after a node last changed its version, once that minute's first samples are due.
+    fn last_switch_age_ms(&self) -> Option<u64> {
+        let first_minute = align_down(self.last_switch_ms?, MINUTE_MS) + MINUTE_MS;
+        (self.now >= first_minute + SAMPLE_DELAY_MS).then(|| self.minute - first_minute)
+    }
+
+    /// Adds findings for nodes that fail while the others do not, and for gateways that restart.
+    pub(super) fn check_nodes(&self, out: &mut Vec<HealthFinding>) {
+        let (mut failing, mut restarting, mut others) =
+            (Vec::new(), Vec::new(), RequestCounts::default());
+        for node in self
+            .state
+            .nodes_of(self.fleet)
+            .filter(|it| it.state == NodeState::Active)
+        {
+            let (id, mut minutes, mut restarts, mut first) =
+                (node.id, MinuteCounts::default(), 0, self.minute);
+            for start in self.minutes() {
+                let key = TieredWindowKey::for_node(WindowTier::NodeMinute, start, self.fleet, id);
+                let Some(window) = self.state.series(&key) else {
+                    continue;
+                };
+                if let Some(series) = window.find(SeriesKind::Total, "", "") {
+                    minutes.set(self.minute - start, RequestCounts::from_series(&series));
+                }
+                if window.header().restarts > 0 {
+                    restarts += window.header().restarts;
+                    first = start;
+                }
+            }
+            let symptom = |requests, failed| HealthSymptom::Node {
+                id,
+                requests,
+                failed,
+            };
+            match self.assess(&minutes, self.limits.individual_error_rate, symptom) {
+                Some(failure) => failing.push(((), failure)),
+                None => others += minutes.recent(),
+            }
+            if self.limits.restarts > 0 && restarts >= self.limits.restarts {
+                restarting.push(self.finding(
+                    first,
+                    None,
+                    HealthSymptom::Restarts { id, restarts },
+                ));
+            }
+        }
+        // If the other nodes fail nearly as often, or have no requests, the finding about the fleet covers the problem.
+        failing.retain(|(_, it)| {
+            others.total > 0 && (it.is_open || it.counts.error_rate() >= 2.0 * others.error_rate())
+        });
+        let failing = most_important(failing, MAX_FINDINGS_PER_KIND);
+        out.extend(failing.map(|(_, it)| self.finding(self.minute, None, it.symptom)));
+        out.extend(restarting.into_iter().take(MAX_FINDINGS_PER_KIND));
+    }
+}
+
+/// Keeps every failure with an open incident, and fills up to `max` with those that fail most often.
+fn most_important<T>(
+    mut failures: Vec<(T, Failure)>,
+    max: usize,
+) -> impl Iterator<Item = (T, Failure)> {
+    failures.sort_by_key(|(_, it)| Reverse((it.is_open, it.counts.failed)));
+    let numbered = failures.into_iter().enumerate();
+    numbered
+        .filter(move |(index, (_, it))| it.is_open || *index < max)
+        .map(|(_, it)| it)
+}

@@ -1,0 +1,333 @@
+//! Runs the health check and the tracker in virtual time, as the leader does.
+
+mod notifications;
+
+use super::*;
+use crate::series::tests::{TestCluster, backend, endpoint, id, sample};
+use crate::{
+    ClusterState, Command, Digest, HealthLimits, MINUTE_MS, StatisticsSample, VersionPublication,
+    check_health,
+};
+
+const STEP_MS: u64 = 10_000;
+
+struct SimulatedLeader {
+    group: TestCluster,
+    tracker: IncidentTracker,
+}
+
+/// The traffic of ten seconds.
+#[derive(Clone, Copy, Default)]
+struct Traffic {
+    /// Successful and failed requests, by endpoint.
+    endpoints: &'static [(&'static str, u64, u64)],
+    failed_backend_calls: u64,
+}
+
+fn traffic(endpoints: &'static [(&'static str, u64, u64)]) -> Traffic {
+    Traffic {
+        endpoints,
+        ..Traffic::default()
+    }
+}
+
+const HEALTHY: &[(&str, u64, u64)] = &[("/a", 10, 0), ("/b", 1_000, 0)];
+const A_FAILS: &[(&str, u64, u64)] = &[("/a", 0, 10), ("/b", 1_000, 0)];
+
+impl SimulatedLeader {
+    fn new() -> Self {
+        let group = TestCluster::bootstrapped();
+        let mut leader = Self {
+            tracker: IncidentTracker::new(0),
+            group,
+        };
+        leader.publish();
+        leader.serve(6 * MINUTE_MS, traffic(HEALTHY));
+        leader
+    }
+
+    fn apply(&mut self, command: IncidentCommand) {
+        self.group.apply(Command::Incident(Box::new(command)));
+    }
+
+    fn observe(&mut self, observations: &[IncidentObservation]) {
+        for command in self
+            .tracker
+            .plan(&self.group.state, observations, self.group.now)
+        {
+            self.apply(command);
+        }
+    }
+
+    fn observe_for(&mut self, duration_ms: u64, observations: &[IncidentObservation]) {
+        for _ in 0..duration_ms / 2_000 {
+            self.observe(observations);
+            self.group.advance(2_000);
+        }
+    }
+
+    /// A new leader has only the stored records.
+    fn fail_over(&mut self) {
+        self.group.state = ClusterState::from_records(self.group.state.records()).expect("records");
+        self.tracker = IncidentTracker::new(self.group.now);
+    }
+
+    fn publish(&mut self) {
+        let (fleet, state) = (FleetName::default_fleet(), &self.group.state);
+        let newest = state.newest_version(&fleet).cloned();
+        let number = newest.as_ref().map_or(1, |it| it.number + 1);
+        let digest = Digest([number as u8; 32]);
+        self.group.apply(Command::Publish(VersionPublication {
+            fleet,
+            parent: newest.map(|it| it.digest),
+            digest,
+            body: vec![number as u8].into(),
+            size_bytes: 1,
+            author: "admin".into(),
+            message: String::new(),
+        }));
+        let meta = self.group.state.meta().clone();
+        for node in 1..=2 {
+            self.group.apply(Command::AcknowledgeVersion {
+                node_id: id(node),
+                epoch: meta.epoch,
+                generation: meta.generation,
+                number,
+                digest,
+                rendered: digest,
+                refusal: None,
+            });
+        }
+    }
+
+    fn serve(&mut self, duration_ms: u64, traffic: Traffic) {
+        for _ in 0..duration_ms / STEP_MS {
+            let start_ms = self.group.now;
+            self.group.advance(STEP_MS);
+            let rows = traffic.endpoints.iter();
+            let rows = rows
+                .map(|(path, good, failed)| endpoint(path, &[(200, *good), (500, *failed)], &[]));
+            let calls = traffic.failed_backend_calls;
+            let backends = Vec::from_iter((calls > 0).then(|| backend(calls, calls)));
+            self.group.send(
+                1,
+                StatisticsSample {
+                    backends,
+                    ..sample(start_ms, rows.collect())
+                },
+            );
+            self.group.send(2, sample(start_ms, Vec::new()));
+            let report = check_health(
+                &self.group.state,
+                &HealthLimits::default(),
+                &|_| None,
+                self.group.now,
+            );
+            let observations = report.findings.iter().map(|it| IncidentObservation {
+                key: it.symptom.incident_key(&it.fleet),
+                since_ms: it.since_ms,
+                value: Some(it.symptom.value()),
+                version: it.version,
+                ..observation("", IncidentSeverity::Warning)
+            });
+            self.observe(&observations.collect::<Vec<_>>());
+        }
+    }
+
+    /// The incidents of one kind, oldest first.
+    fn incidents(&self, kind: &str) -> Vec<Incident> {
+        let all = self.group.state.incidents().rev();
+        all.filter(|it| it.key.kind == kind)
+            .map(|it| Incident::clone(it))
+            .collect()
+    }
+
+    #[track_caller]
+    fn only_incident(&self, kind: &str) -> Incident {
+        let all = self.incidents(kind);
+        assert_eq!(all.len(), 1, "{all:#?}");
+        all[0].clone()
+    }
+}
+
+fn observation(kind: &str, severity: IncidentSeverity) -> IncidentObservation {
+    IncidentObservation {
+        key: IncidentKey {
+            kind: kind.into(),
+            fleet: None,
+            subject: IncidentSubject::Group,
+        },
+        severity,
+        since_ms: Millis::MAX,
+        value: None,
+        version: None,
+        description: String::new(),
+    }
+}
+
+#[test]
+fn an_endpoint_that_fails_is_one_incident_while_the_fleet_hovers_around_its_limit() {
+    let mut leader = SimulatedLeader::new();
+    let started_ms = leader.group.now;
+    for _ in 0..3 {
+        leader.serve(2 * MINUTE_MS, traffic(&[("/a", 0, 10), ("/b", 700, 0)]));
+        leader.fail_over();
+        leader.serve(2 * MINUTE_MS, traffic(&[("/a", 0, 10), ("/b", 1_300, 0)]));
+    }
+    assert!(leader.only_incident("requests-failing").is_open());
+    let repaired_ms = leader.group.now;
+    leader.serve(20 * MINUTE_MS, traffic(HEALTHY));
+    let incident = leader.only_incident("endpoint-failing");
+    assert_eq!(incident.started_ms, started_ms);
+    assert_eq!(incident.ended_ms(), Some(repaired_ms + 2 * STEP_MS));
+    let worst = incident.worst.expect("a value");
+    assert_eq!((Some(worst.count), incident.version), (worst.total, None));
+    assert!(!leader.only_incident("requests-failing").is_open());
+}
+
+#[test]
+fn a_repair_within_a_minute_shows_before_that_minute_ends_and_opens_nothing_again() {
+    let mut leader = SimulatedLeader::new();
+    leader.serve(2 * MINUTE_MS + STEP_MS, traffic(A_FAILS));
+    leader.serve(3 * STEP_MS, traffic(HEALTHY));
+    let status = leader.only_incident("endpoint-failing").status;
+    assert!(
+        matches!(status, IncidentStatus::Recovering { .. }),
+        "{status:?}"
+    );
+    leader.serve(5 * MINUTE_MS, traffic(&[("/a", 1, 0), ("/b", 1_000, 1)]));
+    assert!(!leader.only_incident("endpoint-failing").is_open());
+}
+
+#[test]
+fn a_backend_that_a_rollback_removes_ends_soon_and_does_not_return() {
+    let mut leader = SimulatedLeader::new();
+    leader.publish();
+    leader.serve(
+        3 * MINUTE_MS + STEP_MS,
+        Traffic {
+            endpoints: A_FAILS,
+            failed_backend_calls: 3,
+        },
+    );
+    leader.publish();
+    leader.serve(3 * MINUTE_MS, traffic(HEALTHY));
+    assert!(!leader.only_incident("backend-failing").is_open());
+    leader.serve(20 * MINUTE_MS, traffic(HEALTHY));
+    for kind in ["endpoint-failing", "backend-failing"] {
+        assert_eq!(leader.only_incident(kind).version, Some(2), "{kind}");
+    }
+}
+
+#[test]
+fn a_rarely_used_endpoint_is_one_incident_until_its_requests_succeed() {
+    let mut leader = SimulatedLeader::new();
+    leader.serve(2 * MINUTE_MS, traffic(&[("/rare", 0, 1), ("/b", 1_000, 0)]));
+    for _ in 0..6 {
+        leader.serve(4 * MINUTE_MS, traffic(HEALTHY));
+        leader.serve(STEP_MS, traffic(&[("/rare", 0, 1)]));
+    }
+    assert_eq!(
+        leader.only_incident("endpoint-failing").status,
+        IncidentStatus::Active
+    );
+    leader.serve(3 * MINUTE_MS, traffic(&[("/rare", 1, 0), ("/b", 1_000, 0)]));
+    assert!(!leader.only_incident("endpoint-failing").is_open());
+}
+
+#[test]
+fn a_spike_ends_although_background_errors_stay_close_to_the_limit() {
+    let mut leader = SimulatedLeader::new();
+    let background = traffic(&[("/b", 992, 8)]);
+    leader.serve(5 * MINUTE_MS, background);
+    leader.serve(MINUTE_MS, traffic(&[("/b", 900, 100)]));
+    leader.serve(7 * MINUTE_MS, background);
+    assert!(!leader.only_incident("requests-failing").is_open());
+}
+
+#[test]
+fn a_version_is_blamed_only_for_failures_that_begin_with_it() {
+    let failing = traffic(&[("/b", 950, 50)]);
+    let just_below = traffic(&[("/b", 991, 9)]);
+    for (before, right_after, later, expected) in [
+        (traffic(HEALTHY), failing, failing, Some(2)),
+        (just_below, failing, failing, Some(2)),
+        (failing, failing, failing, None),
+        (just_below, just_below, traffic(&[("/b", 988, 12)]), None),
+        (just_below, traffic(&[("/b", 988, 12)]), just_below, None),
+        (traffic(HEALTHY), traffic(HEALTHY), failing, None),
+    ] {
+        let mut leader = SimulatedLeader::new();
+        leader.serve(MINUTE_MS + 3 * STEP_MS, before);
+        leader.publish();
+        leader.serve(2 * MINUTE_MS, right_after);
+        leader.serve(5 * MINUTE_MS, later);
+        let version = leader.only_incident("requests-failing").version;
+        assert_eq!(
+            version, expected,
+            "{:?} {:?} {:?}",
+            before.endpoints, right_after.endpoints, later.endpoints
+        );
+    }
+}
+
+#[test]
+fn a_problem_that_keeps_returning_opens_at_most_two_incidents() {
+    let mut leader = SimulatedLeader::new();
+    for _ in 0..10 {
+        leader.serve(MINUTE_MS, traffic(A_FAILS));
+        leader.serve(3 * MINUTE_MS, traffic(HEALTHY));
+    }
+    let incidents = leader.incidents("endpoint-failing");
+    assert_eq!(
+        incidents.iter().map(Incident::is_open).collect::<Vec<_>>(),
+        [false, true]
+    );
+}
+
+#[test]
+fn a_new_leader_waits_for_the_alarms_of_the_others_before_it_ends_an_incident() {
+    let mut leader = SimulatedLeader::new();
+    let disk_low = [observation("disk-low", IncidentSeverity::Warning)];
+    leader.observe(&disk_low);
+    leader.fail_over();
+    leader.observe_for(14_000, &[]);
+    assert_eq!(
+        leader.only_incident("disk-low").status,
+        IncidentStatus::Active
+    );
+    leader.observe_for(30_000, &[]);
+    assert!(!leader.only_incident("disk-low").is_open());
+}
+
+#[test]
+fn a_manager_that_restarts_quickly_opens_no_incident() {
+    let mut leader = SimulatedLeader::new();
+    let unreachable = [observation(
+        MANAGER_UNREACHABLE_KIND,
+        IncidentSeverity::Warning,
+    )];
+    for _ in 0..2 {
+        leader.observe_for(28_000, &unreachable);
+        leader.observe(&[]);
+    }
+    assert_eq!(leader.incidents(MANAGER_UNREACHABLE_KIND), []);
+    leader.observe_for(32_000, &unreachable);
+    assert!(leader.only_incident(MANAGER_UNREACHABLE_KIND).is_open());
+}
+
+#[test]
+fn the_oldest_ended_incident_is_pruned_and_an_open_one_never() {
+    let mut leader = SimulatedLeader::new();
+    leader.observe(&[observation("open", IncidentSeverity::Warning)]);
+    for id in 2..=MAX_INCIDENTS as u64 + 1 {
+        leader.apply(IncidentCommand::Observe(observation(
+            "ended",
+            IncidentSeverity::Warning,
+        )));
+        leader.apply(IncidentCommand::BeginRecovery { id });
+        leader.apply(IncidentCommand::End { id });
+    }
+    let oldest = leader.group.state.incidents().rev().take(2);
+    assert_eq!(oldest.map(|it| it.id).collect::<Vec<_>>(), [1, 3]);
+}

@@ -1,0 +1,111 @@
+//! Decides when an incident opens, recovers and ends, so that a problem that comes and goes is one incident.
+
+use std::collections::BTreeMap;
+
+use super::{
+    Incident, IncidentCommand, IncidentKey, IncidentObservation, IncidentStatus, IncidentSubject,
+    MANAGER_UNREACHABLE_KIND, MAX_OPEN_INCIDENTS, NODES_NOT_READY_KIND, NODES_UNREACHABLE_KIND,
+};
+use crate::{ClusterState, MINUTE_MS, Millis};
+
+/// A new leader needs up to ten seconds to receive the other managers' alarms and the nodes' sessions.
+const LEADER_WARM_UP_MS: u64 = 15_000;
+/// The nodes' samples for one interval do not arrive at once, and the first ones alone may look healthy.
+const RECOVERY_DELAY_MS: u64 = 4_000;
+/// The kinds that an ordinary restart of a manager or a gateway causes. They open an incident only after `RESTART_DELAY_MS`.
+const RESTART_KINDS: [&str; 3] = [
+    MANAGER_UNREACHABLE_KIND,
+    NODES_UNREACHABLE_KIND,
+    NODES_NOT_READY_KIND,
+];
+const RESTART_DELAY_MS: u64 = 30_000;
+
+/// The leader's local debounce state. Create a new one for each term.
+#[derive(Debug)]
+pub struct IncidentTracker {
+    created_ms: Millis,
+    /// Since when each problem has been observed without an open incident.
+    present_since: BTreeMap<IncidentKey, Millis>,
+    /// Since when the problem of each active incident has been missing.
+    absent_since: BTreeMap<u64, Millis>,
+}
+
+impl IncidentTracker {
+    /// All times are on the group's clock.
+    pub fn new(now: Millis) -> Self {
+        Self {
+            created_ms: now,
+            present_since: BTreeMap::new(),
+            absent_since: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the commands that the leader should propose. Of several observations with one key, the first counts.
+    pub fn plan(
+        &mut self,
+        state: &ClusterState,
+        observations: &[IncidentObservation],
+        now: Millis,
+    ) -> Vec<IncidentCommand> {
+        let mut observed: BTreeMap<_, _> =
+            observations.iter().rev().map(|it| (&it.key, it)).collect();
+        let is_warming_up = now.abs_diff(self.created_ms) < LEADER_WARM_UP_MS;
+        let (present_since, absent_since) = (
+            std::mem::take(&mut self.present_since),
+            std::mem::take(&mut self.absent_since),
+        );
+        let (mut commands, mut open_count) = (Vec::new(), 0);
+        for incident in state.open_incidents() {
+            let id = incident.id;
+            open_count += 1;
+            // The group's clock can be set back, so measure distances in both directions.
+            let command = match (observed.remove(&incident.key), incident.status) {
+                (Some(observation), _) => incident
+                    .updated(observation)
+                    .map(|_| IncidentCommand::Observe(observation.clone())),
+                (None, _) if is_warming_up => None,
+                (None, IncidentStatus::Recovering { since_ms }) => (now.abs_diff(since_ms)
+                    >= end_delay_ms(incident))
+                .then_some(IncidentCommand::End { id }),
+                (None, _) => {
+                    let since = absent_since.get(&id).copied().unwrap_or(now);
+                    self.absent_since.insert(id, since);
+                    (now.abs_diff(since) >= RECOVERY_DELAY_MS)
+                        .then_some(IncidentCommand::BeginRecovery { id })
+                }
+            };
+            commands.extend(command);
+        }
+        for (key, observation) in observed
+            .into_iter()
+            .take(MAX_OPEN_INCIDENTS.saturating_sub(open_count))
+        {
+            let since = present_since.get(key).copied().unwrap_or(now);
+            self.present_since.insert(key.clone(), since);
+            if !RESTART_KINDS.contains(&key.kind.as_str())
+                || now.abs_diff(since) >= RESTART_DELAY_MS
+            {
+                let since_ms = observation.since_ms.min(since);
+                commands.push(IncidentCommand::Observe(IncidentObservation {
+                    since_ms,
+                    ..observation.clone()
+                }));
+            }
+        }
+        commands
+    }
+}
+
+/// How long a problem must stay away before its incident ends.
+fn end_delay_ms(incident: &Incident) -> u64 {
+    match incident.key.subject {
+        // A rollout's phase is a decision, not a measurement, and each wait for approval needs its own notification.
+        IncidentSubject::Rollout(_) => 0,
+        _ if incident.is_recurrence => 5 * MINUTE_MS,
+        IncidentSubject::Group | IncidentSubject::Manager(_) | IncidentSubject::Destination(_) => {
+            15_000
+        }
+        // Traffic is judged by minutes, and the start of a minute says little about its rest.
+        _ => 45_000,
+    }
+}

@@ -1,0 +1,200 @@
+//! Rules for the problems that become incidents but are no alarms, because the status has fields of its own for them.
+
+use krakend_domain::{
+    ClusterState, FleetName, IncidentSeverity, IncidentSubject, IncidentValue, LicenseState,
+    MANAGER_UNREACHABLE_KIND, MINUTE_MS, Millis, NODES_NOT_READY_KIND, NODES_UNREACHABLE_KIND,
+    NodeId, NodeRecord, NodeState, RolloutPhase, format_date, plural,
+};
+use krakend_raft::StateView;
+
+use crate::{alarm::ActiveAlarm, clock, http::ApiContext, notifications};
+
+/// A destination is reported once its requests have failed for this long.
+const FAILING_DESTINATION_DELAY_MS: u64 = MINUTE_MS;
+const MAX_LISTED_NODES: usize = 5;
+
+pub fn evaluate(api: &ApiContext, view: &StateView) -> Vec<ActiveAlarm> {
+    let (state, now) = (&view.state, clock::group_time_ms(&view.state));
+    let mut found = Vec::new();
+    if view.leader.is_none() {
+        found.push(notifications::no_leader_alarm(
+            &api.settings.name,
+            now.saturating_sub(view.staleness_ms),
+        ));
+    }
+    let members = api.group.status().members.into_iter();
+    let is_leader = view.leader == Some(api.group.identity().manager_id);
+    found.extend(
+        members
+            .filter(|it| is_leader && it.reachable == Some(false))
+            .map(|it| {
+                let description = format!(
+                    "{} does not respond to the leader; nodes are not affected",
+                    it.node.name
+                );
+                ActiveAlarm::new(MANAGER_UNREACHABLE_KIND, now, description).manager(&it.node.name)
+            }),
+    );
+    let is_not_ready = |id| api.nodes.sessions.info(id).is_some_and(|it| !it.ready);
+    for fleet in state.fleets().map(|it| &it.name) {
+        found.extend(unreachable_nodes(state, fleet));
+        found.extend(refused_version(state, fleet));
+        found.extend(unready_nodes(state, fleet, now, is_not_ready));
+        found.extend(awaited_approval(state, fleet));
+    }
+    found.extend(license_problems(state, now));
+    found.extend(failing_destinations(state, now));
+    found
+}
+
+fn format_names(nodes: &[&NodeRecord]) -> String {
+    let names: Vec<_> = nodes
+        .iter()
+        .take(MAX_LISTED_NODES)
+        .map(|it| it.name.as_str())
+        .collect();
+    let more = if nodes.len() > MAX_LISTED_NODES {
+        " and others"
+    } else {
+        ""
+    };
+    format!("{}{more}", names.join(", "))
+}
+
+fn active_nodes<'a>(state: &'a ClusterState, fleet: &FleetName) -> Vec<&'a NodeRecord> {
+    state
+        .nodes_of(fleet)
+        .filter(|it| it.state == NodeState::Active)
+        .collect()
+}
+
+fn unreachable_nodes(state: &ClusterState, fleet: &FleetName) -> Option<ActiveAlarm> {
+    let active = active_nodes(state, fleet).len();
+    // An ephemeral node that vanishes is routine, as long as others serve.
+    let lost = state
+        .nodes_of(fleet)
+        .filter(|it| matches!(it.state, NodeState::Unreachable | NodeState::Down));
+    let lost: Vec<_> = lost
+        .filter(|it| active == 0 || !state.is_ephemeral(it.id))
+        .collect();
+    let since_ms = lost.iter().map(|it| it.state_since_ms).min()?;
+    let description = format!(
+        "no contact with {}; fleet {fleet} has {} left",
+        format_names(&lost),
+        plural(active, "active node")
+    );
+    let value = IncidentValue::share(lost.len() as u64, (lost.len() + active) as u64);
+    Some(
+        ActiveAlarm::new(NODES_UNREACHABLE_KIND, since_ms, description)
+            .fleet(fleet)
+            .value(value)
+            .critical_if(active == 0),
+    )
+}
+
+fn refused_version(state: &ClusterState, fleet: &FleetName) -> Option<ActiveAlarm> {
+    let active = active_nodes(state, fleet);
+    let refusing = active.iter().filter(|it| it.refusal.is_some());
+    let refusals: Vec<_> = refusing
+        .filter_map(|it| Some((it, it.refusal_of(state.order(it).version)?)))
+        .collect();
+    let (node, first) = refusals.iter().min_by_key(|(_, it)| it.at_ms)?;
+    let description = format!("{} refuses v{}: {}", node.name, first.number, first.text);
+    let value = IncidentValue::share(refusals.len() as u64, active.len() as u64);
+    Some(
+        ActiveAlarm::new("version-refused", first.at_ms, description)
+            .fleet(fleet)
+            .value(value)
+            .version(Some(first.number)),
+    )
+}
+
+/// Nodes that have applied their version, but whose gateway fails its health check.
+fn unready_nodes(
+    state: &ClusterState,
+    fleet: &FleetName,
+    now: Millis,
+    is_not_ready: impl Fn(NodeId) -> bool,
+) -> Option<ActiveAlarm> {
+    let mut serving = active_nodes(state, fleet);
+    serving.retain(|it| it.applied.is_some() && state.draining(it.id).is_none());
+    let unready: Vec<_> = serving
+        .iter()
+        .copied()
+        .filter(|it| it.refusal.is_none() && is_not_ready(it.id))
+        .collect();
+    (!unready.is_empty()).then(|| {
+        let description = format!("the health check fails on {}", format_names(&unready));
+        let value = IncidentValue::share(unready.len() as u64, serving.len() as u64);
+        ActiveAlarm::new(NODES_NOT_READY_KIND, now, description)
+            .fleet(fleet)
+            .value(value)
+            .critical_if(unready.len() == serving.len())
+    })
+}
+
+fn awaited_approval(state: &ClusterState, fleet: &FleetName) -> Option<ActiveAlarm> {
+    let rollout = state
+        .latest_rollout(fleet)
+        .filter(|it| it.phase == RolloutPhase::AwaitingApproval)?;
+    let description = format!(
+        "fleet {fleet}: {} by {} waits for approval",
+        rollout.subject(),
+        rollout.author
+    );
+    let alarm =
+        ActiveAlarm::new("rollout-awaiting-approval", rollout.since_ms, description).fleet(fleet);
+    Some(
+        alarm
+            .subject(IncidentSubject::Rollout(rollout.id))
+            .severity(IncidentSeverity::Info),
+    )
+}
+
+fn license_problems(state: &ClusterState, now: Millis) -> impl Iterator<Item = ActiveAlarm> {
+    let status = state.license_status(state.decision_time(now));
+    let expiry = state.license().and_then(|license| {
+        let date = format_date(license.claims.expires_ms);
+        let (severity, description) = match status.state {
+            LicenseState::Valid => return None,
+            LicenseState::Expiring => (
+                IncidentSeverity::Info,
+                format!("the licence expires on {date}"),
+            ),
+            LicenseState::Grace => (
+                IncidentSeverity::Warning,
+                format!("the licence expired on {date}, and is in its grace period"),
+            ),
+            LicenseState::Free => (
+                IncidentSeverity::Warning,
+                format!("the licence expired on {date}, so the free limit applies"),
+            ),
+        };
+        Some(ActiveAlarm::new("license-expiring", now, description).severity(severity))
+    });
+    let (used, limit) = (state.seats_used(now), status.limits.max_nodes);
+    let excess = (used > limit).then(|| {
+        let description = format!(
+            "{} hold seats, and the limit is {limit}",
+            plural(used, "node")
+        );
+        ActiveAlarm::new("license-exceeded", now, description)
+            .value(IncidentValue::count((used - limit).into()))
+    });
+    expiry.into_iter().chain(excess)
+}
+
+fn failing_destinations(state: &ClusterState, now: Millis) -> impl Iterator<Item = ActiveAlarm> {
+    state.destinations().filter_map(move |(name, destination)| {
+        let failure = destination
+            .failure
+            .as_ref()
+            .filter(|it| now.saturating_sub(it.since_ms) >= FAILING_DESTINATION_DELAY_MS)?;
+        let alarm = ActiveAlarm::new(
+            "notification-failing",
+            failure.since_ms,
+            format!("{name}: {}", failure.error),
+        );
+        Some(alarm.subject(IncidentSubject::Destination(name.clone())))
+    })
+}

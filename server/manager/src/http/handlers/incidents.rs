@@ -1,0 +1,285 @@
+//! Handlers for listing, acknowledging and silencing incidents.
+
+use std::sync::Arc;
+
+use axum::{
+    Json,
+    body::Bytes,
+    extract::{Path, Query, State},
+    http::HeaderMap,
+    response::{IntoResponse, Response},
+};
+use krakend_api as api;
+use krakend_domain::{Command, Incident, IncidentCommand, WatchTopic};
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use super::{configuration::parse_fleet_name, tokens::parse_json_object};
+use crate::{
+    clock::parse_rfc3339,
+    group_metrics,
+    http::{
+        ApiContext,
+        alarms::incident_view,
+        auth::access::{ApiCaller, RequireOperator, RequireViewer},
+        middleware::deadline::request_deadline,
+        openapi::common,
+        problem::ApiError,
+        read::{ReadOptions, json_response, linearizable, read_state},
+        write,
+    },
+};
+
+const MAX_PAGE_SIZE: usize = 1_000;
+const MAX_SILENCE_S: u64 = 366 * 86_400;
+
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct IncidentQuery {
+    /// Only return the incidents that are open (`true`), or that have ended (`false`)
+    open: Option<bool>,
+    /// Only return the incidents of this fleet, and those of the managers
+    #[param(pattern = "^[a-z][a-z0-9-]{0,62}$")]
+    fleet: Option<String>,
+    /// Only return incidents that lasted until this time or later
+    #[param(format = DateTime)]
+    from: Option<String>,
+    /// Only return incidents that began before this time
+    #[param(format = DateTime)]
+    to: Option<String>,
+    #[param(ignore)]
+    limit: Option<usize>,
+    /// The `next_cursor` of the page before
+    cursor: Option<u64>,
+}
+
+pub fn parse_time(name: &str, text: Option<&str>) -> Result<Option<u64>, ApiError> {
+    let parse = |text| {
+        let detail = || format!("{name} is {text:?}: expected a time like 2026-11-21T10:00:00Z");
+        parse_rfc3339(text).ok_or_else(|| ApiError::bad_request("bad-time", detail()))
+    };
+    text.map(parse).transpose()
+}
+
+fn parse_id(text: &str) -> Result<u64, ApiError> {
+    let detail = || format!("the incident is {text:?}: expected its number");
+    text.parse()
+        .map_err(|_| ApiError::bad_request("bad-id", detail()))
+}
+
+/// List incidents, newest first
+///
+/// The first page also begins with the current problems that are not stored. The newest 3,000 incidents are retained, from feature
+/// level 12 on.
+#[utoipa::path(
+    get,
+    path = "/v1/incidents",
+    operation_id = "list_incidents",
+    params(IncidentQuery, common::Limit, common::Read),
+    responses((status = 200, body = api::IncidentList)),
+    security(("bearer" = ["viewer"])),
+)]
+pub async fn list(
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(_): RequireViewer,
+    Query(query): Query<IncidentQuery>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let fleet = query.fleet.as_deref().map(parse_fleet_name).transpose()?;
+    let from_ms = parse_time("from", query.from.as_deref())?.unwrap_or(0);
+    let to_ms = parse_time("to", query.to.as_deref())?.unwrap_or(u64::MAX);
+    let matches = |it: &&Incident| {
+        query.open.is_none_or(|open| open == it.is_open())
+            && (fleet.is_none() || it.key.fleet.is_none() || it.key.fleet == fleet)
+            && it.overlaps(&(from_ms..to_ms))
+    };
+    let view = read_state(&api, &read, &[WatchTopic::Incidents]).await?;
+    // Fetching the leader's metrics also refreshes the managers' alarms.
+    group_metrics::current_metrics(&api.metrics).await;
+    let incidents = incident_view(&api, &view);
+    let limit = query.limit.unwrap_or(100).clamp(1, MAX_PAGE_SIZE);
+    let stored = view.state.incidents().map(AsRef::as_ref);
+    let stored = stored.filter(|it| query.cursor.is_none_or(|cursor| it.id < cursor));
+    let mut page: Vec<_> = stored.filter(matches).take(limit + 1).collect();
+    let next_cursor = (page.len() > limit).then(|| page[limit - 1].id.to_string());
+    page.truncate(limit);
+    let unstored = if query.cursor.is_none() {
+        incidents.unstored()
+    } else {
+        Vec::new()
+    };
+    let all = unstored.iter().filter(matches).chain(page);
+    let body = api::IncidentList {
+        incidents: all.map(|it| incidents.to_api(it)).collect(),
+        next_cursor,
+    };
+    Ok(json_response(&view, body))
+}
+
+/// Get an incident
+#[utoipa::path(
+    get,
+    path = "/v1/incidents/{incident}",
+    operation_id = "show_incident",
+    params(("incident" = u64, Path, example = 1), common::Read),
+    responses((status = 200, body = api::Incident)),
+    security(("bearer" = ["viewer"])),
+)]
+pub async fn show(
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(_): RequireViewer,
+    Path(id): Path<String>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let id = parse_id(&id)?;
+    let view = read_state(&api, &read, &[WatchTopic::Incidents]).await?;
+    let incident = incident_view(&api, &view).to_api(view.state.incident(id)?);
+    Ok(json_response(&view, incident))
+}
+
+/// Acknowledge an incident
+///
+/// Records that somebody works on it, and notifies the destinations that know of it. A rise in severity ends the acknowledgement.
+#[utoipa::path(
+    put,
+    path = "/v1/incidents/{incident}/acknowledgement",
+    operation_id = "acknowledge_incident",
+    params(("incident" = u64, Path, example = 1), common::Write),
+    responses((status = 200, body = api::Incident)),
+    security(("bearer" = ["operator"])),
+)]
+pub async fn acknowledge(
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let (id, by) = (parse_id(&id)?, caller.name.clone());
+    change(
+        &api,
+        &caller,
+        &headers,
+        IncidentCommand::SetAcknowledged {
+            id,
+            is_acknowledged: true,
+            by,
+        },
+    )
+    .await
+}
+
+/// Withdraw an incident's acknowledgement
+#[utoipa::path(
+    delete,
+    path = "/v1/incidents/{incident}/acknowledgement",
+    operation_id = "unacknowledge_incident",
+    params(("incident" = u64, Path, example = 1), common::Write),
+    responses((status = 200, body = api::Incident)),
+    security(("bearer" = ["operator"])),
+)]
+pub async fn unacknowledge(
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let (id, by) = (parse_id(&id)?, caller.name.clone());
+    change(
+        &api,
+        &caller,
+        &headers,
+        IncidentCommand::SetAcknowledged {
+            id,
+            is_acknowledged: false,
+            by,
+        },
+    )
+    .await
+}
+
+/// Silence an incident for a time
+///
+/// The silence also covers later incidents with the same kind, fleet and subject. They are still listed, but not notified.
+#[utoipa::path(
+    put,
+    path = "/v1/incidents/{incident}/silence",
+    operation_id = "silence_incident",
+    params(("incident" = u64, Path, example = 1), common::Write),
+    request_body(content = api::SilenceRequest),
+    responses((status = 200, body = api::Incident)),
+    security(("bearer" = ["operator"])),
+)]
+pub async fn silence(
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, ApiError> {
+    let (id, by) = (parse_id(&id)?, caller.name.clone());
+    let request: api::SilenceRequest = parse_json_object(&body, "{\"duration_s\"}")?;
+    if !(1..=MAX_SILENCE_S).contains(&request.duration_s) {
+        return Err(ApiError::bad_request(
+            "bad-ttl",
+            "a silence lasts from one second to a year",
+        ));
+    }
+    let duration_ms = Some(request.duration_s * 1_000);
+    change(
+        &api,
+        &caller,
+        &headers,
+        IncidentCommand::SetSilence {
+            id,
+            duration_ms,
+            by,
+        },
+    )
+    .await
+}
+
+/// End an incident's silence
+#[utoipa::path(
+    delete,
+    path = "/v1/incidents/{incident}/silence",
+    operation_id = "unsilence_incident",
+    params(("incident" = u64, Path, example = 1), common::Write),
+    responses((status = 200, body = api::Incident)),
+    security(("bearer" = ["operator"])),
+)]
+pub async fn unsilence(
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let (id, by) = (parse_id(&id)?, caller.name.clone());
+    change(
+        &api,
+        &caller,
+        &headers,
+        IncidentCommand::SetSilence {
+            id,
+            duration_ms: None,
+            by,
+        },
+    )
+    .await
+}
+
+/// Proposes an operator's command, and responds with the changed incident.
+async fn change(
+    api: &ApiContext,
+    caller: &ApiCaller,
+    headers: &HeaderMap,
+    command: IncidentCommand,
+) -> Result<Response, ApiError> {
+    let id = command.operator_target().unwrap_or_default();
+    let fingerprint = postcard::to_stdvec(&command).unwrap_or_default();
+    let command = Command::Incident(Box::new(command));
+    let written =
+        write::propose(api, caller, headers, &[b"incident", &fingerprint], command).await?;
+    let view = linearizable(api, request_deadline(headers)?).await?;
+    let incident = incident_view(api, &view).to_api(view.state.incident(id)?);
+    Ok(written.with_headers(Json(incident).into_response()))
+}

@@ -1,0 +1,236 @@
+//! Handlers for the destinations of notifications.
+
+use std::sync::Arc;
+
+use axum::{
+    Json,
+    body::Bytes,
+    extract::{Path, Query, State},
+    http::{HeaderMap, StatusCode},
+    response::{IntoResponse, Response},
+};
+use krakend_api as api;
+use krakend_domain::{
+    ClusterState, Command, CommandError, Destination, NotificationCommand, NotificationFormat,
+    TokenRole, WatchTopic, is_label_key,
+};
+
+use super::tokens::{IdCursorQuery, parse_json_object};
+use crate::{
+    clock::{group_time_ms, rfc3339},
+    http::{
+        ApiContext,
+        auth::access::{ApiCaller, RequireAdmin, RequireViewer},
+        middleware::deadline::request_deadline,
+        openapi::common,
+        problem::ApiError,
+        read::{ReadOptions, json_response, linearizable, read_state},
+        write,
+    },
+    incidents::to_api_severity,
+    notifications,
+};
+
+fn to_api(
+    state: &ClusterState,
+    caller: &ApiCaller,
+    name: &str,
+    destination: &Destination,
+) -> api::Destination {
+    let config = &destination.config;
+    let uri: http::Uri = config.url.0.parse().unwrap_or_default();
+    // Some services put the secret into the host name.
+    let host = uri.authority().filter(|_| caller.role == TokenRole::Admin);
+    api::Destination {
+        name: name.into(),
+        format: config.format.name().into(),
+        origin: format!(
+            "{}://{}",
+            uri.scheme_str().unwrap_or_default(),
+            host.map_or("…", |it| it.as_str())
+        ),
+        dashboard_url: config.dashboard_url.clone(),
+        fleets: config.fleets.iter().map(ToString::to_string).collect(),
+        severity: to_api_severity(config.min_severity),
+        pending: state
+            .pending_notifications(name, group_time_ms(state))
+            .len() as u32,
+        last_delivery_at: destination.last_delivery_ms.map(rfc3339),
+        failing_since: destination.failure.as_ref().map(|it| rfc3339(it.since_ms)),
+        last_error: destination.failure.as_ref().map(|it| it.error.clone()),
+    }
+}
+
+fn find<'s>(state: &'s ClusterState, name: &str) -> Result<&'s Destination, ApiError> {
+    Ok(state
+        .destination(name)
+        .ok_or_else(|| CommandError::NoSuchDestination(name.into()))?)
+}
+
+fn bad_destination(detail: impl Into<String>) -> ApiError {
+    ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "bad-destination", detail)
+}
+
+/// List the destinations of notifications
+#[utoipa::path(
+    get,
+    path = "/v1/notifications",
+    operation_id = "list_destinations",
+    params(
+        ("cursor" = Option<String>, Query, description = "`next_cursor` of the page before"),
+        common::LongLimit,
+        common::Read,
+    ),
+    responses((status = 200, body = api::DestinationList)),
+    security(("bearer" = ["viewer"])),
+)]
+pub async fn list(
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(caller): RequireViewer,
+    Query(query): Query<IdCursorQuery<String>>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let view = read_state(&api, &read, &[WatchTopic::Incidents]).await?;
+    let (page, next_cursor) = query.page(view.state.destinations(), |(name, _)| (*name).clone());
+    let destinations = page
+        .into_iter()
+        .map(|(name, it)| to_api(&view.state, &caller, name, it))
+        .collect();
+    Ok(json_response(
+        &view,
+        api::DestinationList {
+            destinations,
+            next_cursor,
+        },
+    ))
+}
+
+/// Add or replace a destination
+///
+/// A new destination receives the open incidents at once. Needs feature level 12.
+#[utoipa::path(
+    put,
+    path = "/v1/notifications/{name}",
+    operation_id = "set_destination",
+    params(("name" = String, Path, example = "on-call"), common::Write),
+    request_body(content = api::DestinationRequest),
+    responses((status = 200, body = api::StoredDestination)),
+    security(("bearer" = ["admin"])),
+)]
+pub async fn set(
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
+    Path(name): Path<String>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, ApiError> {
+    if !is_label_key(&name) {
+        return Err(bad_destination(
+            "a destination's name has 1 to 63 letters, digits, dots, hyphens or underscores",
+        ));
+    }
+    let request: api::DestinationRequest =
+        parse_json_object(&body, "{\"url\", \"format\"?, \"fleets\"?, \"severity\"?}")?;
+    let has_key = request.key.is_some();
+    let before = linearizable(&api, request_deadline(&headers)?).await?;
+    let previous = before.state.destination(&name).map(|it| &it.config);
+    let config =
+        notifications::validate(request, previous).map_err(|it| bad_destination(it.to_string()))?;
+    let command = NotificationCommand::SetDestination {
+        name: name.clone(),
+        config: Some(config),
+    };
+    let fingerprint: [&[u8]; 3] = [b"PUT destination", name.as_bytes(), &body];
+    let written = write::propose(
+        &api,
+        &caller,
+        &headers,
+        &fingerprint,
+        Command::Notification(Box::new(command)),
+    )
+    .await?;
+    let view = linearizable(&api, request_deadline(&headers)?).await?;
+    let stored = find(&view.state, &name)?;
+    let signing_key = stored
+        .config
+        .key
+        .as_ref()
+        .filter(|_| !has_key && stored.config.format == NotificationFormat::Json);
+    let body = api::StoredDestination {
+        destination: to_api(&view.state, &caller, &name, stored),
+        signing_key: signing_key.map(|it| it.0.clone()),
+    };
+    Ok(written.with_headers(Json(body).into_response()))
+}
+
+/// Remove a destination
+///
+/// It learns of no further change of the incidents that it knows.
+#[utoipa::path(
+    delete,
+    path = "/v1/notifications/{name}",
+    operation_id = "remove_destination",
+    params(("name" = String, Path, example = "on-call"), common::Write),
+    responses((status = 204, description = "The destination is removed")),
+    security(("bearer" = ["admin"])),
+)]
+pub async fn remove(
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
+    Path(name): Path<String>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let command = NotificationCommand::SetDestination {
+        name: name.clone(),
+        config: None,
+    };
+    let fingerprint: [&[u8]; 2] = [b"DELETE destination", name.as_bytes()];
+    let written = write::propose(
+        &api,
+        &caller,
+        &headers,
+        &fingerprint,
+        Command::Notification(Box::new(command)),
+    )
+    .await?;
+    Ok(written.no_content())
+}
+
+/// Send a test notification
+///
+/// The responding manager sends it, whatever the destination's filter is, and does not retry.
+#[utoipa::path(
+    post,
+    path = "/v1/notifications/{name}/test",
+    operation_id = "test_destination",
+    params(("name" = String, Path, example = "on-call"), common::Write),
+    responses((status = 200, body = api::NotificationTestResult)),
+    security(("bearer" = ["admin"])),
+)]
+pub async fn test(
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
+    Path(name): Path<String>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    caller.authorize_manager_change()?;
+    let view = linearizable(&api, request_deadline(&headers)?).await?;
+    let destination = find(&view.state, &name)?;
+    write::audit_action(
+        &api,
+        &caller,
+        &headers,
+        "test-destination",
+        name.clone(),
+        None,
+    )
+    .await?;
+    let result =
+        notifications::send_test(&view.state, &name, &destination.config, &caller.name).await;
+    let body = api::NotificationTestResult {
+        delivered: result.is_ok(),
+        manager: api.settings.name.clone(),
+        error: result.err().map(|it| it.with_response_body()),
+    };
+    Ok(Json(body).into_response())
+}

@@ -1,0 +1,174 @@
+//! Presents incidents for the API and for notifications.
+
+mod remedies;
+mod titles;
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use krakend_api as api;
+use krakend_domain::{
+    ClusterState, FleetName, Incident, IncidentKey, IncidentObservation, IncidentSeverity,
+    IncidentStatus, IncidentSubject, IncidentValue, Millis,
+};
+
+use crate::clock::rfc3339;
+
+/// The stored incidents together with this manager's current observations, which are newer.
+pub struct IncidentView<'a> {
+    pub state: &'a ClusterState,
+    pub now: Millis,
+    pub observations: Vec<IncidentObservation>,
+    /// The version that each fleet would roll back to.
+    pub rollback_targets: BTreeMap<FleetName, u64>,
+}
+
+impl<'a> IncidentView<'a> {
+    /// A view without current values and rollbacks.
+    pub fn stored_only(state: &'a ClusterState, now: Millis) -> Self {
+        Self {
+            state,
+            now,
+            observations: Vec::new(),
+            rollback_targets: BTreeMap::new(),
+        }
+    }
+
+    /// The observed problems that have no open incident.
+    pub fn unstored(&self) -> Vec<Incident> {
+        let mut known: std::collections::BTreeSet<_> =
+            self.state.open_incidents().map(|it| &it.key).collect();
+        let new = self.observations.iter().filter(|it| known.insert(&it.key));
+        new.map(|it| Incident::from_observation(it, self.now))
+            .collect()
+    }
+
+    /// All open incidents, the most urgent first.
+    pub fn open(&self) -> Vec<api::Incident> {
+        let unstored = self.unstored();
+        let all = unstored
+            .iter()
+            .chain(self.state.open_incidents().map(AsRef::as_ref));
+        let mut all: Vec<_> = all.map(|it| (self.to_api(it), it)).collect();
+        // Among equals, a problem of the whole fleet comes before those of its parts.
+        all.sort_by_key(|(it, stored)| {
+            (
+                it.status,
+                it.silenced_until.is_some(),
+                Reverse(it.severity),
+                &stored.key.subject,
+            )
+        });
+        all.into_iter().map(|(it, _)| it).collect()
+    }
+
+    pub fn to_api(&self, stored: &Incident) -> api::Incident {
+        let observation = self
+            .observations
+            .iter()
+            .find(|it| stored.is_open() && it.key == stored.key);
+        let updated = observation.and_then(|it| stored.updated(it));
+        let incident = updated.as_ref().unwrap_or(stored);
+        let current = observation.and_then(|it| it.value);
+        let subject = self.subject(&incident.key);
+        let silence = self.state.silence(&incident.key, self.now);
+        api::Incident {
+            id: Some(incident.id).filter(|id| *id > 0),
+            kind: incident.key.kind.clone(),
+            fleet: incident.key.fleet.as_ref().map(ToString::to_string),
+            area: titles::area(&incident.key).into(),
+            severity: to_api_severity(incident.severity),
+            status: match incident.status {
+                IncidentStatus::Active => api::IncidentStatus::Active,
+                IncidentStatus::Recovering { .. } => api::IncidentStatus::Recovering,
+                IncidentStatus::Ended { .. } => api::IncidentStatus::Ended,
+            },
+            title: titles::title(incident, &subject.name, current.or(incident.worst)),
+            subject,
+            description: observation
+                .map_or(&incident.description, |it| &it.description)
+                .clone(),
+            started_at: rfc3339(incident.started_ms),
+            ended_at: incident.ended_ms().map(rfc3339),
+            current: current.map(to_api_value),
+            worst: incident.worst.map(to_api_value),
+            version: incident.version,
+            acknowledged_by: incident.acknowledgement.as_ref().map(|it| it.by.clone()),
+            acknowledged_at: incident
+                .acknowledgement
+                .as_ref()
+                .map(|it| rfc3339(it.at_ms)),
+            silenced_by: silence.map(|it| it.by.clone()),
+            silenced_until: silence.map(|it| rfc3339(it.until_ms)),
+            remedies: self.remedies(incident),
+        }
+    }
+
+    fn subject(&self, key: &IncidentKey) -> api::IncidentSubject {
+        let named = |kind: &str, name: String| api::IncidentSubject {
+            kind: kind.into(),
+            name,
+            ..Default::default()
+        };
+        match &key.subject {
+            IncidentSubject::Group => named("group", "the group".into()),
+            IncidentSubject::Fleet => named(
+                "fleet",
+                key.fleet
+                    .as_ref()
+                    .map(ToString::to_string)
+                    .unwrap_or_default(),
+            ),
+            IncidentSubject::Manager(name) => named("manager", name.clone()),
+            IncidentSubject::Destination(name) => named("destination", name.clone()),
+            IncidentSubject::Node(id) => api::IncidentSubject {
+                node_id: Some(id.0.to_string()),
+                ..named(
+                    "node",
+                    self.state
+                        .node_name(*id)
+                        .map_or_else(|| id.to_prefixed_string(), Into::into),
+                )
+            },
+            IncidentSubject::Endpoint { method, path } => api::IncidentSubject {
+                method: Some(method.clone()),
+                path: Some(path.clone()),
+                ..named("endpoint", format!("{method} {path}"))
+            },
+            IncidentSubject::Backend { host, url_pattern } => api::IncidentSubject {
+                host: Some(host.clone()),
+                path: Some(url_pattern.clone()),
+                ..named("backend", format!("{host}{url_pattern}"))
+            },
+            IncidentSubject::Rollout(id) => {
+                let rollout = key
+                    .fleet
+                    .as_ref()
+                    .and_then(|fleet| self.state.rollout(fleet, *id));
+                api::IncidentSubject {
+                    rollout: Some(*id),
+                    ..named(
+                        "rollout",
+                        rollout.map_or_else(|| format!("rollout {id}"), |it| it.subject()),
+                    )
+                }
+            }
+        }
+    }
+}
+
+pub fn to_api_severity(severity: IncidentSeverity) -> api::Severity {
+    match severity {
+        IncidentSeverity::Info => api::Severity::Info,
+        IncidentSeverity::Warning => api::Severity::Warning,
+        IncidentSeverity::Critical => api::Severity::Critical,
+    }
+}
+
+fn to_api_value(value: IncidentValue) -> api::IncidentValue {
+    api::IncidentValue {
+        count: value.count,
+        total: value.total,
+        percent: titles::percent(value),
+    }
+}

@@ -1,0 +1,89 @@
+//! The actions that may end an incident.
+
+use krakend_api::IncidentRemedy;
+use krakend_domain::{FleetName, Incident, IncidentStatus, IncidentSubject, RolloutAction};
+
+use super::IncidentView;
+
+impl IncidentView<'_> {
+    pub(super) fn remedies(&self, incident: &Incident) -> Vec<IncidentRemedy> {
+        let Some(fleet) = incident
+            .key
+            .fleet
+            .as_ref()
+            .filter(|_| incident.status == IncidentStatus::Active)
+        else {
+            return Vec::new();
+        };
+        match (incident.key.kind.as_str(), &incident.key.subject) {
+            (_, IncidentSubject::Rollout(id)) => self.rollout_remedies(fleet, *id),
+            ("node-failing" | "gateway-restarting", IncidentSubject::Node(id)) => {
+                let command = |action| {
+                    format!(
+                        "krakend-cluster-manager nodes {action} {}",
+                        id.to_prefixed_string()
+                    )
+                };
+                let drain = self
+                    .state
+                    .draining(*id)
+                    .is_none()
+                    .then(|| remedy("drain", "Drain the node", command("drain")));
+                drain
+                    .into_iter()
+                    .chain([remedy("restart", "Restart its gateway", command("restart"))])
+                    .collect()
+            }
+            _ => self.rollback(fleet, incident).into_iter().collect(),
+        }
+    }
+
+    /// A rollback is offered only while the fleet serves the version with which the problem began, or a later one that builds on it.
+    fn rollback(&self, fleet: &FleetName, incident: &Incident) -> Option<IncidentRemedy> {
+        let blamed = incident
+            .version
+            .filter(|it| self.state.version_status(fleet, *it).is_accepted())?;
+        let version = self
+            .rollback_targets
+            .get(fleet)
+            .copied()
+            .filter(|it| *it < blamed)?;
+        let fleet_flag = if *fleet == FleetName::default_fleet() {
+            String::new()
+        } else {
+            format!(" --fleet {fleet}")
+        };
+        let command = format!("krakend-cluster-manager config rollback {version}{fleet_flag}");
+        Some(IncidentRemedy {
+            version: Some(version),
+            ..remedy("roll-back", &format!("Roll back to v{version}"), command)
+        })
+    }
+
+    fn rollout_remedies(&self, fleet: &FleetName, id: u64) -> Vec<IncidentRemedy> {
+        let Some(rollout) = self.state.latest_rollout(fleet).filter(|it| it.id == id) else {
+            return Vec::new();
+        };
+        let actions = [
+            (RolloutAction::Approve, "approve", "Approve"),
+            (RolloutAction::Abort, "abort", "Abort the rollout"),
+            (RolloutAction::Resume, "resume", "Resume"),
+            (RolloutAction::Retry, "retry", "Retry"),
+        ];
+        let allowed = actions
+            .into_iter()
+            .filter(|(action, ..)| rollout.allows(*action));
+        allowed
+            .map(|(_, name, label)| remedy(name, label, rollout.command(name)))
+            .collect()
+    }
+}
+
+fn remedy(action: &str, label: &str, command: String) -> IncidentRemedy {
+    IncidentRemedy {
+        action: action.into(),
+        label: label.into(),
+        version: None,
+        command,
+    }
+}

@@ -1,0 +1,199 @@
+//! Reports a lost quorum. Without a leader nothing can be stored, so a manager notifies the destinations by itself, from its last
+//! known state. It records the incident once a leader is back, which then sends the end.
+
+use std::{
+    path::PathBuf,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use futures::future::join_all;
+use krakend_domain::{
+    ClusterState, Command, INCIDENT_LEVEL, Incident, IncidentCommand, IncidentObservation, Millis,
+    NO_LEADER_KIND, NotificationEvent,
+};
+use krakend_gossip::{MemberRole, MemberState};
+use krakend_raft::StateView;
+use serde::{Deserialize, Serialize};
+
+use super::{formats::NotificationBuilder, sender::send};
+use crate::{
+    alarm::ActiveAlarm,
+    clock,
+    control::{ControlLoopContext, left_out_reason},
+    propose::propose,
+};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// Far longer than an election, and longer than the start of a whole group.
+const REPORT_DELAY: Duration = Duration::from_secs(20);
+const REPORT_FILE: &str = "leaderless-report.json";
+
+pub fn no_leader_alarm(manager: &str, since_ms: Millis) -> ActiveAlarm {
+    let description = format!(
+        "{manager} reaches no majority of the managers, so changes are blocked and no other incident is reported; nodes keep serving"
+    );
+    ActiveAlarm::new(NO_LEADER_KIND, since_ms, description).manager(manager)
+}
+
+/// A period without a leader that is not recorded yet. It is saved, because the repair often restarts this manager.
+#[derive(Serialize, Deserialize)]
+struct LeaderlessReport {
+    since_ms: Millis,
+    ended_ms: Option<Millis>,
+    notified: Vec<String>,
+}
+
+pub struct LeaderlessReporter {
+    control: Arc<ControlLoopContext>,
+    file: PathBuf,
+    /// When this manager lost its leader, on the monotonic and on the group's clock.
+    lost_at: Option<(Instant, Millis)>,
+    report: Option<LeaderlessReport>,
+    next_attempt: Instant,
+}
+
+impl LeaderlessReporter {
+    pub fn new(control: Arc<ControlLoopContext>) -> Self {
+        let file = control.settings.data_dir.join(REPORT_FILE);
+        let report = std::fs::read(&file)
+            .ok()
+            .and_then(|it| serde_json::from_slice(&it).ok());
+        Self {
+            control,
+            file,
+            lost_at: None,
+            report,
+            next_attempt: Instant::now(),
+        }
+    }
+
+    /// Runs until the manager stops.
+    pub async fn run(mut self) -> anyhow::Result<()> {
+        let stop = self.control.stop.clone();
+        stop.run_until_cancelled(async {
+            loop {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                let view = self.control.group.stale();
+                match view.leader {
+                    _ if view.state.meta().feature_level < INCIDENT_LEVEL => {}
+                    Some(_) if view.staleness_ms < REPORT_DELAY.as_millis() as u64 => {
+                        self.record_end(&view.state).await
+                    }
+                    _ => self.report_if_due(&view).await,
+                }
+            }
+        })
+        .await;
+        Ok(())
+    }
+
+    async fn report_if_due(&mut self, view: &StateView) {
+        let now = clock::group_time_ms(&view.state);
+        let (lost_at, since_ms) = *self.lost_at.get_or_insert((Instant::now(), now));
+        if self.report.is_none() && lost_at.elapsed() >= REPORT_DELAY && self.is_responsible(view) {
+            self.report = Some(LeaderlessReport {
+                since_ms,
+                ended_ms: None,
+                notified: Vec::new(),
+            });
+            self.save().await;
+        }
+        if Instant::now() < self.next_attempt {
+            return;
+        }
+        let Some(report) = &self.report else { return };
+        let incident = Incident::from_observation(&self.observation(report), report.since_ms);
+        let state = &view.state;
+        let is_silenced = state.silence(&incident.key, now).is_some();
+        let due = state.destinations().filter(|(name, it)| {
+            !is_silenced && it.config.accepts(&incident) && !report.notified.contains(name)
+        });
+        let sending = due.map(|(name, destination)| {
+            let builder = NotificationBuilder {
+                state,
+                config: &destination.config,
+                now,
+            };
+            let request = builder.notification(&incident, NotificationEvent::Opened);
+            async move {
+                let result = send(&destination.config, request?).await;
+                result
+                    .inspect_err(|error| {
+                        tracing::warn!(
+                            "cannot notify {name} that there is no leader, retrying: {error}"
+                        )
+                    })
+                    .ok()?;
+                Some(name.clone())
+            }
+        });
+        let notified: Vec<_> = join_all(sending).await.into_iter().flatten().collect();
+        self.next_attempt = Instant::now() + RETRY_INTERVAL;
+        if let Some(report) = self
+            .report
+            .as_mut()
+            .filter(|it| !notified.is_empty() || it.ended_ms.is_some())
+        {
+            report.notified.extend(notified);
+            report.ended_ms = None;
+            self.save().await;
+        }
+    }
+
+    /// Of the managers that gossip connects, the one with the lowest id reports. None does while gossip knows a live leader, which
+    /// reports this manager as unreachable.
+    fn is_responsible(&self, view: &StateView) -> bool {
+        let ControlLoopContext { group, gossip, .. } = &*self.control;
+        let (me, members) = (group.identity().manager_id, group.status().members);
+        let is_earlier_peer = |it: &krakend_gossip::GossipMember| {
+            it.role == MemberRole::Manager
+                && it.state == MemberState::Alive
+                && it.id < me
+                && members
+                    .iter()
+                    .any(|member| member.id == it.id && member.voter)
+        };
+        left_out_reason(group, gossip, view).is_none()
+            && !gossip.members().iter().any(is_earlier_peer)
+    }
+
+    fn observation(&self, report: &LeaderlessReport) -> IncidentObservation {
+        no_leader_alarm(&self.control.settings.name, report.since_ms).into_observation()
+    }
+
+    async fn record_end(&mut self, state: &ClusterState) {
+        self.lost_at = None;
+        let Some(mut report) = self.report.take() else {
+            return;
+        };
+        let command = IncidentCommand::RecordLeaderless {
+            observation: self.observation(&report),
+            ended_ms: *report.ended_ms.get_or_insert(clock::group_time_ms(state)),
+            notified: report.notified.clone(),
+        };
+        match propose(&self.control.group, Command::Incident(Box::new(command))).await {
+            Ok(_) => self.save().await,
+            Err(error) => {
+                tracing::debug!("cannot record the time without a leader, retrying: {error}");
+                self.report = Some(report);
+            }
+        }
+    }
+
+    /// Writes the report to its file, or removes the file if there is none.
+    async fn save(&self) {
+        let (file, content) = (
+            self.file.clone(),
+            self.report.as_ref().map(serde_json::to_vec),
+        );
+        let saving = tokio::task::spawn_blocking(move || match content {
+            Some(content) => Ok(krakend_storage::write_atomic(&file, &content?)?),
+            None => anyhow::Ok(std::fs::remove_file(&file)?),
+        });
+        if let Ok(Err(error)) = saving.await {
+            tracing::warn!("cannot update {REPORT_FILE}: {error}");
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! Sends one request to a destination, and signs a generic webhook as the Standard Webhooks specification says.
+
+use std::time::Duration;
+
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use bytes::Bytes;
+use hmac::{Hmac, KeyInit as _, Mac as _};
+use http::{Request, StatusCode, header};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper_util::{client::legacy::Client, rt::TokioExecutor};
+use krakend_connect::HttpsConnector;
+use krakend_domain::{DestinationConfig, NotificationFormat};
+use sha2::Sha256;
+
+use super::formats::OutgoingRequest;
+use crate::{alarm::truncate_for_storage, clock};
+
+pub(super) const CA_SETTING: &str = "--destination-ca-file";
+pub(super) const SIGNING_KEY_PREFIX: &str = "whsec_";
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
+const MAX_RESPONSE_BYTES: usize = 64 * 1024;
+const MAX_EXCERPT_CHARS: usize = 200;
+
+/// The messages are stored and shown to every role, so they quote neither the URL nor the response.
+#[derive(Debug, thiserror::Error)]
+pub enum DeliveryError {
+    #[error("no response within {} s", REQUEST_TIMEOUT.as_secs())]
+    Timeout,
+    #[error("{0}")]
+    Connection(String),
+    #[error("it responded with status {status}{}", if .status.is_redirection() { ", and redirects are not followed" } else { "" })]
+    Status {
+        status: StatusCode,
+        retry_after: Option<Duration>,
+        body: String,
+    },
+}
+
+impl DeliveryError {
+    pub(super) fn retry_after(&self) -> Option<Duration> {
+        match self {
+            Self::Status { retry_after, .. } => *retry_after,
+            _ => None,
+        }
+    }
+
+    /// Whether the destination may accept other notifications.
+    pub(super) fn is_about_content(&self) -> bool {
+        matches!(self, Self::Status { status, .. } if !matches!(status.as_u16(), 429 | 502..=504))
+    }
+
+    /// The message for an admin, with the start of the response.
+    pub fn with_response_body(&self) -> String {
+        match self {
+            Self::Status { body, .. } if !body.is_empty() => format!("{self}: {body}"),
+            _ => self.to_string(),
+        }
+    }
+}
+
+pub(super) async fn send(
+    config: &DestinationConfig,
+    request: OutgoingRequest,
+) -> Result<(), DeliveryError> {
+    let exchange = tokio::time::timeout(REQUEST_TIMEOUT, exchange(config, request)).await;
+    exchange
+        .map_err(|_| DeliveryError::Timeout)?
+        .map_err(|error| {
+            error.downcast().unwrap_or_else(|error| {
+                // A TLS error may name the host.
+                let uri: http::Uri = config.url.0.parse().unwrap_or_default();
+                let text = error
+                    .root_cause()
+                    .to_string()
+                    .replace(uri.host().unwrap_or("(host)"), "(host)");
+                DeliveryError::Connection(truncate_for_storage(&text))
+            })
+        })
+}
+
+async fn exchange(config: &DestinationConfig, outgoing: OutgoingRequest) -> anyhow::Result<()> {
+    let body = serde_json::to_vec(&outgoing.body)?;
+    let mut request = Request::post(&config.url.0)
+        .header(header::CONTENT_TYPE, "application/json")
+        .header(
+            header::USER_AGENT,
+            concat!("krakend-cluster-manager/", env!("CARGO_PKG_VERSION")),
+        );
+    if let Some(authorization) = &config.authorization {
+        request = request.header(header::AUTHORIZATION, &authorization.0);
+    }
+    if let Some(key) = config
+        .key
+        .as_ref()
+        .filter(|_| config.format == NotificationFormat::Json)
+    {
+        let timestamp = clock::now_ms() / 1_000;
+        request = request
+            .header("webhook-id", &outgoing.id)
+            .header("webhook-timestamp", timestamp)
+            .header(
+                "webhook-signature",
+                signature(&key.0, &outgoing.id, timestamp, &body)?,
+            );
+    }
+    let connector =
+        HttpsConnector::with_ca_pem(config.ca_pem.as_ref().map(String::as_bytes), CA_SETTING)?;
+    let client = Client::builder(TokioExecutor::new()).build(connector);
+    let response = client
+        .request(request.body(Full::new(Bytes::from(body)))?)
+        .await?;
+    let status = response.status();
+    if status.is_success() {
+        return Ok(());
+    }
+    let retry_after = response
+        .headers()
+        .get(header::RETRY_AFTER)
+        .and_then(|it| it.to_str().ok()?.trim().parse().ok());
+    let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES)
+        .collect()
+        .await;
+    let body = body.map(|it| it.to_bytes()).unwrap_or_default();
+    let body = String::from_utf8_lossy(&body);
+    let printable = body
+        .trim()
+        .chars()
+        .map(|it| if it.is_control() { ' ' } else { it });
+    Err(DeliveryError::Status {
+        status,
+        retry_after: retry_after.map(|seconds| Duration::from_secs(seconds).min(MAX_RETRY_AFTER)),
+        body: printable.take(MAX_EXCERPT_CHARS).collect(),
+    }
+    .into())
+}
+
+pub(super) fn decode_signing_key(key: &str) -> Option<Vec<u8>> {
+    BASE64_STANDARD
+        .decode(key.strip_prefix(SIGNING_KEY_PREFIX)?)
+        .ok()
+}
+
+fn signature(key: &str, id: &str, timestamp: u64, body: &[u8]) -> anyhow::Result<String> {
+    let key =
+        decode_signing_key(key).ok_or_else(|| anyhow::anyhow!("the signing key is invalid"))?;
+    let mut mac = Hmac::<Sha256>::new_from_slice(&key)?;
+    mac.update(format!("{id}.{timestamp}.").as_bytes());
+    mac.update(body);
+    Ok(format!(
+        "v1,{}",
+        BASE64_STANDARD.encode(mac.finalize().into_bytes())
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The test vector of the Standard Webhooks libraries.
+    #[test]
+    fn the_signature_is_that_of_standard_webhooks() {
+        let (key, id) = (
+            "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw",
+            "msg_p5jXN8AQM9LWM0D4loKWxJek",
+        );
+        let signature = signature(key, id, 1_614_265_330, br#"{"test": 2432232314}"#);
+        assert_eq!(
+            signature.unwrap(),
+            "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE="
+        );
+    }
+}
