@@ -66,9 +66,10 @@ fn PageRouter(store: AppStore) -> impl IntoView {
             document.set_title(&format!("{name}, KrakenD Cluster Manager"));
         }
     });
-    // Ignore the version number, so that selecting another version does not remount the page either.
+    // Ignore the selected version or incident, so that selecting another one does not remount the page either.
     let kind = Memo::new(move |_| match page.get() {
         PageRoute::Versions(_) => PageRoute::Versions(None),
+        PageRoute::Incidents(_) => PageRoute::Incidents(None),
         other => other,
     });
     move || match kind.get() {
@@ -79,6 +80,11 @@ fn PageRouter(store: AppStore) -> impl IntoView {
         PageRoute::Versions(_) => view! { <pages::configuration::VersionsPage store /> }.into_any(),
         PageRoute::Editor => view! { <pages::configuration::EditorPage store /> }.into_any(),
         PageRoute::Drift => view! { <pages::configuration::DriftPage store /> }.into_any(),
+        PageRoute::Incidents(_) => view! { <pages::incidents::IncidentsPage store /> }.into_any(),
+        PageRoute::Timeline => view! { <pages::incidents::TimelinePage store /> }.into_any(),
+        PageRoute::Notifications => {
+            view! { <pages::notifications::NotificationsPage store /> }.into_any()
+        }
         PageRoute::Managers => view! { <pages::managers::ManagersPage store /> }.into_any(),
         PageRoute::Licence => view! { <pages::license::LicensePage store /> }.into_any(),
         PageRoute::Events => view! { <pages::events::EventsPage store /> }.into_any(),

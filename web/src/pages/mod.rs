@@ -2,11 +2,13 @@
 
 pub mod configuration;
 pub mod events;
+pub mod incidents;
 pub mod license;
 pub mod login;
 pub mod managers;
 pub mod node;
 pub mod nodes;
+pub mod notifications;
 pub mod overview;
 pub mod tokens;
 pub mod traffic;

@@ -15,6 +15,7 @@ pub mod event;
 pub mod failover;
 pub mod format;
 pub mod heat;
+pub mod incident;
 pub mod label_layout;
 pub mod log_axis;
 pub mod nodes;

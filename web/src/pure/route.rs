@@ -12,6 +12,10 @@ pub enum PageRoute {
     Versions(Option<u64>),
     Editor,
     Drift,
+    /// The incidents page, with the id of the selected incident.
+    Incidents(Option<u64>),
+    Timeline,
+    Notifications,
     Managers,
     Licence,
     Events,
@@ -27,22 +31,26 @@ pub enum NavSection {
     Nodes,
     Traffic,
     Configuration,
+    Incidents,
     Managers,
     Licence,
     Events,
+    Notifications,
     Tokens,
 }
 
 impl NavSection {
     /// All sections, in sidebar order.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 10] = [
         Self::Overview,
         Self::Nodes,
         Self::Traffic,
         Self::Configuration,
+        Self::Incidents,
         Self::Managers,
         Self::Licence,
         Self::Events,
+        Self::Notifications,
         Self::Tokens,
     ];
 
@@ -57,6 +65,8 @@ impl NavSection {
             Self::Managers => "/managers",
             Self::Licence => "/licence",
             Self::Events => "/events",
+            Self::Incidents => "/incidents",
+            Self::Notifications => "/notifications",
             Self::Tokens => "/tokens",
         }
     }
@@ -72,6 +82,8 @@ impl NavSection {
             Self::Managers => "Managers",
             Self::Licence => "Licence",
             Self::Events => "Events and audit",
+            Self::Incidents => "Incidents",
+            Self::Notifications => "Notifications",
             Self::Tokens => "Tokens",
         }
     }
@@ -87,6 +99,8 @@ impl NavSection {
             Self::Managers => 'm',
             Self::Licence => 'l',
             Self::Events => 'e',
+            Self::Incidents => 'i',
+            Self::Notifications => 'f',
             Self::Tokens => 'k',
         }
     }
@@ -134,6 +148,8 @@ impl PageLocation {
             PageRoute::Versions(_) | PageRoute::Editor | PageRoute::Drift => {
                 NavSection::Configuration
             }
+            PageRoute::Incidents(_) | PageRoute::Timeline => NavSection::Incidents,
+            PageRoute::Notifications => NavSection::Notifications,
             PageRoute::Managers => NavSection::Managers,
             PageRoute::Licence => NavSection::Licence,
             PageRoute::Events => NavSection::Events,
@@ -147,9 +163,10 @@ impl PageLocation {
     #[must_use]
     pub fn url_for_fleet(&self, path: &str, fleet: &str) -> String {
         let (path, query) = match (&self.page, self.section()) {
-            (PageRoute::Node(_) | PageRoute::Versions(_), Some(section)) => {
-                (section.path(), &[][..])
-            }
+            (
+                PageRoute::Node(_) | PageRoute::Versions(_) | PageRoute::Incidents(_),
+                Some(section),
+            ) => (section.path(), &[][..]),
             _ => (path, &self.query[..]),
         };
         with_params(path, query, &[("fleet", fleet), ("node", "")])
@@ -172,6 +189,12 @@ fn parse_path(path: &str) -> PageRoute {
                 .parse()
                 .map_or(PageRoute::Unknown, |n| PageRoute::Versions(Some(n)))
         }
+        ["incidents"] => PageRoute::Incidents(None),
+        ["incidents", id] => id
+            .parse()
+            .map_or(PageRoute::Unknown, |id| PageRoute::Incidents(Some(id))),
+        ["timeline"] => PageRoute::Timeline,
+        ["notifications"] => PageRoute::Notifications,
         ["managers"] => PageRoute::Managers,
         ["licence"] => PageRoute::Licence,
         ["events"] => PageRoute::Events,

@@ -1,12 +1,12 @@
 //! The health verdict at the top of the overview: the fleet's state, followed by its consequences.
 
-use krakend_api::{Alarm, GroupStatus, Node, NodeState};
+use krakend_api::{GroupStatus, Incident, Node, NodeState, Severity};
 
 use super::clock::{self, TimeZone};
 use super::config_status::FleetConfigStatus;
 use super::event::StatusMark;
-use super::format;
 use super::rollout::{self, ApplyStatus};
+use super::{format, incident, rollout_view};
 
 /// How severe the state in a verdict is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,12 +18,14 @@ pub enum VerdictSeverity {
 }
 
 /// A title that states the fleet's health, and lines that explain the consequences.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct HealthVerdict {
     pub severity: VerdictSeverity,
     pub mark: StatusMark,
     pub title: String,
     pub lines: Vec<String>,
+    /// The incident that the title is about.
+    pub incident: Option<Incident>,
 }
 
 /// The data that the verdict is derived from.
@@ -50,7 +52,7 @@ impl HealthVerdict {
             .or_else(|| refused(inputs))
             .or_else(|| missing_managers(inputs))
             .or_else(|| not_ready(inputs))
-            .or_else(|| other_alarms(inputs))
+            .or_else(|| other_incident(inputs))
             .unwrap_or_else(|| healthy(inputs))
     }
 }
@@ -63,6 +65,7 @@ fn no_leader(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
     // Only a leader knows how many managers are reachable, so state only how many are needed.
     let needed = status.voters / 2 + 1;
     Some(HealthVerdict {
+        incident: None,
         severity: VerdictSeverity::Bad,
         mark: StatusMark::ManagerUnreachable,
         title: format!(
@@ -85,6 +88,7 @@ fn no_nodes(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
         .iter()
         .all(|n| n.state == NodeState::Removed)
         .then(|| HealthVerdict {
+            incident: None,
             severity: VerdictSeverity::Neutral,
             mark: StatusMark::Pending,
             title: "No nodes yet. Nothing serves traffic.".to_owned(),
@@ -95,76 +99,58 @@ fn no_nodes(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
         })
 }
 
-/// Whether an alarm of this kind means that the fleet is failing to serve its clients.
-pub fn is_outage(kind: &str) -> bool {
-    let kinds = [
-        "requests-failing",
-        "requests-refused",
-        "endpoints-gone",
-        "traffic-fallen",
-    ];
-    kinds.contains(&kind)
-}
-
-/// Reports an outage alarm. It affects clients, so it takes precedence over an unresponsive node whose traffic others handle.
+/// Reports an incident that affects clients. It takes precedence over an unresponsive node whose traffic others handle.
 fn outage(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
-    let mut alarms = alarms(inputs).into_iter();
-    let alarm = alarms.find(|alarm| is_outage(&alarm.kind))?;
     inputs.nodes.iter().find(|n| n.state == NodeState::Active)?;
-    // Take the percentage from the alarm's message, so that the title and the detail line agree.
-    let share = alarm.message.split_once(" %");
-    let share = share.and_then(|(before, _)| before.rsplit(' ').next());
-    let share = share.map_or_else(String::new, |percent| format!("{percent} % of "));
-    let title = match alarm.kind.as_str() {
-        "traffic-fallen" => "Hardly any traffic is coming in.".to_owned(),
-        "endpoints-gone" => {
-            format!("Serving traffic, but {share}requests are for endpoints that are gone.")
-        }
-        "requests-refused" => format!("Serving traffic, but {share}requests are refused."),
-        _ => format!("Serving traffic, but {share}requests fail."),
+    let affects_clients = |it: &&Incident| {
+        it.fleet.is_some() && (it.severity == Severity::Critical || it.area == "traffic")
     };
-    Some(HealthVerdict {
-        severity: VerdictSeverity::Bad,
-        mark: StatusMark::Unreachable,
-        title,
+    Some(from_incident(
+        inputs,
+        incidents(inputs).find(affects_clients)?,
+    ))
+}
+
+/// Reports the most urgent remaining incident when all nodes are responding.
+fn other_incident(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
+    Some(from_incident(inputs, incidents(inputs).next()?))
+}
+
+/// Returns the problems of the group and of the selected fleet. The verdict ignores other fleets.
+fn incidents<'a>(inputs: &HealthVerdictInputs<'a>) -> impl Iterator<Item = &'a Incident> {
+    let fleet = inputs.fleet;
+    incident::needing_attention(inputs.status)
+        .filter(move |it| it.severity > Severity::Info && incident::concerns(it, fleet))
+}
+
+fn from_incident(inputs: &HealthVerdictInputs<'_>, incident: &Incident) -> HealthVerdict {
+    let since =
+        clock::parse(&incident.started_at).map(|at| inputs.zone.format_datetime(at, inputs.now_ms));
+    let version = incident
+        .version
+        .map(|it| format!(", with v{it}"))
+        .unwrap_or_default();
+    let acknowledged = incident
+        .acknowledged_by
+        .as_ref()
+        .map(|by| format!(" Acknowledged by {by}."));
+    HealthVerdict {
+        incident: Some(incident.clone()),
+        severity: match incident.severity {
+            Severity::Critical => VerdictSeverity::Bad,
+            _ => VerdictSeverity::Warning,
+        },
+        mark: incident::mark(incident),
+        title: format!("{}.", incident.title),
         lines: vec![
-            format!("{}.", format::capitalize(&alarm.message)),
-            since_text(inputs, &alarm.since),
+            rollout_view::as_sentence(&incident.description),
+            format!(
+                "It began at {}{version}.{}",
+                since.unwrap_or_default(),
+                acknowledged.unwrap_or_default()
+            ),
         ],
-    })
-}
-
-/// Returns the alarms of the group and of the selected fleet. The verdict ignores other fleets.
-fn alarms<'a>(inputs: &HealthVerdictInputs<'a>) -> Vec<&'a Alarm> {
-    let alarms = inputs.status.alarms.iter();
-    let is_relevant = |alarm: &&Alarm| alarm.fleet.as_deref().is_none_or(|f| f == inputs.fleet);
-    alarms.filter(is_relevant).collect()
-}
-
-/// Reports any remaining alarms when all nodes are responding.
-fn other_alarms(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
-    let alarms = alarms(inputs);
-    let first = alarms.first()?;
-    let count = u32::try_from(alarms.len()).unwrap_or(u32::MAX);
-    Some(HealthVerdict {
-        severity: VerdictSeverity::Warning,
-        mark: StatusMark::Unreachable,
-        title: format!(
-            "{} {} attention.",
-            traffic_sentence(inputs),
-            count_with_verb(count, "alarm", "needs", "need")
-        ),
-        lines: vec![
-            format!("{}.", format::capitalize(&first.message)),
-            since_text(inputs, &first.since),
-        ],
-    })
-}
-
-fn since_text(inputs: &HealthVerdictInputs<'_>, at: &str) -> String {
-    clock::parse(at).map_or_else(String::new, |at| {
-        format!("Since {}.", inputs.zone.format_datetime(at, inputs.now_ms))
-    })
+    }
 }
 
 fn unresponsive_nodes(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
@@ -222,6 +208,7 @@ fn unresponsive_nodes(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict>
         ),
     };
     Some(HealthVerdict {
+        incident: None,
         severity: if active == 0 {
             VerdictSeverity::Bad
         } else {
@@ -259,6 +246,7 @@ fn refused(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
         .desired_version
         .map_or_else(String::new, |v| format!(" v{v}"));
     Some(HealthVerdict {
+        incident: None,
         severity: VerdictSeverity::Bad,
         mark: StatusMark::Refused,
         title: format!(
@@ -281,6 +269,7 @@ fn missing_managers(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
     let status = inputs.status;
     let missing = status.voters.saturating_sub(status.reachable_voters);
     (missing > 0).then(|| HealthVerdict {
+        incident: None,
         severity: VerdictSeverity::Warning,
         mark: StatusMark::ManagerUnreachable,
         title: format!(
@@ -302,6 +291,7 @@ fn not_ready(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
     let active = || inputs.nodes.iter().filter(|n| n.state == NodeState::Active);
     if active().all(|n| n.desired_version.is_none()) {
         return Some(HealthVerdict {
+            incident: None,
             severity: VerdictSeverity::Neutral,
             mark: StatusMark::Pending,
             title: "Waiting for the first version. Nodes answer 503 until then.".to_owned(),
@@ -315,6 +305,7 @@ fn not_ready(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
         .collect();
     let count = u32::try_from(waiting.len()).unwrap_or(u32::MAX);
     (count > 0).then(|| HealthVerdict {
+        incident: None,
         severity: VerdictSeverity::Warning,
         mark: StatusMark::Unreachable,
         title: format!(
@@ -385,6 +376,7 @@ fn healthy(inputs: &HealthVerdictInputs<'_>) -> HealthVerdict {
         )),
     };
     HealthVerdict {
+        incident: None,
         severity: match headline {
             Some((StatusMark::Refused, _)) => VerdictSeverity::Warning,
             _ => VerdictSeverity::Good,

@@ -1,4 +1,4 @@
-//! Input controls: the time range picker, segmented control, drop-down and search field.
+//! Input controls: the time range picker, segmented control, drop-down, search field and fleet selection.
 
 use super::icon::{IconName, IconView};
 use crate::data::selection::TIME_RANGES;
@@ -89,5 +89,36 @@ pub fn SearchField(
                 } />
             <kbd aria-hidden="true">"/"</kbd>
         </div>
+    }
+}
+
+/// Selects any number of fleets.
+#[component]
+pub fn FleetCheckboxes(
+    store: AppStore,
+    chosen: RwSignal<Vec<String>>,
+    testid_prefix: &'static str,
+) -> impl IntoView {
+    let toggle = move |name: &str| {
+        chosen.update(|chosen| match chosen.iter().position(|c| c == name) {
+            Some(index) => drop(chosen.remove(index)),
+            None => chosen.push(name.to_owned()),
+        });
+    };
+    let boxes = move || {
+        let fleets = store.fleets.get();
+        fleets
+            .into_iter()
+            .map(|fleet| {
+                let testid = format!("{testid_prefix}-{}", fleet.name);
+                let (name, fleet_name) = (fleet.name.clone(), fleet.name.clone());
+                let checked = move || chosen.with(|c| c.contains(&fleet_name));
+                view! { <label class="check"><input type="checkbox" data-testid=testid prop:checked=checked on:change=move |_| toggle(&name) /> {fleet.name}</label> }
+            })
+            .collect_view()
+    };
+    view! {
+        <p class="label">"Fleets"</p>
+        <div class="checks" role="group" aria-label="Fleets">{boxes}</div>
     }
 }

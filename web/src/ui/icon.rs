@@ -18,6 +18,8 @@ pub enum IconName {
     Licence,
     List,
     Key,
+    Warning,
+    Bell,
     Search,
     Down,
     UpDown,
@@ -75,6 +77,11 @@ pub fn IconView(icon: IconName) -> impl IntoView {
         ),
         IconName::Key => (
             "M7.6 11a2.8 2.8 0 1 1-5.6 0 2.8 2.8 0 0 1 5.6 0zM6.8 9l6.4-6.4M10.6 5.2l2 2M8.8 7l1.2 1.2",
+            "",
+        ),
+        IconName::Warning => ("M8 2.2l6.2 11H1.8zM8 6.6v3M8 11.4v.1", ""),
+        IconName::Bell => (
+            "M3 11.4c1-1.2 1.2-2.4 1.2-5a3.8 3.8 0 0 1 7.6 0c0 2.6.2 3.8 1.2 5zM6.6 13.8h2.8",
             "",
         ),
         IconName::Search => (

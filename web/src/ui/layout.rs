@@ -13,7 +13,7 @@ use crate::data::navigation;
 use crate::data::store::{AppStore, ConfirmPrompt, EventStreamState, LoginState};
 use crate::pure::event::StatusMark;
 use crate::pure::route::{NavSection, PageLocation};
-use crate::pure::{format, nodes};
+use crate::pure::{format, incident, nodes};
 use krakend_api::{LicenseState, Manager, ManagerRole, NodeState};
 use leptos::prelude::*;
 use std::sync::Arc;
@@ -85,12 +85,12 @@ pub fn HeaderTabs(
 #[component]
 fn Sidebar(store: AppStore) -> impl IntoView {
     let item = move |section: NavSection| view! { <NavItem store section /> };
-    let fleet = NavSection::ALL[..4]
+    let fleet = NavSection::ALL[..5]
         .iter()
         .copied()
         .map(item)
         .collect_view();
-    let control_plane = NavSection::ALL[4..]
+    let control_plane = NavSection::ALL[5..]
         .iter()
         .copied()
         .map(item)
@@ -158,6 +158,8 @@ fn icon_of(section: NavSection) -> IconName {
         NavSection::Managers => IconName::Managers,
         NavSection::Licence => IconName::Licence,
         NavSection::Events => IconName::List,
+        NavSection::Incidents => IconName::Warning,
+        NavSection::Notifications => IconName::Bell,
         NavSection::Tokens => IconName::Key,
     }
 }
@@ -227,6 +229,13 @@ fn badge(store: AppStore, section: NavSection) -> Option<(Option<StatusMark>, St
             };
             let text = format!("{reachable} of {}", s.voters);
             Some((Some(StatusMark::ManagerUnreachable), text))
+        }),
+        NavSection::Incidents => store.status.with(|status| {
+            let fleet = store.fleet_name.get();
+            let mut urgent = incident::needing_attention(status.value.as_ref()?)
+                .filter(|it| incident::concerns(it, &fleet));
+            let mark = incident::mark(urgent.next()?);
+            Some((Some(mark), format::integer(1 + urgent.count() as u64)))
         }),
         NavSection::Licence => store.license.with(|license| {
             let l = license.value.as_ref()?;

@@ -8,6 +8,7 @@ use crate::pure::rollout_controls::{self, RolloutControl};
 use crate::pure::rollout_view::{
     self, BatchColumn, BatchNodeRow, CanaryComparisonRow, RolloutDetails,
 };
+use crate::pure::route;
 use crate::pure::{clock, config_status};
 use crate::ui::button::{ActionButton, confirm_with_options, run_action};
 use crate::ui::cell;
@@ -114,40 +115,9 @@ fn button(
 ) -> AnyView {
     let verb = control.verb;
     let run = move || {
-        let Some(it) = rollout.get_untracked() else {
-            return;
-        };
-        let mut controls = it
-            .actions
-            .iter()
-            .map(|a| rollout_controls::for_action(&it, *a));
-        let Some(control) = controls.find(|control| control.verb == verb) else {
-            return;
-        };
-        let path = untrack(|| store.fleet_path(&format!("rollouts/{}/{verb}", it.id)));
-        let can_accept = it.reason.as_ref().is_some_and(|it| it.expect.is_some());
-        let accept = (String::from("accept"), "The finding is intended".to_owned());
-        let choices = Vec::from_iter((verb == "retry" && can_accept).then_some(accept));
-        let run: AsyncAction = Arc::new(move || {
-            let accepts = store
-                .checked_options
-                .with_untracked(|it| verb == "retry" && !it.is_empty());
-            let path = path.clone() + if accepts { "?accept=true" } else { "" };
-            api::write_action(Method::POST, path, None, control.success_message.clone())()
-        });
-        let Some([title, bold, rest]) = control.confirmation else {
-            return run_action(store, &run);
-        };
-        let prompt = ConfirmPrompt {
-            title,
-            consequences: vec![(bold, rest)],
-            required_input: None,
-            cancel_label: "Cancel".to_owned(),
-            confirm_label: control.label.to_owned(),
-            dangerous: verb != "approve",
-            run,
-        };
-        confirm_with_options(store, prompt, choices);
+        if let Some(it) = rollout.get_untracked() {
+            run_rollout_action(store, &it, verb);
+        }
     };
     let class = match verb {
         "abort" => "small danger",
@@ -155,6 +125,46 @@ fn button(
     };
     view! { <ActionButton store label=control.label required_role=Role::Operator class testid=verb run /> }
         .into_any()
+}
+
+/// Runs one of the rollout's allowed actions, after a confirmation if it needs one.
+pub fn run_rollout_action(store: AppStore, it: &RolloutSummary, verb: &str) {
+    let mut controls = it
+        .actions
+        .iter()
+        .map(|a| rollout_controls::for_action(it, *a));
+    let Some(control) = controls.find(|control| control.verb == verb) else {
+        return;
+    };
+    let verb = control.verb;
+    let path = format!(
+        "/v1/fleets/{}/rollouts/{}/{verb}",
+        route::encode(&it.fleet),
+        it.id
+    );
+    let can_accept = it.reason.as_ref().is_some_and(|it| it.expect.is_some());
+    let accept = (String::from("accept"), "The finding is intended".to_owned());
+    let choices = Vec::from_iter((verb == "retry" && can_accept).then_some(accept));
+    let run: AsyncAction = Arc::new(move || {
+        let accepts = store
+            .checked_options
+            .with_untracked(|it| verb == "retry" && !it.is_empty());
+        let path = path.clone() + if accepts { "?accept=true" } else { "" };
+        api::write_action(Method::POST, path, None, control.success_message.clone())()
+    });
+    let Some([title, bold, rest]) = control.confirmation else {
+        return run_action(store, &run);
+    };
+    let prompt = ConfirmPrompt {
+        title,
+        consequences: vec![(bold, rest)],
+        required_input: None,
+        cancel_label: "Cancel".to_owned(),
+        confirm_label: control.label.to_owned(),
+        dangerous: verb != "approve",
+        run,
+    };
+    confirm_with_options(store, prompt, choices);
 }
 
 fn body(rollout: &RolloutSummary, plan: &RolloutDetails, now_ms: i64) -> AnyView {

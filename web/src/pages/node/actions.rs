@@ -22,6 +22,43 @@ fn request_action(method: Method, path: String, success_message: String) -> Asyn
     })
 }
 
+pub fn confirm_drain(store: AppStore, id: &str, name: &str) {
+    confirm(store, ConfirmPrompt {
+            title: format!("Drain {name}?"),
+            consequences: vec![(
+                "No new traffic:".to_owned(),
+                "its health check fails, so load balancers stop sending requests. Requests in flight finish. The node keeps its seat and its configuration.".to_owned(),
+            )],
+            required_input: None,
+            cancel_label: format!("Keep {name} serving"),
+            confirm_label: format!("Drain {name}"),
+            dangerous: true,
+            run: request_action(Method::POST, format!("/v1/nodes/{id}/drain"), format!("{name} is draining.")),
+        });
+}
+
+pub fn confirm_restart(store: AppStore, id: &str, name: &str) {
+    confirm(
+        store,
+        ConfirmPrompt {
+            title: format!("Restart the gateway on {name}?"),
+            consequences: vec![(
+                "No requests are lost:".to_owned(),
+                "a new gateway starts and takes over before the old one stops.".to_owned(),
+            )],
+            required_input: None,
+            cancel_label: "Cancel".to_owned(),
+            confirm_label: "Restart".to_owned(),
+            dangerous: false,
+            run: request_action(
+                Method::POST,
+                format!("/v1/nodes/{id}/restart"),
+                format!("{name} is restarting its gateway."),
+            ),
+        },
+    );
+}
+
 /// The buttons that drain the node, restart its gateway and remove it.
 #[component]
 pub fn NodeActions(store: AppStore, page: NodePageState) -> impl IntoView {
@@ -51,41 +88,9 @@ pub fn NodeActions(store: AppStore, page: NodePageState) -> impl IntoView {
             );
             return;
         }
-        confirm(store, ConfirmPrompt {
-            title: format!("Drain {name}?"),
-            consequences: vec![(
-                "No new traffic:".to_owned(),
-                "its health check fails, so load balancers stop sending requests. Requests in flight finish. The node keeps its seat and its configuration.".to_owned(),
-            )],
-            required_input: None,
-            cancel_label: format!("Keep {name} serving"),
-            confirm_label: format!("Drain {name}"),
-            dangerous: true,
-            run: request_action(Method::POST, path("/drain"), format!("{name} is draining.")),
-        });
+        confirm_drain(store, &page.id.get_value(), &name);
     };
-    let restart = move || {
-        let name = name();
-        confirm(
-            store,
-            ConfirmPrompt {
-                title: format!("Restart the gateway on {name}?"),
-                consequences: vec![(
-                    "No requests are lost:".to_owned(),
-                    "a new gateway starts and takes over before the old one stops.".to_owned(),
-                )],
-                required_input: None,
-                cancel_label: "Cancel".to_owned(),
-                confirm_label: "Restart".to_owned(),
-                dangerous: false,
-                run: request_action(
-                    Method::POST,
-                    path("/restart"),
-                    format!("{name} is restarting its gateway."),
-                ),
-            },
-        );
-    };
+    let restart = move || confirm_restart(store, &page.id.get_value(), &name());
     let remove = move || {
         let name = name();
         let run: AsyncAction = {

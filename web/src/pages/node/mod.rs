@@ -7,6 +7,8 @@ mod log;
 mod summary;
 mod traffic;
 
+pub use actions::{confirm_drain, confirm_restart};
+
 use crate::data::api::RequestError;
 use crate::data::store::{AppStore, RemoteData};
 use crate::data::{navigation, resource, selection};

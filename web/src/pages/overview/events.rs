@@ -1,4 +1,4 @@
-//! The overview's list of recent events, newest first.
+//! The overview's list of the fleet's and the managers' recent events, newest first.
 
 use crate::data::store::AppStore;
 use crate::pure::{clock, event};
@@ -22,6 +22,11 @@ pub fn EventsCell(store: AppStore) -> impl IntoView {
 }
 
 fn list(store: AppStore, events: &[Event]) -> AnyView {
+    let fleet = store.fleet_name.get();
+    let events: Vec<_> = events
+        .iter()
+        .filter(|it| it.fleet.as_ref().is_none_or(|it| *it == fleet))
+        .collect();
     if events.is_empty() {
         return view! { <p class="calm">"No events yet."</p> }.into_any();
     }

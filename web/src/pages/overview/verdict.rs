@@ -2,9 +2,10 @@
 
 use crate::data::api::RequestError;
 use crate::data::store::{AppStore, RemoteData};
+use crate::pages::incidents::RemedyButtons;
 use crate::pure::attention;
-use crate::pure::format;
 use crate::pure::verdict::{HealthVerdict, HealthVerdictInputs, VerdictSeverity};
+use crate::pure::{format, incident};
 use crate::ui::cell;
 use crate::ui::icon::{IconName, IconView};
 use crate::ui::mark::MarkIcon;
@@ -17,6 +18,8 @@ const MAX_COLLAPSED_ITEMS: usize = 3;
 #[component]
 pub fn VerdictCell(store: AppStore) -> impl IntoView {
     let verdict = Memo::new(move |_| current_verdict(store));
+    let incident = Memo::new(move |_| verdict.with(|it| it.as_ref()?.incident.clone()));
+    let incident_url = Memo::new(move |_| incident.with(|it| it.as_ref().map(incident::page_url)));
     view! {
         <section class="cell verdict-cell" class:bad=move || verdict.get().is_some_and(|v| v.severity == VerdictSeverity::Bad) aria-live="polite">
             {move || match verdict.get() {
@@ -33,13 +36,11 @@ pub fn VerdictCell(store: AppStore) -> impl IntoView {
                     .into_any()
                 }
             }}
+            {move || incident_url.get().map(|href| view! {
+                <div class="actions"><RemedyButtons store incident /> <a class="button small" href=href data-testid="open-incident">"Open the incident"</a></div>
+            })}
         </section>
     }
-}
-
-/// Removes the numbers in parentheses from the end of a detail text, because there is no room for them.
-fn strip_parenthetical(detail: &str) -> String {
-    detail.split(" (").next().unwrap_or_default().to_owned()
 }
 
 /// Renders a line of the verdict with every node name as a link.
@@ -114,8 +115,8 @@ pub fn AttentionCell(store: AppStore) -> impl IntoView {
                     <li>
                         <a href=item.href>
                             <MarkIcon mark=item.mark />
-                            <strong>{item.title}</strong>
-                            <span title=item.detail.clone()>{strip_parenthetical(&item.detail)}</span>
+                            <strong title=item.title.clone()>{item.title.clone()}</strong>
+                            <span>{item.detail}</span>
                             <IconView icon=IconName::Right />
                         </a>
                     </li>
@@ -130,10 +131,8 @@ pub fn AttentionCell(store: AppStore) -> impl IntoView {
 fn missing_inputs(store: AppStore) -> Option<Option<RequestError>> {
     let parts = [
         missing_state(store.status),
-        missing_state(store.managers),
         missing_state(store.nodes),
         missing_state(store.newest),
-        missing_state(store.license),
     ];
     parts.into_iter().flatten().reduce(Option::or)
 }
@@ -145,16 +144,13 @@ fn missing_state<T: Send + Sync + 'static>(
 }
 
 fn attention_items(store: AppStore) -> Vec<attention::AttentionItem> {
-    let (status, managers, nodes) = (store.status.get(), store.managers.get(), store.nodes.get());
-    let (config_status, license) = (store.config_status(), store.license.get());
+    let (status, nodes, config_status) =
+        (store.status.get(), store.nodes.get(), store.config_status());
     attention::items(&attention::AttentionInputs {
         fleet: &store.fleet_name.get(),
         status: status.value.as_ref(),
-        managers: managers.value.as_deref().unwrap_or_default(),
         nodes: nodes.value.as_deref().unwrap_or_default(),
         config_status: config_status.as_ref(),
-        license: license.value.as_ref(),
         now_ms: store.clock_ms.get(),
-        zone: store.zone(),
     })
 }

@@ -5,7 +5,7 @@ use crate::data::api::{self, RequestError};
 use crate::data::store::AppStore;
 use crate::pure::{format, token};
 use crate::ui::command::CopyableCommand;
-use crate::ui::control::SegmentedControl;
+use crate::ui::control::{FleetCheckboxes, SegmentedControl};
 use crate::ui::dialog::ModalDialog;
 use gloo_net::http::Method;
 use krakend_api::Role;
@@ -113,7 +113,8 @@ pub fn CreateTokenDialog(store: AppStore, open: RwSignal<bool>) -> impl IntoView
                     <p class="note">{move || role_description(form.role.get())}</p>
                     <p class="label">"Expires after"</p>
                     <SegmentedControl label="Expires after" choices=TTL_OPTIONS.to_vec() chosen=form.ttl_s choose=move |l| form.ttl_s.set(l) />
-                    <FleetCheckboxes store chosen=form.fleets />
+                    <FleetCheckboxes store chosen=form.fleets testid_prefix="token-fleet" />
+                    <p class="note">{move || if form.fleets.with(Vec::is_empty) { "Can change all fleets, within its role." } else { "Can change only these fleets, within its role, and read all." }}</p>
                     <div class="pair-of-fields">
                         <label>"Requests per second" <span class="field"><input data-testid="token-rate" node_ref=form.rate inputmode="numeric" pattern="0*[1-9][0-9]*" autocomplete="off" placeholder="no limit" on:input=move |_| error.set(None) /></span></label>
                         <label>"Concurrent requests" <span class="field"><input data-testid="token-concurrent" node_ref=form.concurrent inputmode="numeric" pattern="0*[1-9][0-9]*" autocomplete="off" placeholder="no limit" on:input=move |_| error.set(None) /></span></label>
@@ -131,40 +132,5 @@ pub fn CreateTokenDialog(store: AppStore, open: RwSignal<bool>) -> impl IntoView
                 }.into_any(),
             }}
         </ModalDialog>
-    }
-}
-
-/// Selects the fleets that the token may change. Selecting none allows all fleets.
-#[component]
-fn FleetCheckboxes(store: AppStore, chosen: RwSignal<Vec<String>>) -> impl IntoView {
-    let toggle = move |name: &str| {
-        chosen.update(|chosen| match chosen.iter().position(|c| c == name) {
-            Some(index) => drop(chosen.remove(index)),
-            None => chosen.push(name.to_owned()),
-        });
-    };
-    let boxes = move || {
-        let fleets = store.fleets.get();
-        fleets
-            .into_iter()
-            .map(|fleet| {
-                let testid = format!("token-fleet-{}", fleet.name);
-                let (name, fleet_name) = (fleet.name.clone(), fleet.name.clone());
-                let checked = move || chosen.with(|c| c.contains(&fleet_name));
-                view! { <label class="check"><input type="checkbox" data-testid=testid prop:checked=checked on:change=move |_| toggle(&name) /> {fleet.name}</label> }
-            })
-            .collect_view()
-    };
-    let note = move || {
-        if chosen.with(Vec::is_empty) {
-            "Can change all fleets, within its role."
-        } else {
-            "Can change only these fleets, within its role, and read all."
-        }
-    };
-    view! {
-        <p class="label">"Fleets"</p>
-        <div class="checks" role="group" aria-label="Fleets">{boxes}</div>
-        <p class="note">{note}</p>
     }
 }

@@ -2,7 +2,9 @@
 
 use super::*;
 use crate::pure::config_status::tests::{fleet_status, nodes, summary};
+use crate::pure::incident::tests::failing_requests;
 use crate::pure::rollout::tests::node;
+use krakend_api::IncidentStatus;
 use krakend_api::{RolloutPhase, RolloutProgress};
 
 /// Three managers with a leader, all reachable.
@@ -26,6 +28,7 @@ pub(crate) fn status() -> GroupStatus {
         nodes_down: 0,
         nodes_total: 3,
         alarms: Vec::new(),
+        incidents: Vec::new(),
         last_backup: None,
         now: "2026-11-17T13:32:08Z".to_owned(),
         version: "0.1.0".to_owned(),
@@ -172,33 +175,24 @@ fn nothing_is_called_serving_without_traffic() {
     );
 }
 
-fn alarm(kind: &str, message: &str) -> krakend_api::Alarm {
-    krakend_api::Alarm {
-        kind: kind.to_owned(),
-        message: message.to_owned(),
-        since: "2026-11-17T13:02:00Z".to_owned(),
-        fleet: None,
-    }
-}
-
 #[test]
 fn failing_requests_take_precedence_while_any_node_is_active() {
     let mut failing = status();
-    let message = "fleet default: 11.5 % of requests fail (230 of 2,000)";
-    failing.alarms.push(alarm("requests-failing", message));
+    failing.incidents.push(Incident {
+        version: Some(8),
+        ..failing_requests()
+    });
     let mut unresponsive = node("b");
     unresponsive.state = NodeState::Unreachable;
     let verdict = evaluate(&failing, &[node("a"), unresponsive.clone()]);
     assert_eq!(
-        verdict.title,
-        "Serving traffic, but 11.5 % of requests fail."
+        (verdict.title.as_str(), verdict.severity),
+        ("All requests fail.", VerdictSeverity::Bad)
     );
-    assert_eq!(verdict.severity, VerdictSeverity::Bad);
     assert_eq!(
-        verdict.lines[0],
-        "Fleet default: 11.5 % of requests fail (230 of 2,000)."
+        verdict.lines,
+        ["The details.", "It began at 14:02, with v8."]
     );
-    assert_eq!(verdict.lines[1], "Since 14:02.");
     assert!(
         evaluate(&failing, &[unresponsive])
             .title
@@ -207,47 +201,50 @@ fn failing_requests_take_precedence_while_any_node_is_active() {
 }
 
 #[test]
-fn a_fleet_without_the_endpoints_that_clients_want_does_not_serve_them() {
-    let mut outage = status();
-    let message = "fleet default: 100 % of 1,200 requests are for endpoints that are gone";
-    outage.alarms.push(alarm("endpoints-gone", message));
-    let verdict = evaluate(&outage, &[node("a"), node("b")]);
-    assert_eq!(
-        verdict.title,
-        "Serving traffic, but 100 % of requests are for endpoints that are gone."
-    );
-    assert_eq!(verdict.severity, VerdictSeverity::Bad);
-    outage.alarms[0].kind = "traffic-fallen".to_owned();
-    let verdict = evaluate(&outage, &[node("a")]);
-    assert_eq!(verdict.title, "Hardly any traffic is coming in.");
-}
-
-#[test]
-fn the_verdict_is_never_healthy_while_an_alarm_is_raised() {
-    let mut alarmed = status();
-    alarmed.alarms.push(alarm("disk-low", "the disk is full"));
-    let verdict = evaluate(&alarmed, &[node("a")]);
-    assert_eq!(verdict.title, "Serving traffic. 1 alarm needs attention.");
-    assert_eq!(verdict.severity, VerdictSeverity::Warning);
-    assert_eq!(verdict.lines[0], "The disk is full.");
-}
-
-#[test]
-fn an_alarm_of_another_fleet_does_not_affect_the_verdict() {
-    let mut alarmed = status();
-    for kind in ["requests-failing", "node-failing"] {
-        alarmed.alarms.push(krakend_api::Alarm {
-            fleet: Some("edge".to_owned()),
-            ..alarm(kind, "fleet edge: 12 % of requests fail")
-        });
+fn only_an_active_incident_of_this_fleet_or_the_group_changes_the_verdict() {
+    let later = Some("2026-11-18T00:00:00Z".to_owned());
+    for (incident, expected) in [
+        (
+            Incident {
+                fleet: None,
+                severity: Severity::Warning,
+                ..failing_requests()
+            },
+            VerdictSeverity::Warning,
+        ),
+        (
+            Incident {
+                fleet: Some("edge".into()),
+                ..failing_requests()
+            },
+            VerdictSeverity::Good,
+        ),
+        (
+            Incident {
+                status: IncidentStatus::Recovering,
+                ..failing_requests()
+            },
+            VerdictSeverity::Good,
+        ),
+        (
+            Incident {
+                silenced_until: later,
+                ..failing_requests()
+            },
+            VerdictSeverity::Good,
+        ),
+    ] {
+        let status = GroupStatus {
+            incidents: vec![incident],
+            ..status()
+        };
+        assert_eq!(
+            evaluate(&status, &[node("a")]).severity,
+            expected,
+            "{:?}",
+            status.incidents
+        );
     }
-    let verdict = evaluate(&alarmed, &[node("a"), node("b")]);
-    assert_eq!(verdict.title, "Serving traffic. All 2 nodes are up.");
-    alarmed.alarms[0].fleet = Some("default".to_owned());
-    assert_eq!(
-        evaluate(&alarmed, &[node("a")]).severity,
-        VerdictSeverity::Bad
-    );
 }
 
 #[test]

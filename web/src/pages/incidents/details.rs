@@ -1,0 +1,183 @@
+//! The panel with one incident's details, remedies, acknowledgement and silence.
+
+use super::RemedyButtons;
+use crate::data::store::{AppStore, RemoteData};
+use crate::data::{api, resource};
+use crate::pure::{clock, incident, rollout_view, route};
+use crate::ui::button::ActionButton;
+use crate::ui::cell;
+use crate::ui::icon::{IconName, IconView};
+use gloo_net::http::Method;
+use krakend_api::{Incident, IncidentStatus, Role};
+use leptos::prelude::*;
+use leptos::task::spawn_local;
+
+const SILENCE_OPTIONS: [(u64, &str); 3] = [
+    (3_600, "1 hour"),
+    (8 * 3_600, "8 hours"),
+    (7 * 86_400, "7 days"),
+];
+
+#[component]
+pub fn IncidentDetails(store: AppStore, id: u64) -> impl IntoView {
+    let fetched = resource::polled::<Incident>(store, move || {
+        format!("/v1/incidents/{id}?consistency=stale")
+    });
+    // The event stream has an open incident's newest values.
+    Effect::new(move |_| {
+        let streamed = store.status.with(|it| {
+            it.value
+                .as_ref()?
+                .incidents
+                .iter()
+                .find(|it| it.id == Some(id))
+                .cloned()
+        });
+        if let Some(streamed) = streamed {
+            fetched.set(RemoteData::loaded(streamed));
+        }
+    });
+    let incident = Memo::new(move |_| fetched.with(|it| it.value.clone()));
+    let is_loaded = Memo::new(move |_| incident.with(Option::is_some));
+    let title = move || {
+        incident.with(|it| {
+            it.as_ref()
+                .map_or_else(|| format!("Incident {id}"), |it| it.title.clone())
+        })
+    };
+    let content = move || match is_loaded.get() {
+        true => content(store, id, fetched, incident),
+        false => fetched.with(|it| cell::placeholder(it.failure.as_ref())),
+    };
+    view! {
+        <aside class="cell details" aria-label="Details" data-testid="details">
+            <div class="cell-head"><h2>{title}</h2> <span class="grow"></span> <a class="quiet-icon" aria-label="Close" href="/incidents"><IconView icon=IconName::Close /></a></div>
+            {content}
+        </aside>
+    }
+}
+
+fn content(
+    store: AppStore,
+    id: u64,
+    fetched: RwSignal<RemoteData<Incident>>,
+    incident: Memo<Option<Incident>>,
+) -> AnyView {
+    let flag = move |read: fn(&Incident) -> bool| {
+        Memo::new(move |_| incident.with(|it| it.as_ref().is_some_and(read)))
+    };
+    let is_open = flag(|it| it.status != IncidentStatus::Ended);
+    let (is_acknowledged, is_silenced) = (
+        flag(|it| it.acknowledged_by.is_some()),
+        flag(|it| it.silenced_until.is_some()),
+    );
+    let change = move |method: Method, resource: &'static str, body: Option<String>| {
+        spawn_local(async move {
+            let response = api::write(
+                method,
+                &format!("/v1/incidents/{id}/{resource}"),
+                body.as_deref(),
+                &[],
+            )
+            .await;
+            match response.and_then(|text| api::parse::<Incident>(&text)) {
+                Ok(changed) => drop(fetched.try_set(RemoteData::loaded(changed))),
+                Err(failure) => store.show_toast(failure.message(), true),
+            }
+        });
+    };
+    let acknowledge_label = Signal::derive(move || {
+        if is_acknowledged.get() {
+            "Unacknowledge"
+        } else {
+            "Acknowledge"
+        }
+        .to_owned()
+    });
+    let toggle_acknowledgement = move || {
+        change(
+            if is_acknowledged.get_untracked() {
+                Method::DELETE
+            } else {
+                Method::PUT
+            },
+            "acknowledgement",
+            None,
+        )
+    };
+    let silence_buttons = SILENCE_OPTIONS.map(|(seconds, label)| {
+        let run = move || change(Method::PUT, "silence", Some(format!(r#"{{"duration_s": {seconds}}}"#)));
+        view! { <ActionButton store label required_role=Role::Operator class="small" testid="silence" run /> }
+    });
+    let text = move |read: fn(&Incident) -> String| {
+        Memo::new(move |_| incident.with(|it| it.as_ref().map(read)))
+    };
+    let version = Memo::new(move |_| {
+        incident.with(|it| {
+            it.as_ref()
+                .and_then(|it| Some((it.version?, it.fleet.clone()?)))
+        })
+    });
+    view! {
+        <p class="text">{text(|it| rollout_view::as_sentence(&it.description))}</p>
+        <div class="actions">
+            <RemedyButtons store incident />
+            {move || is_open.get().then(|| view! {
+                <ActionButton store label=acknowledge_label required_role=Role::Operator class="small" testid="acknowledge" run=toggle_acknowledgement />
+            })}
+        </div>
+        <dl class="pairs">
+            <div><dt>"Subject"</dt><dd><a href=text(incident::subject_url) data-testid="open-subject">{text(|it| it.subject.name.clone())}</a></dd></div>
+            {move || version.get().map(|(number, fleet)| view! {
+                <div><dt>"Began with"</dt><dd><a href=route::with_fleet(&format!("/configuration/{number}"), &fleet)>{format!("v{number}")}</a></dd></div>
+            })}
+            {move || incident.with(|it| it.as_ref().map(|it| facts(store, it)))}
+        </dl>
+        <h3>"Silence"</h3>
+        <p class="text">"Send no notifications about this problem, also if it returns, for"</p>
+        <div class="actions">
+            {silence_buttons}
+            {move || is_silenced.get().then(|| view! {
+                <ActionButton store label="End the silence" required_role=Role::Operator class="small" testid="unsilence" run=move || change(Method::DELETE, "silence", None) />
+            })}
+        </div>
+    }
+    .into_any()
+}
+
+fn facts(store: AppStore, it: &Incident) -> AnyView {
+    let time = |text: &String| {
+        clock::parse(text).map(|at| store.zone().format_datetime(at, store.now_ms()))
+    };
+    let by = |name: &Option<String>, word: &str, at: &Option<String>| {
+        Some(format!(
+            "by {} {word} {}",
+            name.as_ref()?,
+            time(at.as_ref()?)?
+        ))
+    };
+    let rows = [
+        (
+            "Status",
+            Some(format!(
+                "{}, {}",
+                incident::severity_label(it.severity),
+                incident::status_label(it)
+            )),
+        ),
+        ("Began", time(&it.started_at)),
+        ("Ended", it.ended_at.as_ref().and_then(time)),
+        ("Now", it.current.map(incident::value_text)),
+        ("Worst", it.worst.map(incident::value_text)),
+        (
+            "Acknowledged",
+            by(&it.acknowledged_by, "at", &it.acknowledged_at),
+        ),
+        ("Silenced", by(&it.silenced_by, "until", &it.silenced_until)),
+        ("Kind", Some(it.kind.clone())),
+    ];
+    let rows = rows.into_iter().filter_map(|(label, text)| {
+        text.map(|text| view! { <div><dt>{label}</dt><dd>{text}</dd></div> })
+    });
+    rows.collect_view().into_any()
+}

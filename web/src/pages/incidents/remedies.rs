@@ -1,0 +1,105 @@
+//! The buttons for an incident's remedies. Each asks for confirmation as the page of the incident's subject does.
+
+use crate::data::api::{self, RequestError};
+use crate::data::store::{AppStore, ConfirmPrompt};
+use crate::pages::configuration::run_rollout_action;
+use crate::pages::node::{confirm_drain, confirm_restart};
+use crate::pure::route;
+use crate::ui::button::{ActionButton, confirm};
+use gloo_net::http::Method;
+use krakend_api::{Incident, IncidentRemedy, Role, StagedRollout, VersionList};
+use leptos::prelude::*;
+use leptos::task::spawn_local;
+use serde_json::json;
+
+#[component]
+pub fn RemedyButtons(store: AppStore, incident: Memo<Option<Incident>>) -> impl IntoView {
+    let remedies = Memo::new(move |_| {
+        incident.with(|it| {
+            it.as_ref()
+                .map(|it| it.remedies.clone())
+                .unwrap_or_default()
+        })
+    });
+    move || {
+        let buttons = remedies.get().into_iter().enumerate().map(|(index, remedy)| {
+            let (label, class) = (remedy.label.clone(), if index == 0 { "small primary" } else { "small" });
+            let run = move || {
+                let (Some(incident), remedy) = (incident.get_untracked(), remedy.clone()) else { return };
+                spawn_local(async move {
+                    if let Err(failure) = begin(store, &incident, &remedy).await {
+                        store.show_toast(failure.message(), true);
+                    }
+                });
+            };
+            view! { <ActionButton store label required_role=Role::Operator class testid="remedy" run /> }
+        });
+        buttons.collect_view()
+    }
+}
+
+async fn begin(
+    store: AppStore,
+    incident: &Incident,
+    remedy: &IncidentRemedy,
+) -> Result<(), RequestError> {
+    let fleet_path = format!(
+        "/v1/fleets/{}",
+        route::encode(incident.fleet.as_deref().unwrap_or_default())
+    );
+    let subject = &incident.subject;
+    match (
+        remedy.action.as_str(),
+        &subject.node_id,
+        subject.rollout,
+        remedy.version,
+    ) {
+        ("drain", Some(id), ..) => confirm_drain(store, id, &subject.name),
+        ("restart", Some(id), ..) => confirm_restart(store, id, &subject.name),
+        ("roll-back", _, _, Some(version)) => confirm_rollback(store, &fleet_path, version).await?,
+        (verb, _, Some(id), _) => {
+            let rollout: StagedRollout = api::get(&format!("{fleet_path}/rollouts/{id}")).await?;
+            run_rollout_action(store, &rollout.summary, verb);
+        }
+        _ => store.show_toast(format!("Run {}", remedy.command), false),
+    }
+    Ok(())
+}
+
+async fn confirm_rollback(
+    store: AppStore,
+    fleet_path: &str,
+    version: u64,
+) -> Result<(), RequestError> {
+    // Pin the parent before prompting, so that a concurrent publication is not overwritten.
+    let list: VersionList = api::get(&format!("{fleet_path}/versions?limit=1")).await?;
+    let Some(newest) = list.versions.first() else {
+        return Ok(());
+    };
+    let label = format!("Roll back to v{version}");
+    let body = json!({ "to": version, "message": label, "parent": newest.digest }).to_string();
+    let prompt = ConfirmPrompt {
+        title: format!("{label}?"),
+        consequences: vec![(
+            format!(
+                "v{version} is published again as v{}, and replaces v{} by {}.",
+                newest.number + 1,
+                newest.number,
+                newest.author
+            ),
+            "No requests are lost. Versions in between are kept.".to_owned(),
+        )],
+        required_input: None,
+        cancel_label: format!("Keep v{}", newest.number),
+        confirm_label: label,
+        dangerous: true,
+        run: api::write_action(
+            Method::POST,
+            format!("{fleet_path}/rollback"),
+            Some(body),
+            format!("Rolled back to v{version}."),
+        ),
+    };
+    confirm(store, prompt);
+    Ok(())
+}
