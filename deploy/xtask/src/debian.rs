@@ -37,6 +37,14 @@ pub const PROMETHEUS: DebianTool = DebianTool {
     companions: &["promtool"],
 };
 
+/// Receives notifications in tests.
+pub const ALERTMANAGER: DebianTool = DebianTool {
+    name: "prometheus-alertmanager",
+    packages: &["prometheus-alertmanager"],
+    program: "usr/bin/prometheus-alertmanager",
+    companions: &[],
+};
+
 /// The backend of the gateway's benchmark.
 pub const NGINX: DebianTool = DebianTool {
     name: "nginx",

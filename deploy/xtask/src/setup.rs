@@ -8,7 +8,7 @@ use krakend_web_build::can_compile as has_wasm;
 
 use crate::{
     axe, contract,
-    debian::{HAPROXY, PROMETHEUS},
+    debian::{ALERTMANAGER, HAPROXY, PROMETHEUS},
     krakend, nextest, run,
 };
 
@@ -117,14 +117,15 @@ pub fn ensure(require_all: bool) -> Result<()> {
     if !missing.is_empty() {
         install(&missing, require_all)?;
     }
-    match PROMETHEUS.ensure()? {
-        Some(path) => eprintln!("setup: Prometheus {}", path.display()),
-        None if run::is_ci() => {
-            bail!(
-                "there is neither a prometheus nor apt-get to fetch it; with CI=true that is a failure"
-            )
+    for tool in [PROMETHEUS, ALERTMANAGER] {
+        let name = tool.name;
+        match tool.ensure()? {
+            Some(path) => eprintln!("setup: {}", path.display()),
+            None if run::is_ci() => bail!(
+                "there is neither a {name} nor apt-get to fetch it; with CI=true that is a failure"
+            ),
+            None => eprintln!("setup: no {name} and no apt-get; its test is left out"),
         }
-        None => eprintln!("setup: no prometheus and no apt-get; its test is left out"),
     }
     nextest::ensure()?;
     contract::ensure()?;

@@ -6,7 +6,10 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 
-use crate::{debian::PROMETHEUS, deploy_lint, krakend, nextest, run, setup, web};
+use crate::{
+    debian::{ALERTMANAGER, PROMETHEUS},
+    deploy_lint, krakend, nextest, run, setup, web,
+};
 
 /// Runs all stages, and stops at the first that fails.
 ///
@@ -94,6 +97,9 @@ fn run_tests(skips_file: &Path) -> Result<()> {
         .env("KRAKEND_SIM_TIMES", "5");
     if let Some(krakend) = krakend::ensure()? {
         command.env("KRAKEND_BIN", krakend);
+    }
+    if let Some(program) = ALERTMANAGER.ensure()? {
+        command.env("ALERTMANAGER_BIN", program);
     }
     let program = PROMETHEUS.ensure()?;
     if let Some(dir) = program.as_deref().and_then(Path::parent) {

@@ -132,7 +132,7 @@ max-stream-events = 2
 positive_data_acceptance.expected-statuses = ["2xx", "3xx", "401", "403", "404", "409", "410", "422", "428", "429", "5xx"]
 
 [[operations]]
-include-path = ["/v1/events", "/v1/log-level", "/v1/nodes/{id}/log-level", "/v1/statistics"]
+include-path = ["/v1/events", "/v1/log-level", "/v1/nodes/{id}/log-level", "/v1/statistics", "/v1/timeline"]
 checks.positive_data_acceptance.enabled = false
 "#;
 
@@ -207,6 +207,10 @@ async fn schemathesis_finds_nothing() -> Result<()> {
     );
     remove_parameters(&mut document, &headers);
     describe_messages(&mut document)?;
+    // The manager sends requests to a destination, so its URL must stay on this machine, and cannot be left to a default.
+    let destination = &mut document["components"]["schemas"]["DestinationRequest"];
+    destination["properties"]["url"] =
+        json!({ "type": "string", "pattern": "^http://127\\.0\\.0\\.1:9/[a-z]*$" });
     let paths = document["paths"].as_object().context("paths")?;
     let operations = paths.values().filter_map(Value::as_object);
     let operations = operations.flat_map(|operations| operations.values());

@@ -18,13 +18,16 @@ use crate::{load, page, traffic_checks};
 
 const NODES: usize = 2;
 /// The screenshot name, URL path and expected title of each page.
-const PAGES: [(&str, &str, &str); 10] = [
+const PAGES: [(&str, &str, &str); 13] = [
     ("overview", "/", "Overview"),
     ("nodes", "/nodes", "Nodes"),
     ("traffic", "/traffic", "Traffic"),
     ("configuration", "/configuration", "Configuration"),
     ("editor", "/configuration/editor", "Configuration"),
     ("drift", "/configuration/drift", "Configuration"),
+    ("incidents", "/incidents", "Incidents"),
+    ("timeline", "/timeline", "Incidents"),
+    ("notifications", "/notifications", "Notifications"),
     ("managers", "/managers", "Managers"),
     ("licence", "/licence", "Licence"),
     ("events", "/events", "Events and audit"),

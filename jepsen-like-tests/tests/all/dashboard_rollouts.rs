@@ -6,7 +6,7 @@ use jepsen_like_tests::backend::SampleBackend;
 use jepsen_like_tests::browser::Browser;
 use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::ports;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::net::Ipv4Addr;
 use std::path::Path;
 
@@ -36,20 +36,11 @@ fn document(host: &str, timeout: &str) -> String {
     )
 }
 
-/// Waits until the texts of the elements matching `selector`, joined by `|`, match the regular expression `pattern`.
-async fn wait_for_match(page: &DashboardPage<'_>, selector: &str, pattern: &str) -> Result<()> {
-    let (find, expected) = (Value::from(selector), Value::from(pattern));
-    let script = format!(
-        "const text = [...document.querySelectorAll({find})].map(e => e.innerText.trim().replace(/\\s+/g, ' ')).join('|'); return new RegExp({expected}).test(text) || text"
-    );
-    page.wait_until(&format!("{selector} says {pattern}"), &script)
-        .await
-}
-
 async fn labels_are_displayed(page: &DashboardPage<'_>, dir: &Path, pool: &NodePool) -> Result<()> {
     page.open("/nodes?group=zone", "Nodes").await?;
     let labels = "tbody .c-labels";
-    wait_for_match(page, labels, r"^zone=ams\|zone=fra\|zone=fra$").await?;
+    page.wait_for_match(labels, r"^zone=ams\|zone=fra\|zone=fra$")
+        .await?;
     page.screenshot(&dir.join("labels-nodes.png"), DESKTOP_SIZE, "light")
         .await?;
     page.open(&format!("/nodes/{}", pool.id(1)), "node-2")
@@ -59,7 +50,7 @@ async fn labels_are_displayed(page: &DashboardPage<'_>, dir: &Path, pool: &NodeP
         .await?;
     let follow = "document.querySelector('[data-testid=\"labels\"] a:last-child').click()";
     page.browser.run_script(follow).await?;
-    wait_for_match(page, "tbody .c-host", "^node-2$").await
+    page.wait_for_match("tbody .c-host", "^node-2$").await
 }
 
 async fn a_policy_is_set_and_the_fleet_frozen(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
@@ -107,7 +98,7 @@ async fn a_rollout_is_paused_and_approved(
 ) -> Result<()> {
     open_publish_dialog(page, text).await?;
     let expected = "froze this fleet.*Sale.*3 nodes in 2 steps, and takes at least .*approval";
-    wait_for_match(page, "dialog[open]", expected).await?;
+    page.wait_for_match("dialog[open]", expected).await?;
     page.screenshot(&dir.join("rollout-question.png"), DESKTOP_SIZE, "light")
         .await?;
     page.click("confirm").await?;
@@ -117,18 +108,21 @@ async fn a_rollout_is_paused_and_approved(
     page.wait_for_text("track-title", "v2 awaits approval")
         .await?;
     let batches = r"^Canary 1 node.*applied.*\|Batch 1 2 nodes.*pending.*pending$";
-    wait_for_match(page, "[data-testid=batch]", batches).await?;
-    wait_for_match(page, ".compared", "errors .* on v2, .* on v1").await?;
-    wait_for_match(page, ".version", r"to approve, 1 of 3.*\|v1 on 2 of 3").await?;
+    page.wait_for_match("[data-testid=batch]", batches).await?;
+    page.wait_for_match(".compared", "errors .* on v2, .* on v1")
+        .await?;
+    page.wait_for_match(".version", r"to approve, 1 of 3.*\|v1 on 2 of 3")
+        .await?;
     page.screenshot_and_audit(dir, "rollout").await?;
     page.click("nav-o").await?;
-    wait_for_match(page, ".attention li", "v2 awaits approval 1 of 3").await?;
+    page.wait_for_match(".attention li", "v2 awaits approval 1 of 3")
+        .await?;
     page.screenshot(&dir.join("rollout-overview.png"), DESKTOP_SIZE, "light")
         .await?;
     page.click("nav-c").await?;
     page.click("approve").await?;
     page.click("confirm").await?;
-    wait_for_match(page, ".staged .cell-head", "3 applied").await
+    page.wait_for_match(".staged .cell-head", "3 applied").await
 }
 
 async fn an_aborted_version_appears_rolled_back(
@@ -136,17 +130,20 @@ async fn an_aborted_version_appears_rolled_back(
     dir: &Path,
 ) -> Result<()> {
     page.click("abort").await?;
-    wait_for_match(page, "dialog[open]", "will return to v1").await?;
+    page.wait_for_match("dialog[open]", "will return to v1")
+        .await?;
     page.click("confirm").await?;
     page.wait_for_text("track-title", "v2 was rolled back")
         .await?;
     page.wait_for_element("retry").await?;
-    wait_for_match(page, ".version", r"^v2 rolled back .*\|v1 on 3 of 3").await?;
+    page.wait_for_match(".version", r"^v2 rolled back .*\|v1 on 3 of 3")
+        .await?;
     page.screenshot(&dir.join("rollout-back.png"), DESKTOP_SIZE, "dark")
         .await?;
     page.click("nav-o").await?;
     let cell = "[aria-labelledby=configuration-title]";
-    wait_for_match(page, cell, "^Configuration.*v1 on 3 of 3 nodes").await?;
+    page.wait_for_match(cell, "^Configuration.*v1 on 3 of 3 nodes")
+        .await?;
     page.screenshot(
         &dir.join("rollout-back-overview.png"),
         DESKTOP_SIZE,
@@ -156,7 +153,7 @@ async fn an_aborted_version_appears_rolled_back(
     page.open("/events?tab=audit&kind=configuration", "Events and audit")
         .await?;
     let trail = "aborted the rollout of v2.*approved.*resumed.*paused.*froze fleet default";
-    wait_for_match(page, "[data-testid=event-row]", trail).await
+    page.wait_for_match("[data-testid=event-row]", trail).await
 }
 
 async fn the_editor_starts_from_the_serving_version(
@@ -164,7 +161,8 @@ async fn the_editor_starts_from_the_serving_version(
     dir: &Path,
 ) -> Result<()> {
     page.open("/configuration/editor", "Configuration").await?;
-    wait_for_match(page, ".editor-head", "based on the serving v1, not on v2").await?;
+    page.wait_for_match(".editor-head", "based on the serving v1, not on v2")
+        .await?;
     let has_old_timeout =
         r#"return /"timeout": "2s"/.test(document.querySelector('[data-testid="editor"]')?.value)"#;
     page.wait_until("the editor has the text of v1", has_old_timeout)
@@ -175,17 +173,14 @@ async fn the_editor_starts_from_the_serving_version(
 async fn failed_content_is_refused(page: &DashboardPage<'_>, dir: &Path, text: &str) -> Result<()> {
     page.open("/configuration", "Configuration").await?;
     page.click("roll-back").await?;
-    wait_for_match(
-        page,
-        "dialog[open]",
-        "v1 is published again.*serve it already",
-    )
-    .await?;
+    page.wait_for_match("dialog[open]", "v1 is published again.*serve it already")
+        .await?;
     page.click("confirm").await?;
     page.wait_for_text("progress", "Published v3").await?;
     open_publish_dialog(page, text).await?;
     page.click("confirm").await?;
-    wait_for_match(page, "dialog[open] [role=alert]", "rollout retry").await?;
+    page.wait_for_match("dialog[open] [role=alert]", "rollout retry")
+        .await?;
     page.screenshot(&dir.join("rollout-refused.png"), DESKTOP_SIZE, "light")
         .await
 }
@@ -206,7 +201,7 @@ async fn a_large_rollout_is_collapsed(page: &DashboardPage<'_>, dir: &Path) -> R
     let key = page.browser.add_init_script(LARGE_ROLLOUT_SCRIPT).await?;
     page.open("/configuration/2", "Configuration").await?;
     let columns = r"^Canary[^|]*\|Batches 1 to 39[^|]*and 384 applied\|Batch 40 [^|]*?-40-9 held[^|]*\|Batches 41 to 99[^|]*$";
-    wait_for_match(page, "[data-testid=batch]", columns).await?;
+    page.wait_for_match("[data-testid=batch]", columns).await?;
     page.screenshot_and_audit(dir, "rollout-large").await?;
     page.browser.remove_init_script(key).await
 }
@@ -222,12 +217,8 @@ async fn a_restart_appears_as_a_rollout(page: &DashboardPage<'_>) -> Result<()> 
         .request(0, HttpRequest::json("POST", path, &json!({})))
         .await?
         .ok()?;
-    wait_for_match(
-        page,
-        ".staged .cell-head",
-        "^Restarted all gateways 3 applied",
-    )
-    .await
+    page.wait_for_match(".staged .cell-head", "^Restarted all gateways 3 applied")
+        .await
 }
 
 /// The version removes two endpoints, and only the ticked removal is declared as intended.
@@ -238,8 +229,7 @@ async fn only_ticked_changes_are_declared(
 ) -> Result<()> {
     let renamed = text.replace("/slow", "/fast").replace("/home/", "/homes/");
     open_publish_dialog(page, &renamed).await?;
-    wait_for_match(
-        page,
+    page.wait_for_match(
         "dialog[open] .choice",
         r"^[^|]*/home/[^|]*\|[^|]*/slow[^|]*$",
     )

@@ -15,10 +15,11 @@ use crate::page::{DashboardPage, screenshot_dir};
 const FAIL_READS_SCRIPT: &str = "const real = window.fetch; window.fetch = (...a) => !window.healed && /\\/v1\\/(nodes|statistics|fleets\\/default\\/versions)/.test(a[0].url ?? a[0]) ? Promise.reject(new TypeError('lost')) : real(...a);
     const listen = EventSource.prototype.addEventListener; EventSource.prototype.addEventListener = function (kind, ...rest) { if (kind !== 'live') listen.call(this, kind, ...rest) }";
 
-/// Injects seven alarms into the event stream, which is more than the overview initially lists.
-const INJECT_ALARMS_SCRIPT: &str = "const listen = EventSource.prototype.addEventListener; EventSource.prototype.addEventListener = function (kind, hear) { listen.call(this, kind, e => {
+/// Injects seven incidents into the event stream, which is more than the overview initially lists.
+const INJECT_INCIDENTS_SCRIPT: &str = "const listen = EventSource.prototype.addEventListener; EventSource.prototype.addEventListener = function (kind, hear) { listen.call(this, kind, e => {
         if (kind !== 'heartbeat') return hear(e);
-        const told = JSON.parse(e.data); told.alarms = [1, 2, 3, 4, 5, 6, 7].map(n => ({kind: 'trouble', message: `number ${n}`, since: told.now}));
+        const told = JSON.parse(e.data); told.incidents = [1, 2, 3, 4, 5, 6, 7].map(n => ({kind: 'new', subject: {kind: 'group', name: ''}, area: 'new',
+            severity: 'warning', status: 'active', title: `number ${n}`, description: '', started_at: told.now, remedies: []}));
         hear(new MessageEvent(kind, {data: JSON.stringify(told)}));
     }) }";
 
@@ -74,12 +75,15 @@ async fn load_errors_are_displayed(page: &DashboardPage<'_>, dir: &Path) -> Resu
     page.browser.remove_init_script(key).await
 }
 
-/// The alarm list can be expanded to show the last of many alarms.
-async fn every_alarm_can_be_seen(page: &DashboardPage<'_>) -> Result<()> {
-    let key = page.browser.add_init_script(INJECT_ALARMS_SCRIPT).await?;
+/// The attention list can be expanded to show the last of many incidents.
+async fn every_incident_can_be_seen(page: &DashboardPage<'_>) -> Result<()> {
+    let key = page
+        .browser
+        .add_init_script(INJECT_INCIDENTS_SCRIPT)
+        .await?;
     page.open("/", "Overview").await?;
     page.wait_until(
-        "all alarms are listed when they are asked for",
+        "all incidents are listed when they are asked for",
         "const more = document.querySelector('[data-testid=\"more-attention\"]'); if (more?.innerText.endsWith('more')) more.click(); return document.querySelector('.attention').innerText.includes('number 7')",
     )
     .await?;
@@ -290,7 +294,7 @@ async fn run_all_checks(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
     page.group.publish(0).await?;
     page.sign_in().await?;
     load_errors_are_displayed(page, dir).await?;
-    every_alarm_can_be_seen(page).await?;
+    every_incident_can_be_seen(page).await?;
     wrong_fields_are_marked_and_the_group_is_announced(page).await?;
     pages_name_the_required_role(page, dir).await?;
     another_fleet_can_be_selected(page).await?;

@@ -6,6 +6,7 @@
 // Shared test helpers.
 mod bundles;
 mod common;
+mod destinations;
 mod group;
 mod load;
 mod operator;
@@ -31,6 +32,7 @@ mod crowd;
 mod dashboard;
 mod dashboard_actions;
 mod dashboard_failover;
+mod dashboard_incidents;
 mod dashboard_nodes;
 mod dashboard_rare;
 mod dashboard_rollouts;
@@ -47,6 +49,7 @@ mod gateway_process;
 mod haproxy;
 mod https;
 mod idle_connections;
+mod incidents;
 mod keyring;
 mod krakend;
 mod krakend_operations;

@@ -31,10 +31,7 @@ pub fn find_prometheus_dir() -> Option<PathBuf> {
     let configured = std::env::var_os("PROMETHEUS_DIR").map(PathBuf::from);
     let path = std::env::var_os("PATH").unwrap_or_default();
     let on_path = std::env::split_paths(&path).collect::<Vec<_>>();
-    let cache = std::env::var_os("XDG_CACHE_HOME").filter(|dir| !dir.is_empty());
-    let cache = cache.map(PathBuf::from);
-    let cache = cache.or_else(|| std::env::home_dir().map(|home| home.join(".cache")));
-    let cached = cache.map(|dir| dir.join("krakend-cluster-manager/prometheus/usr/bin"));
+    let cached = common::cache_dir().map(|dir| dir.join("prometheus/usr/bin"));
     let all = configured.into_iter().chain(on_path).chain(cached);
     all.into_iter()
         .find(|dir| dir.join("prometheus").is_file() && dir.join("promtool").is_file())

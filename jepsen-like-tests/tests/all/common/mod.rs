@@ -141,3 +141,12 @@ pub fn report_skipped(reason: &str) {
         }
     }
 }
+
+/// The directory into which `cargo xtask setup` unpacks tools.
+pub fn cache_dir() -> Option<PathBuf> {
+    let cache = std::env::var_os("XDG_CACHE_HOME").filter(|dir| !dir.is_empty());
+    let cache = cache
+        .map(PathBuf::from)
+        .or_else(|| Some(std::env::home_dir()?.join(".cache")));
+    Some(cache?.join("krakend-cluster-manager"))
+}

@@ -115,6 +115,16 @@ impl DashboardPage<'_> {
         .await
     }
 
+    /// Waits until the texts of the elements matching `selector`, joined by `|`, match the regular expression `pattern`.
+    pub async fn wait_for_match(&self, selector: &str, pattern: &str) -> Result<()> {
+        let (find, expected) = (Value::from(selector), Value::from(pattern));
+        let script = format!(
+            "const text = [...document.querySelectorAll({find})].map(e => e.innerText.trim().replace(/\\s+/g, ' ')).join('|'); return new RegExp({expected}).test(text) || text"
+        );
+        self.wait_until(&format!("{selector} says {pattern}"), &script)
+            .await
+    }
+
     /// Waits until the page has an element with this `data-testid`.
     pub async fn wait_for_element(&self, test_id: &str) -> Result<()> {
         let script = format!("return !!document.querySelector('[data-testid=\"{test_id}\"]')");

@@ -1,0 +1,113 @@
+//! Tests incidents in a real browser: from the overview to an incident, its remedy and the timeline, and a destination's life.
+
+use std::path::Path;
+
+use anyhow::{Result, ensure};
+use jepsen_like_tests::browser::Browser;
+
+use crate::destinations::WebhookReceiver;
+use crate::incidents::publish_broken_endpoint;
+use crate::page::{self, DashboardPage, screenshot_dir};
+use crate::test_fleet::TestFleet;
+
+async fn add_and_test_a_destination(
+    page: &DashboardPage<'_>,
+    dir: &Path,
+    webhook: &WebhookReceiver,
+) -> Result<()> {
+    page.open("/notifications", "Notifications").await?;
+    page.click("add-destination").await?;
+    page.paste("destination-name", "team").await?;
+    page.paste("destination-url", "hooks.example").await?;
+    page.click("destination-submit").await?;
+    page.wait_for_match("dialog[open] [role=alert]", "must begin with http")
+        .await?;
+    page.screenshot_and_audit(dir, "destination-dialog").await?;
+    page.paste("destination-url", &webhook.url()).await?;
+    page.click("destination-submit").await?;
+    page.wait_for_text("destination-row", "Slack").await?;
+    page.click("test-destination").await?;
+    let message = webhook.wait_until_called().await?;
+    ensure!(
+        message["text"] == "INFO: Test notification to team",
+        "{message}"
+    );
+    Ok(())
+}
+
+async fn silence_an_incident_and_roll_back(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
+    page.click("nav-o").await?;
+    page.wait_for_text("verdict", "All requests fail.").await?;
+    page.wait_for_match(".attention li", "All requests to GET /broken fail")
+        .await?;
+    page.screenshot_and_audit(dir, "incident-overview").await?;
+    let open = "const link = [...document.querySelectorAll('.attention li a')].find(a => a.innerText.includes('/broken') && a.href.includes('/incidents/')); link?.click(); return !!link";
+    page.wait_until("the endpoint's incident is stored", open)
+        .await?;
+    page.click("acknowledge").await?;
+    page.click("silence").await?;
+    page.wait_for_match(
+        "[data-testid=details]",
+        "Began with v2 .*Acknowledged by admin .*Silenced by admin",
+    )
+    .await?;
+    page.screenshot_and_audit(dir, "incident").await?;
+    page.click("remedy").await?;
+    page.wait_for_match("dialog[open]", "v1 is published again as v3")
+        .await?;
+    page.click("confirm").await?;
+    page.wait_for_match(
+        "[data-testid=details]",
+        "GET /broken failed.*(recovering|ended)",
+    )
+    .await?;
+    page.click("open-subject").await?;
+    page.wait_until(
+        "the traffic of the endpoint is shown",
+        "return location.pathname === '/traffic' && location.search.includes('endpoint=/broken')",
+    )
+    .await?;
+    page.open("/timeline", "Incidents").await?;
+    page.wait_for_match(
+        "[data-testid=timeline-row]",
+        "v3.*GET /broken failed.*published v2",
+    )
+    .await?;
+    page.screenshot_and_audit(dir, "incident-timeline").await
+}
+
+async fn run_all_checks(page: &DashboardPage<'_>, dir: &Path, fleet: &TestFleet) -> Result<()> {
+    let webhook = WebhookReceiver::start().await?;
+    page.sign_in().await?;
+    add_and_test_a_destination(page, dir, &webhook).await?;
+    publish_broken_endpoint(fleet).await?;
+    silence_an_incident_and_roll_back(page, dir).await?;
+    page.open("/notifications", "Notifications").await?;
+    page.wait_for_text("destination-row", "delivered at")
+        .await?;
+    page.screenshot_and_audit(dir, "destinations").await?;
+    page.click("remove-destination").await?;
+    page.paste("confirm-name", "team").await?;
+    page.click("confirm").await?;
+    page.wait_for_match("[aria-label=Destinations]", "No destinations yet")
+        .await?;
+    page.assert_accessible()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_incident_is_read_and_remedied_in_a_browser() -> Result<()> {
+    let Some(binaries) = page::find_browser() else {
+        return Ok(());
+    };
+    let dir = screenshot_dir()?;
+    let fleet = TestFleet::start(1).await?;
+    let browser = Browser::start(&binaries, fleet.group.dir.path()).await?;
+    let mut page = DashboardPage::new(&browser, &fleet.group, 0);
+    page.axe = page::load_axe()?;
+    let result = run_all_checks(&page, &dir, &fleet).await;
+    if result.is_err() {
+        let _ = browser.screenshot(&dir.join("failure-incidents.png")).await;
+    }
+    browser.quit().await;
+    result
+}
