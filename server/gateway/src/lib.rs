@@ -25,6 +25,7 @@ mod memory_budget;
 mod offload;
 mod open_files;
 pub mod parsers;
+pub mod samples;
 mod send_buffer;
 mod server;
 mod statistics;

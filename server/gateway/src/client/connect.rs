@@ -35,6 +35,11 @@ const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
+/// TLS could not be set up on a connection.
+#[derive(Debug, thiserror::Error)]
+#[error("the TLS handshake failed")]
+pub(super) struct TlsHandshakeError(#[source] BoxError);
+
 /// Opens connections to backends. Clones share the TLS configuration.
 #[derive(Clone)]
 pub struct BackendConnector {
@@ -120,6 +125,13 @@ impl BackendConnector {
     }
 
     async fn start_tls(&self, stream: BackendStream, uri: &Uri) -> Result<BackendStream, BoxError> {
+        Ok(self
+            .handshake(stream, uri)
+            .await
+            .map_err(TlsHandshakeError)?)
+    }
+
+    async fn handshake(&self, stream: BackendStream, uri: &Uri) -> Result<BackendStream, BoxError> {
         let config = self.tls.config().await?;
         let host = uri.host().unwrap_or_default();
         let host = host.trim_start_matches('[').trim_end_matches([']', '.']);

@@ -6,6 +6,7 @@ mod cached;
 mod connect;
 mod connection;
 mod credentials;
+mod failure;
 mod instrumented;
 mod outgoing;
 mod pins;

@@ -10,6 +10,11 @@ use tower_service::Service;
 
 use crate::layers::BackendCallContext;
 
+/// A host name could not be resolved.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot resolve the host name")]
+pub struct DnsLookupError(#[from] std::io::Error);
+
 /// Wraps the system's resolver, and reports the duration of each lookup to telemetry, if that is enabled.
 #[derive(Clone)]
 pub struct TimedDnsResolver(GaiResolver);
@@ -22,11 +27,11 @@ impl TimedDnsResolver {
 
 impl Service<Name> for TimedDnsResolver {
     type Response = GaiAddrs;
-    type Error = std::io::Error;
-    type Future = BoxFuture<'static, Result<GaiAddrs, std::io::Error>>;
+    type Error = DnsLookupError;
+    type Future = BoxFuture<'static, Result<GaiAddrs, DnsLookupError>>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        self.0.poll_ready(context)
+        self.0.poll_ready(context).map_err(DnsLookupError)
     }
 
     fn call(&mut self, name: Name) -> Self::Future {
@@ -36,6 +41,6 @@ impl Service<Name> for TimedDnsResolver {
                 timings.record_dns(started.elapsed());
             }
         });
-        lookup.boxed()
+        lookup.map(|result| Ok(result?)).boxed()
     }
 }

@@ -1,13 +1,13 @@
 //! Prepares a request for one backend: chooses the host, builds the URL, and filters the client's headers and query.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::{Method, StatusCode, Uri};
 use tokio::time::timeout_at;
 
+use super::call_recorder::BackendCallRecorder;
 use super::failover::{HostPool, PeakResponseTime, RetryState};
 use super::hosts::{BackendHost, BackendHosts};
 use super::wildcards::REST_PARAM;
@@ -18,7 +18,6 @@ use crate::exchange::headers::HeaderAllowList;
 use crate::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse, escape};
 use crate::layers::BuildContext;
 use crate::layers::failing::RejectAllLayer;
-use crate::statistics::{BackendCallOutcome, BackendSeries};
 
 /// Chooses a host, and hands the finished request to the backend's own layers.
 pub struct BackendProxy {
@@ -83,7 +82,8 @@ impl BackendProxy {
             return Box::pin(self.call_with_failover(pool, request)).await;
         }
         let deadline = request.deadline;
-        let host = self.hosts.next(deadline).await?;
+        let host = self.hosts.next(deadline).await;
+        let host = host.inspect_err(|_| self.hosts.trace_missing_hosts(&request))?;
         self.attempt(&host, request, deadline, None).await
     }
 
@@ -106,7 +106,11 @@ impl BackendProxy {
         request: Box<ProxyRequest>,
     ) -> Result<ProxyResponse, BackendCallError> {
         let (deadline, is_safe) = (request.deadline, request.method.is_safe());
-        let hosts = self.hosts.all(deadline).await?;
+        let hosts = self.hosts.all(deadline).await;
+        if !hosts.as_ref().is_ok_and(|it| !it.is_empty()) {
+            self.hosts.trace_missing_hosts(&request);
+        }
+        let hosts = hosts?;
         let request = RetryableRequest::new(request);
         let is_repeatable = is_safe && !request.has_streamed_body();
         let mut retries =
@@ -141,7 +145,7 @@ impl BackendProxy {
         mut deadline: tokio::time::Instant,
         mut retries: Option<&mut RetryState<'_>>,
     ) -> Result<ProxyResponse, BackendCallError> {
-        let recorder = BackendCallRecorder::new(&host.series);
+        let recorder = BackendCallRecorder::new(&host.series, request.trace.take());
         request.url = Some(self.url(host, &request)?);
         let mut call = self.next.call(request);
         let result = loop {
@@ -243,44 +247,6 @@ fn url(host: &str, request: &ProxyRequest) -> Result<Uri, http::uri::InvalidUri>
         separator = '&';
     }
     Uri::from_maybe_shared(bytes::Bytes::from(url))
-}
-
-/// Records a backend call in the statistics. A call that is dropped before it finishes counts as abandoned by the client.
-struct BackendCallRecorder<'t> {
-    series: &'t Arc<BackendSeries>,
-    started: Instant,
-    /// `None` if the backend was skipped.
-    outcome: Option<BackendCallOutcome>,
-}
-
-impl<'t> BackendCallRecorder<'t> {
-    fn new(series: &'t Arc<BackendSeries>) -> Self {
-        BackendCallRecorder {
-            series,
-            started: Instant::now(),
-            outcome: Some(BackendCallOutcome::Abandoned),
-        }
-    }
-
-    fn finish(mut self, result: &Result<ProxyResponse, BackendCallError>) {
-        self.outcome = match result {
-            // `return_error_details` turns a failure into an incomplete response.
-            Ok(response) if !response.is_complete => Some(BackendCallOutcome::Error),
-            Ok(_) => Some(BackendCallOutcome::Success),
-            Err(BackendCallError::Timeout) => Some(BackendCallOutcome::Timeout),
-            Err(error) if error.limit_status().is_some() => Some(BackendCallOutcome::Abandoned),
-            Err(BackendCallError::Rejected(rejection)) if rejection.is_skip => None,
-            Err(_) => Some(BackendCallOutcome::Error),
-        };
-    }
-}
-
-impl Drop for BackendCallRecorder<'_> {
-    fn drop(&mut self) {
-        if let Some(outcome) = self.outcome {
-            self.series.record(outcome, self.started.elapsed());
-        }
-    }
 }
 
 #[cfg(test)]

@@ -31,6 +31,7 @@ use crate::layers::qos::http_cache::SharedCaches;
 use crate::layers::{
     self, BuildContext, GatewayLog, RetainedLayerStates, ServiceTelemetry, SkipAccessLog,
 };
+use crate::samples::BackendErrorSource;
 use crate::statistics::{EndpointSeries, GatewayStatistics, RequestRecorder};
 
 /// A configuration, ready to serve.
@@ -207,19 +208,25 @@ impl Gateway {
     ) -> Response<GatewayBody> {
         let started = Instant::now();
         let (method, uri) = (request.parts.method.clone(), request.parts.uri.clone());
+        // Determine the client IP before headers are removed, or a client could hide behind its load balancer with
+        // `Connection: X-Forwarded-For`.
+        request.client_ip = self
+            .config
+            .router
+            .client_ip
+            .resolve(&request.parts.headers, peer);
+        let trace = self.statistics.sampler().begin_trace(
+            &request.parts,
+            request.client_ip,
+            BackendErrorSource::Engine,
+        );
         let response = match escape::decode(uri.path()) {
             // `OPTIONS *` refers to the server as a whole, not to a resource (RFC 9110, 9.3.7).
             Some(_) if method == Method::OPTIONS && uri.path() == "*" => {
                 render::empty(StatusCode::OK)
             }
             Some(_) => {
-                // Determine the client IP before headers are removed, or a client could hide behind its load balancer with
-                // `Connection: X-Forwarded-For`.
-                request.client_ip = self
-                    .config
-                    .router
-                    .client_ip
-                    .resolve(&request.parts.headers, peer);
+                request.trace.clone_from(&trace);
                 headers::remove_connection_options(&mut request.parts.headers);
                 self.entry.respond(request).await
             }
@@ -230,7 +237,7 @@ impl Gateway {
         } else {
             // A layer before the router has responded.
             let series = unhandled_series(&self.table, &self.statistics, &method, uri.path());
-            with_recorder(response, RequestRecorder::new(series, started))
+            with_recorder(response, RequestRecorder::new(series, started, trace))
         };
         let write_timeout = self.config.write_timeout;
         let is_event_stream = response.body().has_unknown_length()
@@ -292,7 +299,7 @@ impl RequestRouter {
             Some(series) => series.clone(),
             None => self.statistics.endpoint(CATCH_ALL, method.as_str()),
         };
-        let recorder = RequestRecorder::new(series, started);
+        let recorder = RequestRecorder::new(series, started, request.trace.clone());
         let checked = params
             .iter()
             .filter(|_| self.config.router.checks_parameters);
@@ -321,7 +328,7 @@ impl RequestRouter {
     ) -> Response<GatewayBody> {
         let (method, raw_path) = (&request.parts.method, request.parts.uri.path());
         let series = unhandled_series(&self.table, &self.statistics, method, raw_path);
-        let query = request.parts.uri.query();
+        let (query, trace) = (request.parts.uri.query(), request.trace.clone());
         let response = match lookup {
             RouteLookup::TrailingSlash => {
                 let path = escape::decode(raw_path).unwrap_or(Cow::Borrowed(raw_path));
@@ -346,7 +353,7 @@ impl RequestRouter {
                 self.dispatch(request).await
             }
         };
-        with_recorder(response, RequestRecorder::new(series, started))
+        with_recorder(response, RequestRecorder::new(series, started, trace))
     }
 
     fn dispatch(&self, request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {

@@ -12,6 +12,8 @@ use tokio::time::{Instant, timeout_at};
 use super::discovery::{DiscoveredHosts, system_srv_lookup};
 use crate::client::BackendCallError;
 use crate::config;
+use crate::exchange::ProxyRequest;
+use crate::samples::{BackendCall, FailureKind};
 use crate::statistics::{BackendSeries, GatewayStatistics};
 
 /// One host with its statistics.
@@ -48,6 +50,8 @@ impl BackendHost {
 pub struct BackendHosts {
     source: HostSource,
     cursor: AtomicUsize,
+    /// The backend's URL pattern, without secrets.
+    url_pattern: String,
 }
 
 enum HostSource {
@@ -64,7 +68,7 @@ impl BackendHosts {
                 let statistics = statistics.clone();
                 HostSource::Discovered(DiscoveredHosts::new(
                     discovery.clone(),
-                    pattern,
+                    pattern.clone(),
                     statistics,
                     system_srv_lookup(),
                 ))
@@ -79,6 +83,7 @@ impl BackendHosts {
         };
         BackendHosts {
             source,
+            url_pattern: pattern,
             cursor: AtomicUsize::new(0),
         }
     }
@@ -101,6 +106,18 @@ impl BackendHosts {
             HostSource::Discovered(discovered) => timeout_at(deadline, discovered.hosts())
                 .await
                 .map_err(|_| BackendCallError::Timeout),
+        }
+    }
+
+    /// Adds to the request's trace that service discovery has found no host.
+    pub fn trace_missing_hosts(&self, request: &ProxyRequest) {
+        if let Some(trace) = &request.trace {
+            trace.add_call(BackendCall {
+                url_pattern: self.url_pattern.clone(),
+                failure: Some(FailureKind::Dns),
+                error: "DNS has returned no SRV record for the service".to_owned(),
+                ..BackendCall::default()
+            });
         }
     }
 

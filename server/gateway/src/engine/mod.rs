@@ -2,6 +2,7 @@
 
 mod backend;
 mod builtin_routes;
+mod call_recorder;
 mod discovery;
 mod failover;
 mod fetch;
@@ -36,6 +37,7 @@ use crate::encoding::render;
 use crate::exchange::{ClientBody, ClientRequest, GatewayBody};
 use crate::json::LazyJson;
 use crate::layers::{RemoteKeySets, RevocationStore, RevokeError, TelemetryListeners};
+use crate::samples::BackendErrorSource;
 use crate::server::IncomingBody;
 use crate::statistics::{GatewayStatistics, NO_ROUTE, RequestRecorder};
 use gateway::Gateway;
@@ -265,7 +267,15 @@ impl Engine {
                     StatusCode::SERVICE_UNAVAILABLE,
                     &LazyJson::from_serializable(&message),
                 );
-                with_recorder(response, RequestRecorder::new(series, Instant::now()))
+                let trace = statistics.sampler().begin_trace(
+                    &request.parts,
+                    peer.ip(),
+                    BackendErrorSource::Engine,
+                );
+                with_recorder(
+                    response,
+                    RequestRecorder::new(series, Instant::now(), trace),
+                )
             }
         }
     }
@@ -292,7 +302,7 @@ fn with_recorder(
     response: Response<GatewayBody>,
     mut recorder: RequestRecorder,
 ) -> Response<GatewayBody> {
-    recorder.set_status(response.status());
+    recorder.set_head(response.status(), response.headers());
     if response
         .extensions()
         .get::<responder::IncompleteResponse>()

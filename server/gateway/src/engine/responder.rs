@@ -99,6 +99,7 @@ impl EndpointResponder {
             url: None,
             deadline: tokio::time::Instant::now() + self.timeout,
             progress: None,
+            trace: client_request.trace,
         });
         let mut proxy_response = match self.pipeline.call(request).await {
             Ok(proxy_response) => proxy_response,

@@ -27,6 +27,7 @@ use self::attempt::AttemptProgress;
 use crate::client::BackendCallError;
 use crate::json::LazyJson;
 use crate::memory_budget::MemoryReservation;
+use crate::samples::{FailureKind, RequestTrace};
 use crate::truncated_message::TruncatedMessage;
 
 /// The path parameters by name, and the values that layers add to them, such as `JWT.sub`.
@@ -41,6 +42,8 @@ pub struct ClientRequest {
     pub destination: RouteDestination,
     /// The client's IP address, taken from the forwarding headers if those are trusted.
     pub client_ip: IpAddr,
+    /// `None` if the gateway keeps no samples.
+    pub trace: Option<Arc<RequestTrace>>,
 }
 
 impl ClientRequest {
@@ -52,6 +55,7 @@ impl ClientRequest {
             params: Vec::new(),
             destination: RouteDestination::NotFound,
             client_ip: peer.ip(),
+            trace: None,
         })
     }
 }
@@ -88,6 +92,8 @@ pub struct ProxyRequest {
     pub deadline: Instant,
     /// Tracks how far the backend call has got. Set only if the backend uses failover, or for an upload behind a circuit breaker.
     pub progress: Option<AttemptProgress>,
+    /// The trace of the client's request, which collects failed and slow calls.
+    pub trace: Option<Arc<RequestTrace>>,
 }
 
 impl ProxyRequest {
@@ -108,6 +114,7 @@ impl ProxyRequest {
             url: self.url.clone(),
             deadline: self.deadline,
             progress: self.progress.clone(),
+            trace: self.trace.clone(),
         })
     }
 }
@@ -167,6 +174,8 @@ pub struct RejectionError {
     pub is_skip: bool,
     /// The request has reached one of the gateway's own limits. See [`BackendCallError::is_gateway_limit`].
     pub is_gateway_limit: bool,
+    /// How the rejection of a backend call is counted.
+    pub failure: FailureKind,
     _message_memory: MemoryReservation,
 }
 
@@ -178,6 +187,7 @@ impl RejectionError {
             _message_memory: MemoryReservation::for_existing(message.len()),
             message,
             is_gateway_limit: false,
+            failure: FailureKind::Other,
             content_type: None,
             headers: HeaderMap::new(),
             is_skip: false,

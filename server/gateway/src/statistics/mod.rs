@@ -17,6 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use crate::engine::RouteTable;
+use crate::samples::{RequestSampler, RequestTrace};
 use table::SeriesTable;
 
 /// The endpoint label for requests that match no endpoint.
@@ -42,6 +43,7 @@ pub struct GatewayStatistics {
     taken_connections: Mutex<u64>,
     /// The endpoints that earlier configurations had and the current one lacks.
     former_routes: RwLock<Option<RouteTable>>,
+    sampler: Arc<RequestSampler>,
 }
 
 /// Counts a client connection as open until it is dropped.
@@ -58,6 +60,11 @@ impl GatewayStatistics {
     /// Creates empty statistics.
     pub fn new() -> Arc<Self> {
         Arc::new(Self::default())
+    }
+
+    /// The samples of failed and slow requests.
+    pub fn sampler(&self) -> &Arc<RequestSampler> {
+        &self.sampler
     }
 
     /// Records a configuration change, so that requests for removed endpoints are still counted under those endpoints.
@@ -83,8 +90,13 @@ impl GatewayStatistics {
     }
 
     /// Begins to count a request that arrives now. `endpoint` is the configured pattern or [`NO_ROUTE`].
-    pub fn begin_request(&self, endpoint: &str, method: &str) -> RequestRecorder {
-        RequestRecorder::new(self.endpoint(endpoint, method), Instant::now())
+    pub fn begin_request(
+        &self,
+        endpoint: &str,
+        method: &str,
+        trace: Option<Arc<RequestTrace>>,
+    ) -> RequestRecorder {
+        RequestRecorder::new(self.endpoint(endpoint, method), Instant::now(), trace)
     }
 
     /// Counts one completed request. `endpoint` is the configured pattern or [`NO_ROUTE`]; `bytes_sent` is the size of the
@@ -164,16 +176,18 @@ impl GatewayStatistics {
 
     /// Returns the series of an endpoint. Routes cache it, so that requests need no lookup.
     pub(crate) fn endpoint(&self, endpoint: &str, method: &str) -> Arc<EndpointSeries> {
-        // Clients choose the method: only the known ones may become series.
-        let method = METHODS
-            .iter()
-            .copied()
-            .find(|known| *known == method)
-            .unwrap_or(OTHER);
-        self.endpoints.series(endpoint, method)
+        self.endpoints.series(endpoint, method_label(method))
     }
 
     pub(crate) fn backend(&self, host: &str, url_pattern: &str) -> Arc<BackendSeries> {
         self.backends.series(host, url_pattern)
     }
+}
+
+/// Clients choose the method, so only the known ones may become labels.
+pub(crate) fn method_label(method: &str) -> &'static str {
+    METHODS
+        .into_iter()
+        .find(|known| *known == method)
+        .unwrap_or(OTHER)
 }

@@ -5,9 +5,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use http::{Method, StatusCode};
+use http::{HeaderMap, Method, StatusCode};
 
 use super::EndpointSeries;
+use crate::samples::{RequestOutcome, RequestTrace};
 
 /// The status of a request whose client left before the response, as in nginx.
 const CLIENT_CLOSED_REQUEST: u16 = 499;
@@ -19,6 +20,7 @@ const MIN_SUBSCRIPTION_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub struct RequestRecorder {
     series: Arc<EndpointSeries>,
+    trace: Option<Arc<RequestTrace>>,
     started: Instant,
     status: u16,
     is_incomplete: bool,
@@ -33,9 +35,14 @@ pub struct RequestRecorder {
 }
 
 impl RequestRecorder {
-    pub(crate) fn new(series: Arc<EndpointSeries>, started: Instant) -> Self {
+    pub(crate) fn new(
+        series: Arc<EndpointSeries>,
+        started: Instant,
+        trace: Option<Arc<RequestTrace>>,
+    ) -> Self {
         Self {
             series,
+            trace,
             started,
             status: CLIENT_CLOSED_REQUEST,
             is_incomplete: false,
@@ -51,7 +58,15 @@ impl RequestRecorder {
         self.started
     }
 
-    /// Sets the status of the response's head, or replaces it once the body has failed.
+    /// Records the head of the response.
+    pub fn set_head(&mut self, status: StatusCode, headers: &HeaderMap) {
+        self.set_status(status);
+        if let Some(trace) = self.trace.as_ref().filter(|_| self.status >= 400) {
+            trace.read_response_headers(headers);
+        }
+    }
+
+    /// Sets the status of a response without headers of interest, or replaces it once the body has failed.
     pub fn set_status(&mut self, status: StatusCode) {
         self.status = status.as_u16();
     }
@@ -79,6 +94,24 @@ impl RequestRecorder {
         if method == Method::GET && timeout.is_none_or(|it| it >= MIN_SUBSCRIPTION_TIMEOUT) {
             self.series.record(self.status, latency, 0);
             self.is_request_counted = true;
+            self.finish_trace(latency);
+        }
+    }
+
+    fn is_partial(&self) -> bool {
+        self.is_incomplete && self.status == StatusCode::OK
+    }
+
+    fn finish_trace(&mut self, latency: Duration) {
+        if let Some(trace) = self.trace.take() {
+            trace.finish(
+                &self.series,
+                RequestOutcome {
+                    status: self.status,
+                    is_incomplete: self.is_partial(),
+                    latency,
+                },
+            );
         }
     }
 }
@@ -93,7 +126,8 @@ impl Drop for RequestRecorder {
             self.set_status(StatusCode::GATEWAY_TIMEOUT);
         }
         let latency = self.head_latency.unwrap_or(elapsed);
-        if self.is_incomplete && self.status == StatusCode::OK {
+        self.finish_trace(latency);
+        if self.is_partial() {
             self.series.record_incomplete(latency, self.bytes_sent);
         } else {
             self.series.record(self.status, latency, self.bytes_sent);

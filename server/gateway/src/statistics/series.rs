@@ -95,6 +95,16 @@ impl<R: StatisticsRow> MetricSeries<R> {
         }
     }
 
+    /// The labels under which the values are reported.
+    pub fn labels(&self) -> (String, String) {
+        match &*self.lock() {
+            SeriesStorage::Dedicated { row, .. } => {
+                (row.labels().0.to_owned(), row.labels().1.to_owned())
+            }
+            SeriesStorage::Overflow(other) => other.labels(),
+        }
+    }
+
     pub fn has_slot(&self) -> bool {
         matches!(*self.lock(), SeriesStorage::Dedicated { .. })
     }

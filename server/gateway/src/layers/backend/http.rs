@@ -9,6 +9,7 @@ use crate::config::BackendConfig;
 use crate::encoding::error_details;
 use crate::exchange::{ProxyResponse, RejectionError};
 use crate::layers::{Diagnostics, OptionReader};
+use crate::samples::FailureKind;
 
 const NAMESPACE: &str = "backend/http";
 const RETURN_ERROR_DETAILS: &str = "return_error_details";
@@ -71,6 +72,7 @@ impl BackendErrorPolicy {
             }),
             BackendErrorPolicy::Code => {
                 let mut rejection = RejectionError::new(status, text().into_owned());
+                rejection.failure = FailureKind::Status;
                 rejection.content_type = content_type.cloned();
                 Err(BackendCallError::Rejected(Box::new(rejection)))
             }

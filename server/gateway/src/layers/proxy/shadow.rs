@@ -44,6 +44,7 @@ impl ShadowLayer {
         {
             request.body.read(request.deadline).await?;
             let mut copy = request.copy();
+            copy.trace = None;
             copy.deadline = Instant::now() + self.timeout;
             let (shadow, log) = (self.shadow.clone(), self.log.clone());
             let call = async move {

@@ -15,6 +15,7 @@ use crate::client::BackendCallError;
 use crate::exchange::attempt::AttemptProgress;
 use crate::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse, RejectionError};
 use crate::layers::{BuildContext, Diagnostics, GatewayLog, LayerBuildError, OptionNames};
+use crate::samples::FailureKind;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -255,7 +256,8 @@ impl CircuitBreakerLayer {
     async fn handle(&self, request: Box<ProxyRequest>) -> Result<ProxyResponse, BackendCallError> {
         let admitted = self.update(|breaker, options, now| breaker.begin(options, now));
         let generation = admitted.map_err(|reason| {
-            let rejection = RejectionError::new(StatusCode::INTERNAL_SERVER_ERROR, reason);
+            let mut rejection = RejectionError::new(StatusCode::INTERNAL_SERVER_ERROR, reason);
+            rejection.failure = FailureKind::BreakerOpen;
             BackendCallError::Rejected(Box::new(rejection))
         })?;
         let request = AttemptProgress::track_upload(request);

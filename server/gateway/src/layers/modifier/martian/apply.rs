@@ -295,6 +295,7 @@ mod tests {
             url: url.parse().ok(),
             deadline: tokio::time::Instant::now(),
             progress: None,
+            trace: None,
         }
     }
 

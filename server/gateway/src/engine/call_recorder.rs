@@ -1,0 +1,80 @@
+//! Records each backend call in the statistics, and a failed or slow one also in the trace of its request.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use crate::client::BackendCallError;
+use crate::exchange::ProxyResponse;
+use crate::samples::{BackendCall, FailureKind, RequestTrace};
+use crate::statistics::{BackendCallOutcome, BackendSeries};
+
+/// Records one call when it is dropped. A call that has not finished by then counts as abandoned by the client.
+pub(super) struct BackendCallRecorder<'t> {
+    series: &'t Arc<BackendSeries>,
+    trace: Option<Arc<RequestTrace>>,
+    started: Instant,
+    /// `None` if the backend was skipped.
+    outcome: Option<BackendCallOutcome>,
+    failed_call: Option<Box<BackendCall>>,
+}
+
+impl<'t> BackendCallRecorder<'t> {
+    pub fn new(series: &'t Arc<BackendSeries>, trace: Option<Arc<RequestTrace>>) -> Self {
+        BackendCallRecorder {
+            series,
+            trace,
+            started: Instant::now(),
+            outcome: Some(BackendCallOutcome::Abandoned),
+            failed_call: None,
+        }
+    }
+
+    pub fn finish(mut self, result: &Result<ProxyResponse, BackendCallError>) {
+        self.outcome = match result {
+            // `return_error_details` turns a failure into an incomplete response.
+            Ok(response) if !response.is_complete => Some(BackendCallOutcome::Error),
+            Ok(_) => Some(BackendCallOutcome::Success),
+            Err(BackendCallError::Timeout) => Some(BackendCallOutcome::Timeout),
+            Err(error) if error.limit_status().is_some() => Some(BackendCallOutcome::Abandoned),
+            Err(BackendCallError::Rejected(rejection)) if rejection.is_skip => None,
+            Err(_) => Some(BackendCallOutcome::Error),
+        };
+        let status_failure = |status| {
+            Box::new(BackendCall {
+                failure: Some(FailureKind::Status),
+                status,
+                ..BackendCall::default()
+            })
+        };
+        self.failed_call = match result {
+            _ if self.trace.is_none() => None,
+            // A `no-op` response is usable whatever its status, but a server error still explains the client's failure.
+            Ok(response) if response.status.is_server_error() => {
+                Some(status_failure(Some(response.status.as_u16())))
+            }
+            Ok(response) if !response.is_complete => Some(status_failure(None)),
+            Err(error) if error.limit_status().is_none() => Some(Box::new(error.to_failed_call())),
+            Ok(_) | Err(_) => None,
+        };
+    }
+}
+
+impl Drop for BackendCallRecorder<'_> {
+    fn drop(&mut self) {
+        let Some(outcome) = self.outcome else { return };
+        let duration = self.started.elapsed();
+        self.series.record(outcome, duration);
+        if let Some(trace) = &self.trace
+            && (self.failed_call.is_some() || trace.is_slow_call(duration))
+        {
+            let (host, url_pattern) = self.series.labels();
+            let call = self.failed_call.take().unwrap_or_default();
+            trace.add_call(BackendCall {
+                host,
+                url_pattern,
+                duration_us: Some(duration.as_micros() as u64),
+                ..*call
+            });
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! Searches samples and failure counts, on a node or in what a stopped node has left with the leader.
+
+use std::cmp::Reverse;
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use super::RETENTION_MS;
+use super::types::{BackendCall, FailureCount, FailureHistory, MINUTE_MS, RequestSample};
+
+/// The limit for the JSON of the samples in one message, and separately for its failures. A session's messages may have 4 MiB.
+const MAX_LIST_BYTES: usize = 1 << 20;
+
+/// The filters of a search. Failure counts are filtered only by time, endpoint and host.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SampleQuery {
+    /// The start of the time range.
+    pub from_ms: u64,
+    /// The end of the time range, exclusive.
+    pub to_ms: Option<u64>,
+    /// An endpoint's label in the statistics.
+    pub endpoint: Option<String>,
+    /// A backend's base URL.
+    pub host: Option<String>,
+    /// Matched in any case.
+    pub method: Option<String>,
+    /// The status in the statistics.
+    pub status: Option<u16>,
+    /// Whether to return only failed requests.
+    pub only_failed: bool,
+    /// Whether to return only slow requests.
+    pub only_slow: bool,
+    /// A request id or a trace id, matched in any case.
+    pub request_id: Option<String>,
+    /// A part of the path, the endpoint or an id, matched in any case, or the client's whole address.
+    pub text: Option<String>,
+    /// The maximum number of samples.
+    pub limit: usize,
+}
+
+/// The result of a search.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SampleSearchResult {
+    /// Newest first.
+    pub samples: Vec<RequestSample>,
+    /// Whether older samples match too.
+    pub has_more: bool,
+    /// The most frequent first.
+    pub failures: Vec<FailureCount>,
+    /// Whether the node is set to keep no samples.
+    pub is_off: bool,
+}
+
+/// The samples and failure counts that a stopping node leaves with the leader.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SampleArchive {
+    pub(super) samples: Vec<RequestSample>,
+    pub(super) failures: Vec<FailureHistory>,
+}
+
+impl SampleArchive {
+    /// Searches the archive as its node would have.
+    pub fn search(&self, query: &SampleQuery, now_ms: u64) -> SampleSearchResult {
+        query.run(self.samples.iter(), self.failures.iter(), now_ms)
+    }
+
+    /// Removes everything that is older than the retention time.
+    pub fn expire(&mut self, now_ms: u64) {
+        let oldest_ms = now_ms.saturating_sub(RETENTION_MS);
+        self.samples.retain(|it| it.time_ms >= oldest_ms);
+        self.failures.retain(|it| it.last_ms >= oldest_ms);
+    }
+
+    /// Whether there are neither samples nor failures.
+    pub fn is_empty(&self) -> bool {
+        self.samples.is_empty() && self.failures.is_empty()
+    }
+}
+
+impl SampleQuery {
+    pub(super) fn run<'a>(
+        &self,
+        samples: impl Iterator<Item = &'a RequestSample>,
+        failures: impl Iterator<Item = &'a FailureHistory>,
+        now_ms: u64,
+    ) -> SampleSearchResult {
+        let range =
+            self.from_ms.max(now_ms.saturating_sub(RETENTION_MS))..self.to_ms.unwrap_or(u64::MAX);
+        let samples =
+            samples.filter(|it| self.limit > 0 && range.contains(&it.time_ms) && self.matches(it));
+        let mut matching: Vec<_> = samples.collect();
+        matching.sort_by_key(|it| Reverse(it.time_ms));
+        let samples = fit_into_message(matching.iter().take(self.limit).map(|it| (*it).clone()));
+        let failures = failures
+            .filter(|it| self.matches_endpoint(&it.endpoint) && self.matches_host(&it.call));
+        let mut failures: Vec<_> = failures.filter_map(|it| count_in(it, &range)).collect();
+        failures.sort_by_key(|it| Reverse(it.count));
+        SampleSearchResult {
+            has_more: samples.len() < matching.len(),
+            samples,
+            failures: fit_into_message(failures.into_iter()),
+            is_off: false,
+        }
+    }
+
+    fn matches(&self, sample: &RequestSample) -> bool {
+        let ids = || [&sample.request_id, &sample.trace_id].into_iter().flatten();
+        let contains = |text: &String| {
+            let part = text.to_lowercase();
+            let mut fields = ids().chain(&sample.path).chain([&sample.endpoint]);
+            fields.any(|it| it.to_lowercase().contains(&part))
+                || text
+                    .parse::<IpAddr>()
+                    .is_ok_and(|it| Some(it.to_canonical()) == sample.client)
+        };
+        self.matches_endpoint(&sample.endpoint)
+            && (self.host.is_none() || sample.backends.iter().any(|it| self.matches_host(it)))
+            && self
+                .method
+                .as_ref()
+                .is_none_or(|it| it.eq_ignore_ascii_case(&sample.method))
+            && self.status.is_none_or(|it| it == sample.status)
+            && (!self.only_failed || sample.is_failed())
+            && (!self.only_slow || sample.is_slow)
+            && self
+                .request_id
+                .as_ref()
+                .is_none_or(|id| ids().any(|it| it.eq_ignore_ascii_case(id)))
+            && self.text.as_ref().is_none_or(contains)
+    }
+
+    fn matches_endpoint(&self, endpoint: &str) -> bool {
+        self.endpoint.as_ref().is_none_or(|it| it == endpoint)
+    }
+
+    fn matches_host(&self, call: &BackendCall) -> bool {
+        self.host
+            .as_ref()
+            .is_none_or(|it| without_scheme(it) == without_scheme(&call.host))
+    }
+}
+
+fn without_scheme(host: &str) -> &str {
+    host.split_once("://")
+        .map_or(host, |it| it.1)
+        .trim_end_matches('/')
+}
+
+fn count_in(history: &FailureHistory, range: &std::ops::Range<u64>) -> Option<FailureCount> {
+    let end_of = |minute: u64| minute.saturating_add(1).saturating_mul(MINUTE_MS) - 1;
+    let minutes = history
+        .minutes
+        .iter()
+        .filter(|it| end_of(it.0) >= range.start && it.0.saturating_mul(MINUTE_MS) < range.end);
+    let last_ms = end_of(minutes.clone().next_back()?.0).min(history.last_ms);
+    (last_ms >= range.start).then(|| FailureCount {
+        endpoint: history.endpoint.clone(),
+        call: history.call.clone(),
+        last_ms,
+        count: minutes.fold(0, |sum, it| it.1.saturating_add(sum)),
+    })
+}
+
+/// Takes items for as long as their JSON stays within the limit for one list.
+pub(super) fn fit_into_message<T: Serialize>(items: impl Iterator<Item = T>) -> Vec<T> {
+    let mut bytes = 0;
+    let fitting = items.take_while(|it| {
+        bytes += serde_json::to_vec(it).map_or(0, |json| json.len() + 1);
+        bytes <= MAX_LIST_BYTES
+    });
+    fitting.collect()
+}

@@ -1,0 +1,174 @@
+//! Collects what is known about a request while it is served, in case it turns out to be failed or slow.
+
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use http::uri::PathAndQuery;
+use http::{HeaderMap, HeaderValue, Method};
+
+use super::types::{BackendCall, RequestSample, printable};
+use super::{RequestSampler, SampleDetail, SampleOptions, wall_clock_ms};
+use crate::statistics::EndpointSeries;
+
+pub(super) const MAX_CALLS_PER_SAMPLE: usize = 4;
+/// The limit for the calls that one request contributes to the failure counts.
+const MAX_CALLS_PER_REQUEST: usize = 64;
+const MAX_PATH_BYTES: usize = 512;
+const MAX_ID_BYTES: usize = 128;
+const MAX_METHOD_BYTES: usize = 16;
+
+/// Where the errors of a request's backends come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackendErrorSource {
+    /// The embedded gateway adds them to the trace.
+    Engine,
+    /// They are passed to [`RequestSampler::record_logged_failure`].
+    KrakendLog,
+}
+
+/// How a request ended.
+#[derive(Clone, Copy)]
+pub(crate) struct RequestOutcome {
+    pub status: u16,
+    pub is_incomplete: bool,
+    pub latency: Duration,
+}
+
+/// A request in flight. It only shares the buffers of the request's head: nothing is copied for a fast, successful request.
+#[derive(Debug)]
+pub struct RequestTrace {
+    sampler: Arc<RequestSampler>,
+    options: SampleOptions,
+    source: BackendErrorSource,
+    version: u64,
+    method: Method,
+    target: Option<PathAndQuery>,
+    client: IpAddr,
+    ids: RequestIds,
+    findings: Mutex<Findings>,
+}
+
+#[derive(Debug, Default)]
+struct Findings {
+    calls: Vec<BackendCall>,
+    response_request_id: Option<HeaderValue>,
+}
+
+#[derive(Debug, Default)]
+struct RequestIds {
+    request: Option<HeaderValue>,
+    trace: Option<HeaderValue>,
+}
+
+impl RequestIds {
+    /// One pass over the headers costs less than hashing each of the names.
+    fn from_headers(headers: &HeaderMap) -> Self {
+        let mut ids = Self::default();
+        for name in headers.keys() {
+            match name.as_str() {
+                "x-request-id" => ids.request = headers.get(name).cloned(),
+                "x-correlation-id" | "request-id" if ids.request.is_none() => {
+                    ids.request = headers.get(name).cloned()
+                }
+                "traceparent" => ids.trace = headers.get(name).cloned(),
+                "x-b3-traceid" if ids.trace.is_none() => ids.trace = headers.get(name).cloned(),
+                _ => {}
+            }
+        }
+        ids
+    }
+}
+
+impl RequestSampler {
+    /// Begins the trace of a request. `None` if the sampler has not been enabled.
+    pub fn begin_trace(
+        self: &Arc<Self>,
+        head: &http::request::Parts,
+        client: IpAddr,
+        source: BackendErrorSource,
+    ) -> Option<Arc<RequestTrace>> {
+        Some(Arc::new(RequestTrace {
+            options: *self.options.get()?,
+            sampler: self.clone(),
+            source,
+            version: self.version(),
+            method: head.method.clone(),
+            target: head.uri.path_and_query().cloned(),
+            client,
+            ids: RequestIds::from_headers(&head.headers),
+            findings: Mutex::default(),
+        }))
+    }
+}
+
+impl RequestTrace {
+    /// Whether a successful call took long enough to explain a slow request.
+    pub(crate) fn is_slow_call(&self, duration: Duration) -> bool {
+        duration.saturating_add(duration) >= self.options.slow_threshold
+    }
+
+    pub(crate) fn add_call(&self, call: BackendCall) {
+        let mut findings = self.lock();
+        if findings.calls.len() < MAX_CALLS_PER_REQUEST {
+            findings.calls.push(call);
+        }
+    }
+
+    /// Takes the request id from an error response, for backends that assign it themselves.
+    pub(crate) fn read_response_headers(&self, headers: &HeaderMap) {
+        self.lock().response_request_id = RequestIds::from_headers(headers).request;
+    }
+
+    /// Passes the request to the sampler, unless it was fast and nothing failed.
+    pub(crate) fn finish(&self, series: &EndpointSeries, outcome: RequestOutcome) {
+        let mut findings = self.lock();
+        let is_slow = outcome.latency >= self.options.slow_threshold;
+        let may_be_logged = self.source == BackendErrorSource::KrakendLog
+            && (outcome.status == 500 || outcome.is_incomplete);
+        if outcome.status < 400 && !is_slow && !may_be_logged && findings.calls.is_empty() {
+            return;
+        }
+        let Findings {
+            mut calls,
+            response_request_id,
+        } = std::mem::take(&mut *findings);
+        drop(findings);
+        calls.sort_by_key(|it| it.failure.is_none());
+        let is_full = self.options.detail == SampleDetail::Full;
+        let request_id = self.ids.request.as_ref().or(response_request_id.as_ref());
+        let sample = RequestSample {
+            time_ms: wall_clock_ms(),
+            version: Some(self.version).filter(|it| *it > 0),
+            method: printable(self.method.as_str(), MAX_METHOD_BYTES),
+            endpoint: series.labels().0,
+            path: self
+                .target
+                .as_ref()
+                .filter(|_| is_full)
+                .map(|it| printable(it.path(), MAX_PATH_BYTES)),
+            status: outcome.status,
+            is_incomplete: outcome.is_incomplete,
+            is_slow,
+            duration_us: outcome.latency.as_micros() as u64,
+            client: is_full.then(|| self.client.to_canonical()),
+            request_id: request_id
+                .map(|it| printable(&String::from_utf8_lossy(it.as_bytes()), MAX_ID_BYTES)),
+            trace_id: self.ids.trace.as_ref().and_then(trace_id),
+            backends: calls,
+        };
+        self.sampler.record(sample, may_be_logged);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Findings> {
+        self.findings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Extracts the trace id from a W3C `traceparent` or an `X-B3-TraceId` header.
+fn trace_id(header: &HeaderValue) -> Option<String> {
+    let text = header.to_str().ok()?;
+    let id = text.split('-').nth(1).unwrap_or(text);
+    (matches!(id.len(), 16 | 32) && id.bytes().all(|it| it.is_ascii_hexdigit()))
+        .then(|| id.to_ascii_lowercase())
+}
