@@ -75,6 +75,7 @@ mod reads_and_writes;
 mod recover_crash;
 mod reload;
 mod removed_endpoints;
+mod request_samples;
 mod rollouts;
 mod rollouts_declared;
 mod rollouts_judged;

@@ -22,6 +22,7 @@ mod node;
 mod notification;
 mod policy;
 mod problem;
+mod request_sample;
 mod rollout;
 mod secret;
 mod session;
@@ -69,6 +70,9 @@ pub use policy::{
     WhenQuiet,
 };
 pub use problem::{PROBLEM_CONTENT_TYPE, Problem};
+pub use request_sample::{
+    BackendCall, BackendFailure, BackendFailureList, RequestList, RequestSample, SkippedNode,
+};
 pub use rollout::{NodeRollout, NodeRolloutState, Rollout, RolloutState};
 pub use secret::{ManagerSecrets, Secret, SecretInUse, SecretStatus};
 pub use session::{LoginRequest, Role, Session};

@@ -25,6 +25,10 @@ pub struct Totals {
     #[serde(default)]
     #[cfg_attr(feature = "openapi", schema(required))]
     pub bytes_sent: u64,
+    /// The 2xx responses that lacked the data of some or all backends; 0 from nodes and groups that do not count them.
+    #[serde(default)]
+    #[cfg_attr(feature = "openapi", schema(required))]
+    pub incomplete: u64,
 }
 
 /// Generates deserialisers for types whose JSON has the fields of [`Totals`] inlined. serde's `flatten` would do the same, but it
@@ -41,6 +45,8 @@ macro_rules! read_with_totals {
             status_5xx: u64,
             #[serde(default)]
             bytes_sent: u64,
+            #[serde(default)]
+            incomplete: u64,
         }
 
         impl From<$reader> for $name {
@@ -54,6 +60,7 @@ macro_rules! read_with_totals {
                         status_4xx: read.status_4xx,
                         status_5xx: read.status_5xx,
                         bytes_sent: read.bytes_sent,
+                        incomplete: read.incomplete,
                     },
                 }
             }

@@ -15,7 +15,7 @@ use super::{
     notifications::NotificationsCommand,
     options::ClientOptions,
     output::OutputFormat,
-    rollout, secret, stats, status, timeline, tokens, watch,
+    requests, rollout, secret, stats, status, timeline, tokens, watch,
 };
 
 #[derive(clap::Subcommand)]
@@ -71,6 +71,10 @@ pub enum OperatorCommand {
     },
     /// Show what happened to a fleet: traffic, incidents, versions, elections and nodes
     Timeline(timeline::TimelineArgs),
+    /// Search the samples of failed and slow requests on a fleet's nodes
+    Requests(requests::RequestsArgs),
+    /// Show why calls to backends have failed
+    Failures(requests::FailuresArgs),
     /// List events, newest last
     Events(events::EventsArgs),
     /// Show requests, errors, latency and bytes by endpoint, and calls by backend, for the last hour or another range
@@ -141,6 +145,8 @@ pub async fn run(
                 .run(&client, output)
                 .await
         }
+        OperatorCommand::Requests(requests) => requests.run(&client, output).await,
+        OperatorCommand::Failures(failures) => failures.run(&client, output).await,
         OperatorCommand::Timeline(timeline) => timeline.run(&client, output).await,
         OperatorCommand::Token(token) => token.run(&client, output).await,
         OperatorCommand::Clock(clock) => clock.run(&client, output).await,

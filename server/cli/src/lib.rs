@@ -32,6 +32,7 @@ mod options;
 pub mod output;
 mod policy;
 mod profile;
+mod requests;
 mod response_error;
 mod rollout;
 mod secret;
@@ -42,6 +43,7 @@ mod table;
 pub mod tables;
 #[cfg(test)]
 mod test_support;
+mod time_range;
 mod timeline;
 mod tokens;
 mod watch;

@@ -264,8 +264,12 @@ pub fn format_totals(statistics: &api::Statistics) -> String {
         return "no requests in this period".into();
     }
     let share = 100.0 * totals.status_5xx as f64 / totals.requests.max(1) as f64;
+    let incomplete = match totals.incomplete {
+        0 => String::new(),
+        count => format!(", {count} incomplete"),
+    };
     format!(
-        "{} requests, {share:.2} % failed (5xx), {} sent; p50 {}, p90 {}, p99 {}, p99.9 {}",
+        "{} requests, {share:.2} % failed (5xx){incomplete}, {} sent; p50 {}, p90 {}, p99 {}, p99.9 {}",
         totals.requests,
         format_bytes(totals.bytes_sent),
         format_ms(latency.p50_ms),
@@ -277,7 +281,15 @@ pub fn format_totals(statistics: &api::Statistics) -> String {
 
 pub fn statistics(statistics: &api::Statistics) -> String {
     let mut endpoints = table(&[
-        "endpoint", "method", "requests", "4xx", "5xx", "p50 ms", "p99 ms", "sent",
+        "endpoint",
+        "method",
+        "requests",
+        "4xx",
+        "5xx",
+        "p50 ms",
+        "p99 ms",
+        "sent",
+        "incomplete",
     ]);
     for row in &statistics.endpoints {
         endpoints.add_row([
@@ -289,6 +301,7 @@ pub fn statistics(statistics: &api::Statistics) -> String {
             one_decimal(row.latency.p50_ms),
             one_decimal(row.latency.p99_ms),
             format_bytes(row.totals.bytes_sent),
+            row.totals.incomplete.to_string(),
         ]);
     }
     let mut backends = table(&["backend", "calls", "errors", "timed out", "p99 ms"]);

@@ -1,8 +1,7 @@
 //! `timeline`: a fleet's traffic, incidents, versions, elections and changes of nodes in one list.
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use krakend_api as api;
-use krakend_settings::parse_duration;
 
 use super::{
     api_path::with_query,
@@ -10,6 +9,7 @@ use super::{
     fleet_lookup::with_fleet_hint,
     output::OutputFormat,
     tables::{format_duration, format_totals, table, variant_name},
+    time_range::TimeRangeArgs,
 };
 
 #[derive(clap::Args)]
@@ -17,34 +17,15 @@ pub struct TimelineArgs {
     /// Fleet to use
     #[arg(long, default_value = "default")]
     fleet: String,
-    /// Length of the time range that ends now, for example 12h or 7d [default: 24h]
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with_all = ["from", "to"])]
-    since: Option<u64>,
-    /// Start time (RFC 3339), for example 2026-11-21T22:00:00Z [default: a day before the end]
-    #[arg(long)]
-    from: Option<String>,
-    /// End time (RFC 3339) [default: now]
-    #[arg(long)]
-    to: Option<String>,
+    #[command(flatten)]
+    range: TimeRangeArgs,
 }
 
 impl TimelineArgs {
     pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
-        let start = |seconds: u64| {
-            let start = Timestamp::now().checked_sub(SignedDuration::from_secs(
-                seconds.try_into().unwrap_or(i64::MAX),
-            ));
-            start
-                .unwrap_or_default()
-                .max(Timestamp::UNIX_EPOCH)
-                .to_string()
-        };
         let fleet = ("fleet", Some(self.fleet.clone()));
-        let query = [
-            fleet.clone(),
-            ("from", self.since.map(start).or(self.from)),
-            ("to", self.to),
-        ];
+        let [from, to] = self.range.into_query();
+        let query = [fleet.clone(), from, to];
         let timeline: api::Timeline = match client.get(&with_query("/v1/timeline", &query)).await {
             Ok(timeline) => timeline,
             Err(error) => return Err(with_fleet_hint(client, error, &self.fleet).await),

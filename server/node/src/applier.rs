@@ -138,6 +138,7 @@ impl OrderApplier {
                     resolved,
                 });
                 state.serving = true;
+                self.runtime.sampler().set_version(number);
                 if let Some(good) = &mut state.last_good {
                     good.rendered = Digest(applied.rendered_digest);
                 }
@@ -358,6 +359,7 @@ impl OrderApplier {
                 self.runtime.apply(resolved.document()).await?
             }
         };
+        self.runtime.sampler().set_version(number);
         let published = document.clone();
         let previous = self.served().replace(ServedVersion {
             published,

@@ -83,6 +83,7 @@ async fn run_with_notifier(
     }
     let bundles = BundleResolver::new(&settings, overrides);
     let runtime = start_gateway(&settings, &store, &bundles, local_document).await?;
+    runtime.sampler().enable(settings.request_samples);
     let work_dir = store.path("gateway");
     let applier = Arc::new(OrderApplier::new(store.clone(), runtime.clone(), bundles)?);
     let totals = Arc::new(TrafficTotals::default());

@@ -64,6 +64,11 @@ impl MergedSeries {
         self.counter(u64::from(EndpointSample::BYTES_SENT))
     }
 
+    /// The number of responses with status 200 that lacked some backend's data.
+    pub fn incomplete(&self) -> u64 {
+        self.counter(u64::from(EndpointSample::INCOMPLETE))
+    }
+
     /// The number of backend calls that timed out. Returns `None` if none are recorded and `counted` is false, meaning that the
     /// gateway does not count timeouts.
     pub fn timeouts(&self, counted: bool) -> Option<u64> {

@@ -31,6 +31,7 @@ async fn dispatch(api: Weak<ApiContext>, body: &[u8]) -> RelayResponse {
         relay::LICENSE_VOTE => licensing::handle_vote_request(&api.licensing, payload),
         relay::CANDIDATE_CHECK => nodes::handle_candidate_check(&api.nodes, payload).await,
         relay::LIVE_STATISTICS => http::handle_live_statistics_request(&api, payload).await,
+        relay::REQUEST_SEARCH => nodes::handle_request_search(&api.nodes, payload).await?,
         _ => nodes::handle_relayed(&api.nodes, &relayed).await?,
     })
 }

@@ -47,7 +47,7 @@ use crate::{
 use handlers::{
     assets, audit, bundles, clock, configuration, cookie, difference, discovery, events,
     feature_level, fleets, group, incidents, join_tokens, keyring, licensing, managers,
-    measurements, nodes, notifications, operations, restart, rollout, secret, snapshot,
+    measurements, nodes, notifications, operations, requests, restart, rollout, secret, snapshot,
     staged::{self, policy},
     statistics, timeline, tokens,
 };
@@ -269,6 +269,8 @@ fn routes() -> Vec<ApiRoute> {
             put(incidents::silence).delete(incidents::unsilence),
         ),
         ("/v1/timeline", get(timeline::show)),
+        ("/v1/requests", get(requests::list)),
+        ("/v1/failures", get(requests::failures)),
         ("/v1/notifications", get(notifications::list)),
         (
             "/v1/notifications/{name}",

@@ -7,12 +7,23 @@ use krakend_proto::{node as wire, node::manager_message::Message as OutgoingMess
 use tonic::Status;
 
 use super::{
-    NodeServiceContext,
+    NodeServiceContext, SampleOrigin,
     registration::{SessionAdmission, registered_node},
 };
 use crate::propose::propose;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Retains the request samples that came with a goodbye.
+pub(super) fn archive_samples(context: &NodeServiceContext, node_id: NodeId, json: &[u8]) {
+    if let Some(node) = context.group.stale().state.node(node_id) {
+        let origin = SampleOrigin::of(node);
+        context
+            .sessions
+            .sample_archives
+            .insert(node.fleet.clone(), origin, json);
+    }
+}
 
 /// Commits the node's goodbye. `until_ms` is the expiry of the session's lease, and identifies the lease being returned.
 pub(super) async fn leave(

@@ -17,8 +17,10 @@ mod profiles;
 mod registration;
 mod rejections;
 mod request_queue;
+mod request_search;
 mod rollouts;
 mod rpc;
+mod sample_archives;
 mod seat_queue;
 mod seat_waiters;
 mod serving;
@@ -56,6 +58,10 @@ pub use candidates::{check_with_krakend, handle_relayed_check as handle_candidat
 pub use orders::{PrepareError, prepare};
 pub use profiles::required_capabilities;
 pub use rejections::RejectionReporter;
+pub use request_search::{
+    FleetSearch, FleetSearchResult, SampleOrigin, handle_relayed_search as handle_request_search,
+    search_requests,
+};
 pub use rpc::{call_node, handle_relayed};
 pub use seat_waiters::SeatWaiter;
 pub use session_registry::{DuplicateNodeId, SessionRegistry};
@@ -67,6 +73,7 @@ const MAX_DOCUMENT_BYTES: usize = 64 << 20;
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
 /// The timeout of a state lookup. It is shorter than the node's own request timeout.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+const SAMPLE_EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The shared dependencies of the node service.
 pub struct NodeServiceContext {
@@ -86,6 +93,10 @@ pub struct NodeServiceContext {
 /// Serves the node port until the manager stops.
 pub async fn serve(context: Arc<NodeServiceContext>, listener: TcpListener) -> anyhow::Result<()> {
     let stop = context.stop.clone();
+    tokio::spawn(
+        stop.clone()
+            .run_until_cancelled_owned(expire_samples(context.sessions.clone())),
+    );
     // Sessions send a final message at shutdown, so the manager's stop token must not cut their connections.
     let incoming = accept(
         listener,
@@ -102,6 +113,13 @@ pub async fn serve(context: Arc<NodeServiceContext>, listener: TcpListener) -> a
         .serve_with_incoming_shutdown(incoming, stop.cancelled_owned())
         .await
         .context("the node port failed")
+}
+
+async fn expire_samples(sessions: Arc<SessionRegistry>) {
+    loop {
+        tokio::time::sleep(SAMPLE_EXPIRY_INTERVAL).await;
+        sessions.sample_archives.expire(crate::clock::now_ms());
+    }
 }
 
 /// Builds a heartbeat message. It includes the feature level, which nodes of the first release need.

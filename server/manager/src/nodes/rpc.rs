@@ -83,6 +83,7 @@ pub(super) async fn call_as_leader(
         RequestKind::ReadDocument(_)
             | RequestKind::ReadLog(_)
             | RequestKind::ReadLogLevel(_)
+            | RequestKind::SearchRequests(_)
             | RequestKind::CheckDocument(_)
     );
     let retry = is_read_only.then(|| request.clone());

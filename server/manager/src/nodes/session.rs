@@ -339,6 +339,7 @@ async fn message_loop(
                     continue;
                 }
                 if let IncomingMessage::Goodbye(goodbye) = incoming {
+                    goodbye::archive_samples(context, node_id, &goodbye.request_samples);
                     goodbye::leave(context, node_id, leases.until_ms(), goodbye.for_good).await?;
                     return send_message(out, OutgoingMessage::Farewell(wire::Farewell {})).await;
                 }

@@ -22,6 +22,7 @@ use super::{
     live_statistics::LiveStatistics,
     request_queue::{NodeRequestQueue, QueuedNodeRequest},
     rollouts::SharedRolloutState,
+    sample_archives::SampleArchives,
     seat_queue::SeatQueue,
     seat_waiters::SeatlessNode,
 };
@@ -46,6 +47,7 @@ pub struct SessionRegistry {
     pub(super) seat_queue: SeatQueue,
     pub(super) statistics_limiter: StatisticsLimiter,
     pub(super) candidates: CandidateDocuments,
+    pub(super) sample_archives: SampleArchives,
     /// The statistics that the nodes have reported in the last few minutes.
     pub live_statistics: LiveStatistics,
     pub rollouts: SharedRolloutState,

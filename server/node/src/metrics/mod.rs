@@ -145,6 +145,13 @@ pub fn render(reporter: &StatusReporter) -> String {
         "Calls of backends without a usable answer, as of the newest sample.",
         reporter.totals.backend_errors(),
     );
+    let failures = reporter.runtime.sampler().failure_totals();
+    page.family(
+        "gateway_backend_failures_total",
+        MetricType::Counter,
+        "Failed calls to backends, by kind of failure.",
+        failures.map(|(kind, count)| ([("kind", kind.name().to_owned())], count)),
+    );
     page.counter(
         "gateway_restarts_total",
         "How often a gateway that died was started again.",

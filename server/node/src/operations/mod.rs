@@ -4,6 +4,7 @@
 mod agent_check;
 mod drain;
 mod drift;
+pub mod request_samples;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -151,6 +152,12 @@ impl NodeOperations {
                 reply.lines = page.lines.into_iter().map(wire_line).collect();
                 reply.log_place = page.cursor.to_string();
                 reply.missed_lines = page.missed;
+            }
+            Some(OperationRequest::SearchRequests(params)) => {
+                match request_samples::search(self.runtime.sampler(), &params.query) {
+                    Ok(result) => reply.request_samples = result.into(),
+                    Err(error) => reply.problem = format!("the query is unreadable: {error}"),
+                }
             }
             Some(OperationRequest::ReadLogLevel(_)) => reply.level = krakend_log::level(),
             Some(OperationRequest::SetLogLevel(params)) => {

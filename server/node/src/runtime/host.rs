@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use krakend_bundle::TestSpec;
+use krakend_gateway::samples::RequestSampler;
 use krakend_gateway::{RequestHandler as _, StatisticsSnapshot};
 use tokio::sync::{Mutex, OnceCell, mpsc};
 
@@ -275,6 +276,10 @@ impl GatewayRuntime for EngineHost {
             krakend.collect().await;
         }
         self.switch.statistics().take_interval()
+    }
+
+    fn sampler(&self) -> &RequestSampler {
+        self.switch.statistics().sampler()
     }
 
     async fn compare(

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use krakend_bundle::TestSpec;
+use krakend_gateway::samples::RequestSampler;
 use krakend_gateway::{EjectedHost, StatisticsSnapshot};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -242,6 +243,9 @@ pub trait GatewayRuntime: Send + Sync {
 
     /// Returns the statistics since the last call, and starts a new interval. Collects the gateway's own counters first.
     async fn take_statistics(&self) -> StatisticsSnapshot;
+
+    /// Returns the samples of failed and slow requests, which both engines share.
+    fn sampler(&self) -> &RequestSampler;
 
     /// Mirrors a percentage of the requests to the embedded engine, and reports each comparison until the receiver is dropped or
     /// the configuration changes. `document` is the configuration being served.

@@ -23,6 +23,7 @@ use super::state::SessionState;
 use super::{SessionEndReason, check};
 use crate::applier::acknowledgement;
 use crate::cluster::{GossipMembership, ManagerSelector, has_newer_leader};
+use crate::operations::request_samples;
 use crate::orders::NodeOrder;
 use crate::runtime::ActiveEngine;
 use crate::status::ConnectionStatus as SessionStatus;
@@ -390,7 +391,11 @@ impl ManagerSession<'_> {
         if done || since.elapsed() > STATISTICS_TIMEOUT {
             state.goodbye_at = Some(Instant::now());
             self.node.sent_goodbye.store(true, Ordering::Relaxed);
-            state.send(Outbound::Goodbye(wire::Goodbye { for_good }))?;
+            let request_samples = request_samples::archive(self.node.runtime.sampler()).into();
+            state.send(Outbound::Goodbye(wire::Goodbye {
+                for_good,
+                request_samples,
+            }))?;
         }
         Ok(())
     }

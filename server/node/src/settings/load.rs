@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use krakend_gateway::samples::{SampleDetail, SampleOptions};
 use krakend_settings::{
     InvalidSettingsError, SettingsDiagnostics, SettingsError, SettingsSources, host_and_port,
     parse_list, strip_whitespace,
@@ -98,6 +99,8 @@ impl PartialSettings {
             max_buffer_bytes: self.max_buffer_bytes.or(other.max_buffer_bytes),
             send_timeout_s: self.send_timeout_s.or(other.send_timeout_s),
             proxy_protocol_from: self.proxy_protocol_from.or(other.proxy_protocol_from),
+            request_samples: self.request_samples.or(other.request_samples),
+            slow_request_ms: self.slow_request_ms.or(other.slow_request_ms),
             retry_max_s: self.retry_max_s.or(other.retry_max_s),
             log_format: self.log_format.or(other.log_format),
             log_level: self.log_level.or(other.log_level),
@@ -168,6 +171,14 @@ impl PartialSettings {
             proxy_protocol_from: diagnostics.value_or_default(super::parse_networks(
                 &self.proxy_protocol_from.unwrap_or_default(),
             )),
+            request_samples: SampleOptions {
+                detail: self
+                    .request_samples
+                    .map_or(SampleDetail::Full, SampleDetail::from),
+                slow_threshold: Duration::from_millis(
+                    self.slow_request_ms.map_or(1_000, |it| it.get().into()),
+                ),
+            },
             retry_max: Duration::from_secs(self.retry_max_s.unwrap_or(5).max(1)),
             log_format: self.log_format.unwrap_or(LogFormat::Text),
             log_level: diagnostics.value_or_default(level),

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::builder::BoolishValueParser;
+use krakend_gateway::samples::{SampleDetail, SampleOptions};
 use krakend_settings::{bind_address, choice, socket_address, texts, yes_or_no};
 use serde::Deserialize;
 use zeroize::Zeroizing;
@@ -22,6 +23,28 @@ use crate::log::LogFormat;
 use crate::runtime::{EngineSelection, LimitSettings};
 
 pub use krakend_settings::{InvalidSettingsError, SettingsError};
+
+/// What is kept of failed and slow requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum SampleChoice {
+    /// Paths and client addresses too
+    Full,
+    /// Route patterns instead of paths, and no client addresses
+    Routes,
+    /// No samples; backend failures are still counted
+    Off,
+}
+
+impl From<SampleChoice> for SampleDetail {
+    fn from(choice: SampleChoice) -> Self {
+        match choice {
+            SampleChoice::Full => Self::Full,
+            SampleChoice::Routes => Self::Routes,
+            SampleChoice::Off => Self::Off,
+        }
+    }
+}
 
 /// Which gateway to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Deserialize)]
@@ -169,6 +192,13 @@ pub struct PartialSettings {
     #[arg(long, value_name = "NETWORKS")]
     #[serde(deserialize_with = "texts")]
     pub proxy_protocol_from: Option<Vec<String>>,
+    /// What is kept of failed and slow requests: full, routes (no paths or client addresses), or off [default: full]
+    #[arg(long, ignore_case = true)]
+    #[serde(deserialize_with = "choice")]
+    pub request_samples: Option<SampleChoice>,
+    /// Duration from which a successful request is sampled as slow, in milliseconds [default: 1000]
+    #[arg(long, value_name = "MILLISECONDS")]
+    pub slow_request_ms: Option<NonZeroU32>,
     /// Maximum delay between attempts to join, in seconds [default: 5]
     #[arg(long, value_name = "SECONDS")]
     pub retry_max_s: Option<u64>,
@@ -213,6 +243,7 @@ pub struct NodeSettings {
     pub shutdown_grace: Duration,
     pub limits: LimitSettings,
     pub proxy_protocol_from: Vec<krakend_gateway::TrustedNetwork>,
+    pub request_samples: SampleOptions,
     pub retry_max: Duration,
     pub log_format: LogFormat,
     pub log_level: String,

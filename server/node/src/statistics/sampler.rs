@@ -101,6 +101,7 @@ impl StatisticsSampler {
             stable_at_start.filter(|_| stable_at_start == self.applier.stable_generation());
         let generation = stable_throughout.map_or(0, |stable| stable.generation);
         self.totals.add(&snapshot);
+        self.runtime.sampler().expire();
         let read_ms = clock::wall_ms();
         let current = total_usage(self.runtime.as_ref());
         let (start_ms, end_ms) = interval(state.start_ms, read_ms);

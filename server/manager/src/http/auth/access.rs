@@ -316,6 +316,17 @@ impl ApiCaller {
         }
     }
 
+    /// Rejects a request for the personal data of a fleet outside the token's scope.
+    pub fn authorize_personal_data(&self, fleet: &FleetName) -> Result<(), ApiError> {
+        self.authorize_fleet_change(fleet).map_err(|_| {
+            let detail = format!(
+                "the token {} is restricted to other fleets than {fleet}",
+                self.name
+            );
+            ApiError::new(StatusCode::FORBIDDEN, "outside-scope", detail)
+        })
+    }
+
     /// Rejects a change to a fleet outside the token's scope.
     pub fn authorize_fleet_change(&self, fleet: &FleetName) -> Result<(), ApiError> {
         match self.scope.as_ref().filter(|it| !it.fleets.is_empty()) {

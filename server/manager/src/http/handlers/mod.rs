@@ -21,6 +21,7 @@ pub mod measurements;
 pub mod nodes;
 pub mod notifications;
 pub mod operations;
+pub mod requests;
 pub mod restart;
 pub mod rollout;
 pub mod secret;

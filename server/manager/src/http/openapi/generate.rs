@@ -8,8 +8,8 @@ use crate::http::{
     handlers::{
         audit, bundles, clock, configuration, cookie, difference, discovery, events, feature_level,
         fleets, group, incidents, join_tokens, keyring, licensing, managers, measurements, nodes,
-        notifications, operations, restart, rollout, secret, snapshot, staged, statistics,
-        timeline, tokens,
+        notifications, operations, requests, restart, rollout, secret, snapshot, staged,
+        statistics, timeline, tokens,
     },
     metrics, openapi,
 };
@@ -108,6 +108,8 @@ use crate::http::{
         staged::apply_rollout_action,
         statistics::query,
         timeline::show,
+        requests::failures,
+        requests::list,
         tokens::create,
         tokens::list,
         tokens::revoke,

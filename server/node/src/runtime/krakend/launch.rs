@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use krakend_bundle::TestSpec;
 use krakend_gateway::RouteTable;
+use krakend_gateway::samples::RequestSampler;
 use sha2::{Digest, Sha256};
 use tokio_util::sync::CancellationToken;
 
@@ -35,6 +36,7 @@ pub(crate) struct KrakendLauncher {
     pub(crate) work_dir: PathBuf,
     pub(crate) health_timeout: Duration,
     pub(crate) cancel: CancellationToken,
+    sampler: Arc<RequestSampler>,
     launch_count: AtomicU64,
 }
 
@@ -51,6 +53,7 @@ impl KrakendLauncher {
         work_dir: PathBuf,
         health_timeout: Duration,
         cancel: CancellationToken,
+        sampler: Arc<RequestSampler>,
     ) -> Self {
         Self {
             binary_path: binary.path,
@@ -58,6 +61,7 @@ impl KrakendLauncher {
             work_dir,
             health_timeout,
             cancel,
+            sampler,
             launch_count: AtomicU64::new(0),
         }
     }
@@ -92,16 +96,13 @@ impl KrakendLauncher {
         source: &[u8],
         document: &KrakendDocument,
     ) -> Result<Arc<KrakendInstance>, ApplyError> {
-        self.run(Some(source), document, ProcessOutputTail::default)
-            .await
+        self.run(Some(source), document).await
     }
 
     /// Starts a trial KrakenD that gets no traffic, to verify that it starts and that its plugins load.
     pub(crate) async fn dry_run(&self, document: &KrakendDocument) -> Result<(), ApplyError> {
         let document = document.for_trial();
-        let instance = self
-            .run(None, &document, ProcessOutputTail::for_trial)
-            .await?;
+        let instance = self.run(None, &document).await?;
         instance.process.kill().await;
         instance.process.wait_for_output().await;
         Ok(plugins::check_loaded(
@@ -116,19 +117,17 @@ impl KrakendLauncher {
         document: &KrakendDocument,
         specs: &[(String, TestSpec)],
     ) -> Result<(), ApplyError> {
-        let instance = self
-            .run(None, &document.for_trial(), ProcessOutputTail::for_trial)
-            .await?;
+        let instance = self.run(None, &document.for_trial()).await?;
         let result = specs::run(specs, ([127, 0, 0, 1], instance.port).into()).await;
         instance.process.kill().await;
         Ok(result?)
     }
 
+    /// Starts a process. One without a `source` is a trial.
     async fn run(
         &self,
         source: Option<&[u8]>,
         document: &KrakendDocument,
-        lines: fn() -> ProcessOutputTail,
     ) -> Result<Arc<KrakendInstance>, ApplyError> {
         let binary = self.installed_binary().await?;
         let (document, translation) = document.translated_for(&binary.version)?;
@@ -137,7 +136,7 @@ impl KrakendLauncher {
         }
         let mut attempt = 1;
         loop {
-            match self.attempt(&binary, source, &document, lines()).await {
+            match self.attempt(&binary, source, &document).await {
                 Ok(instance) => return Ok(instance),
                 Err(LaunchError::PortInUse(_)) if attempt < MAX_PORT_ATTEMPTS => attempt += 1,
                 Err(LaunchError::PortInUse(error) | LaunchError::Fatal(error)) => {
@@ -152,7 +151,6 @@ impl KrakendLauncher {
         binary: &KrakendBinary,
         source: Option<&[u8]>,
         document: &KrakendDocument,
-        lines: ProcessOutputTail,
     ) -> Result<Arc<KrakendInstance>, LaunchError> {
         let io = |operation: &str| {
             let operation = operation.to_owned();
@@ -170,7 +168,7 @@ impl KrakendLauncher {
             &file,
             &rendered.bytes,
             port,
-            lines,
+            ProcessOutputTail::new(source.map(|_| self.sampler.clone())),
             self.cancel.child_token(),
         )
         .map_err(io("starting the gateway"))?;

@@ -3,8 +3,11 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
+use krakend_gateway::samples::RequestSampler;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tracing::Level;
+
+use super::backend_errors;
 
 /// How many lines are retained. This is enough for a Go panic with its stack trace.
 const MAX_LINES: usize = 200;
@@ -15,23 +18,23 @@ const MAX_LINE_BYTES: usize = 16 * 1024;
 const MAX_TRIAL_LINES: usize = 200_000;
 
 /// The last output lines of one process, oldest first.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(crate) struct ProcessOutputTail {
     lines: Arc<Mutex<VecDeque<String>>>,
-    /// Whether this is a trial process, whose lines are retained but not logged.
-    is_trial: bool,
+    /// Receives the backend errors in the output. `None` for a trial process, whose lines are retained but not logged.
+    sampler: Option<Arc<RequestSampler>>,
 }
 
 impl ProcessOutputTail {
-    pub(crate) fn for_trial() -> Self {
+    pub(crate) fn new(sampler: Option<Arc<RequestSampler>>) -> Self {
         Self {
-            is_trial: true,
-            ..Self::default()
+            lines: Arc::default(),
+            sampler,
         }
     }
 
     fn push(&self, line: String) {
-        let capacity = if self.is_trial {
+        let capacity = if self.sampler.is_none() {
             MAX_TRIAL_LINES
         } else {
             MAX_LINES
@@ -98,8 +101,11 @@ pub(crate) async fn capture_output(
 fn finish_line(line: &mut Vec<u8>, pid: u32, tail: &ProcessOutputTail) {
     let text = String::from_utf8_lossy(line).trim_end().to_owned();
     line.clear();
-    if !tail.is_trial {
+    if let Some(sampler) = &tail.sampler {
         emit(pid, &text);
+        if let Some((endpoint, call)) = backend_errors::parse(&text) {
+            sampler.record_logged_failure(&endpoint, call);
+        }
     }
     tail.push(text);
 }
@@ -171,18 +177,18 @@ mod tests {
         for n in 0..MAX_LINES + 5 {
             text.push_str(&format!("line {n}\n"));
         }
-        let tail = ProcessOutputTail::default();
+        let tail = ProcessOutputTail::new(Some(Arc::default()));
         capture_output(text.as_bytes(), 1, tail.clone()).await;
         let lines = tail.to_vec();
         assert_eq!(lines.len(), MAX_LINES);
         assert_eq!(lines[0], "line 5");
 
-        let panic = ProcessOutputTail::default();
+        let panic = ProcessOutputTail::new(Some(Arc::default()));
         let text = "INFO: starts\npanic: no route\n\ngoroutine 1 [running]:\nmain.main()\n";
         capture_output(text.as_bytes(), 1, panic.clone()).await;
         assert_eq!(panic.without_trace(), ["INFO: starts", "panic: no route"]);
 
-        let long = ProcessOutputTail::default();
+        let long = ProcessOutputTail::new(Some(Arc::default()));
         capture_output("x".repeat(MAX_LINE_BYTES * 2).as_bytes(), 1, long.clone()).await;
         assert_eq!(long.to_vec()[0].len(), MAX_LINE_BYTES);
     }

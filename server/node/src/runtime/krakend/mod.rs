@@ -4,6 +4,7 @@
 //! probed as a second process. New requests switch over to it while the first process drains and exits. A crashed process is
 //! restarted with exponential backoff.
 
+mod backend_errors;
 mod binary;
 mod compare;
 mod counters;
@@ -85,6 +86,7 @@ impl KrakendGateway {
             options.work_dir.clone(),
             options.krakend_health_timeout,
             cancel.clone(),
+            proxy.0.statistics.sampler().clone(),
         );
         let supervisor = KrakendSupervisor::new(
             Arc::clone(&proxy.0),

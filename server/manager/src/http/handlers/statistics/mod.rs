@@ -206,6 +206,7 @@ fn totals(merged: &MergedSeries) -> api::Totals {
         status_4xx: merged.class(4),
         status_5xx: merged.class(5),
         bytes_sent: merged.bytes_sent(),
+        incomplete: merged.incomplete(),
     }
 }
 

@@ -32,7 +32,7 @@ pub(super) async fn handle(
     }
     match state.begin_request() {
         Some(in_flight) => forward(state, in_flight, peer, request).await,
-        None => unavailable(state, &request),
+        None => unavailable(state, &request.into_parts().0, peer),
     }
 }
 
@@ -43,20 +43,15 @@ async fn forward(
     request: Request<IncomingBody>,
 ) -> Response<FrontProxyBody> {
     let instance = in_flight.instance();
-    let mut tracker = RequestTracker::begin(
-        &state.statistics,
-        Some(instance),
-        request.method(),
-        request.uri().path(),
-    );
+    let (mut parts, body) = request.into_parts();
+    let client = instance.client_ip_rules.resolve(&parts.headers, peer);
+    let mut tracker = RequestTracker::begin(&state.statistics, Some(instance), &parts, client);
     // Respond to `OPTIONS *` directly, as Go's server does. It is about the server itself (RFC 9110, 9.3.7), and its target
     // cannot be part of a URL.
-    if request.method() == Method::OPTIONS && request.uri().path() == "*" {
+    if parts.method == Method::OPTIONS && parts.uri.path() == "*" {
         tracker.set_status(StatusCode::OK);
         return Response::new(Either::Right(Full::default()));
     }
-    let (mut parts, body) = request.into_parts();
-    let client = instance.client_ip_rules.resolve(&parts.headers, peer);
     prepare_request(&mut parts.headers, client, instance.needs_forwarded_proto);
 
     let comparison = state.comparison().filter(|_| body.is_end_stream());
@@ -154,14 +149,10 @@ fn error_response(
 
 fn unavailable(
     state: &FrontProxyState,
-    request: &Request<IncomingBody>,
+    head: &Parts,
+    peer: SocketAddr,
 ) -> Response<FrontProxyBody> {
-    let mut tracker = RequestTracker::begin(
-        &state.statistics,
-        None,
-        request.method(),
-        request.uri().path(),
-    );
+    let mut tracker = RequestTracker::begin(&state.statistics, None, head, peer.ip());
     if state.is_configured() {
         retry_later(&mut tracker, "the gateway is restarting")
     } else {

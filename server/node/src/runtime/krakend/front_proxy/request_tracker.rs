@@ -1,6 +1,7 @@
 //! Counts each request through the front proxy once, with the outcome that its client sees.
 
 use std::io;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -9,6 +10,7 @@ use bytes::Bytes;
 use http::{HeaderName, Method, Response, StatusCode};
 use http_body_util::{Either, Full};
 use hyper::body::{Body, Frame, SizeHint};
+use krakend_gateway::samples::BackendErrorSource;
 use krakend_gateway::{
     GatewayStatistics, NO_ROUTE, RequestRecorder, ResponseBody, is_event_stream,
 };
@@ -35,16 +37,25 @@ impl RequestTracker {
     pub(super) fn begin(
         statistics: &GatewayStatistics,
         instance: Option<&KrakendInstance>,
-        method: &Method,
-        path: &str,
+        head: &http::request::Parts,
+        client: IpAddr,
     ) -> Self {
+        let (method, path) = (&head.method, head.uri.path());
         let health_path = instance.map_or(Some("/__health"), |it| it.health_path.as_deref());
         let routes = instance.and_then(|it| it.routes.as_ref());
         let name = method.as_str();
-        let begin = || match routes.map(|it| it.counted_endpoint(name, path)) {
-            Some(Some(endpoint)) => statistics.begin_request(endpoint, name),
-            Some(None) => statistics.begin_request(&statistics.unrouted_label(name, path), name),
-            None => statistics.begin_request(NO_ROUTE, name),
+        let begin = || {
+            let trace =
+                statistics
+                    .sampler()
+                    .begin_trace(head, client, BackendErrorSource::KrakendLog);
+            match routes.map(|it| it.counted_endpoint(name, path)) {
+                Some(Some(endpoint)) => statistics.begin_request(endpoint, name, trace),
+                Some(None) => {
+                    statistics.begin_request(&statistics.unrouted_label(name, path), name, trace)
+                }
+                None => statistics.begin_request(NO_ROUTE, name, trace),
+            }
         };
         Self {
             recorder: (health_path != Some(path)).then(begin),
@@ -68,7 +79,9 @@ impl RequestTracker {
 
     /// Records the status and headers of KrakenD's response.
     pub(super) fn record_head(&mut self, response: &Response<impl Body>) {
-        self.set_status(response.status());
+        if let Some(recorder) = &mut self.recorder {
+            recorder.set_head(response.status(), response.headers());
+        }
         // KrakenD buffers a short response together with its head. After a timeout it declares the length of the partial body, so
         // the response looks complete.
         if response.status().is_success() {

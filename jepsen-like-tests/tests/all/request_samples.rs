@@ -1,0 +1,244 @@
+//! Tests the causes of backend failures and the samples of requests, on real nodes with both gateways.
+
+use anyhow::{Context, Result, ensure};
+use jepsen_like_tests::http::HttpRequest;
+use jepsen_like_tests::options::find_krakend;
+use jepsen_like_tests::wait::{PollResult, until};
+use serde_json::{Value, json};
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpListener;
+
+use crate::common;
+use crate::group::{TIMEOUT, assert_problem};
+use crate::test_fleet::TestFleet;
+
+const TRACE_ID: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
+/// Each endpoint's name, the status that its client gets, and the kind of its backend's failure.
+const CASES: [(&str, u16, &str); 8] = [
+    ("refused", 500, "refused"),
+    ("timeout", 500, "timeout"),
+    ("dns", 500, "dns"),
+    ("tls", 500, "tls"),
+    ("reset", 500, "reset"),
+    ("status", 500, "status"),
+    ("undecodable", 500, "undecodable"),
+    ("partial", 200, "refused"),
+];
+
+/// Publishes an endpoint for each case. `closing` is the address of a backend that closes without a response.
+async fn publish_failing_endpoints(fleet: &TestFleet, closing: &str) -> Result<()> {
+    let backend = |host: &str, pattern: &str| json!({"host": [host], "url_pattern": pattern});
+    let (healthy, refused) = (fleet.backend.url(), backend("http://127.0.0.1:10", "/"));
+    let mut breaker = refused.clone();
+    breaker["extra_config"] =
+        json!({"qos/circuit-breaker": {"interval": 60, "timeout": 60, "max_errors": 1}});
+    // A label of more than 63 bytes fails without a query to any name server.
+    let unresolvable = format!("http://{}.invalid", "a".repeat(64));
+    let backends = [
+        ("refused", json!([refused])),
+        ("timeout", json!([backend(&healthy, "/slow")])),
+        ("dns", json!([backend(&unresolvable, "/")])),
+        (
+            "tls",
+            json!([backend(&healthy.replace("http:", "https:"), "/")]),
+        ),
+        ("reset", json!([backend(closing, "/")])),
+        ("status", json!([backend(&healthy, "/status/503")])),
+        ("undecodable", json!([backend(&healthy, "/large/1")])),
+        ("partial", json!([backend(&healthy, "/users/1"), refused])),
+        ("breaker", json!([breaker])),
+        ("slow", json!([backend(&healthy, "/slow")])),
+        ("fine", json!([backend(&healthy, "/users/1")])),
+    ];
+    let endpoints = backends.map(|(name, backends)| {
+        let timeout = if name == "timeout" { "200ms" } else { "20s" };
+        json!({"endpoint": format!("/{name}/{{id}}"), "timeout": timeout, "input_query_strings": ["key"], "backend": backends})
+    });
+    fleet
+        .publish(&json!({"version": 3, "endpoints": endpoints}), "--wait", 0)
+        .await
+        .map(drop)
+}
+
+async fn call(fleet: &TestFleet, node: usize, name: &str) -> Result<u16> {
+    let request = HttpRequest::get(format!("/{name}/ada?key=private"))
+        .header("x-request-id", format!("id-{name}-{node}"))
+        .header("traceparent", format!("00-{TRACE_ID}-00f067aa0ba902b7-01"))
+        .header("authorization", "Bearer private");
+    Ok(request
+        .send(fleet.pool.public(node), TIMEOUT)
+        .await?
+        .status
+        .as_u16())
+}
+
+async fn wait_for_sample(fleet: &TestFleet, query: &str) -> Result<Value> {
+    until(&format!("a sample for {query}"), TIMEOUT, || async {
+        let mut list = fleet.get(&format!("/v1/requests?{query}")).await?;
+        ensure!(!list.to_string().contains("private"), "{list}");
+        Ok(match list["requests"].get_mut(0) {
+            Some(sample) => PollResult::Ready(sample.take()),
+            None => PollResult::Pending(list.to_string()),
+        })
+    })
+    .await
+}
+
+async fn assert_each_cause_is_found(fleet: &TestFleet) -> Result<()> {
+    for (name, status, _) in CASES {
+        ensure!(call(fleet, 0, name).await? == status, "{name}");
+    }
+    for name in ["breaker", "breaker", "breaker", "fine", "slow"] {
+        call(fleet, 0, name).await?;
+    }
+    for (name, status, kind) in CASES {
+        let sample = wait_for_sample(fleet, &format!("failed=true&request_id=id-{name}-0")).await?;
+        let found = json!([
+            sample["status"],
+            sample["backends"][0]["failure"],
+            sample["path"],
+            sample["trace_id"],
+            sample["client"],
+            sample["version"]
+        ]);
+        ensure!(
+            found
+                == json!([
+                    status,
+                    kind,
+                    format!("/{name}/ada"),
+                    TRACE_ID,
+                    "127.0.0.1",
+                    2
+                ]),
+            "{sample}"
+        );
+    }
+    let slow = wait_for_sample(fleet, "slow=true&search=slow/ada").await?;
+    ensure!(slow["failed"] == false, "{slow}");
+    let fine = fleet.get("/v1/requests?failed=true&search=fine").await?;
+    ensure!(fine["requests"] == json!([]), "{fine}");
+    let failures = fleet.run("failures --since 10m", 0).await?;
+    for text in [
+        "responded with 503",
+        "circuit breaker open",
+        "http://127.0.0.1:10",
+    ] {
+        ensure!(
+            failures.contains(text) && !failures.contains("private"),
+            "{failures}"
+        );
+    }
+    fleet
+        .wait_for_counted_requests(CASES.len() as u64 + 5)
+        .await?;
+    let statistics = fleet.get("/v1/statistics?range_s=3600").await?;
+    ensure!(statistics["totals"]["incomplete"] == 1, "{statistics}");
+    Ok(())
+}
+
+async fn assert_settings_reduce_the_samples(fleet: &TestFleet) -> Result<()> {
+    call(fleet, 1, "refused").await?;
+    call(fleet, 2, "refused").await?;
+    let reduced = wait_for_sample(fleet, "node=node-2").await?;
+    ensure!(
+        reduced["path"].is_null()
+            && reduced["client"].is_null()
+            && reduced["endpoint"] == "/refused/{id}",
+        "{reduced}"
+    );
+    let listed = fleet.run("requests --node node-3", 0).await?;
+    ensure!(
+        listed.starts_with("No failed") && listed.contains("is `off`"),
+        "{listed}"
+    );
+    until("all nodes count the failure", TIMEOUT, || async {
+        let list = fleet.get("/v1/failures?endpoint=/refused/%7Bid%7D").await?;
+        let is_complete = list["failures"][0]["count"] == 3 && list["failures"][0]["nodes"] == 3;
+        Ok(if is_complete {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(list.to_string())
+        })
+    })
+    .await
+}
+
+async fn assert_only_the_fleets_operators_see_samples(fleet: &TestFleet) -> Result<()> {
+    fleet.run("fleets create other", 0).await?;
+    for (role, fleets, problem) in [
+        ("viewer", json!([]), "forbidden"),
+        ("operator", json!(["other"]), "outside-scope"),
+    ] {
+        let create = HttpRequest::json(
+            "POST",
+            "/v1/tokens",
+            &json!({"name": role, "role": role, "fleets": fleets}),
+        );
+        let created = fleet.group.request(0, create).await?.ok()?.json()?;
+        let authorization = format!("Bearer {}", created["token"].as_str().context("a token")?);
+        let get = |path: &str| HttpRequest::get(path).header("authorization", &*authorization);
+        assert_problem(
+            &get("/v1/requests")
+                .send(fleet.group.http(0), TIMEOUT)
+                .await?,
+            403,
+            problem,
+        )?;
+        get("/v1/failures")
+            .send(fleet.group.http(0), TIMEOUT)
+            .await?
+            .ok()?;
+    }
+    Ok(())
+}
+
+async fn run_all_checks(managers: usize, gateway: &str) -> Result<()> {
+    let settings = |index: usize| {
+        format!(
+            "{gateway}\nrequest_samples: {}",
+            ["full", "routes", "off"][index]
+        )
+    };
+    let mut fleet = TestFleet::start_with_each_settings(managers, settings).await?;
+    fleet.queried_manager = (fleet.group.leader().await? + 1) % managers;
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let closing = format!("http://{}", listener.local_addr()?);
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let _ = stream.read(&mut [0; 4_096]).await;
+        }
+    });
+    publish_failing_endpoints(&fleet, &closing).await?;
+    assert_each_cause_is_found(&fleet).await?;
+    assert_settings_reduce_the_samples(&fleet).await?;
+    assert_only_the_fleets_operators_see_samples(&fleet).await?;
+
+    fleet.pool.terminate(0).await?;
+    let listed = fleet
+        .run("requests --failed --request-id id-status-0", 0)
+        .await?;
+    ensure!(
+        listed.contains("GET /status/ada") && listed.contains("responded with 503"),
+        "{listed}"
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_cause_is_found_through_a_follower_also_after_its_node_has_stopped() -> Result<()> {
+    run_all_checks(3, "gateway: embedded").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_cause_is_found_in_the_log_of_a_real_krakend() -> Result<()> {
+    let Some(krakend) = find_krakend() else {
+        common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
+        return Ok(());
+    };
+    run_all_checks(
+        1,
+        &format!("gateway: krakend\nkrakend_bin: {}", krakend.display()),
+    )
+    .await
+}

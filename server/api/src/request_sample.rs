@@ -1,0 +1,112 @@
+//! API types for the samples of failed and slow requests, and for the causes of backend failures.
+
+use serde::{Deserialize, Serialize};
+
+/// A failed or slow call to a backend.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct BackendCall {
+    /// The base URL. Null if no host was chosen, or KrakenD's log names none.
+    pub host: Option<String>,
+    /// Null if KrakenD's log names none.
+    pub url_pattern: Option<String>,
+    /// `refused`, `timeout`, `dns`, `tls`, `reset`, `status`, `undecodable`, `breaker-open` or `other`. Later releases add kinds.
+    /// Null for a call that was only slow.
+    pub failure: Option<String>,
+    /// The status of the backend's response, if it is known.
+    pub status: Option<u16>,
+    /// One short line for people.
+    pub title: String,
+    /// Details for people.
+    pub error: Option<String>,
+    /// Null for a call that is known from KrakenD's log.
+    pub duration_ms: Option<f64>,
+}
+
+impl BackendCall {
+    /// The host and URL pattern, as far as they are known.
+    #[must_use]
+    pub fn backend_name(&self) -> String {
+        self.host
+            .iter()
+            .chain(&self.url_pattern)
+            .map(String::as_str)
+            .collect()
+    }
+}
+
+/// One failed or slow request.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct RequestSample {
+    /// When the request ended, by the node's clock.
+    pub time: String,
+    pub node_id: String,
+    pub node_name: String,
+    /// Null if the node served a local configuration, or none.
+    pub version: Option<u64>,
+    pub method: String,
+    /// As in the statistics.
+    pub endpoint: String,
+    /// Without the query. Null if the node keeps only routes.
+    pub path: Option<String>,
+    /// As in the statistics: 499 means that the client left, and a response that was cut off has 502 or 504.
+    pub status: u16,
+    /// Whether the status is 400 or above, or the response is incomplete because a backend failed.
+    pub failed: bool,
+    /// Whether the response had status 200, but lacked some backend's data.
+    pub incomplete: bool,
+    /// Whether the duration reached the node's `slow_request_ms`.
+    pub slow: bool,
+    pub duration_ms: f64,
+    /// The client's IP address. Null if the node keeps only routes.
+    pub client: Option<String>,
+    pub request_id: Option<String>,
+    pub trace_id: Option<String>,
+    /// The failed calls, then the slow ones; at most four.
+    pub backends: Vec<BackendCall>,
+}
+
+/// A running node that contributed nothing to a search.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct SkippedNode {
+    pub node_id: String,
+    pub node_name: String,
+    /// Why, for people.
+    pub reason: String,
+}
+
+/// Response of `GET /v1/requests`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct RequestList {
+    /// Newest first.
+    pub requests: Vec<RequestSample>,
+    /// Whether older requests match too. Narrow the search, or set `to`.
+    pub has_more: bool,
+    pub skipped_nodes: Vec<SkippedNode>,
+}
+
+/// The calls of one endpoint to one backend that failed in the same way.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct BackendFailure {
+    pub endpoint: String,
+    /// The newest of the calls.
+    pub call: BackendCall,
+    /// The number of calls in the minutes that overlap the time range.
+    pub count: u64,
+    /// The number of nodes on which the calls failed.
+    pub nodes: u64,
+    pub last_at: String,
+}
+
+/// Response of `GET /v1/failures`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct BackendFailureList {
+    /// The most frequent first; at most 1,000.
+    pub failures: Vec<BackendFailure>,
+    pub skipped_nodes: Vec<SkippedNode>,
+}

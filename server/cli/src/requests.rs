@@ -1,0 +1,192 @@
+//! `requests` and `failures`: the samples of failed and slow requests, and the causes of backend failures.
+
+use krakend_api as api;
+use serde::de::DeserializeOwned;
+
+use super::{
+    api_path::with_query, client::ApiClient, fleet_lookup::with_fleet_hint, output::OutputFormat,
+    tables::table, time_range::TimeRangeArgs,
+};
+
+/// The filters of `failures`, which `requests` has too.
+#[derive(clap::Args)]
+pub struct FailuresArgs {
+    /// Fleet to use
+    #[arg(long, default_value = "default")]
+    fleet: String,
+    /// Only this endpoint, as the configuration names it, for example /users/{id}
+    #[arg(long, value_name = "PATTERN")]
+    endpoint: Option<String>,
+    /// Only failed or slow calls to this backend host
+    #[arg(long)]
+    host: Option<String>,
+    /// Only this node, by name or id
+    #[arg(long)]
+    node: Option<String>,
+    #[command(flatten)]
+    range: TimeRangeArgs,
+}
+
+#[derive(clap::Args)]
+pub struct RequestsArgs {
+    /// Only requests that failed, or got a partial response because a backend failed
+    #[arg(long)]
+    failed: bool,
+    /// Only slow requests
+    #[arg(long)]
+    slow: bool,
+    /// Only this method
+    #[arg(long)]
+    method: Option<String>,
+    /// Only this status
+    #[arg(long)]
+    status: Option<u16>,
+    /// Only this request id or trace id
+    #[arg(long, value_name = "ID")]
+    request_id: Option<String>,
+    /// Only requests with this text in their path, endpoint or ids, or from this client address
+    #[arg(long, value_name = "TEXT")]
+    search: Option<String>,
+    /// Number of requests to show, at most 1,000
+    #[arg(short = 'n', long, default_value_t = 50)]
+    limit: u32,
+    #[command(flatten)]
+    scope: FailuresArgs,
+}
+
+impl FailuresArgs {
+    pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
+        let list: api::BackendFailureList = self.get(client, "/v1/failures", Vec::new()).await?;
+        output.print(&list, format_failures)
+    }
+
+    async fn get<T: DeserializeOwned>(
+        self,
+        client: &ApiClient,
+        path: &str,
+        mut query: Vec<(&str, Option<String>)>,
+    ) -> anyhow::Result<T> {
+        query.extend(self.range.into_query());
+        query.extend([
+            ("fleet", Some(self.fleet.clone())),
+            ("endpoint", self.endpoint),
+            ("host", self.host),
+            ("node", self.node),
+        ]);
+        match client.get(&with_query(path, &query)).await {
+            Ok(list) => Ok(list),
+            Err(error) => Err(with_fleet_hint(client, error, &self.fleet).await),
+        }
+    }
+}
+
+impl RequestsArgs {
+    pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
+        let query = vec![
+            ("failed", self.failed.then(|| "true".into())),
+            ("slow", self.slow.then(|| "true".into())),
+            ("method", self.method),
+            ("status", self.status.map(|it| it.to_string())),
+            ("request_id", self.request_id),
+            ("search", self.search),
+            ("limit", Some(self.limit.to_string())),
+        ];
+        let list: api::RequestList = self.scope.get(client, "/v1/requests", query).await?;
+        output.print(&list, format_requests)
+    }
+}
+
+fn format_requests(list: &api::RequestList) -> String {
+    let mut lines: Vec<_> = list.requests.iter().rev().map(format_request).collect();
+    if lines.is_empty() {
+        lines.push("No failed or slow request matches".into());
+    }
+    if list.has_more {
+        lines.push("Older requests match too: narrow the search, or raise --limit".into());
+    }
+    lines.extend(format_skipped(&list.skipped_nodes));
+    lines.join("\n")
+}
+
+fn format_request(request: &api::RequestSample) -> String {
+    let path = request.path.as_ref().unwrap_or(&request.endpoint);
+    let incomplete = if request.incomplete {
+        " incomplete"
+    } else {
+        ""
+    };
+    let mut text = format!(
+        "{}  {}{incomplete}  {} {path}  {:.1} ms  node {}",
+        request.time, request.status, request.method, request.duration_ms, request.node_name
+    );
+    text.extend(request.version.map(|it| format!(", v{it}")));
+    for (label, value) in [
+        ("client", &request.client),
+        ("request id", &request.request_id),
+        ("trace id", &request.trace_id),
+    ] {
+        text.extend(value.as_ref().map(|it| format!(", {label} {it}")));
+    }
+    for call in &request.backends {
+        let duration = call
+            .duration_ms
+            .map(|it| format!(" after {it:.1} ms"))
+            .unwrap_or_default();
+        text += &format!(
+            "\n    {}: {}{duration}{}",
+            backend_name(call),
+            call.title,
+            details(call)
+        );
+    }
+    text
+}
+
+fn backend_name(call: &api::BackendCall) -> String {
+    Some(call.backend_name())
+        .filter(|it| !it.is_empty())
+        .unwrap_or_else(|| "a backend".into())
+}
+
+fn details(call: &api::BackendCall) -> String {
+    call.error
+        .as_ref()
+        .map(|it| format!(" ({it})"))
+        .unwrap_or_default()
+}
+
+fn format_failures(list: &api::BackendFailureList) -> String {
+    let mut table = table(&["calls", "endpoint", "backend", "nodes", "last", "cause"]);
+    for it in &list.failures {
+        let cause = format!("{}{}", it.call.title, details(&it.call));
+        table.add_row([
+            it.count.to_string(),
+            it.endpoint.clone(),
+            backend_name(&it.call),
+            it.nodes.to_string(),
+            it.last_at.clone(),
+            cause,
+        ]);
+    }
+    let text = if list.failures.is_empty() {
+        "No failed call to a backend matches".into()
+    } else {
+        table.to_string()
+    };
+    std::iter::once(text)
+        .chain(format_skipped(&list.skipped_nodes))
+        .collect::<Vec<_>>()
+        .join("\n")
+}
+
+fn format_skipped(nodes: &[api::SkippedNode]) -> Option<String> {
+    let first = nodes.first()?;
+    let others = match nodes.len() - 1 {
+        0 => String::new(),
+        count => format!(" ({count} more nodes were not searched; `-o json` lists them)"),
+    };
+    Some(format!(
+        "Node {} was not searched: {}{others}",
+        first.node_name, first.reason
+    ))
+}

@@ -1,0 +1,240 @@
+//! Handlers that search the nodes' samples of failed and slow requests, and their counts of backend failures.
+
+use std::sync::Arc;
+
+use axum::{
+    Json,
+    extract::{Query, State},
+};
+use krakend_api as api;
+use krakend_domain::FleetName;
+use krakend_gateway::samples::{BackendCall, FailureKind, RequestSample, SampleQuery};
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use super::{configuration::parse_fleet_name, incidents::parse_time};
+use crate::{
+    clock::rfc3339,
+    http::{
+        ApiContext,
+        auth::access::{RequireOperator, RequireViewer},
+        problem::ApiError,
+    },
+    nodes::{FleetSearch, FleetSearchResult, SampleOrigin, search_requests},
+    publishing::require_fleet,
+};
+
+const MAX_REQUESTS: u32 = 1_000;
+
+/// The filters that both searches have.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct ScopeQuery {
+    /// Defaults to `default`
+    #[param(pattern = "^[a-z][a-z0-9-]{0,62}$")]
+    fleet: Option<String>,
+    /// Start of the time range; defaults to a day ago
+    #[param(format = DateTime)]
+    from: Option<String>,
+    /// End of the time range, exclusive
+    #[param(format = DateTime)]
+    to: Option<String>,
+    /// An endpoint's pattern, such as `/users/{id}`
+    endpoint: Option<String>,
+    /// The host of a failed or slow backend call, with or without its scheme
+    host: Option<String>,
+    /// A node's name or id
+    node: Option<String>,
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct RequestQuery {
+    /// Only return failed requests
+    failed: Option<bool>,
+    /// Only return slow requests
+    slow: Option<bool>,
+    method: Option<String>,
+    #[param(maximum = 65_535)]
+    status: Option<u16>,
+    /// A request id or a trace id
+    request_id: Option<String>,
+    /// A part of the path, the endpoint or an id, or the client's whole address
+    search: Option<String>,
+    /// Maximum number of requests; at most 1,000 are returned
+    #[param(default = 100)]
+    limit: Option<u32>,
+}
+
+/// An empty filter is no filter, and pasted ids often come with spaces.
+fn filter(text: Option<String>) -> Option<String> {
+    text.map(|it| it.trim().to_owned())
+        .filter(|it| !it.is_empty())
+}
+
+impl ScopeQuery {
+    fn into_search(self, api: &ApiContext, query: SampleQuery) -> Result<FleetSearch, ApiError> {
+        let fleet = self.fleet.as_deref().map(parse_fleet_name).transpose()?;
+        let fleet = fleet.unwrap_or_else(FleetName::default_fleet);
+        let from_ms = parse_time("from", self.from.as_deref())?.unwrap_or(0);
+        let to_ms = parse_time("to", self.to.as_deref())?;
+        require_fleet(&api.group.stale().state, &fleet)?;
+        if to_ms.is_some_and(|it| it < from_ms) {
+            return Err(ApiError::bad_request(
+                "bad-range",
+                "`from` must not be after `to`",
+            ));
+        }
+        Ok(FleetSearch {
+            fleet,
+            node: filter(self.node),
+            query: SampleQuery {
+                from_ms,
+                to_ms,
+                endpoint: filter(self.endpoint),
+                host: filter(self.host),
+                ..query
+            },
+        })
+    }
+}
+
+/// Search the samples of failed and slow requests
+///
+/// The samples are fetched from the nodes over their sessions. They contain paths and client addresses, so a token that is
+/// restricted to fleets can search only those.
+#[utoipa::path(
+    get,
+    path = "/v1/requests",
+    operation_id = "list_requests",
+    params(ScopeQuery, RequestQuery),
+    responses((status = 200, body = api::RequestList), (status = 404)),
+    security(("bearer" = ["operator"])),
+)]
+pub async fn list(
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
+    Query(scope): Query<ScopeQuery>,
+    Query(query): Query<RequestQuery>,
+) -> Result<Json<api::RequestList>, ApiError> {
+    let query = SampleQuery {
+        only_failed: query.failed == Some(true),
+        only_slow: query.slow == Some(true),
+        method: filter(query.method),
+        status: query.status,
+        request_id: filter(query.request_id),
+        text: filter(query.search),
+        limit: query.limit.unwrap_or(100).clamp(1, MAX_REQUESTS) as usize,
+        ..SampleQuery::default()
+    };
+    let search = scope.into_search(&api, query)?;
+    caller.authorize_personal_data(&search.fleet)?;
+    let result = search_requests(&api.nodes, &search).await?;
+    Ok(Json(api::RequestList {
+        skipped_nodes: skipped_nodes(&result),
+        has_more: result.has_more,
+        requests: result
+            .samples
+            .into_iter()
+            .map(|(origin, sample)| request_to_api(origin, sample))
+            .collect(),
+    }))
+}
+
+/// Count the failed calls to backends by their cause
+///
+/// The counts are fetched from the nodes over their sessions.
+#[utoipa::path(
+    get,
+    path = "/v1/failures",
+    operation_id = "list_failures",
+    params(ScopeQuery),
+    responses((status = 200, body = api::BackendFailureList), (status = 404)),
+    security(("bearer" = ["viewer"])),
+)]
+pub async fn failures(
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(_): RequireViewer,
+    Query(scope): Query<ScopeQuery>,
+) -> Result<Json<api::BackendFailureList>, ApiError> {
+    let search = scope.into_search(&api, SampleQuery::default())?;
+    let result = search_requests(&api.nodes, &search).await?;
+    let skipped_nodes = skipped_nodes(&result);
+    let failures = result
+        .failures
+        .into_iter()
+        .map(|(failure, nodes)| api::BackendFailure {
+            endpoint: failure.endpoint,
+            call: call_to_api(failure.call),
+            count: failure.count,
+            nodes: nodes as u64,
+            last_at: rfc3339(failure.last_ms),
+        });
+    Ok(Json(api::BackendFailureList {
+        failures: failures.collect(),
+        skipped_nodes,
+    }))
+}
+
+fn skipped_nodes(result: &FleetSearchResult) -> Vec<api::SkippedNode> {
+    let skipped = result
+        .skipped
+        .iter()
+        .map(|(origin, reason)| api::SkippedNode {
+            node_id: origin.id.to_string(),
+            node_name: origin.name.clone(),
+            reason: reason.clone(),
+        });
+    skipped.collect()
+}
+
+fn request_to_api(origin: SampleOrigin, sample: RequestSample) -> api::RequestSample {
+    api::RequestSample {
+        failed: sample.is_failed(),
+        time: rfc3339(sample.time_ms),
+        node_id: origin.id.to_string(),
+        node_name: origin.name,
+        version: sample.version,
+        method: sample.method,
+        endpoint: sample.endpoint,
+        path: sample.path,
+        status: sample.status,
+        incomplete: sample.is_incomplete,
+        slow: sample.is_slow,
+        duration_ms: sample.duration_us as f64 / 1e3,
+        client: sample.client.map(|it| it.to_string()),
+        request_id: sample.request_id,
+        trace_id: sample.trace_id,
+        backends: sample.backends.into_iter().map(call_to_api).collect(),
+    }
+}
+
+fn call_to_api(call: BackendCall) -> api::BackendCall {
+    let non_empty = |text: String| Some(text).filter(|it| !it.is_empty());
+    api::BackendCall {
+        title: call_title(&call),
+        host: non_empty(call.host),
+        url_pattern: non_empty(call.url_pattern),
+        failure: call.failure.map(|it| it.name().to_owned()),
+        status: call.status,
+        error: non_empty(call.error),
+        duration_ms: call.duration_us.map(|it| it as f64 / 1e3),
+    }
+}
+
+fn call_title(call: &BackendCall) -> String {
+    let title = match (call.failure, call.status) {
+        (Some(FailureKind::Status), Some(status)) => return format!("responded with {status}"),
+        (Some(FailureKind::Status), None) => "responded with an error status",
+        (Some(FailureKind::Refused), _) => "connection refused",
+        (Some(FailureKind::Timeout), _) => "timed out",
+        (Some(FailureKind::Dns), _) => "DNS lookup failed",
+        (Some(FailureKind::Tls), _) => "TLS failed",
+        (Some(FailureKind::Reset), _) => "connection broke",
+        (Some(FailureKind::Undecodable), _) => "undecodable response",
+        (Some(FailureKind::BreakerOpen), _) => "circuit breaker open",
+        (Some(FailureKind::Other), _) => "failed in the gateway",
+        (None, _) => "slow",
+    };
+    title.to_owned()
+}
