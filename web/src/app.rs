@@ -81,6 +81,7 @@ fn PageRouter(store: AppStore) -> impl IntoView {
         PageRoute::Editor => view! { <pages::configuration::EditorPage store /> }.into_any(),
         PageRoute::Drift => view! { <pages::configuration::DriftPage store /> }.into_any(),
         PageRoute::Incidents(_) => view! { <pages::incidents::IncidentsPage store /> }.into_any(),
+        PageRoute::Requests => view! { <pages::requests::RequestsPage store /> }.into_any(),
         PageRoute::Timeline => view! { <pages::incidents::TimelinePage store /> }.into_any(),
         PageRoute::Notifications => {
             view! { <pages::notifications::NotificationsPage store /> }.into_any()

@@ -35,6 +35,28 @@ async fn add_and_test_a_destination(
     Ok(())
 }
 
+/// Begins and ends on the page of the endpoint's incident.
+async fn find_the_cause_and_a_request(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
+    page.wait_for_match(
+        "[data-testid=causes]",
+        "127.0.0.1:10/: connection refused.*20 calls",
+    )
+    .await?;
+    page.click("open-requests").await?;
+    page.click("open-request").await?;
+    page.wait_for_match(
+        "[data-testid=details]",
+        "GET /broken.*node-1.*127.0.0.1.*connection refused",
+    )
+    .await?;
+    page.screenshot_and_audit(dir, "requests").await?;
+    page.paste("search", "192.0.2.1").await?;
+    page.wait_for_match(".more-rows", "No failed or slow request")
+        .await?;
+    page.wait_until("the browser goes back", "history.back(); return true")
+        .await
+}
+
 async fn silence_an_incident_and_roll_back(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
     page.click("nav-o").await?;
     page.wait_for_text("verdict", "All requests fail.").await?;
@@ -44,6 +66,7 @@ async fn silence_an_incident_and_roll_back(page: &DashboardPage<'_>, dir: &Path)
     let open = "const link = [...document.querySelectorAll('.attention li a')].find(a => a.innerText.includes('/broken') && a.href.includes('/incidents/')); link?.click(); return !!link";
     page.wait_until("the endpoint's incident is stored", open)
         .await?;
+    find_the_cause_and_a_request(page, dir).await?;
     page.click("acknowledge").await?;
     page.click("silence").await?;
     page.wait_for_match(

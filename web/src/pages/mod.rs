@@ -10,6 +10,7 @@ pub mod node;
 pub mod nodes;
 pub mod notifications;
 pub mod overview;
+pub mod requests;
 pub mod tokens;
 pub mod traffic;
 mod traffic_widgets;

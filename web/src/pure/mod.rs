@@ -21,6 +21,7 @@ pub mod log_axis;
 pub mod nodes;
 pub mod policy;
 pub mod removed_endpoints;
+pub mod request_search;
 pub mod rollout;
 pub mod rollout_controls;
 pub mod rollout_view;

@@ -15,6 +15,7 @@ pub enum PageRoute {
     /// The incidents page, with the id of the selected incident.
     Incidents(Option<u64>),
     Timeline,
+    Requests,
     Notifications,
     Managers,
     Licence,
@@ -148,7 +149,9 @@ impl PageLocation {
             PageRoute::Versions(_) | PageRoute::Editor | PageRoute::Drift => {
                 NavSection::Configuration
             }
-            PageRoute::Incidents(_) | PageRoute::Timeline => NavSection::Incidents,
+            PageRoute::Incidents(_) | PageRoute::Timeline | PageRoute::Requests => {
+                NavSection::Incidents
+            }
             PageRoute::Notifications => NavSection::Notifications,
             PageRoute::Managers => NavSection::Managers,
             PageRoute::Licence => NavSection::Licence,
@@ -193,6 +196,7 @@ fn parse_path(path: &str) -> PageRoute {
         ["incidents", id] => id
             .parse()
             .map_or(PageRoute::Unknown, |id| PageRoute::Incidents(Some(id))),
+        ["requests"] => PageRoute::Requests,
         ["timeline"] => PageRoute::Timeline,
         ["notifications"] => PageRoute::Notifications,
         ["managers"] => PageRoute::Managers,

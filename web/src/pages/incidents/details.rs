@@ -3,12 +3,14 @@
 use super::RemedyButtons;
 use crate::data::store::{AppStore, RemoteData};
 use crate::data::{api, resource};
+use crate::pages::requests::CauseList;
+use crate::pure::request_search::RequestScope;
 use crate::pure::{clock, incident, rollout_view, route};
 use crate::ui::button::ActionButton;
 use crate::ui::cell;
 use crate::ui::icon::{IconName, IconView};
 use gloo_net::http::Method;
-use krakend_api::{Incident, IncidentStatus, Role};
+use krakend_api::{BackendFailureList, Incident, IncidentStatus, Role};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 
@@ -118,6 +120,8 @@ fn content(
                 .and_then(|it| Some((it.version?, it.fleet.clone()?)))
         })
     });
+    let scope =
+        Memo::new(move |_| incident.with(|it| it.as_ref().and_then(RequestScope::from_incident)));
     view! {
         <p class="text">{text(|it| rollout_view::as_sentence(&it.description))}</p>
         <div class="actions">
@@ -126,6 +130,7 @@ fn content(
                 <ActionButton store label=acknowledge_label required_role=Role::Operator class="small" testid="acknowledge" run=toggle_acknowledgement />
             })}
         </div>
+        {move || scope.get().map(|scope| causes(store, incident, scope))}
         <dl class="pairs">
             <div><dt>"Subject"</dt><dd><a href=text(incident::subject_url) data-testid="open-subject">{text(|it| it.subject.name.clone())}</a></dd></div>
             {move || version.get().map(|(number, fleet)| view! {
@@ -134,13 +139,28 @@ fn content(
             {move || incident.with(|it| it.as_ref().map(|it| facts(store, it)))}
         </dl>
         <h3>"Silence"</h3>
-        <p class="text">"Send no notifications about this problem, also if it returns, for"</p>
+        <p class="text">"No notifications, even if the problem returns, for"</p>
         <div class="actions">
             {silence_buttons}
             {move || is_silenced.get().then(|| view! {
                 <ActionButton store label="End the silence" required_role=Role::Operator class="small" testid="unsilence" run=move || change(Method::DELETE, "silence", None) />
             })}
         </div>
+    }
+    .into_any()
+}
+
+fn causes(store: AppStore, incident: Memo<Option<Incident>>, scope: RequestScope) -> AnyView {
+    let fleet = incident
+        .with_untracked(|it| it.as_ref().and_then(|it| it.fleet.clone()))
+        .unwrap_or_default();
+    let [search_url, page_url] =
+        ["/v1/failures", "/requests"].map(|path| scope.url(path, &[("fleet", &fleet)]));
+    let failures = resource::polled::<BackendFailureList>(store, move || search_url.clone());
+    view! {
+        <h3>"Causes"</h3>
+        <CauseList failures />
+        <p class="text"><a href=page_url data-testid="open-requests">"Show the failed requests"</a></p>
     }
     .into_any()
 }

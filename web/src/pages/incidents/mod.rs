@@ -21,10 +21,11 @@ const PAGE_SIZE: usize = 100;
 /// The most that the API returns at once.
 const MAX_ENDED: usize = 1_000;
 
-fn tabs(current: usize) -> AnyView {
+pub(super) fn tabs(current: usize) -> AnyView {
     let tabs = vec![
         ("/incidents".to_owned(), "List", None),
         ("/timeline".to_owned(), "Timeline", None),
+        ("/requests".to_owned(), "Requests", None),
     ];
     view! { <HeaderTabs tabs current /> }.into_any()
 }

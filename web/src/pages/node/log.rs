@@ -5,7 +5,7 @@ use crate::data::store::{AppStore, RemoteData};
 use crate::pure::clock;
 use crate::pure::event::StatusMark;
 use crate::ui::cell;
-use crate::ui::control::Dropdown;
+use crate::ui::control::{Dropdown, SearchField};
 use crate::ui::mark::MarkIcon;
 use krakend_api::{NodeLog, NodeLogLine};
 use leptos::html::Div;
@@ -52,23 +52,30 @@ pub fn LogCell(store: AppStore, page: NodePageState) -> impl IntoView {
                 <Dropdown label="Level" choices=Signal::stored(choices) chosen=level choose=move |l| level.set(l) />
                 <button type="button" class="link" on:click=move |_| is_following.update(|f| *f = !*f)>{move || if is_following.get() { "Pause" } else { "Resume" }}</button>
             </div>
+            <SearchField placeholder="Search the log" text=page.log_search change=move |text| page.log_search.set(text) />
             <div class="log" node_ref=container tabindex="0" role="log" aria-label="Log lines">
-                {cell::remote(displayed, move |log: &NodeLog| lines(store, log, &level.get()))}
+                {cell::remote(displayed, move |log: &NodeLog| lines(store, log, &level.get(), &page.log_search.get()))}
             </div>
         </section>
     }
 }
 
-fn lines(store: AppStore, log: &NodeLog, level: &str) -> AnyView {
+fn lines(store: AppStore, log: &NodeLog, level: &str, search: &str) -> AnyView {
+    let search = search.trim().to_ascii_lowercase();
     let rank = |l: &str| LEVELS.iter().position(|known| *known == l).unwrap_or(2);
     let max_rank = rank(level);
     let matching: Vec<&NodeLogLine> = log
         .lines
         .iter()
-        .filter(|l| rank(&l.level) <= max_rank)
+        .filter(|l| rank(&l.level) <= max_rank && l.message.to_ascii_lowercase().contains(&search))
         .collect();
     if matching.is_empty() {
-        return view! { <p class="calm">"No log lines at this level."</p> }.into_any();
+        let text = if search.is_empty() {
+            "No log lines at this level."
+        } else {
+            "No log line at this level contains this text."
+        };
+        return view! { <p class="calm">{text}</p> }.into_any();
     }
     matching
         .into_iter()

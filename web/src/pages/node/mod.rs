@@ -23,6 +23,8 @@ use leptos::prelude::*;
 
 /// The number of log lines to fetch.
 const LOG_LINES: u32 = 200;
+/// A search covers all lines that the node retains.
+const SEARCHED_LOG_LINES: u32 = 2_000;
 
 /// The state that the components of the node page share.
 #[derive(Clone, Copy)]
@@ -32,6 +34,8 @@ pub struct NodePageState {
     pub statistics: RwSignal<RemoteData<Statistics>>,
     pub events: RwSignal<RemoteData<EventList>>,
     pub log: RwSignal<RemoteData<NodeLog>>,
+    /// The text to search the log for.
+    pub log_search: RwSignal<String>,
     /// The node as fetched individually. Unlike the node list, this includes its gossip status.
     pub detail: RwSignal<RemoteData<Node>>,
 }
@@ -71,8 +75,14 @@ pub fn NodePage(store: AppStore, id: String) -> impl IntoView {
     });
     let events = history::events(store, id.clone());
     let log_node_id = id.clone();
+    let log_search = RwSignal::new(String::new());
     let log = resource::polled::<NodeLog>(store, move || {
-        format!("/v1/nodes/{log_node_id}/log?lines={LOG_LINES}&consistency=stale")
+        let lines = if log_search.with(String::is_empty) {
+            LOG_LINES
+        } else {
+            SEARCHED_LOG_LINES
+        };
+        format!("/v1/nodes/{log_node_id}/log?lines={lines}&consistency=stale")
     });
     let page = NodePageState {
         id: StoredValue::new(id),
@@ -80,6 +90,7 @@ pub fn NodePage(store: AppStore, id: String) -> impl IntoView {
         statistics,
         events,
         log,
+        log_search,
         detail,
     };
     // Everything on this page belongs to the node's fleet, so switch to it if the URL names another one.

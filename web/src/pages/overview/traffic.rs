@@ -163,6 +163,7 @@ pub fn ErrorsCell(store: AppStore) -> impl IntoView {
         Signal::derive(move || format!("Percentage of failed requests over time; now {}.", text()));
     let rate = move || {
         stale_label_or(store, || match store.live_metrics.get().errors_per_s {
+            Some(_) if ratio().is_none() => "no requests right now".to_owned(),
             Some(0.0) => "no errors right now".to_owned(),
             Some(rate) => format!("{} req/s answered 5xx", format::rate(rate)),
             None => String::new(),

@@ -3,6 +3,7 @@
 use super::{TrafficPageState, heat_strip, range, show_more};
 use crate::data::store::AppStore;
 use crate::pages::traffic_widgets::{backends_table, error_rate, latency, row_link};
+use crate::pure::request_search::RequestScope;
 use crate::pure::{backend_names, format, series};
 use crate::ui::cell;
 use krakend_api::{BackendTotals, Statistics};
@@ -79,12 +80,23 @@ pub(super) fn ErrorsCell(store: AppStore, page: TrafficPageState) -> impl IntoVi
             )
         )
     };
+    let requests_url = move || {
+        store
+            .location
+            .with(|it| RequestScope::from_location(it).url("/requests", &[]))
+    };
     view! {
         <section class="cell" aria-labelledby="top-errors-title">
-            <div class="cell-head"><h2 id="top-errors-title">"Top errors"</h2> <span class="grow"></span> <span class="context">{range}</span></div>
+            <div class="cell-head"><h2 id="top-errors-title">"Top errors"</h2> <span class="grow"></span> <span class="context">{range}</span> <a href=requests_url data-testid="open-requests">"Why"</a></div>
             {cell::remote(page.statistics, move |s: &Statistics| {
                 let failed = s.totals.status_4xx + s.totals.status_5xx;
+                let partial = (s.totals.incomplete > 0).then(|| view! {
+                    <p class="text" data-testid="partial">{format::count(s.totals.incomplete, "response")} " with status 200 lacked a backend's data."</p>
+                });
                 if s.top_errors.is_empty() {
+                    if partial.is_some() && failed == 0 {
+                        return partial.into_any();
+                    }
                     let text = if failed == 0 { "No errors in this range.".to_owned() } else { format!("{} failed requests; this manager does not break them down.", format::integer(failed)) };
                     return view! { <p class="calm">{text}</p> }.into_any();
                 }
@@ -103,7 +115,7 @@ pub(super) fn ErrorsCell(store: AppStore, page: TrafficPageState) -> impl IntoVi
                     }
                 }).collect_view();
                 let rest = s.top_errors.len().saturating_sub(limit);
-                view! { <ul class="top-errors">{rows}</ul> {show_more(all, rest, "error")} }.into_any()
+                view! { <ul class="top-errors">{rows}</ul> {show_more(all, rest, "error")} {partial} }.into_any()
             })}
         </section>
     }

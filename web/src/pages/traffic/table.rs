@@ -57,6 +57,13 @@ pub(super) fn EndpointsCell(store: AppStore, page: TrafficPageState) -> impl Int
     }
 }
 
+/// Marks an endpoint whose responses have status 200, but lack a backend's data.
+fn partial_tag(totals: &Totals) -> Option<AnyView> {
+    let share = format::percent(totals.incomplete as f64 / totals.requests.max(1) as f64);
+    (totals.incomplete > 0)
+        .then(|| view! { <span class="tag warn">{format!("{share} % partial")}</span> }.into_any())
+}
+
 fn endpoint_table(store: AppStore, page: TrafficPageState, s: &Statistics) -> AnyView {
     if s.endpoints.is_empty() {
         return view! { <p class="cell calm">"No requests in this range."</p> }.into_any();
@@ -108,7 +115,7 @@ fn endpoint_table(store: AppStore, page: TrafficPageState, s: &Statistics) -> An
             view! {
                 <tr data-testid="endpoint" data-endpoint=e.endpoint.clone()>
                     <td class="method"><code>{e.method.clone()}</code></td>
-                    <td class="wide">{row_link(&query, &params, name)}</td>
+                    <td class="wide">{row_link(&query, &params, name)} {partial_tag(&e.totals)}</td>
                     <td class="c-heat">{heat_strip(store, page, s, points, &e.endpoint).unwrap_or_else(|| view! { <span class="none">"no series"</span> }.into_any())}</td>
                     <td class="number">{format::tenths(e.totals.requests as f64 / seconds)}</td>
                     <td class="number hide-phone" data-testid="endpoint-sent">{sent_rate(&e.totals, seconds, has_byte_counts)}</td>

@@ -1,0 +1,64 @@
+//! The list of the reasons why calls to backends have failed.
+
+use crate::data::store::RemoteData;
+use crate::pure::{format, request_search};
+use crate::ui::cell;
+use krakend_api::{BackendFailure, BackendFailureList};
+use leptos::prelude::*;
+
+const COLLAPSED_CAUSES: usize = 4;
+
+/// The most frequent causes, with a button for the others.
+#[component]
+pub fn CauseList(failures: RwSignal<RemoteData<BackendFailureList>>) -> impl IntoView {
+    let is_expanded = RwSignal::new(false);
+    let hidden = Memo::new(move |_| {
+        failures.with(|it| {
+            it.value
+                .as_ref()
+                .map_or(0, |it| it.failures.len().saturating_sub(COLLAPSED_CAUSES))
+        })
+    });
+    let items = move |list: &BackendFailureList| {
+        let limit = if is_expanded.get() {
+            usize::MAX
+        } else {
+            COLLAPSED_CAUSES
+        };
+        view! {
+            {list.failures.is_empty().then(|| view! { <p class="text">"No call to a backend has failed."</p> })}
+            <ul class="causes" data-testid="causes">{list.failures.iter().take(limit).map(item).collect_view()}</ul>
+            {request_search::skipped_text(&list.skipped_nodes).map(|text| view! { <p class="text">{text}</p> })}
+        }
+    };
+    let label = move || {
+        if is_expanded.get() {
+            "Show fewer".to_owned()
+        } else {
+            format!("Show {} more", hidden.get())
+        }
+    };
+    view! {
+        {cell::remote(failures, items)}
+        <Show when=move || hidden.get() != 0>
+            <button type="button" class="link" on:click=move |_| is_expanded.update(|it| *it = !*it)>{label}</button>
+        </Show>
+    }
+}
+
+fn item(failure: &BackendFailure) -> AnyView {
+    let counts = format!(
+        "{} for {}, on {}",
+        format::count(failure.count, "call"),
+        failure.endpoint,
+        format::count(failure.nodes, "node")
+    );
+    view! {
+        <li>
+            <strong>{request_search::call_text(&failure.call)}</strong>
+            <span>{counts}</span>
+            {failure.call.error.clone().map(|error| view! { <code>{error}</code> })}
+        </li>
+    }
+    .into_any()
+}
