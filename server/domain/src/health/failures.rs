@@ -111,13 +111,18 @@ impl FleetHealthCheck<'_> {
             let incident = self
                 .latest_incident(&failure.symptom)
                 .filter(|it| it.is_open());
-            let since_ms = incident.map_or_else(|| self.onset_ms(name, limit), |it| it.started_ms);
+            let earliest_ms = self.minute_after_previous_incident(&failure.symptom);
+            let since_ms = incident.map_or_else(
+                || self.onset_ms(name, limit, earliest_ms),
+                |it| it.started_ms,
+            );
             let detected_ms = incident.map_or(self.now, |it| it.opened_ms);
             let onset = FailureOnset {
                 name,
                 limit,
                 since_ms,
                 detected_ms,
+                earliest_ms,
                 counts: failure.counts,
             };
             let version = incident

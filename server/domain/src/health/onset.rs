@@ -1,7 +1,7 @@
 //! Finds when failures began, and whether they began with a version.
 
-use super::FleetHealthCheck;
 use super::recent_counts::{ENOUGH_REQUESTS, RequestCounts};
+use super::{FleetHealthCheck, HealthSymptom};
 use crate::series::{MINUTE_MS, SeriesKind, SeriesName, TieredWindowKey, WindowTier, align_down};
 use crate::{Millis, VersionRecord};
 
@@ -17,6 +17,8 @@ pub(super) struct FailureOnset<'a> {
     pub limit: f64,
     pub since_ms: Millis,
     pub detected_ms: Millis,
+    /// Earlier minutes belong to the previous incident with this identity.
+    pub earliest_ms: Millis,
     /// The series' recent counts.
     pub counts: RequestCounts,
 }
@@ -51,9 +53,22 @@ impl FleetHealthCheck<'_> {
             .filter(|(_, it)| it.total > 0)
     }
 
+    /// The first whole minute after the last ended incident of this symptom, or 0.
+    pub(super) fn minute_after_previous_incident(&self, symptom: &HealthSymptom) -> Millis {
+        let key = symptom.incident_key(self.fleet);
+        let ended_ms = self
+            .state
+            .incidents()
+            .filter(|it| it.key == key)
+            .find_map(|it| it.ended_ms());
+        ended_ms.map_or(0, |it| it.next_multiple_of(MINUTE_MS))
+    }
+
     /// Returns the start of the latest run of minutes in which the series' error rate reached `limit`.
-    pub(super) fn onset_ms(&self, name: SeriesName<'_>, limit: f64) -> Millis {
-        let minutes = self.minutes_with_requests(name, self.minute);
+    pub(super) fn onset_ms(&self, name: SeriesName<'_>, limit: f64, earliest_ms: Millis) -> Millis {
+        let minutes = self
+            .minutes_with_requests(name, self.minute)
+            .take_while(|it| it.0 >= earliest_ms);
         let failing = minutes
             .skip_while(|(_, it)| it.error_rate() < limit)
             .take_while(|(_, it)| it.error_rate() >= limit);
@@ -88,8 +103,8 @@ impl FleetHealthCheck<'_> {
             return None;
         }
         let mut before = RequestCounts::default();
-        for (_, counts) in self.minutes_with_requests(onset.name, published.checked_sub(MINUTE_MS)?)
-        {
+        let earlier = self.minutes_with_requests(onset.name, published.checked_sub(MINUTE_MS)?);
+        for (_, counts) in earlier.take_while(|it| it.0 >= onset.earliest_ms) {
             before += counts;
             if before.total >= ENOUGH_REQUESTS && before.total as f64 * onset.limit >= 10.0 {
                 break;

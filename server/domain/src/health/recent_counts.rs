@@ -89,14 +89,27 @@ impl MinuteCounts {
     }
 
     /// Sums the current and the previous minute, and for a quiet series as many more as it takes to have enough requests.
+    ///
+    /// That window loses a minute whenever a new one begins, which would raise the error rate of past failures. So unless the
+    /// failures go on, a third minute counts too if it lowers the rate.
     pub fn recent(&self) -> RequestCounts {
-        let mut recent = RequestCounts::default();
+        let (short, long) = (self.sum_of_newest(2), self.sum_of_newest(3));
+        let is_ongoing = self.0[0].error_rate() >= short.error_rate() / 2.0;
+        if is_ongoing || short.error_rate() <= long.error_rate() {
+            short
+        } else {
+            long
+        }
+    }
+
+    fn sum_of_newest(&self, min_minutes: usize) -> RequestCounts {
+        let mut sum = RequestCounts::default();
         for (age, counts) in self.0.iter().enumerate() {
-            if age <= 1 || recent.total < ENOUGH_REQUESTS {
-                recent += *counts;
+            if age < min_minutes || sum.total < ENOUGH_REQUESTS {
+                sum += *counts;
             }
         }
-        recent
+        sum
     }
 
     /// Whether failures at the pace of the last two minutes would almost certainly have shown within this time.

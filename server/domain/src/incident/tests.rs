@@ -220,6 +220,42 @@ fn a_backend_that_a_rollback_removes_ends_soon_and_does_not_return() {
 }
 
 #[test]
+fn a_backend_that_a_later_version_calls_again_begins_with_that_version() {
+    let mut leader = SimulatedLeader::new();
+    for version in [2, 4] {
+        let published_ms = leader.group.now;
+        leader.publish();
+        leader.serve(
+            2 * MINUTE_MS,
+            Traffic {
+                endpoints: A_FAILS,
+                failed_backend_calls: 3,
+            },
+        );
+        let incident = leader
+            .incidents("backend-failing")
+            .pop()
+            .expect("an incident");
+        assert_eq!(
+            (incident.started_ms, incident.version),
+            (published_ms, Some(version))
+        );
+        leader.publish();
+        leader.serve(7 * MINUTE_MS, traffic(HEALTHY));
+    }
+}
+
+#[test]
+fn a_burst_below_the_limit_opens_nothing_when_the_next_minute_begins() {
+    let mut leader = SimulatedLeader::new();
+    let steady = traffic(&[("/a", 20, 0), ("/b", 1_000, 1)]);
+    leader.serve(3 * MINUTE_MS + STEP_MS, steady);
+    leader.serve(2 * STEP_MS, traffic(&[("/a", 0, 20), ("/b", 1_000, 1)]));
+    leader.serve(3 * MINUTE_MS, steady);
+    assert_eq!(leader.incidents("endpoint-failing"), []);
+}
+
+#[test]
 fn a_rarely_used_endpoint_is_one_incident_until_its_requests_succeed() {
     let mut leader = SimulatedLeader::new();
     leader.serve(2 * MINUTE_MS, traffic(&[("/rare", 0, 1), ("/b", 1_000, 0)]));

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::summary::AuditSummary;
 use super::{ApplyTransaction, ClusterState};
 use crate::{
-    CommandError, CommandOutput, DeliveryFailure, Destination, DestinationConfig, MAX_DESTINATIONS,
-    NotificationCommand, RecordKey,
+    CommandError, CommandOutput, DeliveryFailure, Destination, DestinationConfig, Incident,
+    MAX_DESTINATIONS, NotificationCommand, NotificationFormat, RecordKey,
 };
 
 impl ClusterState {
@@ -66,7 +66,7 @@ impl ApplyTransaction<'_> {
                     .remove(name)
                     .ok_or_else(|| CommandError::NoSuchDestination(name.clone()))?;
                 self.mark_changed(RecordKey::Destination(name.clone()));
-                self.forget_deliveries(name)
+                self.forget_deliveries(name, |_| true)
             }
             NotificationCommand::RecordDelivery {
                 name,
@@ -93,7 +93,7 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    /// A replaced destination keeps its deliveries, so that a new URL or key repeats no notification.
+    /// A replaced destination keeps its deliveries, except that another recipient must learn of the open incidents.
     fn set_destination(
         &mut self,
         name: &str,
@@ -113,11 +113,14 @@ impl ApplyTransaction<'_> {
                 limit: MAX_DESTINATIONS as u64,
             });
         }
-        if previous
-            .as_ref()
-            .is_some_and(|it| it.config.format != config.format)
-        {
-            self.forget_deliveries(name)?;
+        if let Some(old) = previous.as_ref().map(|it| &it.config) {
+            if old.format != config.format {
+                self.forget_deliveries(name, |_| true)?;
+            } else if old.url != config.url
+                || (old.format == NotificationFormat::PagerDuty && old.key != config.key)
+            {
+                self.forget_deliveries(name, Incident::is_open)?;
+            }
         }
         // A wider filter must not send the past day's incidents, but a corrected URL gets those that it has missed.
         let has_same_filter = |it: &&Arc<Destination>| {
@@ -136,11 +139,15 @@ impl ApplyTransaction<'_> {
         Ok(self.store_destination(name, destination))
     }
 
-    fn forget_deliveries(&mut self, name: &str) -> Result<CommandOutput, CommandError> {
+    fn forget_deliveries(
+        &mut self,
+        name: &str,
+        is_selected: fn(&Incident) -> bool,
+    ) -> Result<CommandOutput, CommandError> {
         let notified = self
             .state
             .incidents()
-            .filter(|it| it.delivered.contains_key(name));
+            .filter(|it| it.delivered.contains_key(name) && is_selected(it));
         for id in notified.map(|it| it.id).collect::<Vec<_>>() {
             self.change_incident(id, |it| {
                 it.delivered.remove(name);

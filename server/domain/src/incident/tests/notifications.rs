@@ -117,6 +117,8 @@ fn a_destination_that_was_down_catches_up_on_a_day_and_a_new_one_on_open_inciden
     );
     assert_eq!(leader.deliver("down"), [Opened, Resolved, Opened]);
     assert_eq!(leader.deliver("new"), [Opened]);
+    leader.set_destination("down", config(Info));
+    assert_eq!(leader.deliver("down"), [Opened], "another URL");
 }
 
 #[test]
