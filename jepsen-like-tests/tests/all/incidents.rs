@@ -159,6 +159,15 @@ async fn an_incident_is_notified_through_a_failover_and_ends_with_its_remedy() -
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_manager_without_a_quorum_reports_that_and_the_next_leader_its_end() -> Result<()> {
+    lose_and_regain_the_quorum(true).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_quorum_ends_although_the_manager_that_reported_it_is_lost() -> Result<()> {
+    lose_and_regain_the_quorum(false).await
+}
+
+async fn lose_and_regain_the_quorum(reporter_returns: bool) -> Result<()> {
     let mut group = ManagerGroup::start(3).await?;
     let (webhook, watchdog) = (
         WebhookReceiver::start().await?,
@@ -192,7 +201,7 @@ async fn a_manager_without_a_quorum_reports_that_and_the_next_leader_its_end() -
     ensure!(listed.contains("has no leader"), "{listed}");
 
     group.kill(survivor).await?;
-    for index in 0..3 {
+    for index in (0..3).filter(|it| reporter_returns || *it != survivor) {
         group.restart(index)?;
     }
     let resolved = webhook

@@ -5,7 +5,7 @@
 use krakend_api as api;
 use krakend_domain::{
     ClusterState, DeliveredState, DestinationConfig, Incident, IncidentSeverity, MINUTE_MS, Millis,
-    NotificationEvent, NotificationFormat, format_duration,
+    NO_LEADER_KIND, NotificationEvent, NotificationFormat, format_duration,
 };
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -31,6 +31,11 @@ pub(super) struct NotificationBuilder<'a> {
     pub state: &'a ClusterState,
     pub config: &'a DestinationConfig,
     pub now: Millis,
+}
+
+fn hash(identity: &impl serde::Serialize) -> String {
+    let digest = Sha256::digest(postcard::to_stdvec(identity).unwrap_or_default());
+    digest[..16].iter().map(|it| format!("{it:02x}")).collect()
 }
 
 impl NotificationBuilder<'_> {
@@ -99,13 +104,18 @@ impl NotificationBuilder<'_> {
     fn describe(&self, incident: &Incident, event: NotificationEvent) -> api::Notification {
         // The id cannot serve, because a manager without a leader reports an incident before it is stored. The group's id cannot
         // either, because a recovery changes it.
-        let identity =
-            postcard::to_stdvec(&(&incident.key, incident.started_ms, incident.opened_ms))
-                .unwrap_or_default();
-        let uid: String = Sha256::digest(identity)[..16]
-            .iter()
-            .map(|it| format!("{it:02x}"))
-            .collect();
+        let uid = hash(&(&incident.key, incident.started_ms, incident.opened_ms));
+        // The next leader may have to end a lost quorum without knowing who reported it, or when. So all have one uid for each
+        // destination.
+        let incident_uid = if incident.key.kind == NO_LEADER_KIND {
+            let destination = self
+                .state
+                .destinations()
+                .find(|(_, it)| it.config == *self.config);
+            hash(&destination.map(|(name, it)| (name, it.configured_ms)))
+        } else {
+            uid.clone()
+        };
         let (name, severity) = (event.name(), incident.severity.name());
         let path = if incident.id > 0 {
             format!("/incidents/{}", incident.id)
@@ -122,7 +132,7 @@ impl NotificationBuilder<'_> {
             kind: format!("incident.{name}"),
             timestamp: rfc3339(self.now),
             group_id: self.group_id(),
-            incident_uid: uid,
+            incident_uid,
             url: self
                 .config
                 .dashboard_url

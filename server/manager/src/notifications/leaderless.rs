@@ -1,7 +1,9 @@
 //! Reports a lost quorum. Without a leader nothing can be stored, so a manager notifies the destinations by itself, from its last
-//! known state. It records the incident once a leader is back, which then sends the end.
+//! known state. It records the incident once a leader is back, which then sends the end. If that manager is lost, the next
+//! leader records the incident instead.
 
 use std::{
+    ops::Range,
     path::PathBuf,
     sync::Arc,
     time::{Duration, Instant},
@@ -28,6 +30,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// Far longer than an election, and longer than the start of a whole group.
 const REPORT_DELAY: Duration = Duration::from_secs(20);
+/// A new leader waits this long for a manager to record its own report.
+const RECORD_DELAY_MS: u64 = 5_000;
 const REPORT_FILE: &str = "leaderless-report.json";
 
 pub fn no_leader_alarm(manager: &str, since_ms: Millis) -> ActiveAlarm {
@@ -43,6 +47,8 @@ struct LeaderlessReport {
     since_ms: Millis,
     ended_ms: Option<Millis>,
     notified: Vec<String>,
+    /// When a destination last accepted the report. An incident that ended later has sent it the end.
+    notified_ms: Millis,
 }
 
 pub struct LeaderlessReporter {
@@ -52,6 +58,10 @@ pub struct LeaderlessReporter {
     lost_at: Option<(Instant, Millis)>,
     report: Option<LeaderlessReport>,
     next_attempt: Instant,
+    /// When this manager last knew a leader.
+    led_ms: Millis,
+    /// The period without a leader that this manager's own election has ended.
+    gap: Option<Range<Millis>>,
 }
 
 impl LeaderlessReporter {
@@ -61,6 +71,8 @@ impl LeaderlessReporter {
             .ok()
             .and_then(|it| serde_json::from_slice(&it).ok());
         Self {
+            led_ms: control.group.stale().state.meta().time_ms,
+            gap: None,
             control,
             file,
             lost_at: None,
@@ -79,6 +91,7 @@ impl LeaderlessReporter {
                 match view.leader {
                     _ if view.state.meta().feature_level < INCIDENT_LEVEL => {}
                     Some(_) if view.staleness_ms < REPORT_DELAY.as_millis() as u64 => {
+                        self.assume_lost_report(&view);
                         self.record_end(&view.state).await
                     }
                     _ => self.report_if_due(&view).await,
@@ -97,6 +110,7 @@ impl LeaderlessReporter {
                 since_ms,
                 ended_ms: None,
                 notified: Vec::new(),
+                notified_ms: now,
             });
             self.save().await;
         }
@@ -137,7 +151,7 @@ impl LeaderlessReporter {
             .filter(|it| !notified.is_empty() || it.ended_ms.is_some())
         {
             report.notified.extend(notified);
-            report.ended_ms = None;
+            (report.ended_ms, report.notified_ms) = (None, now);
             self.save().await;
         }
     }
@@ -163,11 +177,53 @@ impl LeaderlessReporter {
         no_leader_alarm(&self.control.settings.name, report.since_ms).into_observation()
     }
 
+    /// After a long election, a voter that is still missing may have reported the lost quorum. Creates its report, so that the
+    /// destinations get the end.
+    fn assume_lost_report(&mut self, view: &StateView) {
+        let (group, now) = (&self.control.group, clock::group_time_ms(&view.state));
+        let since_ms = std::mem::replace(&mut self.led_ms, now);
+        if view.leader == Some(group.identity().manager_id)
+            && now.saturating_sub(since_ms) >= REPORT_DELAY.as_millis() as u64
+        {
+            self.gap = Some(since_ms..now);
+        }
+        let Some(gap) = self
+            .gap
+            .take_if(|it| now.abs_diff(it.end) >= RECORD_DELAY_MS)
+        else {
+            return;
+        };
+        let mut report = LeaderlessReport {
+            since_ms: gap.start,
+            ended_ms: Some(gap.end),
+            notified: Vec::new(),
+            notified_ms: gap.start,
+        };
+        let incident = Incident::from_observation(&self.observation(&report), gap.start);
+        let accepting = view
+            .state
+            .destinations()
+            .filter(|(_, it)| it.config.accepts(&incident));
+        report.notified = accepting.map(|(name, _)| name.clone()).collect();
+        let is_voter_missing = group
+            .status()
+            .members
+            .iter()
+            .any(|it| it.voter && it.reachable == Some(false));
+        if is_voter_missing && !report.notified.is_empty() {
+            self.report.get_or_insert(report);
+        }
+    }
+
     async fn record_end(&mut self, state: &ClusterState) {
         self.lost_at = None;
         let Some(mut report) = self.report.take() else {
             return;
         };
+        let mut recorded = state.incidents().filter(|it| it.key.kind == NO_LEADER_KIND);
+        if recorded.any(|it| it.ended_ms() > Some(report.notified_ms)) {
+            return self.save().await;
+        }
         let command = IncidentCommand::RecordLeaderless {
             observation: self.observation(&report),
             ended_ms: *report.ended_ms.get_or_insert(clock::group_time_ms(state)),
@@ -190,7 +246,8 @@ impl LeaderlessReporter {
         );
         let saving = tokio::task::spawn_blocking(move || match content {
             Some(content) => Ok(krakend_storage::write_atomic(&file, &content?)?),
-            None => anyhow::Ok(std::fs::remove_file(&file)?),
+            None if file.exists() => Ok(std::fs::remove_file(&file)?),
+            None => anyhow::Ok(()),
         });
         if let Ok(Err(error)) = saving.await {
             tracing::warn!("cannot update {REPORT_FILE}: {error}");

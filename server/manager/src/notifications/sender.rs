@@ -21,6 +21,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
 const MAX_RESPONSE_BYTES: usize = 64 * 1024;
 const MAX_EXCERPT_CHARS: usize = 200;
+const MIN_MASKED_WORD_BYTES: usize = 4;
 
 /// The messages are stored and shown to every role, so they quote neither the URL nor the response.
 #[derive(Debug, thiserror::Error)]
@@ -122,7 +123,7 @@ async fn exchange(config: &DestinationConfig, outgoing: OutgoingRequest) -> anyh
         .collect()
         .await;
     let body = body.map(|it| it.to_bytes()).unwrap_or_default();
-    let body = String::from_utf8_lossy(&body);
+    let body = mask_secrets(config, &String::from_utf8_lossy(&body));
     let printable = body
         .trim()
         .chars()
@@ -133,6 +134,22 @@ async fn exchange(config: &DestinationConfig, outgoing: OutgoingRequest) -> anyh
         body: printable.take(MAX_EXCERPT_CHARS).collect(),
     }
     .into())
+}
+
+/// Servers quote the request in their errors, in any encoding. So each word of a secret is masked on its own.
+fn mask_secrets(config: &DestinationConfig, body: &str) -> String {
+    let secrets = [&config.key, &config.authorization]
+        .into_iter()
+        .flatten()
+        .chain([&config.url]);
+    let words = secrets.flat_map(|it| it.0.split(|c: char| !c.is_alphanumeric()));
+    let mut words: Vec<_> = words
+        .filter(|it| it.len() >= MIN_MASKED_WORD_BYTES)
+        .collect();
+    words.sort_by_key(|it| std::cmp::Reverse(it.len()));
+    words
+        .into_iter()
+        .fold(body.to_owned(), |body, word| body.replace(word, "***"))
 }
 
 pub(super) fn decode_signing_key(key: &str) -> Option<Vec<u8>> {
@@ -156,6 +173,28 @@ fn signature(key: &str, id: &str, timestamp: u64, body: &[u8]) -> anyhow::Result
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn secrets_that_a_destination_quotes_are_masked() {
+        let secret = |text: &str| krakend_domain::SecretText(text.into());
+        let config = DestinationConfig {
+            format: NotificationFormat::PagerDuty,
+            url: secret("http://h/T0PATH?t=QUERY/77x9"),
+            key: Some(secret("PDKEY")),
+            authorization: Some(secret("Bearer TOKEN")),
+            ca_pem: None,
+            dashboard_url: None,
+            fleets: [].into(),
+            min_severity: krakend_domain::IncidentSeverity::Info,
+        };
+        assert_eq!(
+            mask_secrets(
+                &config,
+                r#"Cannot POST /T0PATH?t=QUERY%2F77x9 "PDKEY" TOKEN"#
+            ),
+            r#"Cannot POST /***?t=***%2F*** "***" ***"#
+        );
+    }
 
     /// The test vector of the Standard Webhooks libraries.
     #[test]
