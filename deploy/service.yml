@@ -93,6 +93,12 @@ seed: 192.168.1.100:7000
 # Seconds for which a client may read nothing of its response, or send nothing of its body.
 #send_timeout_s: 60
 
+# What is kept of failed and slow requests: full, routes (no paths or client addresses), or off.
+#request_samples: full
+
+# Milliseconds from which a successful request is sampled as slow.
+#slow_request_ms: 1000
+
 # Addresses or networks of the load balancers that speak the PROXY protocol. Default: none.
 #proxy_protocol_from: [10.0.0.0/24]
 

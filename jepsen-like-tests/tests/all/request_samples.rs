@@ -5,7 +5,7 @@ use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::options::find_krakend;
 use jepsen_like_tests::wait::{PollResult, until};
 use serde_json::{Value, json};
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use crate::common;
@@ -25,7 +25,8 @@ const CASES: [(&str, u16, &str); 8] = [
     ("partial", 200, "refused"),
 ];
 
-/// Publishes an endpoint for each case. `closing` is the address of a backend that closes without a response.
+/// Publishes an endpoint for each case. `closing` is the address of a backend that closes without a response, or for
+/// `/cut` in the middle of it.
 async fn publish_failing_endpoints(fleet: &TestFleet, closing: &str) -> Result<()> {
     let backend = |host: &str, pattern: &str| json!({"host": [host], "url_pattern": pattern});
     let (healthy, refused) = (fleet.backend.url(), backend("http://127.0.0.1:10", "/"));
@@ -46,16 +47,27 @@ async fn publish_failing_endpoints(fleet: &TestFleet, closing: &str) -> Result<(
         ("status", json!([backend(&healthy, "/status/503")])),
         ("undecodable", json!([backend(&healthy, "/large/1")])),
         ("partial", json!([backend(&healthy, "/users/1"), refused])),
+        (
+            "cut",
+            json!([{"host": [closing], "url_pattern": "/cut", "encoding": "no-op"}]),
+        ),
         ("breaker", json!([breaker])),
         ("slow", json!([backend(&healthy, "/slow")])),
         ("fine", json!([backend(&healthy, "/users/1")])),
     ];
+    let logging =
+        json!({"telemetry/logging": {"level": "ERROR", "prefix": "[KRAKEND]", "stdout": true}});
     let endpoints = backends.map(|(name, backends)| {
         let timeout = if name == "timeout" { "200ms" } else { "20s" };
-        json!({"endpoint": format!("/{name}/{{id}}"), "timeout": timeout, "input_query_strings": ["key"], "backend": backends})
+        let encoding = if name == "cut" { "no-op" } else { "json" };
+        json!({"output_encoding": encoding, "endpoint": format!("/{name}/{{id}}"), "timeout": timeout, "input_query_strings": ["key"], "backend": backends})
     });
     fleet
-        .publish(&json!({"version": 3, "endpoints": endpoints}), "--wait", 0)
+        .publish(
+            &json!({"version": 3, "endpoints": endpoints, "extra_config": logging}),
+            "--wait",
+            0,
+        )
         .await
         .map(drop)
 }
@@ -114,6 +126,9 @@ async fn assert_each_cause_is_found(fleet: &TestFleet) -> Result<()> {
             "{sample}"
         );
     }
+    ensure!(call(fleet, 0, "cut").await.is_err());
+    let cut = wait_for_sample(fleet, "status=502").await?;
+    ensure!(cut["backends"][0]["failure"] == "reset", "{cut}");
     let slow = wait_for_sample(fleet, "slow=true&search=slow/ada").await?;
     ensure!(slow["failed"] == false, "{slow}");
     let fine = fleet.get("/v1/requests?failed=true&search=fine").await?;
@@ -130,7 +145,7 @@ async fn assert_each_cause_is_found(fleet: &TestFleet) -> Result<()> {
         );
     }
     fleet
-        .wait_for_counted_requests(CASES.len() as u64 + 5)
+        .wait_for_counted_requests(CASES.len() as u64 + 6)
         .await?;
     let statistics = fleet.get("/v1/statistics?range_s=3600").await?;
     ensure!(statistics["totals"]["incomplete"] == 1, "{statistics}");
@@ -206,7 +221,14 @@ async fn run_all_checks(managers: usize, gateway: &str) -> Result<()> {
     let closing = format!("http://{}", listener.local_addr()?);
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
-            let _ = stream.read(&mut [0; 4_096]).await;
+            let mut head = [0; 4_096];
+            if stream.read(&mut head).await.is_ok() && head.starts_with(b"GET /cut") {
+                let partial = format!(
+                    "HTTP/1.1 200 OK\r\nContent-Length: 99999\r\n\r\n{:9999}",
+                    ""
+                );
+                let _ = stream.write_all(partial.as_bytes()).await;
+            }
         }
     });
     publish_failing_endpoints(&fleet, &closing).await?;

@@ -67,7 +67,7 @@ pub struct RequestSample {
     pub backends: Vec<BackendCall>,
 }
 
-/// A running node that contributed nothing to a search.
+/// A node that contributed nothing to a search. Its id is all zeros if the search names an unknown node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SkippedNode {

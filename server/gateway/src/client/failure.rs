@@ -38,7 +38,7 @@ impl BackendCallError {
             ),
             Self::Decode(_) => fixed(
                 FailureKind::Undecodable,
-                "the body does not match the backend's `encoding` or `is_collection`",
+                "the body is invalid, or does not match the backend's `encoding` and `is_collection`",
             ),
             Self::Rejected(rejection) => match rejection.failure {
                 FailureKind::Status => (

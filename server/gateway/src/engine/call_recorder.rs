@@ -39,6 +39,11 @@ impl<'t> BackendCallRecorder<'t> {
             Err(BackendCallError::Rejected(rejection)) if rejection.is_skip => None,
             Err(_) => Some(BackendCallOutcome::Error),
         };
+        if let Some(trace) = &self.trace
+            && result.as_ref().is_ok_and(|it| it.body.is_some())
+        {
+            trace.set_streaming_backend(self.series);
+        }
         let status_failure = |status| {
             Box::new(BackendCall {
                 failure: Some(FailureKind::Status),

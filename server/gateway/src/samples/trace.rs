@@ -7,9 +7,9 @@ use std::time::Duration;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method};
 
-use super::types::{BackendCall, RequestSample, printable};
+use super::types::{BackendCall, FailureKind, RequestSample, printable};
 use super::{RequestSampler, SampleDetail, SampleOptions, wall_clock_ms};
-use crate::statistics::EndpointSeries;
+use crate::statistics::{BackendSeries, EndpointSeries};
 
 pub(super) const MAX_CALLS_PER_SAMPLE: usize = 4;
 /// The limit for the calls that one request contributes to the failure counts.
@@ -32,6 +32,8 @@ pub enum BackendErrorSource {
 pub(crate) struct RequestOutcome {
     pub status: u16,
     pub is_incomplete: bool,
+    /// Whether the status replaces that of the head, because the body broke (502) or timed out (504).
+    pub is_cut_off: bool,
     pub latency: Duration,
 }
 
@@ -53,6 +55,8 @@ pub struct RequestTrace {
 struct Findings {
     calls: Vec<BackendCall>,
     response_request_id: Option<HeaderValue>,
+    /// The backend whose body is passed through to the client.
+    streaming_backend: Option<Arc<BackendSeries>>,
 }
 
 #[derive(Debug, Default)]
@@ -115,6 +119,10 @@ impl RequestTrace {
         }
     }
 
+    pub(crate) fn set_streaming_backend(&self, series: &Arc<BackendSeries>) {
+        self.lock().streaming_backend = Some(series.clone());
+    }
+
     /// Takes the request id from an error response, for backends that assign it themselves.
     pub(crate) fn read_response_headers(&self, headers: &HeaderMap) {
         self.lock().response_request_id = RequestIds::from_headers(headers).request;
@@ -132,8 +140,14 @@ impl RequestTrace {
         let Findings {
             mut calls,
             response_request_id,
+            streaming_backend,
         } = std::mem::take(&mut *findings);
         drop(findings);
+        if outcome.is_cut_off
+            && (streaming_backend.is_some() || self.source == BackendErrorSource::KrakendLog)
+        {
+            calls.push(cut_off_call(streaming_backend.as_deref(), outcome));
+        }
         calls.sort_by_key(|it| it.failure.is_none());
         let is_full = self.options.detail == SampleDetail::Full;
         let request_id = self.ids.request.as_ref().or(response_request_id.as_ref());
@@ -162,6 +176,25 @@ impl RequestTrace {
 
     fn lock(&self) -> MutexGuard<'_, Findings> {
         self.findings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn cut_off_call(backend: Option<&BackendSeries>, outcome: RequestOutcome) -> BackendCall {
+    let (kind, error) = match outcome.status {
+        504 => (
+            FailureKind::Timeout,
+            "the response's body was cut off at the timeout, because the backend or the client was slow",
+        ),
+        _ => (FailureKind::Reset, "the response's body broke off"),
+    };
+    let (host, url_pattern) = backend.map(BackendSeries::labels).unwrap_or_default();
+    BackendCall {
+        host,
+        url_pattern,
+        status: None,
+        failure: Some(kind),
+        error: error.to_owned(),
+        duration_us: Some(outcome.latency.as_micros() as u64),
     }
 }
 

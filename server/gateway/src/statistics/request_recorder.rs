@@ -23,6 +23,8 @@ pub struct RequestRecorder {
     trace: Option<Arc<RequestTrace>>,
     started: Instant,
     status: u16,
+    /// The status that the client received. `None` until the head is recorded.
+    head_status: Option<u16>,
     is_incomplete: bool,
     bytes_sent: u64,
     /// The time to the response head. It is used as the latency of an event stream, whose total duration says nothing about the
@@ -45,6 +47,7 @@ impl RequestRecorder {
             trace,
             started,
             status: CLIENT_CLOSED_REQUEST,
+            head_status: None,
             is_incomplete: false,
             bytes_sent: 0,
             head_latency: None,
@@ -61,6 +64,7 @@ impl RequestRecorder {
     /// Records the head of the response.
     pub fn set_head(&mut self, status: StatusCode, headers: &HeaderMap) {
         self.set_status(status);
+        self.head_status = Some(self.status);
         if let Some(trace) = self.trace.as_ref().filter(|_| self.status >= 400) {
             trace.read_response_headers(headers);
         }
@@ -109,6 +113,8 @@ impl RequestRecorder {
                 RequestOutcome {
                     status: self.status,
                     is_incomplete: self.is_partial(),
+                    is_cut_off: matches!(self.status, 502 | 504)
+                        && self.head_status.is_some_and(|it| it != self.status),
                     latency,
                 },
             );

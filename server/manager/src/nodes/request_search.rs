@@ -165,6 +165,7 @@ async fn search_as_leader(context: &NodeServiceContext, search: &FleetSearch) ->
         limit: search.query.limit,
         ..ResultMerger::default()
     };
+    let mut has_archive = false;
     let archives = &context.sessions.sample_archives;
     archives.search(
         &search.fleet,
@@ -172,6 +173,7 @@ async fn search_as_leader(context: &NodeServiceContext, search: &FleetSearch) ->
         clock::now_ms(),
         |origin, found| {
             if search.includes(origin) {
+                has_archive = true;
                 merger.add(origin, found);
             }
         },
@@ -185,6 +187,20 @@ async fn search_as_leader(context: &NodeServiceContext, search: &FleetSearch) ->
         .filter(|it| search.includes(it))
         .collect();
     drop(state);
+    if let Some(name) = search
+        .node
+        .clone()
+        .filter(|_| origins.is_empty() && !has_archive)
+    {
+        let origin = SampleOrigin {
+            name,
+            id: Uuid::nil(),
+        };
+        merger.result.skipped.push((
+            origin,
+            "the fleet has no such running node, and none has left samples".into(),
+        ));
+    }
     let deadline = Instant::now() + SEARCH_TIMEOUT;
     let calls = stream::iter(origins).map(|origin| async move {
         let found = search_node(context, NodeId(origin.id), &search.query, deadline).await;

@@ -1,160 +1,285 @@
 //! Recognises the backend errors in KrakenD's log, which is the only place where KrakenD says why a call failed.
 //!
-//! The lines quote URLs and may quote a backend's body, so only known parts of known messages are used.
+//! The lines quote URLs, and may quote a backend's body. So no text is copied from them: a line only selects one of the
+//! configured backends and one of the known errors. The text around the message depends on `telemetry/logging`, and is ignored.
 
-use krakend_gateway::samples::{BackendCall, FailureKind};
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use krakend_gateway::samples::FailureKind::{
+    BreakerOpen, Dns, Other, Refused, Reset, Status, Timeout, Tls, Undecodable,
+};
+use krakend_gateway::samples::{BackendCall, FailureKind, RequestSampler};
 use krakend_redact::without_secrets;
+use serde_json::Value;
+
+use super::document::{BackendName, KrakendDocument};
 
 /// The errors of Go's HTTP client, by a part of their text. The first match counts.
-const TRANSPORT_ERRORS: [(&str, FailureKind); 14] = [
-    ("dial tcp: lookup ", FailureKind::Dns),
-    ("tls: ", FailureKind::Tls),
-    ("x509: ", FailureKind::Tls),
-    ("TLS handshake", FailureKind::Tls),
-    ("HTTP response to HTTPS client", FailureKind::Tls),
-    ("context deadline exceeded", FailureKind::Timeout),
-    ("timeout", FailureKind::Timeout),
-    ("timed out", FailureKind::Timeout),
-    ("dial tcp ", FailureKind::Refused),
-    ("malformed HTTP", FailureKind::Undecodable),
-    ("EOF", FailureKind::Reset),
-    ("connection reset", FailureKind::Reset),
-    ("broken pipe", FailureKind::Reset),
-    ("server closed idle connection", FailureKind::Reset),
+const TRANSPORT_ERRORS: [(&str, FailureKind); 26] = [
+    ("no such host", Dns),
+    ("dial tcp: lookup", Dns),
+    ("certificate has expired", Tls),
+    ("certificate signed by unknown authority", Tls),
+    ("failed to verify certificate", Tls),
+    ("server gave HTTP response to HTTPS client", Tls),
+    ("TLS handshake", Tls),
+    ("tls:", Tls),
+    ("x509:", Tls),
+    ("context deadline exceeded", Timeout),
+    ("i/o timeout", Timeout),
+    ("timeout awaiting response headers", Timeout),
+    ("connection timed out", Timeout),
+    ("too many open files", Other),
+    ("connection refused", Refused),
+    ("no route to host", Refused),
+    ("network is unreachable", Refused),
+    ("malformed HTTP", Undecodable),
+    ("malformed MIME header", Undecodable),
+    ("stopped after 10 redirects", Other),
+    ("failed to parse Location header", Other),
+    ("connection reset", Reset),
+    ("broken pipe", Reset),
+    ("server closed idle connection", Reset),
+    ("EOF", Reset),
+    ("dial tcp", Refused),
 ];
 
 /// The errors that name no backend, by the start of their text.
-const BARE_ERRORS: [(&str, FailureKind); 10] = [
-    ("context deadline exceeded", FailureKind::Timeout),
-    ("circuit breaker is open", FailureKind::BreakerOpen),
-    ("too many requests", FailureKind::BreakerOpen),
-    ("invalid status code", FailureKind::Status),
-    ("invalid character ", FailureKind::Undecodable),
-    ("json: cannot unmarshal ", FailureKind::Undecodable),
-    ("XML syntax error", FailureKind::Undecodable),
-    ("EOF", FailureKind::Undecodable),
-    ("unexpected EOF", FailureKind::Undecodable),
-    ("read tcp ", FailureKind::Reset),
+const BARE_ERRORS: [(&str, FailureKind); 14] = [
+    ("context deadline exceeded", Timeout),
+    ("circuit breaker is open", BreakerOpen),
+    ("too many requests", BreakerOpen),
+    ("invalid status code", Status),
+    ("invalid character", Undecodable),
+    ("json: cannot unmarshal", Undecodable),
+    ("XML syntax error", Undecodable),
+    ("xml.Decoder.Token() - XML syntax error", Undecodable),
+    ("gzip: invalid", Undecodable),
+    ("invalid byte in chunk length", Undecodable),
+    ("EOF", Undecodable),
+    ("unexpected EOF", Undecodable),
+    ("read tcp", Reset),
+    ("rate limit exceded", Other),
 ];
 
-/// Returns the endpoint and the failed call that a line reports, if any.
-pub(super) fn parse(line: &str) -> Option<(String, BackendCall)> {
-    if line.starts_with('{') && line.contains("[ENDPOINT: ") {
-        let record: serde_json::Value = serde_json::from_str(line).ok()?;
-        return parse_message(
-            record["message"]
-                .as_str()
-                .filter(|_| record["level"] == "ERROR")?,
-        );
+/// The backends of all endpoints with one path. The log names no method.
+#[derive(Debug, Default)]
+struct LoggedEndpoint {
+    path: String,
+    /// One entry for each host of each backend.
+    backends: Vec<BackendName>,
+    /// Whether KrakenD logs a backend's error body, which can look like any error.
+    logs_bodies: bool,
+}
+
+/// Passes the backend errors of one KrakenD process to the sampler.
+#[derive(Debug)]
+pub(crate) struct BackendErrorReader {
+    sampler: Arc<RequestSampler>,
+    /// By the router's notation, such as `/users/:id`.
+    endpoints: HashMap<String, LoggedEndpoint>,
+}
+
+impl BackendErrorReader {
+    pub(super) fn new(document: &KrakendDocument, sampler: Arc<RequestSampler>) -> Self {
+        let mut endpoints: HashMap<_, LoggedEndpoint> = HashMap::new();
+        for (parent, backend) in document.backends() {
+            let Some(path) = parent["endpoint"].as_str() else {
+                continue;
+            };
+            let path = format!("/{}", path.strip_prefix('/').unwrap_or(path));
+            let endpoint = endpoints
+                .entry(path.replace('{', ":").replace('}', ""))
+                .or_default();
+            let url_pattern = without_secrets(backend["url_pattern"].as_str().unwrap_or_default());
+            for host in document.hosts_of(backend) {
+                let name = BackendName {
+                    host: without_secrets(&host),
+                    url_pattern: url_pattern.clone(),
+                };
+                if !endpoint.backends.contains(&name) {
+                    endpoint.backends.push(name);
+                }
+            }
+            let mut namespaces = backend["extra_config"]
+                .as_object()
+                .into_iter()
+                .flat_map(|it| it.values());
+            endpoint.logs_bodies |=
+                namespaces.any(|it| it["return_error_code"] == Value::Bool(true));
+            endpoint.path = path;
+        }
+        Self { sampler, endpoints }
     }
-    let (prefix, message) = line.split_at(line.find("[ENDPOINT: ")?);
-    // An access log line quotes the client's path, which could imitate an error.
-    let is_error =
-        prefix.trim_end().trim_end_matches(':').ends_with("ERROR") && !prefix.contains(['"', '|']);
-    parse_message(message).filter(|_| is_error)
+
+    pub(super) fn read_line(&self, line: &str) {
+        if let Some((endpoint, call)) = self.parse(line) {
+            self.sampler.record_logged_failure(endpoint, call);
+        }
+    }
+
+    fn parse(&self, line: &str) -> Option<(&str, BackendCall)> {
+        let (prefix, message) = line.split_once("[ENDPOINT: ")?;
+        // An access log line quotes the client's path, which could imitate an error.
+        if prefix.contains("[GIN]") || prefix.contains("[AccessLog]") {
+            return None;
+        }
+        let (route, error) = message.split_once("] ")?;
+        let endpoint = self.endpoints.get(route)?;
+        let numbered = error
+            .strip_prefix("Error #")
+            .and_then(|it| it.split_once(": "));
+        let error = numbered.map_or(error, |it| it.1).replace("\\\"", "\"");
+        let call = endpoint
+            .status_error(&error)
+            .or_else(|| endpoint.transport_error(&error))
+            .or_else(|| endpoint.bare_error(&error))?;
+        Some((&endpoint.path, call))
+    }
 }
 
-fn parse_message(message: &str) -> Option<(String, BackendCall)> {
-    let (route, error) = message.strip_prefix("[ENDPOINT: ")?.split_once("] ")?;
-    let error = error
-        .strip_prefix("Error #")
-        .and_then(|it| it.split_once(": "))
-        .map_or(error, |it| it.1);
-    let call = parse_status_error(error)
-        .or_else(|| parse_transport_error(error))
-        .or_else(|| {
-            let (_, kind) = BARE_ERRORS.iter().find(|it| error.starts_with(it.0))?;
-            Some(BackendCall {
-                failure: Some(*kind),
-                ..BackendCall::default()
-            })
-        })?;
-    Some((endpoint_of(route), call))
-}
+impl LoggedEndpoint {
+    /// Parses `invalid status code 500 [GET /users/{{.Id}}]: http://host/users/1`.
+    fn status_error(&self, error: &str) -> Option<BackendCall> {
+        let (status, rest) = error
+            .strip_prefix("invalid status code ")?
+            .split_once(" [")?;
+        let (backend, url) = rest.split_once("]: ")?;
+        let pattern = backend
+            .split_once(' ')?
+            .1
+            .replace("{{.", "{")
+            .replace("}}", "}");
+        let call = self.call_to(url, Some(&pattern))?;
+        Some(BackendCall {
+            status: Some(status.parse().ok()?),
+            failure: Some(Status),
+            ..call
+        })
+    }
 
-/// Parses `invalid status code 500 [GET /users/{{.Id}}]: http://host/users/1`.
-fn parse_status_error(error: &str) -> Option<BackendCall> {
-    let (status, rest) = error
-        .strip_prefix("invalid status code ")?
-        .split_once(" [")?;
-    let (backend, url) = rest.split_once("]: ")?;
-    let pattern = backend
-        .split_once(' ')?
-        .1
-        .replace("{{.", "{")
-        .replace("}}", "}");
-    Some(BackendCall {
-        host: host_of(url),
-        url_pattern: without_secrets(&pattern),
-        status: Some(status.parse().ok()?),
-        failure: Some(FailureKind::Status),
-        ..BackendCall::default()
-    })
-}
-
-/// Parses `Get "http://host/users/1": dial tcp 10.0.0.1:80: connect: connection refused`.
-fn parse_transport_error(error: &str) -> Option<BackendCall> {
-    let (_, rest) = error.split_once(" \"").filter(|it| !it.0.contains(' '))?;
-    // Go escapes the quotes in a URL, and a URL has no spaces.
-    let (url, cause) = rest.split_once("\": ")?;
-    let (_, kind) = TRANSPORT_ERRORS.iter().find(|it| cause.contains(it.0))?;
-    Some(BackendCall {
-        host: host_of(url),
-        failure: Some(*kind),
+    /// Parses `Get "http://host/users/1": dial tcp 10.0.0.1:80: connect: connection refused`.
+    fn transport_error(&self, error: &str) -> Option<BackendCall> {
+        let (_, rest) = error.split_once(" \"").filter(|it| !it.0.contains(' '))?;
+        let (url, cause) = rest.split_once("\": ")?;
         // Quoted text is from the backend's response.
-        error: cause.split('"').next()?.trim_end().to_owned(),
-        ..BackendCall::default()
-    })
+        let cause = cause.split('"').next()?;
+        let (text, kind) = TRANSPORT_ERRORS.iter().find(|it| cause.contains(it.0))?;
+        Some(BackendCall {
+            failure: Some(*kind),
+            error: text.trim_end_matches(':').to_owned(),
+            ..self.call_to(url, None)?
+        })
+    }
+
+    fn bare_error(&self, error: &str) -> Option<BackendCall> {
+        let (text, kind) = BARE_ERRORS
+            .iter()
+            .find(|it| !self.logs_bodies && error.starts_with(it.0))?;
+        Some(BackendCall {
+            failure: Some(*kind),
+            error: (*text).to_owned(),
+            ..common_name(self.backends.iter().collect())
+        })
+    }
+
+    /// Names the backend that has this URL. An unknown host comes from a redirect, from service discovery, or from a body.
+    fn call_to(&self, url: &str, pattern: Option<&str>) -> Option<BackendCall> {
+        let mut candidates: Vec<_> = self
+            .backends
+            .iter()
+            .filter(|it| authority(&it.host) == authority(url))
+            .collect();
+        if candidates.is_empty() {
+            return (!self.logs_bodies).then(|| common_name(self.backends.iter().collect()));
+        }
+        let path = |pattern: &str| {
+            pattern
+                .split('?')
+                .next()
+                .unwrap_or_default()
+                .to_ascii_lowercase()
+        };
+        let has_pattern = |it: &&BackendName| pattern.map(path) == Some(path(&it.url_pattern));
+        if candidates.iter().any(has_pattern) {
+            candidates.retain(has_pattern);
+        }
+        Some(common_name(candidates))
+    }
 }
 
-/// The scheme, host and port of a URL.
-fn host_of(url: &str) -> String {
-    let Some((scheme, rest)) = url.split_once("://") else {
-        return String::new();
+/// A call with the host and the pattern, each only if all candidates have the same.
+fn common_name(candidates: Vec<&BackendName>) -> BackendCall {
+    let common = |field: fn(&BackendName) -> &String| {
+        let first = candidates.first().map(|it| field(it));
+        first
+            .filter(|first| candidates.iter().all(|it| field(it) == *first))
+            .cloned()
+            .unwrap_or_default()
     };
-    let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
-    format!(
-        "{scheme}://{}",
-        authority.rsplit('@').next().unwrap_or_default()
-    )
+    BackendCall {
+        host: common(|it| &it.host),
+        url_pattern: common(|it| &it.url_pattern),
+        ..BackendCall::default()
+    }
 }
 
-/// Converts the router's `/users/:id` to the configuration's `/users/{id}`.
-fn endpoint_of(route: &str) -> String {
-    let segments = route.split('/').map(|it| {
-        it.strip_prefix(':')
-            .map_or_else(|| it.to_owned(), |name| format!("{{{name}}}"))
-    });
-    segments.collect::<Vec<_>>().join("/")
+/// The host and port of a URL.
+fn authority(url: &str) -> &str {
+    let rest = url.split_once("://").map_or(url, |it| it.1);
+    let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+    authority.rsplit('@').next().unwrap_or_default()
+}
+
+#[cfg(test)]
+impl BackendErrorReader {
+    pub(super) fn without_endpoints() -> Self {
+        Self {
+            sampler: Arc::default(),
+            endpoints: HashMap::new(),
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
+    fn reader() -> BackendErrorReader {
+        let passes_on = json!({"backend/http": {"return_error_code": true}});
+        let document = json!({"version": 3, "host": ["h:81"], "endpoints": [
+            {"endpoint": "/u/{id}", "backend": [{"url_pattern": "/a/{id}"}, {"url_pattern": "/b"}, {"url_pattern": "/c", "host": ["https://s"]}]},
+            {"endpoint": "/body", "backend": [{"url_pattern": "/a", "extra_config": passes_on}]},
+        ]});
+        let document = KrakendDocument::parse(document.to_string().as_bytes()).expect("a document");
+        BackendErrorReader::new(&document, Arc::default())
+    }
+
     #[test]
-    fn an_error_gives_its_kind_and_host_but_no_part_of_the_request() {
+    fn an_error_in_any_log_format_gives_its_kind_and_backend_but_none_of_its_text() {
         for (error, expected) in [
             (
-                r#"Get "http://u:***@h:81/private?private": dial tcp 10.0.0.1:81: connect: connection refused"#,
+                r#"Get "http://u:***@h:81/private?private": dial tcp 10.0.0.1:81: connect: connection refused private"#,
                 ("refused", "http://h:81"),
             ),
             (
-                r#"Error #1: Post "http://h?private": dial tcp: lookup h on 10.0.0.2:53: i/o timeout"#,
-                ("dns", "http://h"),
+                r#"Error #1: Post "https://s?private": dial tcp: lookup s on 10.0.0.2:53: i/o timeout"#,
+                ("dns", "https://s/c"),
             ),
             (
-                r#"Get "https://h/private": tls: failed to verify certificate: x509: unknown authority"#,
-                ("tls", "https://h"),
-            ),
-            (r#"Get "http://h/private/tls:": EOF"#, ("reset", "http://h")),
-            (
-                r#"Get "http://h/": net/http: HTTP/1.x transport connection broken: malformed HTTP response "private""#,
-                ("undecodable", "http://h"),
+                r#"Get "https://private/": tls: failed to verify certificate: private"#,
+                ("tls", ""),
             ),
             (
-                "invalid status code 503 [GET /u/{{.Id}}]: http://h/u/private",
-                ("status", "http://h"),
+                r#"Get "http://h:81/private/tls:": EOF"#,
+                ("reset", "http://h:81"),
+            ),
+            (
+                "invalid status code 503 [GET /a/{{.Id}}]: http://h:81/a/private",
+                ("status", "http://h:81/a/{id}"),
             ),
             ("context deadline exceeded", ("timeout", "")),
             ("circuit breaker is open", ("breaker-open", "")),
@@ -163,16 +288,20 @@ mod tests {
             let message = format!("[ENDPOINT: /u/:id] {error}");
             for line in [
                 format!("2026/12/24 08:50:11 KRAKEND ERROR: {message}"),
-                format!("[KRAKEND] 2026/12/24 - 08:50:11.123 \u{25b6} ERROR {message}"),
-                serde_json::json!({"level": "ERROR", "message": message}).to_string(),
+                format!(
+                    "[KRAKEND] 2026/12/24 - 08:50:11.123 \u{1b}[31m\u{25b6} ERROR\u{1b}[0m {message}"
+                ),
+                format!(r#"{{"level": "ERROR", "message": "{message}", "module": "KRAKEND"}}"#),
+                format!("{message} [ERROR] 08:50:11"),
+                json!({"lvl": "E", "msg": message}).to_string(),
             ] {
-                let (endpoint, call) = parse(&line).expect(&line);
+                let reader = reader();
+                let (endpoint, call) = reader.parse(&line).expect(&line);
+                let backend = format!("{}{}", call.host, call.url_pattern);
                 assert_eq!(
-                    (
-                        endpoint.as_str(),
-                        (call.failure.unwrap().name(), call.host.as_str())
-                    ),
-                    ("/u/{id}", expected)
+                    (endpoint, (call.failure.unwrap().name(), backend.as_str())),
+                    ("/u/{id}", expected),
+                    "{line}"
                 );
                 assert!(!format!("{call:?}").contains("private"), "{call:?}");
             }
@@ -180,14 +309,15 @@ mod tests {
     }
 
     #[test]
-    fn other_lines_are_no_backend_errors() {
+    fn other_lines_and_logged_bodies_are_no_backend_errors() {
         for line in [
-            r#"[GIN] 2026/12/24 - 08:44:44 | 404 | 848µs | 127.0.0.1 | GET "/ERROR: [ENDPOINT: /a] EOF""#,
-            r#"KRAKEND ERROR: [ENDPOINT: /a] Get "http://h/": context canceled"#,
-            "KRAKEND ERROR: [ENDPOINT: /a] a backend's own message",
-            "KRAKEND DEBUG: [ENDPOINT: /a] EOF",
+            r#"[GIN] 2026/12/24 - 08:44:44 | 404 | 848µs | 127.0.0.1 | GET "/ERROR: [ENDPOINT: /u/:id] EOF""#,
+            r#"KRAKEND ERROR: [ENDPOINT: /u/:id] Get "http://h:81/": context canceled"#,
+            "KRAKEND DEBUG: [ENDPOINT: /u/:id] Building the proxy pipe",
+            "KRAKEND ERROR: [ENDPOINT: /body] context deadline exceeded",
+            r#"KRAKEND ERROR: [ENDPOINT: /body] Get "http://inner/": dial tcp: connection refused"#,
         ] {
-            assert_eq!(parse(line), None, "{line}");
+            assert_eq!(reader().parse(line), None, "{line}");
         }
     }
 }

@@ -182,19 +182,26 @@ impl KrakendDocument {
         })
     }
 
-    fn host_of(&self, backend: &Value) -> String {
-        let backend_hosts = backend
+    /// Returns the base URLs of a backend's hosts.
+    pub(super) fn hosts_of(&self, backend: &Value) -> Vec<String> {
+        let own = backend
             .get("host")
             .and_then(Value::as_array)
-            .filter(|h| !h.is_empty());
-        let hosts = backend_hosts.or_else(|| self.root.get("host").and_then(Value::as_array));
-        match hosts.map(Vec::as_slice) {
-            Some([Value::String(host)]) if host.contains("://") => {
-                host.trim_end_matches('/').to_owned()
-            }
-            Some([Value::String(host)]) => format!("http://{}", host.trim_end_matches('/')),
-            Some([_, _, ..]) => SEVERAL_HOSTS.to_owned(),
-            _ => String::new(),
+            .filter(|it| !it.is_empty());
+        let hosts = own.or_else(|| self.root.get("host").and_then(Value::as_array));
+        let hosts = hosts.into_iter().flatten().filter_map(Value::as_str);
+        let with_scheme = |host: &str| {
+            let scheme = if host.contains("://") { "" } else { "http://" };
+            format!("{scheme}{}", host.trim_end_matches('/'))
+        };
+        hosts.map(with_scheme).collect()
+    }
+
+    fn host_of(&self, backend: &Value) -> String {
+        match self.hosts_of(backend).as_slice() {
+            [] => String::new(),
+            [host] => host.clone(),
+            _ => SEVERAL_HOSTS.to_owned(),
         }
     }
 

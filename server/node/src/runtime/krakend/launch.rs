@@ -12,6 +12,7 @@ use krakend_gateway::samples::RequestSampler;
 use sha2::{Digest, Sha256};
 use tokio_util::sync::CancellationToken;
 
+use super::backend_errors::BackendErrorReader;
 use super::binary::KrakendBinary;
 use super::counters::MetricsSource;
 use super::document::KrakendDocument;
@@ -168,7 +169,9 @@ impl KrakendLauncher {
             &file,
             &rendered.bytes,
             port,
-            ProcessOutputTail::new(source.map(|_| self.sampler.clone())),
+            ProcessOutputTail::new(
+                source.map(|_| BackendErrorReader::new(document, self.sampler.clone())),
+            ),
             self.cancel.child_token(),
         )
         .map_err(io("starting the gateway"))?;

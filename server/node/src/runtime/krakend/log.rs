@@ -3,11 +3,10 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
-use krakend_gateway::samples::RequestSampler;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tracing::Level;
 
-use super::backend_errors;
+use super::backend_errors::BackendErrorReader;
 
 /// How many lines are retained. This is enough for a Go panic with its stack trace.
 const MAX_LINES: usize = 200;
@@ -22,19 +21,19 @@ const MAX_TRIAL_LINES: usize = 200_000;
 pub(crate) struct ProcessOutputTail {
     lines: Arc<Mutex<VecDeque<String>>>,
     /// Receives the backend errors in the output. `None` for a trial process, whose lines are retained but not logged.
-    sampler: Option<Arc<RequestSampler>>,
+    errors: Option<Arc<BackendErrorReader>>,
 }
 
 impl ProcessOutputTail {
-    pub(crate) fn new(sampler: Option<Arc<RequestSampler>>) -> Self {
+    pub(crate) fn new(errors: Option<BackendErrorReader>) -> Self {
         Self {
             lines: Arc::default(),
-            sampler,
+            errors: errors.map(Arc::new),
         }
     }
 
     fn push(&self, line: String) {
-        let capacity = if self.sampler.is_none() {
+        let capacity = if self.errors.is_none() {
             MAX_TRIAL_LINES
         } else {
             MAX_LINES
@@ -101,11 +100,9 @@ pub(crate) async fn capture_output(
 fn finish_line(line: &mut Vec<u8>, pid: u32, tail: &ProcessOutputTail) {
     let text = String::from_utf8_lossy(line).trim_end().to_owned();
     line.clear();
-    if let Some(sampler) = &tail.sampler {
+    if let Some(errors) = &tail.errors {
         emit(pid, &text);
-        if let Some((endpoint, call)) = backend_errors::parse(&text) {
-            sampler.record_logged_failure(&endpoint, call);
-        }
+        errors.read_line(&text);
     }
     tail.push(text);
 }
@@ -177,18 +174,18 @@ mod tests {
         for n in 0..MAX_LINES + 5 {
             text.push_str(&format!("line {n}\n"));
         }
-        let tail = ProcessOutputTail::new(Some(Arc::default()));
+        let tail = ProcessOutputTail::new(Some(BackendErrorReader::without_endpoints()));
         capture_output(text.as_bytes(), 1, tail.clone()).await;
         let lines = tail.to_vec();
         assert_eq!(lines.len(), MAX_LINES);
         assert_eq!(lines[0], "line 5");
 
-        let panic = ProcessOutputTail::new(Some(Arc::default()));
+        let panic = ProcessOutputTail::new(Some(BackendErrorReader::without_endpoints()));
         let text = "INFO: starts\npanic: no route\n\ngoroutine 1 [running]:\nmain.main()\n";
         capture_output(text.as_bytes(), 1, panic.clone()).await;
         assert_eq!(panic.without_trace(), ["INFO: starts", "panic: no route"]);
 
-        let long = ProcessOutputTail::new(Some(Arc::default()));
+        let long = ProcessOutputTail::new(Some(BackendErrorReader::without_endpoints()));
         capture_output("x".repeat(MAX_LINE_BYTES * 2).as_bytes(), 1, long.clone()).await;
         assert_eq!(long.to_vec()[0].len(), MAX_LINE_BYTES);
     }
