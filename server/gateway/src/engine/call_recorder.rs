@@ -29,6 +29,7 @@ impl<'t> BackendCallRecorder<'t> {
         }
     }
 
+    #[inline]
     pub fn finish(mut self, result: &Result<ProxyResponse, BackendCallError>) {
         self.outcome = match result {
             // `return_error_details` turns a failure into an incomplete response.
@@ -39,28 +40,35 @@ impl<'t> BackendCallRecorder<'t> {
             Err(BackendCallError::Rejected(rejection)) if rejection.is_skip => None,
             Err(_) => Some(BackendCallOutcome::Error),
         };
-        if let Some(trace) = &self.trace
-            && result.as_ref().is_ok_and(|it| it.body.is_some())
-        {
+        let Some(trace) = &self.trace else { return };
+        if result.as_ref().is_ok_and(|it| it.body.is_some()) {
             trace.set_streaming_backend(self.series);
         }
-        let status_failure = |status| {
-            Box::new(BackendCall {
-                failure: Some(FailureKind::Status),
-                status,
-                ..BackendCall::default()
-            })
-        };
-        self.failed_call = match result {
-            _ if self.trace.is_none() => None,
-            // A `no-op` response is usable whatever its status, but a server error still explains the client's failure.
-            Ok(response) if response.status.is_server_error() => {
-                Some(status_failure(Some(response.status.as_u16())))
-            }
-            Ok(response) if !response.is_complete => Some(status_failure(None)),
-            Err(error) if error.limit_status().is_none() => Some(Box::new(error.to_failed_call())),
-            Ok(_) | Err(_) => None,
-        };
+        if !result
+            .as_ref()
+            .is_ok_and(|it| it.is_complete && !it.status.is_server_error())
+        {
+            self.failed_call = failed_call(result).map(Box::new);
+        }
+    }
+}
+
+#[cold]
+fn failed_call(result: &Result<ProxyResponse, BackendCallError>) -> Option<BackendCall> {
+    match result {
+        // A `no-op` response is usable whatever its status, but a server error still explains the client's failure.
+        Ok(response) => Some(BackendCall {
+            failure: Some(FailureKind::Status),
+            status: response
+                .status
+                .is_server_error()
+                .then_some(response.status.as_u16()),
+            ..BackendCall::default()
+        }),
+        Err(error) => error
+            .limit_status()
+            .is_none()
+            .then(|| error.to_failed_call()),
     }
 }
 

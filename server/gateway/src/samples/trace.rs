@@ -1,6 +1,7 @@
 //! Collects what is known about a request while it is served, in case it turns out to be failed or slow.
 
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -49,6 +50,8 @@ pub struct RequestTrace {
     client: IpAddr,
     ids: RequestIds,
     findings: Mutex<Findings>,
+    /// Whether `findings` has calls, so that a successful request need not lock it.
+    has_calls: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -69,14 +72,14 @@ impl RequestIds {
     /// One pass over the headers costs less than hashing each of the names.
     fn from_headers(headers: &HeaderMap) -> Self {
         let mut ids = Self::default();
-        for name in headers.keys() {
+        for (name, value) in headers {
             match name.as_str() {
-                "x-request-id" => ids.request = headers.get(name).cloned(),
+                "x-request-id" => ids.request = Some(value.clone()),
                 "x-correlation-id" | "request-id" if ids.request.is_none() => {
-                    ids.request = headers.get(name).cloned()
+                    ids.request = Some(value.clone())
                 }
-                "traceparent" => ids.trace = headers.get(name).cloned(),
-                "x-b3-traceid" if ids.trace.is_none() => ids.trace = headers.get(name).cloned(),
+                "traceparent" => ids.trace = Some(value.clone()),
+                "x-b3-traceid" if ids.trace.is_none() => ids.trace = Some(value.clone()),
                 _ => {}
             }
         }
@@ -102,6 +105,7 @@ impl RequestSampler {
             client,
             ids: RequestIds::from_headers(&head.headers),
             findings: Mutex::default(),
+            has_calls: AtomicBool::new(false),
         }))
     }
 }
@@ -113,6 +117,7 @@ impl RequestTrace {
     }
 
     pub(crate) fn add_call(&self, call: BackendCall) {
+        self.has_calls.store(true, Ordering::Relaxed);
         let mut findings = self.lock();
         if findings.calls.len() < MAX_CALLS_PER_REQUEST {
             findings.calls.push(call);
@@ -129,20 +134,27 @@ impl RequestTrace {
     }
 
     /// Passes the request to the sampler, unless it was fast and nothing failed.
+    #[inline]
     pub(crate) fn finish(&self, series: &EndpointSeries, outcome: RequestOutcome) {
-        let mut findings = self.lock();
         let is_slow = outcome.latency >= self.options.slow_threshold;
+        if outcome.status >= 400
+            || outcome.is_incomplete
+            || is_slow
+            || self.has_calls.load(Ordering::Relaxed)
+        {
+            self.record_sample(series, outcome, is_slow);
+        }
+    }
+
+    #[cold]
+    fn record_sample(&self, series: &EndpointSeries, outcome: RequestOutcome, is_slow: bool) {
         let may_be_logged = self.source == BackendErrorSource::KrakendLog
             && (outcome.status == 500 || outcome.is_incomplete);
-        if outcome.status < 400 && !is_slow && !may_be_logged && findings.calls.is_empty() {
-            return;
-        }
         let Findings {
             mut calls,
             response_request_id,
             streaming_backend,
-        } = std::mem::take(&mut *findings);
-        drop(findings);
+        } = std::mem::take(&mut *self.lock());
         if outcome.is_cut_off
             && (streaming_backend.is_some() || self.source == BackendErrorSource::KrakendLog)
         {
