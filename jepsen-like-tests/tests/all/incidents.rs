@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::http::HttpRequest;
+use jepsen_like_tests::wait::{PollResult, until};
 use serde_json::{Value, json};
 
 use crate::destinations::{Alertmanager, WebhookReceiver};
@@ -65,6 +66,15 @@ async fn an_incident_is_notified_through_a_failover_and_ends_with_its_remedy() -
 
     publish_broken_endpoint(&fleet).await?;
     let refused = webhook.wait_for("incident.opened", KIND, 503).await?;
+    until("the failed delivery is stored", TIMEOUT, || async {
+        let listed = fleet.run("notifications", 0).await?;
+        Ok(if listed.contains("status 503") {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(listed)
+        })
+    })
+    .await?;
     let leader = fleet.group.leader().await?;
     let old_log = std::fs::read_to_string(
         fleet.group.managers[leader]

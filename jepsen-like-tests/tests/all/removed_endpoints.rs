@@ -117,6 +117,15 @@ async fn requests_for_removed_endpoints_raise_an_alarm_that_names_the_rollback()
     ensure!(rollback.contains("the content of v1 again"), "{rollback}");
     send_requests(&pool, "/orders/9", 5, 200).await?;
     self::wait_for_alarm(&group, "endpoints-gone", false).await?;
+    until("the incident has ended", 2 * TIMEOUT, || async {
+        let incidents = group.status(0).await?["incidents"].to_string();
+        Ok(if incidents.contains("endpoints-gone") {
+            PollResult::Pending(incidents)
+        } else {
+            PollResult::Ready(())
+        })
+    })
+    .await?;
     let cleared = group.wait_for_event_messages(0, "alarm_cleared").await?;
     ensure!(cleared == ["alarm endpoints-gone cleared"], "{cleared:?}");
     Ok(())
