@@ -71,7 +71,8 @@ pub use policy::{
 };
 pub use problem::{PROBLEM_CONTENT_TYPE, Problem};
 pub use request_sample::{
-    BackendCall, BackendFailure, BackendFailureList, RequestList, RequestSample, SkippedNode,
+    BackendCall, BackendFailure, BackendFailureReport, RequestSample, RequestSearchResult,
+    SkippedNode,
 };
 pub use rollout::{NodeRollout, NodeRolloutState, Rollout, RolloutState};
 pub use secret::{ManagerSecrets, Secret, SecretInUse, SecretStatus};

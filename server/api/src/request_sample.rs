@@ -80,7 +80,7 @@ pub struct SkippedNode {
 /// Response of `GET /v1/requests`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct RequestList {
+pub struct RequestSearchResult {
     /// Newest first.
     pub requests: Vec<RequestSample>,
     /// Whether older requests match too. Narrow the search, or set `to`.
@@ -105,7 +105,7 @@ pub struct BackendFailure {
 /// Response of `GET /v1/failures`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct BackendFailureList {
+pub struct BackendFailureReport {
     /// The most frequent first; at most 1,000.
     pub failures: Vec<BackendFailure>,
     pub skipped_nodes: Vec<SkippedNode>,

@@ -56,7 +56,7 @@ pub struct RequestsArgs {
 
 impl FailuresArgs {
     pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
-        let list: api::BackendFailureList = self.get(client, "/v1/failures", Vec::new()).await?;
+        let list: api::BackendFailureReport = self.get(client, "/v1/failures", Vec::new()).await?;
         output.print(&list, format_failures)
     }
 
@@ -91,12 +91,12 @@ impl RequestsArgs {
             ("search", self.search),
             ("limit", Some(self.limit.to_string())),
         ];
-        let list: api::RequestList = self.scope.get(client, "/v1/requests", query).await?;
+        let list: api::RequestSearchResult = self.scope.get(client, "/v1/requests", query).await?;
         output.print(&list, format_requests)
     }
 }
 
-fn format_requests(list: &api::RequestList) -> String {
+fn format_requests(list: &api::RequestSearchResult) -> String {
     let mut lines: Vec<_> = list.requests.iter().rev().map(format_request).collect();
     if lines.is_empty() {
         lines.push("No failed or slow request matches".into());
@@ -155,7 +155,7 @@ fn details(call: &api::BackendCall) -> String {
         .unwrap_or_default()
 }
 
-fn format_failures(list: &api::BackendFailureList) -> String {
+fn format_failures(list: &api::BackendFailureReport) -> String {
     let mut table = table(&["calls", "endpoint", "backend", "nodes", "last", "cause"]);
     for it in &list.failures {
         let cause = format!("{}{}", it.call.title, details(&it.call));

@@ -10,7 +10,7 @@ use crate::ui::button::ActionButton;
 use crate::ui::cell;
 use crate::ui::icon::{IconName, IconView};
 use gloo_net::http::Method;
-use krakend_api::{BackendFailureList, Incident, IncidentStatus, Role};
+use krakend_api::{BackendFailureReport, Incident, IncidentStatus, Role};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 
@@ -156,7 +156,7 @@ fn causes(store: AppStore, incident: Memo<Option<Incident>>, scope: RequestScope
         .unwrap_or_default();
     let [search_url, page_url] =
         ["/v1/failures", "/requests"].map(|path| scope.url(path, &[("fleet", &fleet)]));
-    let failures = resource::polled::<BackendFailureList>(store, move || search_url.clone());
+    let failures = resource::polled::<BackendFailureReport>(store, move || search_url.clone());
     view! {
         <h3>"Causes"</h3>
         <CauseList failures />

@@ -3,14 +3,14 @@
 use crate::data::store::RemoteData;
 use crate::pure::{format, request_search};
 use crate::ui::cell;
-use krakend_api::{BackendFailure, BackendFailureList};
+use krakend_api::{BackendFailure, BackendFailureReport};
 use leptos::prelude::*;
 
 const COLLAPSED_CAUSES: usize = 4;
 
 /// The most frequent causes, with a button for the others.
 #[component]
-pub fn CauseList(failures: RwSignal<RemoteData<BackendFailureList>>) -> impl IntoView {
+pub fn CauseList(failures: RwSignal<RemoteData<BackendFailureReport>>) -> impl IntoView {
     let is_expanded = RwSignal::new(false);
     let hidden = Memo::new(move |_| {
         failures.with(|it| {
@@ -19,7 +19,7 @@ pub fn CauseList(failures: RwSignal<RemoteData<BackendFailureList>>) -> impl Int
                 .map_or(0, |it| it.failures.len().saturating_sub(COLLAPSED_CAUSES))
         })
     });
-    let items = move |list: &BackendFailureList| {
+    let items = move |list: &BackendFailureReport| {
         let limit = if is_expanded.get() {
             usize::MAX
         } else {

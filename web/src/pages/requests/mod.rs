@@ -17,7 +17,7 @@ use crate::ui::control::{Dropdown, SearchField};
 use crate::ui::icon::{IconName, IconView};
 use crate::ui::layout::PageHeader;
 use crate::ui::mark::MarkIcon;
-use krakend_api::{BackendFailureList, RequestList, RequestSample};
+use krakend_api::{BackendFailureReport, RequestSample, RequestSearchResult};
 use leptos::prelude::*;
 use wasm_bindgen::JsCast;
 use web_sys::HtmlElement;
@@ -60,8 +60,8 @@ pub fn RequestsPage(store: AppStore) -> impl IntoView {
         })
     };
     let failures =
-        resource::once::<BackendFailureList>(store, move || search_url("/v1/failures", &[]));
-    let requests = resource::once::<RequestList>(store, move || {
+        resource::once::<BackendFailureReport>(store, move || search_url("/v1/failures", &[]));
+    let requests = resource::once::<RequestSearchResult>(store, move || {
         let flag = |name: &str| if outcome.get() == name { "true" } else { "" };
         search_url(
             "/v1/requests",
@@ -143,7 +143,7 @@ fn RequestsToolbar(
     }
 }
 
-fn table(store: AppStore, list: &RequestList, selection: Selection) -> AnyView {
+fn table(store: AppStore, list: &RequestSearchResult, selection: Selection) -> AnyView {
     let note = match (list.requests.is_empty(), list.has_more) {
         (true, _) => "No failed or slow request of the last day matches. ",
         (false, true) => "Older requests match too: narrow the search. ",

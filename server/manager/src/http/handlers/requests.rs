@@ -108,7 +108,7 @@ impl ScopeQuery {
     path = "/v1/requests",
     operation_id = "list_requests",
     params(ScopeQuery, RequestQuery),
-    responses((status = 200, body = api::RequestList), (status = 404)),
+    responses((status = 200, body = api::RequestSearchResult), (status = 404)),
     security(("bearer" = ["operator"])),
 )]
 pub async fn list(
@@ -116,7 +116,7 @@ pub async fn list(
     RequireOperator(caller): RequireOperator,
     Query(scope): Query<ScopeQuery>,
     Query(query): Query<RequestQuery>,
-) -> Result<Json<api::RequestList>, ApiError> {
+) -> Result<Json<api::RequestSearchResult>, ApiError> {
     let query = SampleQuery {
         only_failed: query.failed == Some(true),
         only_slow: query.slow == Some(true),
@@ -130,7 +130,7 @@ pub async fn list(
     let search = scope.into_search(&api, query)?;
     caller.authorize_personal_data(&search.fleet)?;
     let result = search_requests(&api.nodes, &search).await?;
-    Ok(Json(api::RequestList {
+    Ok(Json(api::RequestSearchResult {
         skipped_nodes: skipped_nodes(&result),
         has_more: result.has_more,
         requests: result
@@ -149,14 +149,14 @@ pub async fn list(
     path = "/v1/failures",
     operation_id = "list_failures",
     params(ScopeQuery),
-    responses((status = 200, body = api::BackendFailureList), (status = 404)),
+    responses((status = 200, body = api::BackendFailureReport), (status = 404)),
     security(("bearer" = ["viewer"])),
 )]
 pub async fn failures(
     State(api): State<Arc<ApiContext>>,
     RequireViewer(_): RequireViewer,
     Query(scope): Query<ScopeQuery>,
-) -> Result<Json<api::BackendFailureList>, ApiError> {
+) -> Result<Json<api::BackendFailureReport>, ApiError> {
     let search = scope.into_search(&api, SampleQuery::default())?;
     let result = search_requests(&api.nodes, &search).await?;
     let skipped_nodes = skipped_nodes(&result);
@@ -170,7 +170,7 @@ pub async fn failures(
             nodes: nodes as u64,
             last_at: rfc3339(failure.last_ms),
         });
-    Ok(Json(api::BackendFailureList {
+    Ok(Json(api::BackendFailureReport {
         failures: failures.collect(),
         skipped_nodes,
     }))
