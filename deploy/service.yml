@@ -93,7 +93,7 @@ seed: 192.168.1.100:7000
 # Seconds for which a client may read nothing of its response, or send nothing of its body.
 #send_timeout_s: 60
 
-# What is kept of failed and slow requests: full, routes (no paths or client addresses), or off.
+# Detail of the samples of failed and slow requests: full, routes (no paths or client addresses), or off.
 #request_samples: full
 
 # Milliseconds from which a successful request is sampled as slow.

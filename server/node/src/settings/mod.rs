@@ -24,7 +24,7 @@ use crate::runtime::{EngineSelection, LimitSettings};
 
 pub use krakend_settings::{InvalidSettingsError, SettingsError};
 
-/// What is kept of failed and slow requests.
+/// Detail of the samples of failed and slow requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SampleChoice {
@@ -192,7 +192,7 @@ pub struct PartialSettings {
     #[arg(long, value_name = "NETWORKS")]
     #[serde(deserialize_with = "texts")]
     pub proxy_protocol_from: Option<Vec<String>>,
-    /// What is kept of failed and slow requests: full, routes (no paths or client addresses), or off [default: full]
+    /// Detail of the samples of failed and slow requests: full, routes (no paths or client addresses), or off [default: full]
     #[arg(long, ignore_case = true)]
     #[serde(deserialize_with = "choice")]
     pub request_samples: Option<SampleChoice>,
