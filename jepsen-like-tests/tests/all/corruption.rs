@@ -142,11 +142,14 @@ async fn a_manager_with_a_flipped_bit_in_its_log_takes_its_place_under_a_new_id(
     let log = std::fs::read_to_string(managers[0].log_path())?;
     let file = damaged.display().to_string();
     ensure!(log.contains(&file) && log.contains("record"), "{log}");
-    let ready = HttpRequest::get("/readyz")
-        .send(managers[0].http, TIMEOUT)
-        .await?;
-    ensure!(ready.status.is_success(), "{}", ready.excerpt());
-    Ok(())
+    // Another manager may list the new voter before the change of membership has been committed here.
+    until("the manager is ready", TIMEOUT, || async {
+        let response = HttpRequest::get("/readyz")
+            .send(managers[0].http, TIMEOUT)
+            .await?;
+        response.ok().map(|_| PollResult::Ready(()))
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
