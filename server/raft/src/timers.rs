@@ -43,6 +43,12 @@ impl RaftTimers {
         Duration::from_millis(self.election_max_ms)
     }
 
+    /// The head start that the other voters give the preferred successor of a leader whose process has exited. It has to cover a
+    /// round trip and a flush, or both become candidates, split the vote, and wait for the election timeout.
+    pub(crate) fn takeover_delay(&self) -> Duration {
+        Duration::from_millis(self.election_min_ms / 3)
+    }
+
     pub(crate) fn config(&self, keep_entries: u64) -> Result<Arc<Config>, OpenError> {
         let config = Config {
             cluster_name: "krakend".into(),

@@ -33,8 +33,6 @@ const REDIAL_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long a voter waits to observe the leader's exit itself when a peer requests confirmation.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(150);
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
-/// The head start that the other voters give the preferred successor.
-const TAKEOVER_DELAY: Duration = Duration::from_millis(100);
 /// Delay between fast redials. The kernel closes a process's sockets one by one, so a redial may reach a listener that is about
 /// to close.
 const REDIAL_DELAY: Duration = Duration::from_millis(10);
@@ -197,7 +195,7 @@ impl GroupInner {
             return;
         }
         if preferred_successor(&witnesses) != Some(me) {
-            rt::sleep(TAKEOVER_DELAY).await;
+            rt::sleep(self.timers.takeover_delay()).await;
         }
         if self.follows(leader, term) {
             tracing::info!("the leader's process has ended: taking over without waiting");
