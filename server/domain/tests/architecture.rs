@@ -32,7 +32,8 @@ fn sources(folder: &str) -> Vec<(PathBuf, String)> {
 
 /// Maps each crate's folder to the names of its dependencies, excluding dev-dependencies.
 fn dependencies() -> BTreeMap<&'static str, Vec<String>> {
-    const CRATES: [&str; 26] = [
+    const CRATES: [&str; 27] = [
+        "server/allocator",
         "server/domain",
         "server/api",
         "server/log",
@@ -103,6 +104,7 @@ fn a_crate_depends_on_lower_layers_only() {
     let layer_by_folder = BTreeMap::from([
         ("server/domain", 0),
         ("server/api", 0),
+        ("server/allocator", 0),
         ("server/log", 0),
         ("server/settings", 0),
         ("server/document", 0),

@@ -60,6 +60,13 @@ where
     Ok(())
 }
 
+/// Queues `task` on the thread of every core that has been started.
+pub fn run_on_every_core(task: fn()) {
+    for core in CORES.get().into_iter().flatten() {
+        core.runtime.spawn(async move { task() });
+    }
+}
+
 /// Counts one connection towards a core's load until it is dropped.
 struct ConnectionCountGuard(&'static CoreRuntime);
 

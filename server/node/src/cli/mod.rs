@@ -151,6 +151,7 @@ pub fn main() -> ExitCode {
         Ok(tokio) => tokio,
         Err(error) => return fail(&anyhow::anyhow!("cannot start the runtime: {error}")),
     };
+    tokio.spawn(release_memory_periodically());
     let code = if is_link {
         run_as_krakend(&arguments, &tokio)
     } else {
@@ -160,6 +161,16 @@ pub fn main() -> ExitCode {
     tokio.shutdown_background();
     krakend_log::flush();
     code
+}
+
+/// Returns freed memory to the kernel, which the allocator does not do by itself on an idle thread.
+async fn release_memory_periodically() {
+    const INTERVAL: std::time::Duration = std::time::Duration::from_secs(5);
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        krakend_gateway::run_on_every_core(krakend_allocator::release_unused_memory);
+        krakend_allocator::release_unused_memory();
+    }
 }
 
 fn run_as_krakend(arguments: &[OsString], tokio: &tokio::runtime::Runtime) -> ExitCode {

@@ -1,0 +1,11 @@
+//! Makes mimalloc return freed memory to the kernel. This is the only unsafe code in the workspace.
+
+/// Frees the calling thread's empty pages, and returns to the kernel all pages that have been free for a second.
+///
+/// mimalloc has no background thread and does this only during allocations, so a process that becomes idle after a burst would
+/// retain tens of megabytes.
+#[expect(unsafe_code, reason = "calls a C function")]
+pub fn release_unused_memory() {
+    // SAFETY: `mi_collect` takes no pointers, touches no live allocation, and may be called on any thread.
+    unsafe { libmimalloc_sys::mi_collect(false) }
+}
