@@ -10,13 +10,15 @@ use super::suggest::did_you_mean;
 
 /// Normalized namespace names without their family prefix (such as `auth/`). Generic words such as `basic` or `service` are left
 /// out, because a plugin may use them.
-const BARE_NAMESPACES: [(&str, &str); 17] = [
+const BARE_NAMESPACES: [(&str, &str); 19] = [
     ("apikeys", "auth/api-keys"),
     ("botdetector", "security/bot-detector"),
     ("cel", "validation/cel"),
     ("circuitbreaker", "qos/circuit-breaker"),
     ("clientcredentials", "auth/client-credentials"),
     ("jsonschema", "validation/json-schema"),
+    ("jwt", "auth/validator"),
+    ("jwtauth", "auth/validator"),
     ("jwtvalidator", "auth/validator"),
     ("luabackend", "modifier/lua-backend"),
     ("luaendpoint", "modifier/lua-endpoint"),
