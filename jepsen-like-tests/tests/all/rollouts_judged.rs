@@ -107,6 +107,11 @@ async fn a_wrong_host_a_lost_endpoint_a_lost_validator_and_a_leak_go_back_from_t
     fleet
         .publish(&lost_endpoint, "--canary 1 --verify 2s --wait --yes", 0)
         .await?;
+    // Each failure has its incident, although the next publication followed at once.
+    let list = fleet.get("/v1/incidents").await?;
+    let incidents = list["incidents"].as_array().into_iter().flatten();
+    let failures = incidents.filter(|it| it["kind"] == "rollout-rolled-back");
+    ensure!(failures.count() == 4, "{list}");
     ensure!(
         fleet.serving_versions().await? == [6; NODES] && fleet.rollout_alarms().await?.is_empty()
     );

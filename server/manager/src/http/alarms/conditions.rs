@@ -42,6 +42,7 @@ pub fn evaluate(api: &ApiContext, view: &StateView) -> Vec<ActiveAlarm> {
         found.extend(unready_nodes(state, fleet, now, is_not_ready));
         found.extend(awaited_approval(state, fleet));
     }
+    found.extend(super::rollouts::replaced_failures(state, now));
     found.extend(license_problems(state, now));
     found.extend(failing_destinations(state, now));
     found

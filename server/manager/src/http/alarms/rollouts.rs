@@ -1,8 +1,8 @@
 //! Alarms and metrics for staged rollouts. Waiting for traffic or for approval raises no alarm.
 
 use krakend_domain::{
-    ClusterState, IncidentSubject, Millis, Rollout, RolloutChange, RolloutPhase, RolloutReason,
-    WATCH_MS, plural,
+    ClusterState, EventKind, IncidentSubject, Millis, Rollout, RolloutChange, RolloutPhase,
+    RolloutReason, WATCH_MS, plural,
 };
 use prometheus_client::{
     metrics::{family::Family, gauge::Gauge},
@@ -10,6 +10,9 @@ use prometheus_client::{
 };
 
 use crate::{alarm::ActiveAlarm, http::handlers::staged::rollout_view};
+
+/// Long enough for the leader to evaluate the rules several times.
+const REPLACED_FAILURE_MS: u64 = 10_000;
 
 /// Returns at most one alarm per fleet, for its latest rollout.
 pub fn alarms(state: &ClusterState, now: Millis) -> Vec<ActiveAlarm> {
@@ -19,6 +22,36 @@ pub fn alarms(state: &ClusterState, now: Millis) -> Vec<ActiveAlarm> {
     latest
         .filter_map(|it| rollout_alarm(state, it, now))
         .collect()
+}
+
+/// The failures of rollouts that a later publication has just replaced. A pipeline can publish again within milliseconds, and the
+/// failure would then open no incident.
+pub fn replaced_failures(state: &ClusterState, now: Millis) -> Vec<ActiveAlarm> {
+    let is_recent = |time_ms: Millis| now < time_ms + REPLACED_FAILURE_MS;
+    let halted = |rollout: &Rollout| {
+        let event = state
+            .events()
+            .take_while(|it| is_recent(it.time_ms))
+            .find(|it| {
+                it.kind == EventKind::RolloutHalted
+                    && it.fleet.as_ref() == Some(&rollout.fleet)
+                    && it.version == Some(rollout.version)
+            })?;
+        let alarm = ActiveAlarm::new("rollout-halted", event.time_ms, event.message.clone());
+        Some(
+            alarm
+                .fleet(&rollout.fleet)
+                .subject(IncidentSubject::Rollout(rollout.id)),
+        )
+    };
+    let rollouts = state.fleets().flat_map(|it| state.rollouts(&it.name));
+    let replaced = rollouts.filter(|it| !it.is_latest && it.ended_ms.is_some_and(is_recent));
+    let failures = replaced.filter_map(|it| match it.phase {
+        RolloutPhase::RolledBack => rollout_alarm(state, it, now),
+        RolloutPhase::Superseded => halted(it),
+        _ => None,
+    });
+    failures.collect()
 }
 
 fn rollout_alarm(state: &ClusterState, rollout: &Rollout, now: Millis) -> Option<ActiveAlarm> {
