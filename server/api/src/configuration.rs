@@ -86,6 +86,10 @@ pub struct VersionSummary {
     /// Whether a rollback published it.
     #[serde(default)]
     pub is_rollback: bool,
+    /// Whether a pipeline or script published it, as opposed to a user in the dashboard or at a terminal. A rollback has the value
+    /// of the version that it restores. False for versions published below feature level 12.
+    #[serde(default)]
+    pub from_pipeline: bool,
 }
 
 /// Whether a version serves, has served, or failed.
@@ -115,6 +119,9 @@ pub struct Version {
     #[cfg_attr(feature = "openapi", schema(value_type = Object))]
     pub document: serde_json::Value,
     pub rollout: RolloutProgress,
+    /// Whether the document was rendered from a template, which the version also holds.
+    #[serde(default)]
+    pub from_template: bool,
 }
 
 /// Newest first.
@@ -153,7 +160,7 @@ pub struct ConfigurationDiff {
     pub endpoints_removed: u32,
     /// Structural: by endpoint and backend, then what is not in an endpoint.
     pub changes: Vec<ConfigurationChange>,
-    /// Unified diff of the two documents, indented canonical form, all context lines included.
+    /// Unified diff of the two documents, indented, with keys in the order of the newer one and all context lines included.
     pub unified: String,
     /// Changed scripts, queries, specs and templates; not for viewers.
     #[serde(default)]

@@ -95,6 +95,9 @@ pub struct Event {
     pub subject_name: Option<String>,
     /// Version number, where it is about one.
     pub version: Option<u64>,
+    /// The Raft term of a `leader_elected` event. Absent for events recorded below feature level 12.
+    #[serde(default)]
+    pub term: Option<u64>,
     /// One line for people.
     pub message: String,
 }

@@ -17,6 +17,9 @@ pub struct Fleet {
     /// Which gateway it is meant for, where somebody said so.
     #[serde(default)]
     pub gateway: Option<GatewayKind>,
+    /// The gateways that its nodes run, each listed once.
+    #[serde(default)]
+    pub running_gateways: Vec<GatewayKind>,
     /// The version to go back to: the serving one while the newest is another, else the last that served well and was not rolled back.
     #[serde(default)]
     pub roll_back_to: Option<u64>,

@@ -11,6 +11,8 @@ mod configuration;
 mod event;
 mod feature_level;
 mod fleet;
+mod format;
+mod health;
 mod incident;
 mod join_token;
 mod judge;
@@ -42,6 +44,10 @@ pub use configuration::{
 pub use event::{Event, EventKind, EventList};
 pub use feature_level::{FeatureLevel, FeatureLevelRaised, ManagerFeatureLevel};
 pub use fleet::{Fleet, FleetList};
+pub use format::{
+    ConfigurationFormat, FormFeature, FormField, FormatKey, FormatNamespace, FormatSection,
+};
+pub use health::{GroupHealth, VersionRefusals};
 pub use incident::{
     Incident, IncidentList, IncidentRemedy, IncidentStatus, IncidentSubject, IncidentValue,
     Severity, SilenceRequest,
@@ -58,8 +64,8 @@ pub use manager::{
 };
 pub use measurements::{ManagerBehind, Measurements};
 pub use node::{
-    EjectedHost, FormerNode, GatewayKind, LogLevel, ManagerLog, Node, NodeGossip, NodeList,
-    NodeLog, NodeLogLine, NodeMove, NodeRestart, NodeState,
+    ApplyProgress, ApplyStep, ApplyStepState, EjectedHost, FormerNode, GatewayKind, LogLevel,
+    ManagerLog, Node, NodeGossip, NodeList, NodeLog, NodeLogLine, NodeMove, NodeRestart, NodeState,
 };
 pub use notification::{
     Destination, DestinationList, DestinationRequest, Notification, NotificationTestResult,

@@ -138,6 +138,10 @@ pub struct GroupStatus {
     /// The open incidents, the most urgent first. They include every alarm.
     #[serde(default)]
     pub incidents: Vec<crate::Incident>,
+    /// Absent from the responses of older managers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub health: Option<crate::GroupHealth>,
     /// The newest backup that a leader wrote by itself.
     #[serde(default)]
     pub last_backup: Option<LastBackup>,

@@ -165,6 +165,41 @@ pub struct NodeLog {
     /// Lines that were written since `after` and are no longer kept.
     #[serde(default)]
     pub missed: u64,
+    /// The progress of the last version that these lines show the node receiving. Absent for nodes of older releases.
+    #[serde(default)]
+    pub apply_progress: Option<ApplyProgress>,
+}
+
+/// How far a node is with applying a version.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ApplyProgress {
+    pub version: u64,
+    pub steps: Vec<ApplyStep>,
+}
+
+/// One step of applying a version.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ApplyStep {
+    /// `received`, `checked`, `took-over`, `serving` or `drained`.
+    pub name: String,
+    pub title: String,
+    pub state: ApplyStepState,
+    pub done_at: Option<String>,
+    /// The time since the previous step was done.
+    pub took_ms: Option<u64>,
+}
+
+/// The state of one step of applying a version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum ApplyStepState {
+    Done,
+    Running,
+    Waiting,
+    Refused,
 }
 
 /// Answer of `GET /v1/log?lines=N`: the newest lines of the manager that answers, oldest first.

@@ -43,13 +43,15 @@ pub enum NodesCommand {
     /// Requests that still arrive are served. The node stays drained until `undrain`, even across restarts of the node and the
     /// managers.
     Drain {
-        /// Node name, id or id prefix
-        node: String,
+        /// Node names, ids or id prefixes
+        #[arg(required = true, value_name = "NODE")]
+        nodes: Vec<String>,
     },
     /// Put a drained node back into traffic
     Undrain {
-        /// Node name, id or id prefix
-        node: String,
+        /// Node names, ids or id prefixes
+        #[arg(required = true, value_name = "NODE")]
+        nodes: Vec<String>,
     },
     /// Restart the gateway of a node, or of all nodes in a fleet, without losing a request
     ///
@@ -90,15 +92,12 @@ impl NodesCommand {
                     })
                     .await
             }
-            Self::Drain { node } => {
-                let node = post_action(client, &node, "drain").await?;
-                let text = format!("{} takes no new traffic, and keeps its seat", node.name);
-                output.print_confirmation("drain-node", &node.name, &text)
+            Self::Drain { nodes } => {
+                let result = "takes no new traffic, and keeps its seat";
+                post_action(client, &nodes, "drain", result, output).await
             }
-            Self::Undrain { node } => {
-                let node = post_action(client, &node, "undrain").await?;
-                let text = format!("{} takes traffic again", node.name);
-                output.print_confirmation("undrain-node", &node.name, &text)
+            Self::Undrain { nodes } => {
+                post_action(client, &nodes, "undrain", "takes traffic again", output).await
             }
             Self::Restart {
                 node: Some(node), ..
@@ -129,14 +128,27 @@ async fn restart(client: &ApiClient, node: &str, output: OutputFormat) -> anyhow
     })
 }
 
-async fn post_action(client: &ApiClient, node: &str, action: &str) -> anyhow::Result<api::Node> {
-    let node = find(client, node).await?;
-    let request = ApiRequest::post(
-        node_path(&node, &format!("/{action}")),
-        &serde_json::json!({}),
-    );
-    client.request(request).await?;
-    Ok(node)
+/// Applies `action` to each node, and prints one confirmation for each. All names are resolved first, so a typo changes nothing.
+async fn post_action(
+    client: &ApiClient,
+    names: &[String],
+    action: &str,
+    result: &str,
+    output: OutputFormat,
+) -> anyhow::Result<()> {
+    let mut nodes = Vec::new();
+    for name in names {
+        nodes.push(find(client, name).await?);
+    }
+    for node in nodes {
+        let path = node_path(&node, &format!("/{action}"));
+        client
+            .request(ApiRequest::post(path, &serde_json::json!({})))
+            .await?;
+        let text = format!("{} {result}", node.name);
+        output.print_confirmation(&format!("{action}-node"), &node.name, &text)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

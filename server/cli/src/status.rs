@@ -105,15 +105,16 @@ async fn build_summary(
         staged: it.rollout.clone(),
     });
     let rollouts: Vec<_> = rollouts.collect();
-    let problems = problems(&status, &license, &refusals(&nodes));
+    let for_older_manager = || api::GroupHealth::evaluate(&status, &license, &refusals(&nodes));
+    let health = status.health.clone().unwrap_or_else(for_older_manager);
     let draining = nodes
         .iter()
         .filter(|it| is_live(it) && it.draining_since.is_some());
     let levels = client.get("/v1/feature-level?consistency=stale").await;
     Ok(StatusSummary {
         feature_level_due: levels.ok().as_ref().and_then(available_level),
-        healthy: problems.is_empty(),
-        problems,
+        healthy: health.healthy,
+        problems: health.problems,
         status,
         nodes_draining: draining.count() as u32,
         furthest_behind: furthest_behind(&managers.managers),
@@ -156,9 +157,9 @@ fn furthest_behind(managers: &[api::Manager]) -> Option<ReplicationLag> {
     lags.max_by_key(|it| (it.entries, it.ms))
 }
 
-/// Describes the nodes' refusals by fleet and version. Each node is compared with its own desired version, which during and after
+/// Counts the nodes' refusals by fleet and version. Each node is compared with its own desired version, which during and after
 /// a staged rollout need not be the newest.
-fn refusals(nodes: &[api::Node]) -> Vec<String> {
+fn refusals(nodes: &[api::Node]) -> Vec<api::VersionRefusals> {
     let mut refusing = BTreeMap::<_, u32>::new();
     for node in nodes
         .iter()
@@ -171,64 +172,14 @@ fn refusals(nodes: &[api::Node]) -> Vec<String> {
             *refusing.entry((&node.fleet, version)).or_default() += 1;
         }
     }
-    let messages = refusing.into_iter().map(|((fleet, version), count)| {
-        let verb = if count == 1 { "refuses" } else { "refuse" };
-        format!("{} of {fleet} {verb} v{version}", plural(count, "node"))
-    });
-    messages.collect()
-}
-
-fn problems(status: &api::GroupStatus, license: &api::License, refusals: &[String]) -> Vec<String> {
-    let mut problems = Vec::new();
-    let mut add = |is_problem: bool, text: String| {
-        if is_problem {
-            problems.push(text);
-        }
-    };
-    add(
-        status.leader_id.is_none(),
-        "there is no leader, so nothing can be written; nodes keep serving".into(),
-    );
-    let unreachable = status.voters.saturating_sub(status.reachable_voters);
-    add(
-        unreachable > 0 && status.leader_id.is_some(),
-        format!(
-            "{} of {} {} not answer",
-            plural(unreachable, "manager"),
-            status.voters,
-            if unreachable == 1 { "does" } else { "do" }
-        ),
-    );
-    add(
-        status.nodes_unreachable > 0,
-        format!("{} unreachable", plural(status.nodes_unreachable, "node")),
-    );
-    add(
-        status.nodes_down > 0,
-        format!("{} down", plural(status.nodes_down, "node")),
-    );
-    for refusal in refusals {
-        add(true, refusal.clone());
-    }
-    let has_expired = license.subscriber.is_some() && license.state == api::LicenseState::Free;
-    add(has_expired, "the licence has expired".into());
-    add(
-        license.state == api::LicenseState::Grace,
-        "the licence has expired and is in its grace period".into(),
-    );
-    add(
-        license.over_by > 0,
-        format!(
-            "{} over the licence's limit",
-            plural(license.over_by, "node")
-        ),
-    );
-    let mut kinds = std::collections::BTreeSet::new();
-    for alarm in &status.alarms {
-        let is_first = kinds.insert(&alarm.kind);
-        add(is_first, format!("alarm {} (below)", alarm.kind));
-    }
-    problems
+    let counts = refusing.into_iter();
+    counts
+        .map(|((fleet, version), nodes)| api::VersionRefusals {
+            fleet: fleet.clone(),
+            version,
+            nodes,
+        })
+        .collect()
 }
 
 fn available_level(levels: &api::FeatureLevel) -> Option<u32> {
@@ -365,14 +316,10 @@ mod tests {
             refusal: Some("no".into()),
             ..test_support::node("a", "a", "active")
         };
-        assert_eq!(refusals(&[node(1, 1), node(2, 2)]), [""; 0]);
-        assert_eq!(
-            refusals(&[node(2, 1), node(1, 2), node(1, 2)]),
-            [
-                "1 node of default refuses v1",
-                "2 nodes of default refuse v2"
-            ]
-        );
+        assert_eq!(refusals(&[node(1, 1), node(2, 2)]), []);
+        let counts = refusals(&[node(2, 1), node(1, 2), node(1, 2)]);
+        let counts = Vec::from_iter(counts.iter().map(|it| (it.version, it.nodes)));
+        assert_eq!(counts, [(1, 1), (2, 2)]);
     }
 
     #[test]

@@ -17,9 +17,24 @@ pub struct ClusterEvent {
     /// Id of the node or manager that the event concerns.
     pub subject_id: Option<Uuid>,
     pub subject_name: Option<String>,
+    /// The number of the version that the event concerns. This released record cannot gain a field, so an election stores its
+    /// term here: use [`Self::config_version`] and [`Self::term`].
     pub version: Option<u64>,
     /// A human-readable, one-line description.
     pub message: String,
+}
+
+impl ClusterEvent {
+    pub fn config_version(&self) -> Option<u64> {
+        self.version
+            .filter(|_| self.kind != EventKind::LeaderElected)
+    }
+
+    /// The term of an election that was recorded at [`crate::INCIDENT_LEVEL`] or above.
+    pub fn term(&self) -> Option<u64> {
+        self.version
+            .filter(|_| self.kind == EventKind::LeaderElected)
+    }
 }
 
 /// The type of a cluster event. Append variants at the end: the position is the stored format.

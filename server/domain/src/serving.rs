@@ -36,4 +36,6 @@ pub struct VersionHistory {
     pub replaces: u64,
     /// Whether the version was published as a rollback to an earlier version's content.
     pub is_rollback: bool,
+    /// Whether the publication was unattended. A rollback inherits this from the version that it restores.
+    pub from_pipeline: bool,
 }

@@ -4,6 +4,16 @@
 //! [`GatewayStatistics`] counts the requests. The crate knows nothing about the cluster: the caller decides which configuration
 //! runs, and passes it to [`Engine::apply`].
 
+/// The description of the configuration format that the check uses.
+pub mod schema {
+    pub use crate::config::feature_schemas::{FEATURES, FeatureSchema};
+    pub use crate::config::schema::{
+        BACKEND, ConfigValueType, ENDPOINT, FormField, KeySchema, KeySupportLevel, ROUTER, SERVICE,
+        SectionSchema,
+    };
+    pub use crate::layers::{ConfigLevel, namespaces};
+}
+
 /// The maximum number of headers in a request or a response. Go has no limit; other servers allow 100.
 const MAX_HEADERS: usize = 1_024;
 
@@ -42,6 +52,7 @@ pub use config::{
     check_new, check_new_before_krakend, coerce_like_krakend, dropped_protections, health_route,
     is_root_key, may_have_wildcards, parse, parse_duration, parse_routes,
 };
+pub use cores::run_on_every_core;
 pub use engine::{ApplyError, EjectedHost, Engine, RouteTable, open_websockets};
 pub use exchange::headers::{GATEWAY_VERSION, gateway_version, remove_connection_options};
 pub use exchange::{BodyError, GatewayBody};

@@ -25,7 +25,7 @@ use text_format::TextLogFormatter;
 pub use cursor::{LogChunk, LogCursor, ParseCursorError};
 pub use level::{LogLevelError, parse_level};
 pub use redaction::{redact, register_secret};
-pub use ring::BufferedLogLine;
+pub use ring::{ApplyTag, BufferedLogLine};
 
 /// The tracing target for lines that another process wrote, such as a supervised gateway.
 pub const GATEWAY_OUTPUT_TARGET: &str = "gateway::output";

@@ -33,6 +33,15 @@ pub struct BufferedLogLine {
     /// The name of this binary, or `KRAKEND` for the output of a supervised gateway.
     pub source: &'static str,
     pub message: String,
+    pub apply_tag: ApplyTag,
+}
+
+/// An event's `apply_step` and `apply_version` fields, with which a node reports its progress in applying a version. They are for
+/// programs, and are left out of the line's text. Empty for other events.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ApplyTag {
+    pub step: String,
+    pub version: u64,
 }
 
 /// A bounded buffer of the newest log lines.
@@ -153,7 +162,8 @@ impl<S: Subscriber> Layer<S> for RingBufferLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let metadata = event.metadata();
         let is_from_gateway = metadata.target() == GATEWAY_OUTPUT_TARGET;
-        let message = crate::redact(&EventText::from_event(event).to_string()).into_owned();
+        let text = EventText::from_event(event);
+        let message = crate::redact(&text.to_string()).into_owned();
         // Skip KrakenD's access log, which would evict all other lines within seconds.
         if is_from_gateway && message.starts_with("[GIN]") {
             return;
@@ -173,6 +183,7 @@ impl<S: Subscriber> Layer<S> for RingBufferLayer {
                 self.0.name
             },
             message,
+            apply_tag: text.apply_tag,
         });
     }
 }
@@ -187,6 +198,7 @@ mod tests {
             level: "INFO",
             source: "x",
             message,
+            apply_tag: ApplyTag::default(),
         }
     }
 

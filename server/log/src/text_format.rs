@@ -9,6 +9,8 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
+use crate::ApplyTag;
+
 /// Formats an event as a text line that begins with the binary's prefix.
 pub struct TextLogFormatter(pub &'static str);
 
@@ -38,6 +40,7 @@ where
 pub struct EventText {
     message: String,
     fields: String,
+    pub apply_tag: ApplyTag,
 }
 
 impl EventText {
@@ -55,6 +58,20 @@ impl fmt::Display for EventText {
 }
 
 impl Visit for EventText {
+    fn record_str(&mut self, field: &Field, value: &str) {
+        match field.name() {
+            "apply_step" => self.apply_tag.step = value.to_owned(),
+            _ => self.record_debug(field, &value),
+        }
+    }
+
+    fn record_u64(&mut self, field: &Field, value: u64) {
+        match field.name() {
+            "apply_version" => self.apply_tag.version = value,
+            _ => self.record_debug(field, &value),
+        }
+    }
+
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         // Keep each event on one line, so that untrusted text cannot forge further log lines.
         let text = format!("{value:?}").replace(['\n', '\r'], " ");
@@ -90,6 +107,7 @@ mod tests {
         let message =
             "Sending the limits to the krakend: krakend_3f20a44d-3d93-4bc9-829b-b76b22055142";
         let mut text = EventText {
+            apply_tag: ApplyTag::default(),
             message: message.into(),
             fields: String::new(),
         };

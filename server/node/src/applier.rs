@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use krakend_domain::Digest;
 use krakend_proto::node::Acknowledgement;
+use krakend_proto::node::ApplyStep;
 use krakend_proto::node::node_service_client::NodeServiceClient;
 use tokio::sync::watch;
 use tonic::transport::Channel;
@@ -312,9 +313,12 @@ impl OrderApplier {
         self.bundles.fetch(manager, &document).await?;
         self.store.set_document(&version.digest, &document)?;
         self.clear_prepared(version);
-        // The dashboard shows these lines as steps (web/src/pure/apply_steps.rs).
         let bytes = document.len();
-        tracing::info!("version {number} is received, {bytes} bytes");
+        tracing::info!(
+            apply_step = ApplyStep::Received.as_str_name(),
+            apply_version = number,
+            "version {number} is received, {bytes} bytes"
+        );
         let refusal = match self.check_and_serve(number, &document, new_engine).await {
             Ok(applied) => {
                 if let Some(engine) = new_engine {
@@ -324,7 +328,10 @@ impl OrderApplier {
                 }
                 self.save_last_good(order, version, Digest(applied.rendered_digest))?;
                 self.store.prune_documents(&version.digest);
-                tracing::info!("serving version {number}");
+                tracing::info!(
+                    apply_step = ApplyStep::Serving.as_str_name(),
+                    "serving version {number}"
+                );
                 return Ok(());
             }
             Err(ApplyError::Refused(refusal)) => refusal.text,
@@ -355,7 +362,10 @@ impl OrderApplier {
             }
             None => {
                 self.runtime.check(resolved.document()).await?;
-                tracing::info!("the gateway has checked version {number}");
+                tracing::info!(
+                    apply_step = ApplyStep::Checked.as_str_name(),
+                    "the gateway has checked version {number}"
+                );
                 self.runtime.apply(resolved.document()).await?
             }
         };
@@ -415,7 +425,11 @@ impl OrderApplier {
     }
 
     fn refuse(&self, order: &NodeOrder, version: &DesiredVersion, text: String) {
-        tracing::error!("the gateway refuses version {}: {text}", version.number);
+        tracing::error!(
+            apply_step = ApplyStep::Refused.as_str_name(),
+            "the gateway refuses version {}: {text}",
+            version.number
+        );
         self.state().refused = Some(order.id);
         self.acknowledgements.send_replace(Some(Acknowledgement {
             epoch: order.id.epoch,

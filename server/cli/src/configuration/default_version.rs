@@ -140,6 +140,7 @@ mod tests {
             status: None,
             replaces: None,
             is_rollback: false,
+            from_pipeline: false,
         };
         let versions = api::VersionList {
             versions: vec![version(3), version(2), version(1)],

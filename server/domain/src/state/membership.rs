@@ -73,11 +73,13 @@ impl ApplyTransaction<'_> {
             Some(manager) => manager.name.clone(),
             None => manager_id.to_string(),
         };
+        let stores_term = self.state.meta.feature_level >= crate::INCIDENT_LEVEL;
         self.emit(
             EventKind::LeaderElected,
             format!("{name} leads, term {term}"),
         )
-        .subject(manager_id, &name);
+        .subject(manager_id, &name)
+        .version = stores_term.then_some(term);
         Ok(CommandOutput::Done)
     }
 

@@ -195,6 +195,10 @@ impl ApplyTransaction<'_> {
             status: VersionStatus::Staged,
             replaces: self.state.serving_version(fleet),
             is_rollback: options.rollback_to.is_some(),
+            from_pipeline: match options.rollback_to {
+                Some(restored) => self.state.is_from_pipeline(fleet, restored),
+                None => !options.attended,
+            },
         };
         if !at_once {
             // Store the nodes' current version assignment explicitly. Otherwise they would follow the newest version before the

@@ -48,6 +48,12 @@ impl ClusterState {
             .is_some_and(|it| it.is_rollback)
     }
 
+    /// Whether a pipeline or script published the version's content; known from [`SERVING_LEVEL`] on.
+    pub fn is_from_pipeline(&self, fleet: &FleetName, number: u64) -> bool {
+        self.stored_history(fleet, number)
+            .is_some_and(|it| it.from_pipeline)
+    }
+
     /// If version `number` is a rollback, returns the version that it replaced, unless both have the same content.
     fn rolled_back_by(&self, fleet: &FleetName, number: u64) -> Option<u64> {
         let history = self
@@ -240,6 +246,7 @@ impl ApplyTransaction<'_> {
         let history = VersionHistory {
             status,
             is_rollback: stored.is_some_and(|it| it.is_rollback),
+            from_pipeline: stored.is_some_and(|it| it.from_pipeline),
             replaces: self.state.replaced_version(fleet, number),
         };
         self.store_history(fleet, number, history);

@@ -15,7 +15,7 @@ use super::{extra, response_filters, token_rules, websocket};
 use crate::layers::ConfigLevel;
 use crate::layers::proxy::sequential;
 
-const ENCODINGS: [&str; 6] = ["json", "safejson", "string", "xml", "rss", "no-op"];
+pub(super) const ENCODINGS: [&str; 6] = ["json", "safejson", "string", "xml", "rss", "no-op"];
 const INVALID_ADDRESS_MESSAGE: &str =
     "is not a valid address; write it as \"http://name:port\" without a path";
 /// The service discovery modes (`sd`) that a real KrakenD supports.

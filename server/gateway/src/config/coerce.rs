@@ -74,6 +74,7 @@ impl TypeCoercer<'_> {
             ConfigValueType::Object(level) => self.object(value, level),
             ConfigValueType::TextMap => self.map(value, Some(ConfigValueType::Text)),
             ConfigValueType::Extra => self.map(value, None),
+            ConfigValueType::Any => Cow::Borrowed(value),
         }
     }
 

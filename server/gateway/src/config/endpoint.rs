@@ -12,7 +12,7 @@ use super::{backend, extra, response_filters, routes, token_rules, websocket};
 use crate::layers::{ConfigLevel, proxy};
 
 pub const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
-const ENCODINGS: [(&str, OutputEncoding); 7] = [
+pub(super) const ENCODINGS: [(&str, OutputEncoding); 7] = [
     ("json", OutputEncoding::Json),
     ("json-collection", OutputEncoding::JsonCollection),
     ("string", OutputEncoding::String),

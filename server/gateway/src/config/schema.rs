@@ -1,9 +1,11 @@
-//! The schema of KrakenD's configuration: the type of each key, and whether the embedded engine supports it.
+//! The schema of KrakenD's configuration: the type of each key, whether the embedded engine supports it, and how forms present it.
 
 use ConfigValueType::{
     Duration, Extra, Flag, Number, Numbers, Object, Objects, Text, TextMap, Texts,
 };
 use KeySupportLevel::{Full, Overridden, TuningOnly, Unsupported};
+
+use super::{backend, endpoint};
 
 /// The type to which KrakenD's parser coerces a value, however it is written.
 #[derive(Clone, Copy)]
@@ -18,6 +20,8 @@ pub enum ConfigValueType {
     TextMap,
     /// An `extra_config`, in which each namespace has its own parser.
     Extra,
+    /// A value that is passed on as it is written.
+    Any,
     Object(&'static SectionSchema),
     Objects(&'static SectionSchema),
 }
@@ -41,7 +45,52 @@ pub struct KeySchema {
     pub name: &'static str,
     pub kind: ConfigValueType,
     pub support: KeySupportLevel,
+    /// The allowed values, if there is a fixed set.
+    pub choices: &'static [&'static str],
+    /// Present if the key is common enough for a form.
+    pub field: Option<FormField>,
 }
+
+/// How a form presents a key.
+#[derive(Clone, Copy)]
+pub struct FormField {
+    pub label: &'static str,
+    pub help: &'static str,
+    /// A valid value as a user would type it. Items of a list are separated by commas.
+    pub example: &'static str,
+}
+
+impl KeySchema {
+    pub(super) const fn one_of(self, choices: &'static [&'static str]) -> Self {
+        Self { choices, ..self }
+    }
+
+    pub(super) const fn field(
+        self,
+        label: &'static str,
+        help: &'static str,
+        example: &'static str,
+    ) -> Self {
+        let field = Some(FormField {
+            label,
+            help,
+            example,
+        });
+        Self { field, ..self }
+    }
+}
+
+/// Returns the names in a table of names and their meanings.
+pub const fn names_in<T, const N: usize>(table: &[(&'static str, T); N]) -> [&'static str; N] {
+    let (mut names, mut index) = ([""; N], 0);
+    while index < N {
+        names[index] = table[index].0;
+        index += 1;
+    }
+    names
+}
+
+const OUTPUT_ENCODINGS: [&str; 7] = names_in(&endpoint::ENCODINGS);
 
 /// The known keys of one section of the document, such as the service or an endpoint.
 pub struct SectionSchema {
@@ -67,11 +116,17 @@ impl SectionSchema {
     }
 }
 
-const fn key(name: &'static str, kind: ConfigValueType, support: KeySupportLevel) -> KeySchema {
+pub(super) const fn key(
+    name: &'static str,
+    kind: ConfigValueType,
+    support: KeySupportLevel,
+) -> KeySchema {
     KeySchema {
         name,
         kind,
         support,
+        choices: &[],
+        field: None,
     }
 }
 
@@ -82,10 +137,18 @@ pub static SERVICE: SectionSchema = SectionSchema {
         key("name", Text, Full),
         key("port", Number, Full),
         key("listen_ip", Text, Full),
-        key("host", Texts, Full),
-        key("timeout", Duration, Full),
+        key("host", Texts, Full).field(
+            "Default hosts",
+            "Used by backends that name no hosts.",
+            "http://users.internal:8080",
+        ),
+        key("timeout", Duration, Full).field(
+            "Default timeout",
+            "Used by endpoints that set none. Two seconds if empty.",
+            "3s",
+        ),
         key("cache_ttl", Duration, Full),
-        key("output_encoding", Text, Full),
+        key("output_encoding", Text, Full).one_of(&OUTPUT_ENCODINGS),
         key("endpoints", Objects(&ENDPOINT), Full),
         key("extra_config", Extra, Full),
         key("read_header_timeout", Duration, Full),
@@ -122,15 +185,15 @@ pub static SERVICE: SectionSchema = SectionSchema {
 pub static ENDPOINT: SectionSchema = SectionSchema {
     name: "an endpoint",
     keys: &[
-        key("endpoint", Text, Full),
-        key("method", Text, Full),
+        key("endpoint", Text, Full).field("Path", "The path that clients call. A name in braces is a parameter.", "/v1/users/{id}"),
+        key("method", Text, Full).one_of(&endpoint::METHODS).field("Method", "GET if not set.", "GET"),
         key("backend", Objects(&BACKEND), Full),
-        key("timeout", Duration, Full),
+        key("timeout", Duration, Full).field("Timeout", "The longest wait for all backends, with a unit.", "3s"),
         key("cache_ttl", Duration, Full),
         key("concurrent_calls", Number, Full),
-        key("input_headers", Texts, Full),
-        key("input_query_strings", Texts, Full),
-        key("output_encoding", Text, Full),
+        key("output_encoding", Text, Full).one_of(&OUTPUT_ENCODINGS).field("Response format", "no-op passes the status, headers and body of one backend through. json if not set.", "json"),
+        key("input_headers", Texts, Full).field("Forwarded headers", "Other request headers do not reach the backends.", "Authorization, Accept-Language"),
+        key("input_query_strings", Texts, Full).field("Forwarded query strings", "Other query parameters do not reach the backends.", "page, limit"),
         key("extra_config", Extra, Full),
     ],
 };
@@ -138,11 +201,29 @@ pub static ENDPOINT: SectionSchema = SectionSchema {
 pub static BACKEND: SectionSchema = SectionSchema {
     name: "a backend",
     keys: &[
-        key("url_pattern", Text, Full),
-        key("host", Texts, Full),
-        key("method", Text, Full),
+        key("host", Texts, Full).field(
+            "Hosts",
+            "Requests are balanced over them. The default hosts if empty.",
+            "http://users.internal:8080",
+        ),
+        key("url_pattern", Text, Full).field(
+            "Backend path",
+            "The path to call. It may use the endpoint's parameters.",
+            "/users/{id}",
+        ),
+        key("method", Text, Full).one_of(&endpoint::METHODS).field(
+            "Backend method",
+            "The endpoint's method if not set.",
+            "GET",
+        ),
         key("disable_host_sanitize", Flag, Full),
-        key("encoding", Text, Full),
+        key("encoding", Text, Full)
+            .one_of(&backend::ENCODINGS)
+            .field(
+                "Backend format",
+                "safejson also accepts a JSON array. json if not set.",
+                "json",
+            ),
         key("is_collection", Flag, Full),
         key("target", Text, Full),
         key("allow", Texts, Full),

@@ -22,7 +22,7 @@ mod url_query;
 pub mod validation;
 pub mod websocket;
 
-pub use auth::keys::RemoteKeySets;
+pub use auth::keys::{JWS_ALGORITHM_NAMES, RemoteKeySets};
 pub use auth::revoker::{RevocationStore, RevokeError};
 pub use build_error::{FeatureError, LayerBuildError};
 pub(crate) use diagnostics::{Diagnostic, DiagnosticSeverity};
@@ -37,6 +37,7 @@ pub use telemetry::logging::{GatewayLog, LOG_TARGET, PrefixedLog};
 pub use telemetry::measure::{ServiceTelemetry, gin_route};
 pub use telemetry::opentelemetry::{BackendCallContext, HttpClientTelemetry};
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use krakend_document::SyntaxVersion;
@@ -355,19 +356,28 @@ pub fn wrap<N>(
     Ok(inner)
 }
 
-/// Returns a namespace's name and the functions that validate its options at `level`, or `None` if the engine does not support it
-/// at that level.
-pub fn find_checks(level: ConfigLevel, namespace: &str) -> Option<(&'static str, Vec<CheckFn>)> {
+/// The namespace and the validation function of each feature at `level`.
+fn checks_at(level: ConfigLevel) -> Vec<(&'static str, CheckFn)> {
     fn checks_of<W>(features: &'static [LayerFeature<W>]) -> Vec<(&'static str, CheckFn)> {
         let all = features.iter();
         all.map(|it| (it.namespace, it.check)).collect()
     }
-    let features = match level {
+    match level {
         ConfigLevel::Service => [checks_of(ENTRY), checks_of(SERVICE)].concat(),
         ConfigLevel::Endpoint => [checks_of(ENDPOINT), checks_of(PIPE)].concat(),
         ConfigLevel::Backend => checks_of(BACKEND),
-    };
-    let found: Vec<_> = features
+    }
+}
+
+/// The namespaces that the engine supports at `level`.
+pub fn namespaces(level: ConfigLevel) -> BTreeSet<&'static str> {
+    checks_at(level).into_iter().map(|it| it.0).collect()
+}
+
+/// Returns a namespace's name and the functions that validate its options at `level`, or `None` if the engine does not support it
+/// at that level.
+pub fn find_checks(level: ConfigLevel, namespace: &str) -> Option<(&'static str, Vec<CheckFn>)> {
+    let found: Vec<_> = checks_at(level)
         .into_iter()
         .filter(|it| it.0 == namespace)
         .collect();

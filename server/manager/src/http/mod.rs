@@ -196,6 +196,7 @@ fn routes() -> Vec<ApiRoute> {
             "/v1/log-level",
             get(operations::log_level).put(operations::set_log_level),
         ),
+        ("/v1/format", get(handlers::format::show)),
         ("/v1/fleets", get(fleets::list)),
         (
             "/v1/fleets/{fleet}",

@@ -191,6 +191,7 @@ pub fn version(state: &ClusterState, version: &VersionRecord) -> api::VersionSum
             VersionStatus::RolledBack => api::VersionStatus::RolledBack,
         }),
         is_rollback: state.is_rollback(&version.fleet, version.number),
+        from_pipeline: state.is_from_pipeline(&version.fleet, version.number),
         replaces: Some(state.replaced_version(&version.fleet, version.number)).filter(|it| *it > 0),
     }
 }
@@ -256,7 +257,8 @@ pub fn event(event: &ClusterEvent) -> api::Event {
         fleet: event.fleet.as_ref().map(ToString::to_string),
         subject_id: event.subject_id.map(|id| id.to_string()),
         subject_name: event.subject_name.clone(),
-        version: event.version,
+        version: event.config_version(),
+        term: event.term(),
         message: event.message.clone(),
     }
 }

@@ -268,10 +268,13 @@ impl NodeOperations {
 }
 
 fn wire_line(line: krakend_log::BufferedLogLine) -> LogLine {
+    let step = krakend_proto::node::ApplyStep::from_str_name(&line.apply_tag.step);
     LogLine {
         time_ms: line.time_ms,
         level: line.level.into(),
         source: line.source.into(),
         message: line.message,
+        apply_step: step.unwrap_or_default().into(),
+        apply_version: line.apply_tag.version,
     }
 }

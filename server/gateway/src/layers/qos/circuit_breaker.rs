@@ -12,6 +12,7 @@ use http::StatusCode;
 use serde_json::Value;
 
 use crate::client::BackendCallError;
+use crate::config::feature_schemas::CIRCUIT_BREAKER;
 use crate::exchange::attempt::AttemptProgress;
 use crate::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse, RejectionError};
 use crate::layers::{BuildContext, Diagnostics, GatewayLog, LayerBuildError, OptionNames};
@@ -95,13 +96,7 @@ pub fn wrap(
 /// Returns `None` if KrakenD has no effective breaker with these options either.
 fn parse_options(options: &Value, diagnostics: &mut Diagnostics) -> Option<CircuitBreakerOptions> {
     let names = OptionNames {
-        known: &[
-            "interval",
-            "log_status_change",
-            "max_errors",
-            "name",
-            "timeout",
-        ],
+        known: &Vec::from_iter(CIRCUIT_BREAKER.names()),
         restricting: &["max_errors"],
     };
     diagnostics.unknown_options(options, &names);

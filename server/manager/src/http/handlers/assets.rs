@@ -22,11 +22,25 @@ struct DashboardAssets;
 
 const NOT_BUILT_MESSAGE: &str = "This manager was built without the dashboard (`--no-default-features`). The API is under /v1.\n";
 
+/// The text in `index.html` that each response replaces with a new nonce.
+const NONCE_PLACEHOLDER: &str = "__STYLE_NONCE__";
+
 pub async fn serve(State(api): State<Arc<ApiContext>>, uri: Uri, headers: HeaderMap) -> Response {
-    let mut response = serve_file(&uri, &headers);
-    if !uri.path().contains('.')
-        && let Some(policy) = dashboard_csp(&api)
-    {
+    let path = uri.path().trim_start_matches('/');
+    if path.starts_with("v1/") {
+        return ApiError::not_found("there is no such path: /v1/openapi.json lists them")
+            .into_response();
+    }
+    if path.contains('.') && path != "index.html" {
+        return serve_asset(path, &headers);
+    }
+    let Some(page) = DashboardAssets::get("index.html") else {
+        return (StatusCode::OK, NOT_BUILT_MESSAGE).into_response();
+    };
+    let nonce = format!("{:032x}", rand::random::<u128>());
+    let page = String::from_utf8_lossy(&page.data).replace(NONCE_PLACEHOLDER, &nonce);
+    let mut response = file_response("index.html", page.into_bytes());
+    if let Some(policy) = dashboard_csp(&api, &nonce) {
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_SECURITY_POLICY, policy);
     }
@@ -34,8 +48,8 @@ pub async fn serve(State(api): State<Arc<ApiContext>>, uri: Uri, headers: Header
 }
 
 /// The Content Security Policy of the dashboard's page. It allows connections to the other managers, so that the page can probe
-/// them and fail over when its own manager is down.
-fn dashboard_csp(api: &ApiContext) -> Option<HeaderValue> {
+/// them and fail over when its own manager is down. The nonce allows the style element that the text editor creates.
+fn dashboard_csp(api: &ApiContext, nonce: &str) -> Option<HeaderValue> {
     let scheme = if api.settings.https.is_enabled() {
         "https"
     } else {
@@ -45,8 +59,15 @@ fn dashboard_csp(api: &ApiContext) -> Option<HeaderValue> {
     let sources = members.filter_map(|member| csp_source(scheme, &member.node.http_address));
     let sources: BTreeSet<_> = sources.collect();
     let sources: String = sources.into_iter().collect();
-    let directive = "connect-src 'self'";
-    let policy = CONTENT_SECURITY_POLICY.replace(directive, &format!("{directive}{sources}"));
+    let policy = CONTENT_SECURITY_POLICY
+        .replace(
+            "connect-src 'self'",
+            &format!("connect-src 'self'{sources}"),
+        )
+        .replace(
+            "style-src 'self'",
+            &format!("style-src 'self' 'nonce-{nonce}'"),
+        );
     HeaderValue::from_str(&policy).ok()
 }
 
@@ -66,14 +87,7 @@ fn is_safe_csp_source(address: &str) -> bool {
     !address.is_empty() && address.chars().all(is_safe)
 }
 
-fn serve_file(uri: &Uri, headers: &HeaderMap) -> Response {
-    let path = uri.path().trim_start_matches('/');
-    if path.starts_with("v1/") {
-        return ApiError::not_found("there is no such path: /v1/openapi.json lists them")
-            .into_response();
-    }
-    let is_asset = path.contains('.');
-    let name = if is_asset { path } else { "index.html" };
+fn serve_asset(name: &str, headers: &HeaderMap) -> Response {
     if accepts_gzip(headers)
         && let Some(file) = DashboardAssets::get(&format!("{name}.gz"))
     {
@@ -86,8 +100,7 @@ fn serve_file(uri: &Uri, headers: &HeaderMap) -> Response {
     }
     match DashboardAssets::get(name) {
         Some(file) => file_response(name, file.data.into_owned()),
-        None if is_asset => ApiError::not_found("there is no such file").into_response(),
-        None => (StatusCode::OK, NOT_BUILT_MESSAGE).into_response(),
+        None => ApiError::not_found("there is no such file").into_response(),
     }
 }
 
@@ -149,7 +162,8 @@ mod tests {
     }
 
     #[test]
-    fn the_policy_has_the_directive_that_manager_addresses_are_added_to() {
+    fn the_policy_has_the_directives_that_the_page_extends() {
+        assert!(CONTENT_SECURITY_POLICY.contains("style-src 'self';"));
         assert!(CONTENT_SECURITY_POLICY.contains("connect-src 'self';"));
     }
 

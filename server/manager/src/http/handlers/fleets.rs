@@ -83,12 +83,16 @@ fn page(
 
 fn to_api_fleet(state: &ClusterState, fleet: &FleetRecord) -> api::Fleet {
     let newest = state.newest_version(&fleet.name);
-    let nodes = state
-        .nodes_of(&fleet.name)
-        .filter(|node| node.state != NodeState::Removed);
+    let nodes = || {
+        let nodes = state.nodes_of(&fleet.name);
+        nodes.filter(|node| node.state != NodeState::Removed)
+    };
+    let gateways = [GatewayKind::Krakend, GatewayKind::Embedded].into_iter();
+    let gateways = gateways.filter(|kind| nodes().any(|node| node.gateway == *kind));
     api::Fleet {
         name: fleet.name.to_string(),
-        nodes: nodes.count() as u32,
+        nodes: nodes().count() as u32,
+        running_gateways: gateways.map(to_api::gateway).collect(),
         version: newest.map(|version| version.number),
         digest: newest.map(|version| version.digest.to_string()),
         generation: fleet.generation,

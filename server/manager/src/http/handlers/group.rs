@@ -1,5 +1,6 @@
 //! Handlers for the liveness and readiness probes, the group's status and the list of managers.
 
+use std::collections::BTreeMap;
 use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -7,7 +8,7 @@ use std::{
 
 use axum::{extract::State, http::StatusCode, response::Response};
 use krakend_api as api;
-use krakend_domain::{NodeState, WatchTopic};
+use krakend_domain::{ClusterState, NodeState, WatchTopic};
 use krakend_raft::{GroupStatus, MemberStatus, StateView};
 
 use super::measurements;
@@ -247,7 +248,8 @@ pub fn group_status(api: &ApiContext, view: &StateView, status: &GroupStatus) ->
         count(NodeState::Down),
     );
     let report = alarms::evaluate_rules(api, view);
-    api::GroupStatus {
+    let mut summary = api::GroupStatus {
+        health: None,
         group_id: meta.group_id.map(|id| id.to_string()).unwrap_or_default(),
         answered_by: me.to_string(),
         answered_by_name: api.settings.name.clone(),
@@ -270,12 +272,38 @@ pub fn group_status(api: &ApiContext, view: &StateView, status: &GroupStatus) ->
         last_backup: backups::last_backup(&view.state),
         now: clock::rfc3339(clock::now_ms()),
         version: env!("CARGO_PKG_VERSION").into(),
+    };
+    let license = crate::http::to_api::license(&view.state, clock::group_time_ms(&view.state));
+    summary.health = Some(api::GroupHealth::evaluate(
+        &summary,
+        &license,
+        &refusals(&view.state),
+    ));
+    summary
+}
+
+/// Counts the nodes that refuse their own desired version, which during and after a staged rollout need not be the newest.
+fn refusals(state: &ClusterState) -> Vec<api::VersionRefusals> {
+    let mut counts = BTreeMap::<_, u32>::new();
+    let refusing = state.nodes().filter(|it| it.refusal.is_some());
+    for node in refusing.filter(|it| matches!(it.state, NodeState::Active | NodeState::Unreachable))
+    {
+        if let Some(refusal) = node.refusal_of(state.order(node).version) {
+            *counts.entry((&node.fleet, refusal.number)).or_default() += 1;
+        }
     }
+    let counts = counts.into_iter();
+    counts
+        .map(|((fleet, version), nodes)| api::VersionRefusals {
+            fleet: fleet.to_string(),
+            version,
+            nodes,
+        })
+        .collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use krakend_domain::ClusterState;
     use krakend_raft::ManagerNode;
     use uuid::Uuid;
 

@@ -1,5 +1,6 @@
 //! Request handlers, one module for each API resource. The route table is in the parent module.
 
+mod apply_steps;
 pub mod assets;
 pub mod audit;
 pub mod bundles;
@@ -11,6 +12,7 @@ pub mod discovery;
 pub mod events;
 pub mod feature_level;
 pub mod fleets;
+pub mod format;
 pub mod group;
 pub mod incidents;
 pub mod join_tokens;

@@ -163,6 +163,10 @@ pub async fn log(
     if !response.problem.is_empty() {
         return Err(node_rejection_error(&response.problem));
     }
+    let gateway = api
+        .group
+        .inspect(|state| state.node(node_id).map(|node| node.gateway));
+    let apply_progress = gateway.and_then(|it| super::apply_steps::progress(&response.lines, it));
     let lines = response.lines.into_iter().map(|line| api::NodeLogLine {
         time: clock::rfc3339(line.time_ms),
         level: line.level,
@@ -174,6 +178,7 @@ pub async fn log(
         lines: lines.collect(),
         last: (!response.log_place.is_empty()).then_some(response.log_place),
         missed: response.missed_lines,
+        apply_progress,
     }))
 }
 

@@ -7,8 +7,8 @@ use super::{rules, schemas};
 use crate::http::{
     handlers::{
         audit, bundles, clock, configuration, cookie, difference, discovery, events, feature_level,
-        fleets, group, incidents, join_tokens, keyring, licensing, managers, measurements, nodes,
-        notifications, operations, requests, restart, rollout, secret, snapshot, staged,
+        fleets, format, group, incidents, join_tokens, keyring, licensing, managers, measurements,
+        nodes, notifications, operations, requests, restart, rollout, secret, snapshot, staged,
         statistics, timeline, tokens,
     },
     metrics, openapi,
@@ -46,6 +46,7 @@ use crate::http::{
         fleets::create,
         fleets::list,
         fleets::remove,
+        format::show,
         group::livez,
         group::managers,
         group::readyz,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
+use krakend_proto::node::ApplyStep;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -226,7 +227,7 @@ impl KrakendSupervisor {
 
     /// Makes `instance` the serving one and starts monitoring it. Returns the previous instance.
     fn install(self: &Arc<Self>, instance: Arc<KrakendInstance>) -> Option<Arc<KrakendInstance>> {
-        tracing::info!(target: "gateway", pid = instance.process.pid, port = instance.port, "a gateway took over");
+        tracing::info!(target: "gateway", pid = instance.process.pid, port = instance.port, apply_step = ApplyStep::TookOver.as_str_name(), "a gateway took over");
         let old = self.proxy.switch(Arc::clone(&instance));
         tokio::spawn(Arc::clone(self).watch(instance, Instant::now()));
         old
@@ -241,7 +242,7 @@ impl KrakendSupervisor {
     /// Lets `old` finish its requests, collects its final counters, and stops it.
     async fn retire(self: Arc<Self>, old: Arc<KrakendInstance>, evict: CancellationToken) {
         old.retire();
-        tracing::info!(target: "gateway", pid = old.process.pid, "the old gateway drains");
+        tracing::info!(target: "gateway", pid = old.process.pid, apply_step = ApplyStep::Draining.as_str_name(), "the old gateway drains");
         let deadline = async {
             tokio::time::sleep(self.drain_timeout).await;
             let _ = tokio::time::timeout(MAX_DRAIN_TIME, evict.cancelled()).await;
@@ -254,7 +255,7 @@ impl KrakendSupervisor {
         }
         old.collect_settled(&self.proxy.statistics).await;
         old.process.stop(self.stop_timeout).await;
-        tracing::info!(target: "gateway", pid = old.process.pid, "the old gateway has stopped");
+        tracing::info!(target: "gateway", pid = old.process.pid, apply_step = ApplyStep::Drained.as_str_name(), "the old gateway has stopped");
     }
 
     async fn watch(self: Arc<Self>, instance: Arc<KrakendInstance>, since: Instant) {

@@ -34,6 +34,8 @@ const NAMES: [(&str, JwsAlgorithm); 13] = [
     ("PS512", JwsAlgorithm::Ps512),
 ];
 
+pub const JWS_ALGORITHM_NAMES: [&str; 13] = crate::config::schema::names_in(&NAMES);
+
 impl JwsAlgorithm {
     /// Looks up an algorithm by its `alg` name. `none` is not accepted.
     pub fn from_name(name: &str) -> Option<Self> {
@@ -48,6 +50,6 @@ impl JwsAlgorithm {
 
     /// A comma-separated list of all algorithm names, for error messages.
     pub fn names() -> String {
-        NAMES.map(|(name, _)| name).join(", ")
+        JWS_ALGORITHM_NAMES.join(", ")
     }
 }

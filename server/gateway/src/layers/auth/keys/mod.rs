@@ -14,7 +14,7 @@ mod verify;
 #[cfg(test)]
 mod tests;
 
-pub use algorithm::JwsAlgorithm;
+pub use algorithm::{JWS_ALGORITHM_NAMES, JwsAlgorithm};
 pub use error::{KeyError, KeySourceError};
 pub use options::{REJECTS_ALL_REQUESTS, decode_options};
 pub use remote::RemoteKeySets;

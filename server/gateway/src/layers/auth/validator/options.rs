@@ -7,6 +7,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::claims::{ClaimPath, ExpectedClaims, RequiredClaimValues};
+use crate::config::feature_schemas::TOKEN_CHECK;
 use crate::config::parse_duration;
 use crate::layers::Diagnostics;
 use crate::layers::auth::keys::{
@@ -15,29 +16,6 @@ use crate::layers::auth::keys::{
 
 /// KrakenD raises any smaller `leeway` to this value.
 const MIN_LEEWAY: Duration = Duration::from_secs(1);
-
-const OPTION_NAMES: [&str; 20] = [
-    "alg",
-    "audience",
-    "auth_header_name",
-    "cache",
-    "cache_duration",
-    "cookie_key",
-    "failed_jwk_key_cooldown",
-    "issuer",
-    "key_identify_strategy",
-    "leeway",
-    "operation_debug",
-    "propagate_claims",
-    "propagate_claims_preserve_array",
-    "roles",
-    "roles_key",
-    "roles_key_is_nested",
-    "scopes",
-    "scopes_key",
-    "scopes_matcher",
-    "shared_cache_duration",
-];
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -81,7 +59,7 @@ pub struct ValidatorSettings {
 impl ValidatorSettings {
     /// Parses the options and reports any problems. Returns `None` if they name no valid algorithm.
     pub fn parse(options: &Value, diagnostics: &mut Diagnostics) -> Option<Self> {
-        let known = [&OPTION_NAMES[..], &KeySourceOptions::NAMES[..]].concat();
+        let known = Vec::from_iter(TOKEN_CHECK.names());
         let raw: RawValidatorOptions =
             decode_options(options, &known, REJECTS_ALL_REQUESTS, diagnostics)?;
         let algorithm = JwsAlgorithm::from_name(&raw.alg);

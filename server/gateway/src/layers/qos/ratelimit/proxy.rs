@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use super::bucket::{BucketRate, RATE_LIMIT_MESSAGE, RateLimitOptionReader, TokenBucket};
 use crate::client::BackendCallError;
+use crate::config::feature_schemas::BACKEND_RATE_LIMIT;
 use crate::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse, RejectionError};
 use crate::layers::{BuildContext, Diagnostics, LayerBuildError, OptionNames};
 
@@ -43,7 +44,7 @@ pub fn wrap(
 }
 
 fn parse_options(options: &Value, diagnostics: &mut Diagnostics) -> Option<BucketRate> {
-    let known = &["capacity", "every", "max_rate"];
+    let known = &Vec::from_iter(BACKEND_RATE_LIMIT.names());
     diagnostics.unknown_options(
         options,
         &OptionNames {

@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::bucket::{BucketRate, RATE_LIMIT_MESSAGE, RateLimitOptionReader, TokenBucket};
 use super::proxy::capacity_or_default;
+use crate::config::feature_schemas::ENDPOINT_RATE_LIMIT;
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
 use crate::header_values;
 use crate::layers::{AccessLogErrors, BuildContext, Diagnostics, LayerBuildError, OptionNames};
@@ -21,29 +22,15 @@ const MAX_CLIENTS: usize = 200_000;
 /// KrakenD drops the bucket of a client that has been idle for this long.
 const CLIENT_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
-const OPTION_NAMES: OptionNames<'_> = OptionNames {
-    known: &[
-        "capacity",
-        "cleanup_period",
-        "cleanup_threads",
-        "client_capacity",
-        "client_max_rate",
-        "every",
-        "key",
-        "max_rate",
-        "num_shards",
-        "strategy",
-    ],
-    restricting: &[
-        "capacity",
-        "client_capacity",
-        "client_max_rate",
-        "every",
-        "key",
-        "max_rate",
-        "strategy",
-    ],
-};
+const RESTRICTING_OPTIONS: [&str; 7] = [
+    "capacity",
+    "client_capacity",
+    "client_max_rate",
+    "every",
+    "key",
+    "max_rate",
+    "strategy",
+];
 
 /// The configured overall and per-client limits.
 #[derive(Debug, Default, PartialEq)]
@@ -120,7 +107,11 @@ impl RateLimits {
         diagnostics: &mut Diagnostics,
         default: DefaultClientCapacity,
     ) -> Self {
-        diagnostics.unknown_options(options, &OPTION_NAMES);
+        let names = OptionNames {
+            known: &Vec::from_iter(ENDPOINT_RATE_LIMIT.names()),
+            restricting: &RESTRICTING_OPTIONS,
+        };
+        diagnostics.unknown_options(options, &names);
         let mut options = RateLimitOptionReader::new(options, diagnostics);
         let period = options.period().max(Duration::from_secs(1));
         let global = options.number("max_rate") / period.as_secs_f64();

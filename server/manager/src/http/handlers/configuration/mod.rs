@@ -190,6 +190,7 @@ pub async fn show(
     };
     let body = api::Version {
         summary: to_api::version(&view.state, version),
+        from_template: has_template(&document),
         document,
         rollout: rollout::progress(&view.state, version),
     };
@@ -198,6 +199,11 @@ pub async fn show(
         json_response(&view, body),
         digest,
     ))
+}
+
+fn has_template(document: &serde_json::Value) -> bool {
+    let sources = document[krakend_bundle::MANIFEST_KEY]["sources"].as_object();
+    sources.is_some_and(|it| !it.is_empty())
 }
 
 /// Check a configuration without publishing it

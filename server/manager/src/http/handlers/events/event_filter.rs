@@ -53,6 +53,7 @@ mod tests {
 
     fn event(kind: EventKind, fleet: Option<&str>) -> Event {
         Event {
+            term: None,
             index: 1,
             position: 0,
             time: String::new(),
