@@ -9,6 +9,8 @@
     var theme = localStorage.getItem("theme");
     if (theme === "light" || theme === "dark") document.documentElement.setAttribute("data-theme", theme);
   } catch (storageIsOff) { /* the system's theme holds */ }
+  // The text editor is loaded on demand. A build without npm lacks the file, and the page falls back to a text area.
+  window.loadTextEditor = function () { return import("/assets/editor.js"); };
   import("/assets/app.js").then(function (app) {
     return app.default({ module_or_path: "/assets/app_bg.wasm" });
   });

@@ -8,6 +8,8 @@
 
 FROM rust:1.95-bookworm AS build
 RUN rustup target add wasm32-unknown-unknown
+RUN apt-get update && apt-get install -y --no-install-recommends npm
+ENV KRAKEND_REQUIRE_EDITOR=1
 WORKDIR /src
 COPY . .
 # Static, so that the programs also run on Alpine. `cargo rustc` applies the flag to the last link only.

@@ -177,6 +177,30 @@ impl Browser {
             .map(drop)
     }
 
+    /// Sends `keys` to the element that has the focus.
+    ///
+    /// # Errors
+    /// The browser rejects the command.
+    pub async fn press_keys(&self, keys: &str) -> Result<()> {
+        let active = self.get("element/active").await?;
+        let element = active[ELEMENT_KEY]
+            .as_str()
+            .context("no element has the focus")?;
+        let path = format!("element/{element}/value");
+        self.post(&path, &json!({"text": keys})).await.map(drop)
+    }
+
+    /// Directs all further commands to the tab with this index. Tabs are numbered in the order in which they were opened.
+    ///
+    /// # Errors
+    /// There is no such tab.
+    pub async fn switch_to_tab(&self, index: usize) -> Result<()> {
+        let handle = self.get("window/handles").await?[index].take();
+        self.post("window", &json!({"handle": handle}))
+            .await
+            .map(drop)
+    }
+
     /// Clicks the element with this `data-testid`.
     ///
     /// # Errors
@@ -242,14 +266,8 @@ impl Browser {
     /// # Errors
     /// The screenshot cannot be taken or written.
     pub async fn screenshot(&self, file: &Path) -> Result<()> {
-        let response = HttpRequest::get(self.path("screenshot"))
-            .send(self.driver, WEBDRIVER_TIMEOUT)
-            .await?
-            .ok()?
-            .json()?;
-        let image = response["value"]
-            .as_str()
-            .context("no picture in the answer")?;
+        let response = self.get("screenshot").await?;
+        let image = response.as_str().context("no picture in the answer")?;
         let image = base64::engine::general_purpose::STANDARD.decode(image)?;
         std::fs::write(file, image).with_context(|| format!("write {}", file.display()))
     }
@@ -336,6 +354,12 @@ impl Browser {
             .as_str()
             .with_context(|| format!("no element {test_id}"))?
             .to_owned())
+    }
+
+    async fn get(&self, command: &str) -> Result<Value> {
+        let request = HttpRequest::get(self.path(command));
+        let response = request.send(self.driver, WEBDRIVER_TIMEOUT).await?;
+        Ok(response.ok()?.json()?["value"].take())
     }
 
     async fn post(&self, command: &str, body: &Value) -> Result<Value> {

@@ -16,19 +16,22 @@ use std::time::Duration;
 
 /// Mounts the dashboard in the document's body.
 pub fn mount() {
-    failover::restore_transferred_state();
+    let is_failover = failover::restore_transferred_state();
     std::panic::set_hook(Box::new(|info| leptos::logging::error!("{info}")));
     if let Some(theme) = browser::storage_get("theme") {
         browser::set_theme(&theme);
     }
-    leptos::mount::mount_to_body(App);
+    leptos::mount::mount_to_body(move || view! { <App is_failover /> });
 }
 
 #[component]
-fn App() -> impl IntoView {
+fn App(is_failover: bool) -> impl IntoView {
     let store = AppStore::new();
     provide_context(store);
     store.check_session();
+    if is_failover {
+        crate::data::draft_transfer::receive_from_opener(store);
+    }
     navigation::listen(store);
     stream::close_while_hidden(store);
     keyboard::listen(store);
@@ -66,10 +69,11 @@ fn PageRouter(store: AppStore) -> impl IntoView {
             document.set_title(&format!("{name}, KrakenD Cluster Manager"));
         }
     });
-    // Ignore the selected version or incident, so that selecting another one does not remount the page either.
+    // Ignore the selected version, incident or view of the draft, so that selecting another one does not remount the page either.
     let kind = Memo::new(move |_| match page.get() {
         PageRoute::Versions(_) => PageRoute::Versions(None),
         PageRoute::Incidents(_) => PageRoute::Incidents(None),
+        PageRoute::Endpoints => PageRoute::Editor,
         other => other,
     });
     move || match kind.get() {
@@ -78,7 +82,9 @@ fn PageRouter(store: AppStore) -> impl IntoView {
         PageRoute::Node(id) => view! { <pages::node::NodePage store id /> }.into_any(),
         PageRoute::Traffic => view! { <pages::traffic::TrafficPage store /> }.into_any(),
         PageRoute::Versions(_) => view! { <pages::configuration::VersionsPage store /> }.into_any(),
-        PageRoute::Editor => view! { <pages::configuration::EditorPage store /> }.into_any(),
+        PageRoute::Endpoints | PageRoute::Editor => {
+            view! { <pages::configuration::EditorPage store /> }.into_any()
+        }
         PageRoute::Drift => view! { <pages::configuration::DriftPage store /> }.into_any(),
         PageRoute::Incidents(_) => view! { <pages::incidents::IncidentsPage store /> }.into_any(),
         PageRoute::Requests => view! { <pages::requests::RequestsPage store /> }.into_any(),
@@ -86,6 +92,7 @@ fn PageRouter(store: AppStore) -> impl IntoView {
         PageRoute::Notifications => {
             view! { <pages::notifications::NotificationsPage store /> }.into_any()
         }
+        PageRoute::Fleets => view! { <pages::fleets::FleetsPage store /> }.into_any(),
         PageRoute::Managers => view! { <pages::managers::ManagersPage store /> }.into_any(),
         PageRoute::Licence => view! { <pages::license::LicensePage store /> }.into_any(),
         PageRoute::Events => view! { <pages::events::EventsPage store /> }.into_any(),

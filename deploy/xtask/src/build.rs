@@ -29,11 +29,12 @@ pub struct BuildArgs {
 /// # Errors
 /// A build fails, or the optimised binaries fail the demo scenario.
 pub fn run(args: &BuildArgs) -> Result<()> {
-    web::run(&WebArgs::default())?;
     if args.release {
+        web::build_for_release()?;
         optimised_binaries(&PACKAGES)?;
         smoke_test()
     } else {
+        web::run(&WebArgs::default())?;
         debug_binaries()
     }
 }

@@ -70,7 +70,7 @@ pub fn run(args: &ImageArgs) -> Result<()> {
 /// # Errors
 /// The build fails.
 pub fn build_static_programs() -> Result<PathBuf> {
-    web::run(&web::WebArgs::default())?;
+    web::build_for_release()?;
     for program in PROGRAMS {
         // Unlike RUSTFLAGS, `cargo rustc` leaves dependencies and procedural macros as they are.
         let mut cargo = run::cargo_command();

@@ -71,7 +71,7 @@ const DEPENDENCIES: [SystemDependency; 9] = [
         required: false,
     },
     SystemDependency {
-        description: "npm, for axe-core",
+        description: "npm, for the dashboard's text editor and axe-core",
         packages: &["npm"],
         is_installed: || run::find_on_path("npm").is_some(),
         required: false,

@@ -6,9 +6,7 @@ use anyhow::{Result, bail};
 
 use crate::run;
 
-/// The maximum download size of the dashboard, in bytes after compression.
-///
-/// All pages together take 973,000: the WebAssembly module 922,000, fonts 26,000, CSS 14,000, JavaScript 9,000.
+/// The maximum download size of the dashboard's first view, in bytes after compression.
 ///
 /// leptos' `--cfg erase_components` is not set: type-erased elements have all their attributes removed and set again on every
 /// render, which here is every second.
@@ -36,6 +34,21 @@ pub fn run(args: &WebArgs) -> Result<()> {
     report_sizes(&dist, args.json)
 }
 
+/// Builds the dashboard for a package or an image, which must have the text editor.
+///
+/// # Errors
+/// See [`run`]. The editor cannot be bundled.
+pub fn build_for_release() -> Result<()> {
+    run(&WebArgs::default())?;
+    let manifest = krakend_web_build::read_manifest(&run::repo_root().join("web/dist"))?;
+    if !manifest.has_editor {
+        bail!(
+            "a release needs the dashboard's text editor: install npm, and let it reach its registry"
+        );
+    }
+    Ok(())
+}
+
 /// Builds the dashboard in parallel with `other`, because the dashboard's build uses only one core for minutes.
 ///
 /// # Errors
@@ -59,7 +72,7 @@ fn report_sizes(dist: &Path, json: bool) -> Result<()> {
             eprintln!("{:>9} {:>9}  {}", file.bytes, file.gzip_bytes, file.path);
         }
         eprintln!(
-            "dashboard: {} bytes to load, compressed",
+            "dashboard: {} bytes for the first view, compressed",
             manifest.gzip_bytes
         );
     }

@@ -18,11 +18,12 @@ use crate::{load, page, traffic_checks};
 
 const NODES: usize = 2;
 /// The screenshot name, URL path and expected title of each page.
-const PAGES: [(&str, &str, &str); 13] = [
+const PAGES: [(&str, &str, &str); 14] = [
     ("overview", "/", "Overview"),
     ("nodes", "/nodes", "Nodes"),
     ("traffic", "/traffic", "Traffic"),
     ("configuration", "/configuration", "Configuration"),
+    ("endpoints", "/configuration/endpoints", "Configuration"),
     ("editor", "/configuration/editor", "Configuration"),
     ("drift", "/configuration/drift", "Configuration"),
     ("incidents", "/incidents", "Incidents"),
@@ -41,17 +42,8 @@ async fn newest_version(page: &DashboardPage<'_>) -> Result<Value> {
 
 async fn publish(page: &DashboardPage<'_>, text: &str, number: u64) -> Result<()> {
     page.open("/configuration/editor", "Configuration").await?;
-    // The editor has text only once the draft's parent version has loaded.
-    page.wait_until(
-        "the editor has a text",
-        "return (document.querySelector('[data-testid=\"editor\"]')?.value ?? '').length > 2",
-    )
-    .await?;
-    page.paste(
-        "editor",
-        "{\n  \"version\": 3,\n  \"timeout\": \"2x\",\n  \"endpoints\": []\n}",
-    )
-    .await?;
+    page.paste_draft("{\n  \"version\": 3,\n  \"timeout\": \"2x\",\n  \"endpoints\": []\n}")
+        .await?;
     page.click("check").await?;
     page.wait_for_text("findings", ":").await?;
     let blocked = page
@@ -59,7 +51,7 @@ async fn publish(page: &DashboardPage<'_>, text: &str, number: u64) -> Result<()
         .run_script("return document.querySelector('[data-testid=\"publish\"]').getAttribute('aria-disabled')")
         .await?;
     ensure!(blocked == "true", "a text with errors can be published");
-    page.paste("editor", text).await?;
+    page.paste_draft(text).await?;
     page.click("check").await?;
     page.paste("publish-message", &format!("Version {number}"))
         .await?;
@@ -231,14 +223,17 @@ async fn live_updates_preserve_focus(page: &DashboardPage<'_>) -> Result<()> {
     .await
 }
 
-/// A search term that matches no node opens the traffic of the matching endpoint.
-async fn search_finds_endpoints(page: &DashboardPage<'_>) -> Result<()> {
+/// A search result for an endpoint opens its traffic.
+async fn search_finds_endpoints(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
     page.open("/", "Overview").await?;
     page.wait_until_loaded().await?;
     page.paste("search", "documents").await?;
     page.browser
         .run_script("document.querySelector('[data-testid=\"search\"]').dispatchEvent(new KeyboardEvent('keydown', {key: 'Enter', bubbles: true}))")
         .await?;
+    page.wait_for_text("search-result", "GET /").await?;
+    page.screenshot_and_audit(dir, "search").await?;
+    page.click("search-result").await?;
     page.wait_for_text("page-title", "Traffic").await?;
     page.wait_until(
         "its traffic is shown, and of the backends its own",
@@ -305,8 +300,8 @@ async fn adopt(page: &DashboardPage<'_>, dir: &Path, pool: &NodePool) -> Result<
     page.open("/configuration/drift", "Configuration").await?;
     page.click("adopt").await?;
     page.wait_until(
-        "the editor has the node's file, and its address is plain again",
-        "return location.search === '' && /\"timeout\": \"9s\"/.test(document.querySelector('[data-testid=\"editor\"]')?.value ?? '')",
+        "the draft is the node's file, and its address is plain again",
+        "return location.search === '' && /\"timeout\": \"9s\"/.test(localStorage.getItem('draft:default'))",
     )
     .await
 }
@@ -351,7 +346,7 @@ async fn run_all_checks(
     the_version_badge_needs_no_version_request(page).await?;
     columns_survive_a_reload(page).await?;
     live_updates_preserve_focus(page).await?;
-    search_finds_endpoints(page).await?;
+    search_finds_endpoints(page, dir).await?;
     manager_metrics_are_displayed(page).await?;
     overview_numbers_link_to_their_pages(page).await?;
     traffic_checks::charts_have_tables_and_custom_ranges(page, dir).await?;

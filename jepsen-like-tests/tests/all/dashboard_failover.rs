@@ -51,12 +51,7 @@ async fn wait_for_failover(browser: &Browser, first: &str) -> Result<String> {
 async fn publish(browser: &Browser, group: &ManagerGroup, index: usize, number: u64) -> Result<()> {
     let page = DashboardPage::new(browser, group, index);
     page.open("/configuration/editor", "Configuration").await?;
-    page.wait_until(
-        "the editor has a text",
-        "return (document.querySelector('[data-testid=\"editor\"]')?.value ?? '').length > 2",
-    )
-    .await?;
-    page.paste("editor", &DOCUMENT.replace("/a", &format!("/a{number}")))
+    page.paste_draft(&DOCUMENT.replace("/a", &format!("/a{number}")))
         .await?;
     page.click("check").await?;
     page.paste("publish-message", "After the failover").await?;
@@ -197,7 +192,7 @@ async fn sign_in_live_updates_and_failover_work_over_https() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_draft_prevents_automatic_failover_and_a_switch_is_offered() -> Result<()> {
+async fn a_draft_moves_to_another_manager_with_one_click() -> Result<()> {
     let Some(binaries) = page::find_browser() else {
         return Ok(());
     };
@@ -207,12 +202,7 @@ async fn a_draft_prevents_automatic_failover_and_a_switch_is_offered() -> Result
         let page = DashboardPage::new(&browser, &group, 0);
         page.sign_in().await?;
         page.open("/configuration/editor", "Configuration").await?;
-        page.wait_until(
-            "the editor has a text",
-            "return (document.querySelector('[data-testid=\"editor\"]')?.value ?? '').length > 2",
-        )
-        .await?;
-        page.paste("editor", DOCUMENT).await?;
+        page.paste_draft(DOCUMENT).await?;
         // A draft blocks failover on every page, not only in the editor, because another origin has its own local storage.
         page.open("/nodes", "Nodes").await?;
         wait_for_connection_state(&browser, "live").await?;
@@ -231,11 +221,16 @@ async fn a_draft_prevents_automatic_failover_and_a_switch_is_offered() -> Result
     {
         let page = DashboardPage::new(&browser, &group, 0);
         page.click("elsewhere").await?;
-        page.wait_until(
-            "it is asked before the draft stays behind",
-            "const d = document.querySelector('dialog[open]'); const asks = (d?.innerText ?? '').includes('Switch without your draft?'); if (asks) d.querySelector('.dialog-foot .button').click(); return asks",
-        )
-        .await?;
+        page.wait_for_text("toast", "Your draft has moved").await?;
+        let is_gone = "return !JSON.stringify(localStorage).includes('draft:')";
+        page.wait_until("the old address has no copy", is_gone)
+            .await?;
+        browser.switch_to_tab(1).await?;
+        ensure!(host(&browser).await? != first);
+        page.click("nav-c").await?;
+        page.wait_until("the editor is opened", "const tab = document.querySelector('.head-tabs [href^=\"/configuration/editor\"]'); tab?.click(); return !!tab").await?;
+        page.wait_for_editor_text(r#""url_pattern": "/b""#).await?;
+        browser.switch_to_tab(0).await?;
     }
     group.restart(0)?;
     wait_for_connection_state(&browser, "live").await?;

@@ -82,9 +82,7 @@ async fn a_policy_is_set_and_the_fleet_frozen(page: &DashboardPage<'_>, dir: &Pa
 /// Enters `text` as a draft and opens the dialog that confirms its publication.
 async fn open_publish_dialog(page: &DashboardPage<'_>, text: &str) -> Result<()> {
     page.open("/configuration/editor", "Configuration").await?;
-    let has_text = "return document.querySelector('[data-testid=\"editor\"]')?.value.length > 2";
-    page.wait_until("the editor has a text", has_text).await?;
-    page.paste("editor", text).await?;
+    page.paste_draft(text).await?;
     page.click("check").await?;
     page.paste("publish-message", "More time for orders")
         .await?;
@@ -163,10 +161,7 @@ async fn the_editor_starts_from_the_serving_version(
     page.open("/configuration/editor", "Configuration").await?;
     page.wait_for_match(".editor-head", "based on the serving v1, not on v2")
         .await?;
-    let has_old_timeout =
-        r#"return /"timeout": "2s"/.test(document.querySelector('[data-testid="editor"]')?.value)"#;
-    page.wait_until("the editor has the text of v1", has_old_timeout)
-        .await?;
+    page.wait_for_editor_text(r#""timeout": "2s""#).await?;
     page.screenshot_and_audit(dir, "rollout-back-editor").await
 }
 

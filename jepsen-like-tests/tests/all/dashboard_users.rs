@@ -269,7 +269,7 @@ async fn times_have_the_offset_of_their_day(page: &DashboardPage<'_>) -> Result<
 async fn drafts_end_with_the_session(page: &DashboardPage<'_>) -> Result<()> {
     page.open("/configuration/editor", "Configuration").await?;
     page.wait_for_element("editor").await?;
-    page.paste("editor", "{\"password\": \"s3cret\"}").await?;
+    page.paste_draft("{\"password\": \"s3cret\"}").await?;
     let has_draft = "return JSON.stringify(localStorage).includes('s3cret')";
     ensure!(
         page.browser.run_script(has_draft).await? == true,

@@ -26,7 +26,7 @@ fn document(timeout: &str) -> String {
 }
 
 /// Publishes on top of the newest version through the API, authenticated with `token`.
-async fn publish_as(page: &DashboardPage<'_>, token: &str, text: String) -> Result<u64> {
+pub async fn publish_as(page: &DashboardPage<'_>, token: &str, text: String) -> Result<u64> {
     let newest = page.api(&format!("{VERSIONS}?limit=1")).await?;
     let request = HttpRequest::get(VERSIONS).with_body("POST", text.into());
     let request = match newest["versions"][0]["digest"].as_str() {
@@ -50,8 +50,8 @@ async fn newest_version(page: &DashboardPage<'_>) -> Result<u64> {
 /// Enters a draft with this timeout and waits until it passes the check.
 async fn enter_draft(page: &DashboardPage<'_>, timeout: &str) -> Result<()> {
     page.open("/configuration/editor", "Configuration").await?;
-    wait_for_editor_text(page, "version").await?;
-    page.paste("editor", &document(timeout)).await?;
+    page.wait_for_editor_text("version").await?;
+    page.paste_draft(&document(timeout)).await?;
     page.click("check").await?;
     page.wait_for_text("check-summary", "No problems found")
         .await
@@ -78,13 +78,16 @@ const CHECK_MARKERS_SCRIPT: &str = "const field = document.querySelector('[data-
     const marks = part => [...document.querySelectorAll(part + ' .error')].map(mark => Math.round((mark.getBoundingClientRect().top - from) / 20)).join();
     if (marks('.editor-text') !== wrong || marks('.editor-gutter') !== wrong) return wrong + ' is marked at ' + marks('.editor-text');";
 
-/// Findings are shown at their lines, also for screen readers, and move with the lines while the user types.
+/// Without CodeMirror, a text area shows the findings at their lines, also for screen readers, and moves them while the user types.
 async fn findings_are_at_their_lines(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
+    let no_editor = "Object.defineProperty(window, 'loadTextEditor', {value: () => import('/assets/editor.js')})";
+    let key = page.browser.add_init_script(no_editor).await?;
     page.open("/configuration/editor", "Configuration").await?;
-    wait_for_editor_text(page, "version").await?;
+    page.browser.remove_init_script(key).await?;
+    page.wait_for_editor_text("version").await?;
     for (endpoints, invalid) in [(3, [0, 1]), (420, [5, 400])] {
         let text = long_document(endpoints, invalid)?;
-        page.paste("editor", &text).await?;
+        page.paste_draft(&text).await?;
         page.click("check").await?;
         page.wait_for_text("check-summary", "2 errors").await?;
         page.wait_until(
@@ -93,7 +96,7 @@ async fn findings_are_at_their_lines(page: &DashboardPage<'_>, dir: &Path) -> Re
         )
         .await?;
         if endpoints == 3 {
-            page.screenshot_and_audit(dir, "editor-findings").await?;
+            page.screenshot_and_audit(dir, "text-area-findings").await?;
         }
     }
     let last = "[...document.querySelectorAll('.findings button')].at(-1).click()";
@@ -125,14 +128,6 @@ async fn findings_are_at_their_lines(page: &DashboardPage<'_>, dir: &Path) -> Re
         .await?;
     page.click("discard").await?;
     page.click("confirm").await
-}
-
-async fn wait_for_editor_text(page: &DashboardPage<'_>, part: &str) -> Result<()> {
-    let part = Value::from(part);
-    let find = "document.querySelector('[data-testid=\"editor\"]')?.value ?? ''";
-    let script = format!("return ({find}).includes({part})");
-    page.wait_until(&format!("the editor has {part}"), &script)
-        .await
 }
 
 /// Clicks the cancel button of the open dialog.
@@ -186,20 +181,20 @@ async fn drafts_are_not_lost_by_a_click(page: &DashboardPage<'_>, maria: &str) -
     enter_draft(page, "11s").await?;
     page.click("discard").await?;
     cancel_dialog(page).await?;
-    wait_for_editor_text(page, "11s").await?;
+    page.wait_for_editor_text("11s").await?;
     page.click("discard").await?;
     page.click("confirm").await?;
-    wait_for_editor_text(page, "4s").await?;
+    page.wait_for_editor_text("4s").await?;
     enter_draft(page, "12s").await?;
     let theirs = publish_as(page, maria, document("8s")).await?;
     page.wait_for_text("start-from-it", "Start over from it")
         .await?;
     page.click("start-from-it").await?;
     cancel_dialog(page).await?;
-    wait_for_editor_text(page, "12s").await?;
+    page.wait_for_editor_text("12s").await?;
     page.click("start-from-it").await?;
     page.click("confirm").await?;
-    wait_for_editor_text(page, "8s").await?;
+    page.wait_for_editor_text("8s").await?;
     let head = "return document.querySelector('.editor-head').innerText";
     let head = page.browser.run_script(head).await?;
     ensure!(
@@ -213,9 +208,9 @@ async fn drafts_are_not_lost_by_a_click(page: &DashboardPage<'_>, maria: &str) -
 /// Before a version is published, the page lists the endpoints that it removes.
 async fn removed_endpoints_are_listed_first(page: &DashboardPage<'_>) -> Result<()> {
     page.open("/configuration/editor", "Configuration").await?;
-    wait_for_editor_text(page, "version").await?;
+    page.wait_for_editor_text("version").await?;
     let other = document("3s").replace("\"/a\"", "\"/other\"");
-    page.paste("editor", &other).await?;
+    page.paste_draft(&other).await?;
     page.click("check").await?;
     page.wait_for_text("check-summary", "No problems found")
         .await?;
@@ -247,7 +242,7 @@ async fn a_changed_file_is_published(page: &DashboardPage<'_>, pool: &NodePool) 
     std::fs::write(&file, serde_json::to_vec(&changed)?)?;
     page.open("/configuration/drift", "Configuration").await?;
     page.click("adopt").await?;
-    wait_for_editor_text(page, "by hand").await?;
+    page.wait_for_editor_text("by hand").await?;
     page.click("check").await?;
     page.wait_for_text("check-summary", "No problems found")
         .await?;

@@ -31,6 +31,7 @@ mod corruption;
 mod crowd;
 mod dashboard;
 mod dashboard_actions;
+mod dashboard_editing;
 mod dashboard_failover;
 mod dashboard_incidents;
 mod dashboard_nodes;

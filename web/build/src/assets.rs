@@ -16,8 +16,10 @@ const FONTS: [&str; 2] = [
 /// Lists the files in `web/dist`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AssetManifest {
-    /// The total transfer size of all files.
+    /// The transfer size of the first view: all files except the text editor, which is loaded on demand.
     pub gzip_bytes: u64,
+    #[serde(default)]
+    pub has_editor: bool,
     pub files: Vec<AssetFile>,
 }
 
@@ -27,17 +29,17 @@ pub struct AssetFile {
     /// The path relative to `web/dist`.
     pub path: String,
     pub bytes: u64,
-    /// The transfer size. Fonts are already compressed, so theirs equals `bytes`.
+    /// The transfer size. It equals `bytes` for the page, and for fonts, which are already compressed.
     pub gzip_bytes: u64,
     /// Whether the name contains a content hash, so that browsers may cache the file indefinitely.
     pub immutable: bool,
 }
 
-/// Replaces `dist` with the static files in `web` and wasm-bindgen's output in `bindgen_dir`.
+/// Replaces `dist` with the static files in `web`, wasm-bindgen's output in `bindgen_dir`, and the bundled `editor`.
 ///
 /// # Errors
 /// A file cannot be read or written.
-pub fn write(web: &Path, bindgen_dir: &Path, dist: &Path) -> Result<()> {
+pub fn write(web: &Path, bindgen_dir: &Path, editor: Option<Vec<u8>>, dist: &Path) -> Result<()> {
     let mut assets = HashedAssets::default();
     for font in FONTS {
         assets.add(font, read(&web.join("fonts").join(font))?);
@@ -48,6 +50,9 @@ pub fn write(web: &Path, bindgen_dir: &Path, dist: &Path) -> Result<()> {
     assets.add("app_bg.wasm", read(&bindgen_dir.join("app_bg.wasm"))?);
     let script = assets.rewrite_references(&read_text(&bindgen_dir.join("app.js"))?);
     assets.add("app.js", script.into_bytes());
+    if let Some(editor) = editor {
+        assets.add("editor.js", editor);
+    }
     let boot = assets.rewrite_references(&read_text(&web.join("boot.js"))?);
     assets.add("boot.js", boot.into_bytes());
     let page = assets.rewrite_references(&read_text(&web.join("index.html"))?);
@@ -109,7 +114,10 @@ impl HashedAssets {
         manifest
             .files
             .push(write_asset(dist, "index.html".to_owned(), page, false)?);
-        manifest.gzip_bytes = manifest.files.iter().map(|f| f.gzip_bytes).sum();
+        let is_editor = |file: &AssetFile| file.path.starts_with("assets/editor-");
+        let first_view = manifest.files.iter().filter(|file| !is_editor(file));
+        manifest.gzip_bytes = first_view.map(|f| f.gzip_bytes).sum();
+        manifest.has_editor = manifest.files.iter().any(is_editor);
         let json = serde_json::to_vec_pretty(&manifest)?;
         std::fs::write(dist.join("manifest.json"), json).context("write web/dist/manifest.json")
     }
@@ -120,7 +128,8 @@ fn write_asset(dist: &Path, path: String, content: &[u8], immutable: bool) -> Re
     std::fs::write(&file, content).with_context(|| format!("write {}", file.display()))?;
     let bytes = content.len() as u64;
     let mut gzip_bytes = bytes;
-    if !path.ends_with(".woff2") {
+    // The manager inserts a nonce into the page, so a compressed copy of it would be of no use.
+    if immutable && !path.ends_with(".woff2") {
         let compressed = gzip(content)?;
         gzip_bytes = compressed.len() as u64;
         let compressed_path = dist.join(format!("{path}.gz"));

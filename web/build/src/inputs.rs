@@ -19,6 +19,20 @@ pub fn digest(root: &Path) -> Result<String> {
     for folder in INPUT_DIRS {
         collect_files(&root.join(folder), &mut files)?;
     }
+    digest_files(root, files)
+}
+
+/// Digest over the names and contents of the files in `folder`.
+///
+/// # Errors
+/// A file cannot be read.
+pub fn digest_folder(folder: &Path) -> Result<String> {
+    let mut files = Vec::new();
+    collect_files(folder, &mut files)?;
+    digest_files(folder, files)
+}
+
+fn digest_files(root: &Path, mut files: Vec<PathBuf>) -> Result<String> {
     files.sort();
     let mut hasher = Sha256::new();
     for file in &files {
@@ -34,7 +48,8 @@ pub fn digest(root: &Path) -> Result<String> {
         .collect())
 }
 
-fn collect_files(folder: &Path, files: &mut Vec<PathBuf>) -> Result<()> {
+/// Adds the files below `folder` to `files`, except build output and installed packages.
+pub fn collect_files(folder: &Path, files: &mut Vec<PathBuf>) -> Result<()> {
     let entries =
         std::fs::read_dir(folder).with_context(|| format!("read {}", folder.display()))?;
     for entry in entries {
@@ -42,7 +57,7 @@ fn collect_files(folder: &Path, files: &mut Vec<PathBuf>) -> Result<()> {
             .with_context(|| format!("read {}", folder.display()))?
             .path();
         if path.is_dir() {
-            if !path.ends_with("web/dist") {
+            if !path.ends_with("web/dist") && !path.ends_with("node_modules") {
                 collect_files(&path, files)?;
             }
         } else {

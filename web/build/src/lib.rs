@@ -1,11 +1,12 @@
 //! Builds the dashboard, for `cargo xtask web` and for the manager's build script.
 //!
 //! Cargo compiles `krakend-web` for `wasm32-unknown-unknown`, wasm-bindgen generates the JavaScript glue, wasm-opt shrinks the
-//! module if it is installed, and each file name gets a content hash. The slow parts (the standard library, the dependencies,
+//! module if it is installed, npm bundles the text editor, and each file name gets a content hash. The slow parts (the standard library, the dependencies,
 //! wasm-bindgen) are cached in the user's cache directory, so a fresh clone builds only the dashboard itself.
 
 mod assets;
 mod bindgen;
+mod editor;
 mod inputs;
 mod toolchain;
 
@@ -31,20 +32,21 @@ const WORKSPACE_CRATES: [&str; 2] = ["krakend-web", "krakend-api"];
 /// A missing tool (the message names the command that installs it), or a failed build.
 pub fn build(root: &Path, dist: &Path, force: bool) -> Result<()> {
     let started = Instant::now();
-    let digest = inputs::digest(root)?;
+    let cache = cache_dir()?;
+    let _lock = lock_cache(&cache)?;
+    let editor = editor::bundle_if_possible(&root.join("web/editor"), &cache)?;
+    let digest = format!("{} editor={}", inputs::digest(root)?, editor.is_some());
     if !force && inputs::is_current(dist, &digest) {
         eprintln!("dashboard: up to date");
         return Ok(());
     }
     let toolchain = toolchain::find()?;
-    let cache = cache_dir()?;
-    let _lock = lock_cache(&cache)?;
     let bindgen = bindgen::ensure_built(root, &cache)?;
     let wasm = compile(root, &toolchain, &cache)?;
     let work_dir = create_work_dir(&cache)?;
     bindgen.generate(&wasm, &work_dir)?;
     shrink(&work_dir.join("app_bg.wasm"))?;
-    assets::write(&root.join("web"), &work_dir, dist)?;
+    assets::write(&root.join("web"), &work_dir, editor, dist)?;
     inputs::write_stamp(dist, &digest)?;
     std::fs::remove_dir_all(&work_dir).with_context(|| format!("remove {}", work_dir.display()))?;
     eprintln!(

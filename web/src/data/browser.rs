@@ -78,16 +78,22 @@ pub fn storage_get(key: &str) -> Option<String> {
     storage()?.get_item(key).ok().flatten()
 }
 
-/// Whether local storage has a non-empty value under a key that starts with `prefix`. Keys that end in `:parent` are ignored.
+/// Lists the keys in local storage.
 #[must_use]
-pub fn storage_has_prefix(prefix: &str) -> bool {
+pub fn storage_keys() -> Vec<String> {
     let Some(storage) = storage() else {
-        return false;
+        return Vec::new();
     };
-    let names =
-        (0..storage.length().unwrap_or(0)).filter_map(|index| storage.key(index).ok().flatten());
-    let mut names = names.filter(|name| name.starts_with(prefix) && !name.ends_with(":parent"));
-    names.any(|name| storage_get(&name).is_some_and(|text| !text.is_empty()))
+    let indices = 0..storage.length().unwrap_or(0);
+    indices
+        .filter_map(|index| storage.key(index).ok()?)
+        .collect()
+}
+
+pub fn storage_remove(key: &str) {
+    if let Some(storage) = storage() {
+        storage.remove_item(key).unwrap_or_default();
+    }
 }
 
 /// Writes a preference or a draft to local storage. Returns false if storage is full or disabled, in which case the value does
@@ -198,5 +204,14 @@ pub fn focus(selector: &str) {
         .and_then(|e| e.dyn_into::<web_sys::HtmlElement>().ok());
     if let Some(element) = found {
         element.focus().unwrap_or_default();
+    }
+}
+
+/// Like [`focus`], and selects the text of an input, so that typing replaces it.
+pub fn focus_and_select(selector: &str) {
+    focus(selector);
+    let focused = web_sys::window().and_then(|w| w.document()?.active_element());
+    if let Some(input) = focused.and_then(|it| it.dyn_into::<web_sys::HtmlInputElement>().ok()) {
+        input.select();
     }
 }

@@ -32,9 +32,14 @@ pub fn take_ticket() -> String {
     TICKET.take()
 }
 
-/// Opens `url` at another manager, and passes the ticket so that the user stays signed in.
-pub fn switch_to(url: &str) {
-    TICKET.with_borrow(|ticket| browser::navigate_to(&failover::with_ticket(url, ticket)));
+/// Opens `url` at another manager, and passes the ticket so that the user stays signed in. With drafts, it opens a new tab.
+pub fn switch_to(store: AppStore, url: &str) {
+    let url = TICKET.with_borrow(|ticket| failover::with_ticket(url, ticket));
+    if store.drafts().is_empty() {
+        browser::navigate_to(&url);
+    } else {
+        super::draft_transfer::open_with_drafts(store, &url);
+    }
 }
 
 /// Probes another manager and fails over if it responds. Called periodically while the event stream is down, with an increasing
@@ -76,7 +81,7 @@ pub fn probe_next_manager(store: AppStore, attempt: u64) {
             return;
         }
         if direct && !has_unsaved_input(store) {
-            switch_to(&url);
+            switch_to(store, &url);
         } else {
             let name = next.name;
             store
@@ -86,27 +91,22 @@ pub fn probe_next_manager(store: AppStore, attempt: u64) {
     });
 }
 
-/// After a failover, restores the preferences and the ticket that were passed in the URL fragment.
-pub fn restore_transferred_state() {
+/// After a failover, restores the preferences and the ticket that were passed in the URL fragment. Returns whether a
+/// failover opened this page.
+pub fn restore_transferred_state() -> bool {
     let Some(fragment) = browser::take_failover_fragment() else {
-        return;
+        return false;
     };
     for (key, value) in failover::parse_preferences(&fragment).unwrap_or_default() {
         browser::storage_set(key, &value);
     }
     set_ticket(failover::parse_ticket(&fragment).to_owned());
+    true
 }
 
-/// Whether leaving the page would lose a draft or an open dialog. If so, the user decides when to fail over.
+/// Whether there is a draft, whose transfer needs a click, or an open dialog. If so, the user decides when to fail over.
 fn has_unsaved_input(store: AppStore) -> bool {
-    // Local storage is separate for each origin, so a draft would be left behind.
-    has_draft(store) || browser::has_element("dialog[open]")
-}
-
-/// Whether this browser has a draft for any fleet at this origin.
-pub fn has_draft(store: AppStore) -> bool {
-    let unsaved = store.unsaved_drafts.with_untracked(|all| !all.is_empty());
-    unsaved || browser::storage_has_prefix("draft:")
+    !store.drafts().is_empty() || browser::has_element("dialog[open]")
 }
 
 /// Whether a server responds at `url`. The cross-origin response itself is opaque.

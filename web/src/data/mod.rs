@@ -2,6 +2,9 @@
 
 pub mod api;
 pub mod browser;
+pub mod code_editor;
+pub mod draft_transfer;
+pub mod drafts;
 pub mod event_history;
 pub mod failover;
 mod fetch;

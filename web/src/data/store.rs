@@ -8,6 +8,7 @@ use leptos::task::spawn_local;
 use std::time::Duration;
 
 use super::api;
+use super::drafts::StoredDraft;
 pub use super::model::{
     AsyncAction, ConfirmPrompt, EventStreamState, FailoverTarget, LoginState, NewestVersion,
     RemoteData, ToastMessage,
@@ -74,8 +75,10 @@ pub struct AppStore {
     pub range_s: RwSignal<u32>,
     /// Time under the pointer, shared by all charts.
     pub hover: RwSignal<Option<i64>>,
-    /// The storage keys and texts of drafts that could not be saved in local storage. They are lost when the page closes.
-    pub unsaved_drafts: RwSignal<Vec<(String, String)>>,
+    /// The drafts that could not be saved in local storage. They are lost when the page closes.
+    pub unsaved_drafts: RwSignal<Vec<StoredDraft>>,
+    /// Incremented when drafts have moved between tabs, so that an open editor loads its draft again.
+    pub draft_revision: RwSignal<u64>,
 }
 
 impl AppStore {
@@ -117,6 +120,7 @@ impl AppStore {
             range_s: RwSignal::new(range.unwrap_or(3600)),
             hover: RwSignal::new(None),
             unsaved_drafts: RwSignal::default(),
+            draft_revision: RwSignal::default(),
         }
     }
 
@@ -160,38 +164,6 @@ impl AppStore {
         self.login.set(LoginState::SignedIn(session));
         self.fetch_all();
         stream::open(self);
-    }
-
-    /// Returns the local storage key of the selected fleet's draft.
-    #[must_use]
-    pub fn draft_key(&self) -> String {
-        format!("draft:{}", self.fleet_name.get_untracked())
-    }
-
-    /// Returns the selected fleet's draft, if there is one.
-    #[must_use]
-    pub fn draft(&self) -> Option<String> {
-        let key = self.draft_key();
-        let unsaved_drafts = self.unsaved_drafts.with_untracked(|all| {
-            let entry = all.iter().find(|(entry_key, _)| *entry_key == key);
-            entry.map(|(_, text)| text.clone())
-        });
-        let draft = unsaved_drafts.or_else(|| browser::storage_get(&key));
-        draft.filter(|text| !text.is_empty())
-    }
-
-    /// Saves the selected fleet's draft in local storage. If that fails, retains it in memory and returns false. An empty text
-    /// deletes the draft.
-    pub fn save_draft(&self, text: &str) -> bool {
-        let key = self.draft_key();
-        let is_saved = browser::storage_set(&key, text) || text.is_empty();
-        self.unsaved_drafts.update(|all| {
-            all.retain(|(entry_key, _)| *entry_key != key);
-            if !is_saved {
-                all.push((key, text.to_owned()));
-            }
-        });
-        is_saved
     }
 
     /// Ends the session here and on the manager.

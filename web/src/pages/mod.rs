@@ -2,6 +2,7 @@
 
 pub mod configuration;
 pub mod events;
+pub mod fleets;
 pub mod incidents;
 pub mod license;
 pub mod login;

@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 
 use krakend_api::{AuditRecord, AuditVerification, Event, EventKind};
 
+use super::clock;
 use super::event::{self, StatusMark};
 use super::sort::SortExt;
-use super::{clock, timeline};
 
 /// A new leader may write entries up to this long before its election event is recorded.
 const ELECTION_EVENT_DELAY_MS: i64 = 5_000;
@@ -218,7 +218,7 @@ pub fn term(events: &[Event], row: &ActivityLogRow, current_term: Option<u64>) -
             if event.index > row.index {
                 next = clock::parse(&event.time);
             } else {
-                before = timeline::parse_term(&event.message);
+                before = event.term;
             }
         }
     }

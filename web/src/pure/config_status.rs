@@ -298,6 +298,7 @@ pub(crate) mod tests {
             status: None,
             replaces: None,
             is_rollback: false,
+            from_pipeline: false,
             number,
             digest: String::new(),
             parent: None,

@@ -1,10 +1,7 @@
-//! Extracts the endpoints and their backends from a published configuration, and searches them.
+//! Extracts the endpoints and their backends from a published configuration.
 
-use krakend_api::{BackendTotals, Node};
+use krakend_api::BackendTotals;
 use serde_json::Value;
-
-use super::nodes::NodeFilter;
-use super::route;
 
 /// An endpoint as a configuration document defines it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,7 +37,7 @@ pub fn from_document(document: &Value) -> Vec<ConfiguredEndpoint> {
             } else {
                 own
             },
-            url_pattern: normalize_pattern(&text(&it["url_pattern"])),
+            url_pattern: text(&it["url_pattern"]),
         }
     };
     let endpoints = list(&document["endpoints"]);
@@ -68,6 +65,15 @@ fn normalize_pattern(text: &str) -> String {
 }
 
 impl ConfiguredEndpoint {
+    /// The host and path of each backend call, such as `orders:8080/orders/{id}`.
+    pub fn backend_addresses(&self) -> impl Iterator<Item = String> {
+        self.backends.iter().flat_map(|it| {
+            it.hosts
+                .iter()
+                .map(|host| format!("{host}{}", it.url_pattern))
+        })
+    }
+
     /// Whether this endpoint calls `backend`.
     #[must_use]
     pub fn calls(&self, backend: &BackendTotals) -> bool {
@@ -76,41 +82,11 @@ impl ConfiguredEndpoint {
             normalize_pattern(&backend.url_pattern),
         );
         let is_match = |configured: &ConfiguredBackend| {
-            configured.url_pattern == called
+            normalize_pattern(&configured.url_pattern) == called
                 && (host.is_empty() || configured.hosts.contains(&host))
         };
         self.backends.iter().any(is_match)
     }
-}
-
-/// Returns the traffic page URL of the endpoint that matches the search text. If several match, the shortest path wins.
-#[must_use]
-pub fn search_url(endpoints: &[ConfiguredEndpoint], text: &str) -> Option<String> {
-    let text = text.trim().to_lowercase();
-    let is_match = |it: &&ConfiguredEndpoint| {
-        format!("{} {}", it.method, it.path)
-            .to_lowercase()
-            .contains(&text)
-    };
-    let endpoint = endpoints
-        .iter()
-        .filter(is_match)
-        .min_by_key(|it| it.path.len())?;
-    let pairs = [
-        ("endpoint", endpoint.path.as_str()),
-        ("method", endpoint.method.as_str()),
-    ];
-    Some(route::build_url("/traffic", &pairs))
-}
-
-/// Whether the search text matches any node.
-#[must_use]
-pub fn matches_any_node(nodes: &[Node], text: &str) -> bool {
-    let filter = NodeFilter {
-        text: text.trim().to_lowercase(),
-        ..NodeFilter::default()
-    };
-    nodes.iter().any(|node| filter.matches(node))
 }
 
 #[cfg(test)]
@@ -147,17 +123,5 @@ mod tests {
             assert!(all[1].calls(&backend(host, pattern)));
             assert!(!all[0].calls(&backend(host, pattern)));
         }
-    }
-
-    #[test]
-    fn a_search_finds_the_endpoint_whose_path_has_the_word() {
-        let all = from_document(&document());
-        let url = search_url(&all, " Orders ").expect("there is one");
-        assert_eq!(url, "/traffic?endpoint=/orders/%7Bid%7D&method=POST");
-        assert_eq!(
-            search_url(&all, "get /orders/{id}/l").map(|it| it.contains("lines")),
-            Some(true)
-        );
-        assert_eq!(search_url(&all, "users"), None);
     }
 }

@@ -219,6 +219,7 @@ mod tests {
 
     fn event(index: u64, kind: EventKind) -> Event {
         Event {
+            term: None,
             index,
             position: 0,
             time: "2026-11-17T13:32:08Z".to_owned(),

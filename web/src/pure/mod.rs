@@ -1,7 +1,6 @@
 //! Logic that needs no browser, so that it can be tested natively.
 
 pub mod activity_log;
-pub mod apply_steps;
 pub mod attention;
 pub mod backend_names;
 pub mod chart;
@@ -10,12 +9,14 @@ pub mod columns;
 pub mod config_status;
 pub mod contours;
 pub mod diff;
+pub mod endpoint_form;
 pub mod endpoints;
 pub mod event;
 pub mod failover;
 pub mod format;
 pub mod heat;
 pub mod incident;
+pub mod json_edit;
 pub mod label_layout;
 pub mod log_axis;
 pub mod nodes;
@@ -27,6 +28,7 @@ pub mod rollout_controls;
 pub mod rollout_view;
 pub mod route;
 pub mod scale;
+pub mod search;
 pub mod seats;
 pub mod series;
 pub mod shortcuts;

@@ -10,6 +10,9 @@ pub enum PageRoute {
     Traffic,
     /// The versions page, with the selected version number. `None` selects the newest.
     Versions(Option<u64>),
+    /// The draft as a list of endpoints and a form.
+    Endpoints,
+    /// The draft as text.
     Editor,
     Drift,
     /// The incidents page, with the id of the selected incident.
@@ -17,6 +20,7 @@ pub enum PageRoute {
     Timeline,
     Requests,
     Notifications,
+    Fleets,
     Managers,
     Licence,
     Events,
@@ -33,6 +37,7 @@ pub enum NavSection {
     Traffic,
     Configuration,
     Incidents,
+    Fleets,
     Managers,
     Licence,
     Events,
@@ -42,12 +47,13 @@ pub enum NavSection {
 
 impl NavSection {
     /// All sections, in sidebar order.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Overview,
         Self::Nodes,
         Self::Traffic,
         Self::Configuration,
         Self::Incidents,
+        Self::Fleets,
         Self::Managers,
         Self::Licence,
         Self::Events,
@@ -63,6 +69,7 @@ impl NavSection {
             Self::Nodes => "/nodes",
             Self::Traffic => "/traffic",
             Self::Configuration => "/configuration",
+            Self::Fleets => "/fleets",
             Self::Managers => "/managers",
             Self::Licence => "/licence",
             Self::Events => "/events",
@@ -80,6 +87,7 @@ impl NavSection {
             Self::Nodes => "Nodes",
             Self::Traffic => "Traffic",
             Self::Configuration => "Configuration",
+            Self::Fleets => "Fleets",
             Self::Managers => "Managers",
             Self::Licence => "Licence",
             Self::Events => "Events and audit",
@@ -97,6 +105,7 @@ impl NavSection {
             Self::Nodes => 'n',
             Self::Traffic => 't',
             Self::Configuration => 'c',
+            Self::Fleets => 's',
             Self::Managers => 'm',
             Self::Licence => 'l',
             Self::Events => 'e',
@@ -146,13 +155,15 @@ impl PageLocation {
             PageRoute::Overview => NavSection::Overview,
             PageRoute::Nodes | PageRoute::Node(_) => NavSection::Nodes,
             PageRoute::Traffic => NavSection::Traffic,
-            PageRoute::Versions(_) | PageRoute::Editor | PageRoute::Drift => {
-                NavSection::Configuration
-            }
+            PageRoute::Versions(_)
+            | PageRoute::Endpoints
+            | PageRoute::Editor
+            | PageRoute::Drift => NavSection::Configuration,
             PageRoute::Incidents(_) | PageRoute::Timeline | PageRoute::Requests => {
                 NavSection::Incidents
             }
             PageRoute::Notifications => NavSection::Notifications,
+            PageRoute::Fleets => NavSection::Fleets,
             PageRoute::Managers => NavSection::Managers,
             PageRoute::Licence => NavSection::Licence,
             PageRoute::Events => NavSection::Events,
@@ -184,6 +195,7 @@ fn parse_path(path: &str) -> PageRoute {
         ["nodes", id] => PageRoute::Node(decode(id.strip_prefix("krakend_").unwrap_or(id))),
         ["traffic"] => PageRoute::Traffic,
         ["configuration"] => PageRoute::Versions(None),
+        ["configuration", "endpoints"] => PageRoute::Endpoints,
         ["configuration", "editor"] => PageRoute::Editor,
         ["configuration", "drift"] => PageRoute::Drift,
         ["configuration", number] => {
@@ -199,6 +211,7 @@ fn parse_path(path: &str) -> PageRoute {
         ["requests"] => PageRoute::Requests,
         ["timeline"] => PageRoute::Timeline,
         ["notifications"] => PageRoute::Notifications,
+        ["fleets"] => PageRoute::Fleets,
         ["managers"] => PageRoute::Managers,
         ["licence"] => PageRoute::Licence,
         ["events"] => PageRoute::Events,

@@ -84,6 +84,7 @@ mod tests {
 
     fn event(time: &str, kind: EventKind, id: &str) -> Event {
         Event {
+            term: None,
             index: 1,
             position: 0,
             time: time.to_owned(),

@@ -6,8 +6,9 @@ use super::chart::{ChartAnnotation, ChartSample, ChartSeries, ChartSpec};
 use super::clock::{self, TimeZone};
 use super::format;
 
-/// How long to wait for late batches after the end of a window, before drawing it although it is still open.
-const LATE_BATCH_GRACE_MS: i64 = 15_000;
+/// How long after its end an open window is drawn anyway, because a node is silent. This covers a node's sample interval, late
+/// batches, and the age of the fetched statistics.
+const LATE_BATCH_GRACE_MS: i64 = 25_000;
 
 /// Error ratios of requests and backend calls above this value are highlighted.
 pub const ERROR_RATIO_OBJECTIVE: f64 = 0.01;
@@ -150,10 +151,13 @@ impl ChartInputs<'_> {
         let points = self.statistics.map_or(&[][..], |s| &s.points);
         let mut out: Vec<ChartSample> = points
             .iter()
-            .filter_map(|point| {
+            .enumerate()
+            .filter_map(|(index, point)| {
                 let from = clock::parse(&point.start)?;
                 let to = from + i64::try_from(point.duration_ms).ok()?;
-                let settled = point.closed || to + LATE_BATCH_GRACE_MS <= self.now_ms;
+                // The clock says nothing about the newest window: it may have been fetched long before its end.
+                let is_newest = index + 1 == points.len();
+                let settled = point.closed || !is_newest && to + LATE_BATCH_GRACE_MS <= self.now_ms;
                 let value = point_value(point).filter(|v| v.is_finite());
                 settled.then_some(ChartSample {
                     from,
@@ -266,6 +270,7 @@ pub fn chart_statistics(s: &Statistics, calls: bool) -> Statistics {
             },
             requests_per_s: it.calls as f64 * 1000.0 / s.step_ms.max(1) as f64,
             latency: it.latency,
+            closed: s.points.iter().any(|p| p.closed && p.start == it.start),
             ..StatisticsPoint::default()
         });
     }
@@ -382,6 +387,16 @@ mod tests {
         assert_eq!(values, [Some(10.0), Some(11.0)]);
         let stale: Vec<_> = requests(&data, None).iter().map(|s| s.value).collect();
         assert_eq!(stale, [Some(10.0)]);
+    }
+
+    #[test]
+    fn the_newest_window_is_not_drawn_until_it_is_closed_however_late_it_is() {
+        let data = statistics(vec![
+            point("2026-11-17T12:58:00Z", false, 10.0),
+            point("2026-11-17T12:59:00Z", false, 0.1),
+        ]);
+        let values: Vec<_> = requests(&data, None).iter().map(|s| s.value).collect();
+        assert_eq!(values, [Some(10.0)]);
     }
 
     #[test]

@@ -161,21 +161,12 @@ pub fn leaders(events: &[Event], range: (i64, i64)) -> Vec<(String, TimelineSegm
                     from: fraction(*at),
                     to: fraction(end),
                     kind: "leader",
-                    label: parse_term(&event.message)
-                        .map_or_else(String::new, |t| format!("term {t}")),
+                    label: event.term.map_or_else(String::new, |t| format!("term {t}")),
                     at_ms: *at,
                 },
             ))
         })
         .collect()
-}
-
-/// Parses the Raft term from an event's message: the number after the word `term`.
-#[must_use]
-pub fn parse_term(message: &str) -> Option<u64> {
-    let rest = message.split("term ").nth(1)?;
-    let digits: String = rest.chars().take_while(char::is_ascii_digit).collect();
-    digits.parse().ok()
 }
 
 #[cfg(test)]
@@ -197,7 +188,8 @@ mod tests {
             subject_id: Some("n".to_owned()),
             subject_name: Some(name.to_owned()),
             version: None,
-            message: format!("{name} leads, term 47"),
+            term: Some(47),
+            message: String::new(),
         }
     }
 

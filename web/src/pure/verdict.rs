@@ -1,11 +1,11 @@
-//! The health verdict at the top of the overview: the fleet's state, followed by its consequences.
+//! The health verdict at the top of the overview: the fleet's state, followed by its consequences. The managers' incidents decide
+//! what is a problem and how severe it is.
 
 use krakend_api::{GroupStatus, Incident, Node, NodeState, Severity};
 
 use super::clock::{self, TimeZone};
 use super::config_status::FleetConfigStatus;
 use super::event::StatusMark;
-use super::rollout::{self, ApplyStatus};
 use super::{format, incident, rollout_view};
 
 /// How severe the state in a verdict is.
@@ -48,11 +48,9 @@ impl HealthVerdict {
         no_leader(inputs)
             .or_else(|| no_nodes(inputs))
             .or_else(|| outage(inputs))
-            .or_else(|| unresponsive_nodes(inputs))
-            .or_else(|| refused(inputs))
-            .or_else(|| missing_managers(inputs))
-            .or_else(|| not_ready(inputs))
             .or_else(|| other_incident(inputs))
+            .or_else(|| missing_managers(inputs))
+            .or_else(|| no_version(inputs))
             .unwrap_or_else(|| healthy(inputs))
     }
 }
@@ -99,19 +97,20 @@ fn no_nodes(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
         })
 }
 
-/// Reports an incident that affects clients. It takes precedence over an unresponsive node whose traffic others handle.
+/// Reports an incident that affects clients. The loss of all nodes comes first, because the other incidents are then out of date.
 fn outage(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
-    inputs.nodes.iter().find(|n| n.state == NodeState::Active)?;
+    let is_total =
+        |it: &&Incident| it.kind == "nodes-unreachable" && it.severity == Severity::Critical;
     let affects_clients = |it: &&Incident| {
         it.fleet.is_some() && (it.severity == Severity::Critical || it.area == "traffic")
     };
-    Some(from_incident(
-        inputs,
-        incidents(inputs).find(affects_clients)?,
-    ))
+    let found = incidents(inputs)
+        .find(is_total)
+        .or_else(|| incidents(inputs).find(affects_clients));
+    Some(from_incident(inputs, found?))
 }
 
-/// Reports the most urgent remaining incident when all nodes are responding.
+/// Reports the most urgent remaining incident.
 fn other_incident(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
     Some(from_incident(inputs, incidents(inputs).next()?))
 }
@@ -134,7 +133,7 @@ fn from_incident(inputs: &HealthVerdictInputs<'_>, incident: &Incident) -> Healt
         .acknowledged_by
         .as_ref()
         .map(|by| format!(" Acknowledged by {by}."));
-    HealthVerdict {
+    let verdict = HealthVerdict {
         incident: Some(incident.clone()),
         severity: match incident.severity {
             Severity::Critical => VerdictSeverity::Bad,
@@ -150,10 +149,24 @@ fn from_incident(inputs: &HealthVerdictInputs<'_>, incident: &Incident) -> Healt
                 acknowledged.unwrap_or_default()
             ),
         ],
-    }
+    };
+    let detailed = match incident.kind.as_str() {
+        "nodes-unreachable" => unresponsive_nodes(inputs, &verdict),
+        "manager-unreachable" => missing_managers(inputs).map(|it| HealthVerdict {
+            title: it.title,
+            lines: it.lines,
+            ..verdict.clone()
+        }),
+        _ => None,
+    };
+    detailed.unwrap_or(verdict)
 }
 
-fn unresponsive_nodes(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
+/// Adds the nodes' details to the `verdict` of a `nodes-unreachable` incident.
+fn unresponsive_nodes(
+    inputs: &HealthVerdictInputs<'_>,
+    verdict: &HealthVerdict,
+) -> Option<HealthVerdict> {
     let in_state = |state| inputs.nodes.iter().filter(move |n| n.state == state);
     let (down, unreachable) = (
         in_state(NodeState::Down).count(),
@@ -208,12 +221,6 @@ fn unresponsive_nodes(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict>
         ),
     };
     Some(HealthVerdict {
-        incident: None,
-        severity: if active == 0 {
-            VerdictSeverity::Bad
-        } else {
-            VerdictSeverity::Warning
-        },
         mark: if unreachable > 0 {
             StatusMark::Unreachable
         } else {
@@ -221,6 +228,7 @@ fn unresponsive_nodes(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict>
         },
         title,
         lines: vec![line, others],
+        ..verdict.clone()
     })
 }
 
@@ -234,37 +242,7 @@ fn highest_cpu_text(inputs: &HealthVerdictInputs<'_>) -> String {
     })
 }
 
-fn refused(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
-    let refusing: Vec<&Node> = inputs
-        .nodes
-        .iter()
-        .filter(|n| rollout::apply_status(n) == ApplyStatus::Refused)
-        .collect();
-    let first = refusing.first()?;
-    let count = u32::try_from(refusing.len()).unwrap_or(u32::MAX);
-    let version = first
-        .desired_version
-        .map_or_else(String::new, |v| format!(" v{v}"));
-    Some(HealthVerdict {
-        incident: None,
-        severity: VerdictSeverity::Bad,
-        mark: StatusMark::Refused,
-        title: format!(
-            "{} {} refused{version}.",
-            traffic_sentence(inputs),
-            format::nodes(count)
-        ),
-        lines: vec![
-            format!(
-                "{}: {}",
-                first.name,
-                first.refusal.as_deref().unwrap_or_default()
-            ),
-            "It keeps serving its previous version.".to_owned(),
-        ],
-    })
-}
-
+/// Only the leader reports an unreachable manager as an incident at once, so this uses the counts that every manager has.
 fn missing_managers(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
     let status = inputs.status;
     let missing = status.voters.saturating_sub(status.reachable_voters);
@@ -287,36 +265,16 @@ fn missing_managers(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
     })
 }
 
-fn not_ready(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
-    let active = || inputs.nodes.iter().filter(|n| n.state == NodeState::Active);
-    if active().all(|n| n.desired_version.is_none()) {
-        return Some(HealthVerdict {
-            incident: None,
-            severity: VerdictSeverity::Neutral,
-            mark: StatusMark::Pending,
-            title: "Waiting for the first version. Nodes answer 503 until then.".to_owned(),
-            lines: vec![
-                "Publish a KrakenD configuration; all nodes apply it within seconds.".to_owned(),
-            ],
-        });
-    }
-    let waiting: Vec<&Node> = active()
-        .filter(|n| n.ready == Some(false) && rollout::apply_status(n) == ApplyStatus::Applied)
-        .collect();
-    let count = u32::try_from(waiting.len()).unwrap_or(u32::MAX);
-    (count > 0).then(|| HealthVerdict {
+fn no_version(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
+    let has_no_version = inputs.nodes.iter().all(|n| n.desired_version.is_none());
+    has_no_version.then(|| HealthVerdict {
         incident: None,
-        severity: VerdictSeverity::Warning,
-        mark: StatusMark::Unreachable,
-        title: format!(
-            "{} {} not ready.",
-            traffic_sentence(inputs),
-            count_with_verb(count, "node", "is", "are")
-        ),
-        lines: vec![format!(
-            "Health check failing: {}.",
-            format_names(waiting.iter().copied())
-        )],
+        severity: VerdictSeverity::Neutral,
+        mark: StatusMark::Pending,
+        title: "Waiting for the first version. Nodes answer 503 until then.".to_owned(),
+        lines: vec![
+            "Publish a KrakenD configuration; all nodes apply it within seconds.".to_owned(),
+        ],
     })
 }
 
@@ -330,7 +288,14 @@ fn healthy(inputs: &HealthVerdictInputs<'_>) -> HealthVerdict {
         .config_status
         .as_ref()
         .and_then(FleetConfigStatus::headline);
+    let members = super::nodes::count_members(inputs.nodes);
     let title = match active {
+        // The others are ephemeral nodes that have gone, or their incident is silenced.
+        n if n < members => format!(
+            "{} {} nodes are up.",
+            traffic_sentence(inputs),
+            format::n_of_m(n as u64, members as u64)
+        ),
         1 => format!("{} The only node is up.", traffic_sentence(inputs)),
         n => {
             let count = format::integer(n as u64);

@@ -20,6 +20,7 @@ pub enum IconName {
     Key,
     Warning,
     Bell,
+    Layers,
     Search,
     Down,
     UpDown,
@@ -36,6 +37,10 @@ pub fn IconView(icon: IconName) -> impl IntoView {
     let (lines, fill) = match icon {
         IconName::Overview => (
             "M1.8 10.6a6.2 6.2 0 0 1 12.4 0M7.6 10.6l2.8-3.8M4.8 13.4h6.4",
+            "",
+        ),
+        IconName::Layers => (
+            "M8 2.2l6 3.2-6 3.2-6-3.2zM2 8.2l6 3.2 6-3.2M2 11l6 3.2 6-3.2",
             "",
         ),
         IconName::Person => (

@@ -25,8 +25,8 @@ pub fn listen(store: AppStore) {
                 .as_ref()
                 .is_some_and(|t| t.closest(selector).ok().flatten().is_some())
         };
-        let typing = is_inside("input, textarea, select");
-        if is_inside("dialog") {
+        let typing = is_inside("input, textarea, select, [contenteditable]");
+        if is_inside("dialog") || event.default_prevented() {
             return;
         }
         let action = keys.try_update_value(|keys| keys.press(&event.key(), typing));

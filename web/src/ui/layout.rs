@@ -155,6 +155,7 @@ fn icon_of(section: NavSection) -> IconName {
         NavSection::Nodes => IconName::Nodes,
         NavSection::Traffic => IconName::Traffic,
         NavSection::Configuration => IconName::Braces,
+        NavSection::Fleets => IconName::Layers,
         NavSection::Managers => IconName::Managers,
         NavSection::Licence => IconName::Licence,
         NavSection::Events => IconName::List,
@@ -287,7 +288,7 @@ fn user_info(store: AppStore) -> impl IntoView {
 fn UserButtons(store: AppStore) -> impl IntoView {
     // Signing out deletes the draft, so confirm first if there is one.
     let sign_out = move |_| {
-        match store.draft() {
+        match store.drafts().first() {
         None => store.sign_out(),
         Some(_) => confirm(
             store,

@@ -1,16 +1,14 @@
 //! The status line at the bottom of every page.
 
-use super::button::confirm;
 use super::mark::MarkIcon;
 use crate::data::browser;
 use crate::data::failover;
-use crate::data::store::{AppStore, ConfirmPrompt, EventStreamState};
+use crate::data::store::{AppStore, EventStreamState};
 use crate::data::stream;
 use crate::pure::event::StatusMark;
 use crate::pure::format;
 use krakend_api::GroupStatus;
 use leptos::prelude::*;
-use std::sync::Arc;
 
 /// The minimum interval between screen reader announcements.
 const ANNOUNCE_INTERVAL_MS: i64 = 10_000;
@@ -157,11 +155,12 @@ fn disconnected_notice(store: AppStore) -> impl IntoView {
             <span class="part" role="alert">{format!("No response from {name} since {at}")}</span>
             {move || match (store.failover_target.get(), store.probed_manager.get()) {
                 (Some(target), _) => {
-                    let text = format!("Switch to {}", target.name);
+                    let draft = if store.drafts().is_empty() { "" } else { " with your draft" };
+                    let text = format!("Switch to {}{draft}", target.name);
                     let url = target.url.clone();
                     let on_click = move |e: web_sys::MouseEvent| {
                         e.prevent_default();
-                        switch_manager(store, &url);
+                        failover::switch_to(store, &url);
                     };
                     view! { <a class="part link" data-testid="elsewhere" href=target.url on:click=on_click>{text}</a> }.into_any()
                 }
@@ -171,31 +170,4 @@ fn disconnected_notice(store: AppStore) -> impl IntoView {
             <span class="part nodes" aria-hidden="true">{format!("Data from {at}, ")} {age} " old"</span>
         })
     }
-}
-
-/// Opens the page at another manager. A draft cannot be transferred, so the user must confirm if there is one.
-fn switch_manager(store: AppStore, url: &str) {
-    if !failover::has_draft(store) {
-        return failover::switch_to(url);
-    }
-    let url = url.to_owned();
-    let current_host = browser::host();
-    confirm(
-        store,
-        ConfirmPrompt {
-            title: "Switch without your draft?".to_owned(),
-            consequences: vec![(
-                format!("Your draft stays at {current_host}."),
-                "It is there again when you return to that address.".to_owned(),
-            )],
-            required_input: None,
-            cancel_label: "Stay here".to_owned(),
-            confirm_label: "Switch".to_owned(),
-            dangerous: true,
-            run: Arc::new(move || {
-                failover::switch_to(&url);
-                Box::pin(async { Ok("Switching.".to_owned()) })
-            }),
-        },
-    );
 }

@@ -160,6 +160,30 @@ impl DashboardPage<'_> {
         self.browser.run_script(&script).await.map(drop)
     }
 
+    /// Waits until the visible part of the draft's text contains `part`.
+    pub async fn wait_for_editor_text(&self, part: &str) -> Result<()> {
+        let part = Value::from(part);
+        let script = format!(
+            "const e = document.querySelector('[data-testid=editor]'); return !!e && (e.value ?? e.innerText).includes({part})"
+        );
+        self.wait_until(&format!("the editor has {part}"), &script)
+            .await
+    }
+
+    /// Waits for the editor, which is CodeMirror or a text area, and replaces the draft's text.
+    pub async fn paste_draft(&self, text: &str) -> Result<()> {
+        self.wait_for_editor_text("").await?;
+        let text = Value::from(text);
+        let script = format!(
+            "const e = document.querySelector('[data-testid=editor]');
+             if (e.tagName === 'TEXTAREA') {{ e.value = {text}; return e.dispatchEvent(new Event('input', {{bubbles: true}})) }}
+             const clipboardData = new DataTransfer(); clipboardData.setData('text/plain', {text}); e.focus();
+             e.dispatchEvent(new KeyboardEvent('keydown', {{key: 'a', ctrlKey: true}}));
+             return e.dispatchEvent(new ClipboardEvent('paste', {{clipboardData}}))"
+        );
+        self.browser.run_script(&script).await.map(drop)
+    }
+
     pub async fn api(&self, path: &str) -> Result<Value> {
         self.group
             .request(0, HttpRequest::get(path))

@@ -1,11 +1,12 @@
 //! Checks the draft as a gateway would, and shows the findings.
 
 use super::compare::{ChangeList, last_day_traffic, removes_endpoints};
-use super::editor::EditorDraft;
+use super::draft::EditorDraft;
 use crate::data::api::{self, RequestError};
 use crate::data::store::AppStore;
 use crate::pure::event::StatusMark;
-use crate::pure::{format, route, text_position};
+use crate::pure::route::PageRoute;
+use crate::pure::{format, route};
 use crate::ui::mark::MarkIcon;
 use gloo_net::http::Method;
 use krakend_api::{self as wire, ConfigurationDiff, Finding, FindingSummary};
@@ -50,6 +51,26 @@ impl DraftCheckResult {
         self.findings = result.findings;
     }
 
+    /// Describes the warnings for the publish confirmation, each as a bold lead and the remaining text.
+    pub fn warning_lines(&self) -> Vec<(String, String)> {
+        const MAX_LINES: usize = 8;
+        let line = |it: &FindingSummary| {
+            let others = (it.count > 1).then(|| format!(" First of {} places.", it.count));
+            (
+                format!("Warning, line {}:", it.first.line),
+                it.first.message.clone() + &others.unwrap_or_default(),
+            )
+        };
+        let mut lines: Vec<_> = self.summaries.iter().take(MAX_LINES).map(line).collect();
+        if let Some(more @ 1..) = self.summaries.len().checked_sub(MAX_LINES) {
+            lines.push((
+                format::count(more as u64, "more warning"),
+                "in the check\u{2019}s list.".to_owned(),
+            ));
+        }
+        lines
+    }
+
     /// True when this text may be published.
     pub fn passes(&self, text: &str) -> bool {
         self.text == text && self.failure.is_none() && self.count("error") == 0
@@ -57,32 +78,30 @@ impl DraftCheckResult {
 }
 
 /// Checks the draft without publishing it.
-pub fn run(store: AppStore, draft: EditorDraft) {
+pub async fn run(store: AppStore, draft: EditorDraft) {
     if draft.checking.get_untracked() {
         return;
     }
     draft.checking.set(true);
     let (text, fleet) = (draft.text.get_untracked(), store.fleet_name.get_untracked());
     let started_ms = store.now_ms();
-    spawn_local(async move {
-        let path = format!("/v1/fleets/{}/check?summary=true", route::encode(&fleet));
-        let (result, failure) = match api::write(Method::POST, &path, Some(&text), &[]).await {
-            Ok(response) => (parse_response(&response), None),
-            Err(failure) => split_failure(failure),
-        };
-        let at_ms = store.now_ms();
-        let mut checked = DraftCheckResult {
-            text,
-            findings: Vec::new(),
-            summaries: Vec::new(),
-            at_ms,
-            took_ms: u64::try_from(at_ms - started_ms).unwrap_or(0),
-            failure,
-        };
-        checked.set_findings(result);
-        draft.check_result.set(Some(checked));
-        draft.checking.set(false);
-    });
+    let path = format!("/v1/fleets/{}/check?summary=true", route::encode(&fleet));
+    let (result, failure) = match api::write(Method::POST, &path, Some(&text), &[]).await {
+        Ok(response) => (parse_response(&response), None),
+        Err(failure) => split_failure(failure),
+    };
+    let at_ms = store.now_ms();
+    let mut checked = DraftCheckResult {
+        text,
+        findings: Vec::new(),
+        summaries: Vec::new(),
+        at_ms,
+        took_ms: u64::try_from(at_ms - started_ms).unwrap_or(0),
+        failure,
+    };
+    checked.set_findings(result);
+    draft.check_result.set(Some(checked));
+    draft.checking.set(false);
 }
 
 fn parse_response(response: &str) -> wire::Checked {
@@ -161,7 +180,7 @@ pub fn FindingsPanel(store: AppStore, draft: EditorDraft) -> impl IntoView {
             }
             let rows = c.summaries.iter().map(|kind| {
                 let index = c.findings.iter().position(|f| *f == kind.first);
-                finding(draft, index, kind)
+                finding(store, draft, index, kind)
             });
             let rows = rows.collect_view();
             Some(view! { <ul class="findings" data-testid="findings">{rows}</ul> }.into_any())
@@ -189,6 +208,7 @@ pub fn severity_style(finding: &Finding) -> (&'static str, StatusMark, &'static 
 }
 
 fn finding(
+    store: AppStore,
     draft: EditorDraft,
     index: Option<usize>,
     kind: &FindingSummary,
@@ -199,19 +219,17 @@ fn finding(
     let current_line = move |lines: &Vec<Option<usize>>| {
         index.and_then(|index| *lines.get(index)?).unwrap_or(line)
     };
+    let target = finding.clone();
     let jump = move |_| {
-        let line = draft.finding_lines.with_untracked(current_line);
-        let offset = draft
-            .text
-            .with_untracked(|t| text_position::utf16_offset(t, line, column));
-        if let Some(field) = draft.field.get_untracked() {
-            let offset = u32::try_from(offset).unwrap_or(0);
-            field
-                .set_selection_range(offset, offset)
-                .unwrap_or_default();
-            // Focus after moving the caret, so that the browser scrolls to it.
-            field.focus().unwrap_or_default();
-            draft.cursor.set((line, column));
+        let shows_form = store
+            .location
+            .with_untracked(|it| it.page == PageRoute::Endpoints);
+        if !(shows_form && super::form::show_finding(store, &target)) {
+            draft.show_in_editor(
+                store,
+                draft.finding_lines.with_untracked(current_line),
+                column,
+            );
         }
     };
     let line = move || draft.finding_lines.with(current_line);

@@ -1,16 +1,20 @@
-//! The configuration pages: versions, the editor, and drift.
+//! The configuration pages: versions, the draft as a form and as text, and drift.
 
 mod check;
 mod compare;
 mod document;
+mod draft;
 mod drift;
 mod editor;
+mod form;
+mod origin;
 mod policy;
 mod progress;
 mod publish;
 mod rollback;
 mod staged_rollout;
 mod text_area;
+mod text_editor;
 mod version_list;
 
 pub use drift::DriftPage;
@@ -28,7 +32,7 @@ use crate::ui::layout::{HeaderTabs, PageHeader};
 use krakend_api::{Node, VersionList, VersionSummary};
 use leptos::prelude::*;
 
-/// Renders the tabs that link to the three configuration pages.
+/// Renders the tabs that link to the configuration pages.
 pub fn tabs(store: AppStore, current: usize) -> AnyView {
     let drifted = Signal::derive(move || {
         store.nodes.with(|n| {
@@ -39,6 +43,7 @@ pub fn tabs(store: AppStore, current: usize) -> AnyView {
     });
     let tabs = vec![
         ("/configuration".to_owned(), "Versions", None),
+        ("/configuration/endpoints".to_owned(), "Endpoints", None),
         ("/configuration/editor".to_owned(), "Editor", None),
         ("/configuration/drift".to_owned(), "Drift", Some(drifted)),
     ];
@@ -123,7 +128,7 @@ pub fn VersionsPage(store: AppStore) -> impl IntoView {
     let actions = view! {
         {policy}
         {move || selected.get().is_some().then(|| view! { <document::ExportButton store page /> <rollback::RollBackButton store page /> })}
-        <a class="button primary hide-phone" href="/configuration/editor" data-testid="edit">"Edit"</a>
+        <a class="button primary hide-phone" href="/configuration/endpoints" data-testid="edit">"Edit"</a>
     }
     .into_any();
     let state = Memo::new(move |_| {
@@ -193,9 +198,11 @@ fn empty_state() -> impl IntoView {
         <EmptyState title="No version yet" text="Until a configuration is published, nodes answer 503 or serve their own file. Any KrakenD configuration of version 3 works."
             command="krakend-cluster-manager config publish krakend.json -m 'First version'"
             steps=vec![
-                ("It is checked as a gateway would", view! { "Each finding has its line and column. " <a href="/configuration/editor">"Open the editor"</a> }.into_any()),
+                ("It is checked as a gateway would", view! { "Each finding has its line and column. " <a href="/configuration/editor">"Paste a file into the editor"</a> }.into_any()),
                 ("Every node applies it", "A new gateway starts and takes over; no requests are lost.".into_any()),
                 ("It is kept", "Versions never change: roll back to any of them.".into_any()),
-            ] />
+            ]>
+            <p class="form-actions"><a class="button primary add" href="/configuration/endpoints?add=1" data-testid="first-endpoint">"Add the first endpoint"</a></p>
+        </EmptyState>
     }
 }

@@ -1,9 +1,10 @@
 //! The button and dialogs for publishing the draft.
 
-use super::check::{DraftChanges, problem_findings};
+use super::check::{self, DraftChanges, problem_findings};
 use super::compare::{self, ChangeList};
-use super::editor::EditorDraft;
+use super::draft::EditorDraft;
 use crate::data::api;
+use crate::data::browser;
 use crate::data::navigation;
 use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt, RemoteData};
 use crate::pure::{clock, config_status, format, policy, rollout, route};
@@ -59,76 +60,89 @@ fn message() -> String {
         .unwrap_or_default()
 }
 
-/// The publish button, which is enabled once the text has passed the check.
+/// The publish button. It checks the draft, and then shows what publishing would do.
 #[component]
 pub fn PublishButton(store: AppStore, draft: EditorDraft) -> impl IntoView {
     let blocked = Signal::derive(move || {
-        let passes = draft
-            .check_result
-            .with(|c| c.as_ref().map(|c| draft.text.with(|t| c.passes(t))));
-        match passes {
-            None => Some("Run the check first.".to_owned()),
-            Some(false) => Some("Fix the errors, or check the changed text again.".to_owned()),
-            Some(true) => None,
+        let is_checked = |it: &Option<check::DraftCheckResult>| {
+            it.as_ref()
+                .is_some_and(|it| draft.text.with(|text| *text == it.text))
+        };
+        if draft.checking.get() || draft.loaded.with(|it| it.value.is_none()) {
+            Some("Wait a moment.".to_owned())
+        } else {
+            (draft.error_count.get() > 0 && draft.check_result.with(is_checked))
+                .then(|| "Fix the errors first.".to_owned())
         }
     });
-    let run = move || {
-        spawn_local(async move {
-            let diff = diff_against_serving(store, draft).await;
-            let removed =
-                compare::removal_warning(&store.fleet_name.get_untracked(), diff.as_ref()).await;
-            let plan = describe_rollout(store).await;
-            // The component may have been unmounted during the requests.
-            let Some(parent) = draft.parent.try_get_untracked() else {
-                return;
-            };
-            let next = parent.map_or(1, |p| p.0 + 1);
-            let frozen =
-                untrack(|| store.with_fleet(|f| f.freeze.as_ref().map(policy::freeze_notice)));
-            let dangerous = removed.is_some() || frozen.is_some();
-            // Intended changes are declared to the judge, which only a staged rollout has.
-            let is_staged = untrack(|| store.with_fleet(|f| f.has_policy.then_some(()))).is_some();
-            let declarable = diff
-                .filter(|_| is_staged)
-                .into_iter()
-                .flat_map(|it| it.declarable);
-            let choices: Vec<_> = declarable.map(|it| (it.expect, it.description)).collect();
-            let hint = (!choices.is_empty()).then(|| {
-                let rest = "The others roll the version back if clients notice them.";
-                (
-                    "Tick the changes that you intend.".to_owned(),
-                    rest.to_owned(),
-                )
-            });
-            let mut consequences = Vec::new();
-            for line in [
-                frozen,
-                removed,
-                Some(plan),
-                untrack(|| supersede_notice(store)),
-                hint,
-            ] {
-                consequences.extend(line);
-            }
-            confirm_with_options(
-                store,
-                ConfirmPrompt {
-                    title: format!("Publish v{next}?"),
-                    consequences,
-                    required_input: None,
-                    cancel_label: "Cancel".to_owned(),
-                    confirm_label: format!("Publish v{next}"),
-                    dangerous,
-                    run: publish_action(store, draft),
-                },
-                choices,
-            );
-        });
-    };
+    let run = move || spawn_local(check_and_confirm(store, draft));
     view! {
         <ActionButton store label="Publish" required_role=Role::Operator class="primary" blocked testid="publish" run />
         <ConflictDialog store draft />
     }
+}
+
+async fn check_and_confirm(store: AppStore, draft: EditorDraft) {
+    check::run(store, draft).await;
+    // The component may be unmounted during any of the requests.
+    let Some(Some(checked)) = draft.check_result.try_get_untracked() else {
+        return;
+    };
+    if !checked.passes(&checked.text) {
+        let reason = checked
+            .failure
+            .unwrap_or_else(|| "Not published: the check found errors.".to_owned());
+        request_animation_frame(|| browser::focus(".findings button"));
+        return store.show_toast(reason, true);
+    }
+    let diff = diff_against_serving(store, draft).await;
+    let removed = compare::removal_warning(&store.fleet_name.get_untracked(), diff.as_ref()).await;
+    let plan = describe_rollout(store).await;
+    let Some(parent) = draft.parent.try_get_untracked() else {
+        return;
+    };
+    if draft.text.with_untracked(|it| *it != checked.text) {
+        return store.show_toast(
+            "The draft changed during the check. Publish again.".to_owned(),
+            true,
+        );
+    }
+    let frozen = untrack(|| store.with_fleet(|f| f.freeze.as_ref().map(policy::freeze_notice)));
+    let mut consequences = checked.warning_lines();
+    consequences.extend([frozen, removed].into_iter().flatten());
+    let dangerous = !consequences.is_empty();
+    // Intended changes are declared to the judge, which only a staged rollout has.
+    let is_staged = untrack(|| store.with_fleet(|f| f.has_policy.then_some(()))).is_some();
+    let declarable = diff
+        .filter(|_| is_staged)
+        .into_iter()
+        .flat_map(|it| it.declarable);
+    let choices: Vec<_> = declarable.map(|it| (it.expect, it.description)).collect();
+    let hint = (!choices.is_empty()).then(|| {
+        let rest = "The others roll the version back if clients notice them.";
+        (
+            "Tick the changes that you intend.".to_owned(),
+            rest.to_owned(),
+        )
+    });
+    let notices = [
+        draft.origin_warning.get_untracked(),
+        Some(plan),
+        untrack(|| supersede_notice(store)),
+        hint,
+    ];
+    consequences.extend(notices.into_iter().flatten());
+    let next = parent.map_or(1, |p| p.0 + 1);
+    let prompt = ConfirmPrompt {
+        title: format!("Publish v{next}?"),
+        consequences,
+        required_input: None,
+        cancel_label: "Cancel".to_owned(),
+        confirm_label: format!("Publish v{next}"),
+        dangerous,
+        run: publish_action(store, draft),
+    };
+    confirm_with_options(store, prompt, choices);
 }
 
 /// Describes how many nodes the rollout would affect and how long it would take, as a bold lead and the remaining text.

@@ -1,10 +1,10 @@
-//! The editor's text area, with the check's findings shown at their lines.
+//! The plain text area that stands in for CodeMirror, with the check's findings shown at their lines.
 //!
 //! The text is edited in a native `textarea` that is as tall as its content, so keyboard handling, input methods and screen
 //! readers work as usual. The markers are in a layer behind it, where empty SVG elements act as spacers between them.
 
 use super::check;
-use super::editor::EditorDraft;
+use super::draft::EditorDraft;
 use crate::data::store::AppStore;
 use crate::pure::text_position;
 use crate::ui::mark::MarkIcon;
@@ -17,6 +17,7 @@ const LINE_NUMBER_CHUNK: usize = 500;
 
 #[component]
 pub fn DraftTextArea(store: AppStore, draft: EditorDraft) -> impl IntoView {
+    let field = NodeRef::<leptos::html::Textarea>::new();
     let count = Memo::new(move |_| draft.text.with(|t| t.matches('\n').count() + 1));
     // The length of the longest line in bytes, which is an upper bound on its columns.
     let widest = Memo::new(move |_| {
@@ -38,7 +39,7 @@ pub fn DraftTextArea(store: AppStore, draft: EditorDraft) -> impl IntoView {
         draft.check_result.with(findings)
     });
     let update_cursor = move || {
-        if let Some(field) = draft.field.get_untracked() {
+        if let Some(field) = field.get_untracked() {
             let index = field.selection_start().ok().flatten().unwrap_or(0) as usize;
             let update_cursor = draft
                 .text
@@ -46,13 +47,28 @@ pub fn DraftTextArea(store: AppStore, draft: EditorDraft) -> impl IntoView {
             draft.cursor.set(update_cursor);
         }
     };
-    // Set the field's value only after loading, because typed text is already in the field.
-    let text = move || {
-        draft.loaded.track();
-        draft.text.get_untracked()
-    };
+    Effect::new(move |_| {
+        let Some(field) = field.get() else { return };
+        draft.text.with(|text| {
+            // Typed text is in the field already, and setting it again would move the caret.
+            if field.value() != *text {
+                field.set_value(text);
+            }
+        });
+        if let Some((line, column)) = draft.take_caret_request() {
+            let offset = draft
+                .text
+                .with(|it| text_position::utf16_offset(it, line, column));
+            let offset = u32::try_from(offset).unwrap_or(0);
+            field
+                .set_selection_range(offset, offset)
+                .unwrap_or_default();
+            // Focus after moving the caret, so that the browser scrolls to it.
+            field.focus().unwrap_or_default();
+            draft.cursor.set((line, column));
+        }
+    });
     view! {
-        <p class="reader" role="status" data-testid="line-finding">{move || finding_at_caret(draft, marks)}</p>
         <div class="editor-scroll">
             <div class="editor-gutter" aria-hidden="true">
                 <div class="editor-marks">{marker_rows(draft, marks, gutter_icon)}</div>
@@ -60,9 +76,9 @@ pub fn DraftTextArea(store: AppStore, draft: EditorDraft) -> impl IntoView {
             </div>
             <div class="editor-text">
                 <div class="editor-marks" aria-hidden="true">{marker_rows(draft, marks, inline_message)}</div>
-                <textarea node_ref=draft.field data-testid="editor" aria-label="Configuration, JSON" aria-describedby=check::SUMMARY_ID
+                <textarea node_ref=field data-testid="editor" aria-label="Configuration, JSON" aria-describedby=check::SUMMARY_ID
                     aria-invalid=move || (draft.error_count.get() > 0).then_some("true") spellcheck="false" autocomplete="off" wrap="off"
-                    rows=count cols=move || widest.get() + 2 prop:value=text
+                    rows=count cols=move || widest.get() + 2
                     on:input=move |e| { draft.set_text(store, event_target_value(&e)); update_cursor(); }
                     on:keyup=move |_| update_cursor() on:click=move |_| update_cursor()></textarea>
             </div>
@@ -92,20 +108,6 @@ fn marker_rows(
             Some(marker_rows.collect_view())
         })
     }
-}
-
-/// Returns the finding on the caret's line, which screen readers announce when the caret gets there.
-fn finding_at_caret(draft: EditorDraft, marks: LinesWithFindings) -> Option<String> {
-    let line = draft.cursor.get().0;
-    let index = marks.with(|m| m.iter().find(|m| m.0 == line).map(|m| m.1))?;
-    draft.check_result.with(|c| {
-        let finding = c.as_ref()?.findings.get(index)?;
-        Some(format!(
-            "{}: {}",
-            check::severity_style(finding).2,
-            finding.message
-        ))
-    })
 }
 
 /// Renders a finding's icon next to the line number.

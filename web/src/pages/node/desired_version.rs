@@ -3,12 +3,11 @@
 use super::NodePageState;
 use crate::data::store::AppStore;
 use crate::pages::nodes::row;
-use crate::pure::apply_steps::{self, ApplyStepState};
 use crate::pure::event::StatusMark;
 use crate::pure::rollout::{self, ApplyStatus};
 use crate::pure::{clock, config_status, format};
 use crate::ui::mark::MarkIcon;
-use krakend_api::Node;
+use krakend_api::{ApplyStepState, Node};
 use leptos::prelude::*;
 
 /// Shows the desired and the applied version, and the reason for any difference.
@@ -29,16 +28,13 @@ pub fn DesiredVersionCell(store: AppStore, page: NodePageState) -> impl IntoView
     }
 }
 
-/// Lists the steps of applying the desired version, as parsed from the node's log.
+/// Lists the steps of applying the desired version.
 fn steps(page: NodePageState) -> Option<AnyView> {
-    let (desired, gateway) = page.node.with(|n| {
-        let node = n.as_ref()?;
-        Some((node.desired_version?, node.gateway))
-    })?;
-    let steps = page.log.with(|log| {
-        let lines = log.value.as_ref().map(|log| log.lines.as_slice());
-        apply_steps::from_log(lines.unwrap_or_default(), desired, gateway)
-    });
+    let desired = page.with_node(|n| n.desired_version)?;
+    let progress = page
+        .log
+        .with(|log| log.value.as_ref()?.apply_progress.clone());
+    let steps = progress.filter(|it| it.version == desired)?.steps;
     let rows = steps.into_iter().map(|step| {
         let (mark, class) = match step.state {
             ApplyStepState::Done => (StatusMark::Applied, "step"),
@@ -47,7 +43,7 @@ fn steps(page: NodePageState) -> Option<AnyView> {
             ApplyStepState::Refused => (StatusMark::Refused, "step now"),
         };
         let took = step.took_ms.map(format::elapsed);
-        view! { <li class=class data-testid="apply-step" title=step.at.map(clock::format_utc)><MarkIcon mark /> <span>{step.label}</span> <small>{took}</small></li> }
+        view! { <li class=class data-testid="apply-step" title=step.done_at.as_deref().and_then(clock::parse).map(clock::format_utc)><MarkIcon mark /> <span>{step.title}</span> <small>{took}</small></li> }
     });
     let rows: Vec<_> = rows.collect();
     (!rows.is_empty()).then(|| {

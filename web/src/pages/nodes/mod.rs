@@ -2,8 +2,11 @@
 
 mod add;
 mod columns;
+mod drain;
 pub mod row;
 mod table;
+
+pub use add::AddNodeDialog;
 
 use crate::data::navigation;
 use crate::data::store::AppStore;
@@ -72,7 +75,7 @@ pub fn NodesPage(store: AppStore) -> impl IntoView {
         rows,
         interaction,
     };
-    let adding = RwSignal::new(false);
+    let (adding, draining) = (RwSignal::new(false), RwSignal::new(false));
     let seats = Signal::derive(move || {
         store.license.with(|l| {
             l.value.as_ref().map_or_else(String::new, |l| {
@@ -82,6 +85,7 @@ pub fn NodesPage(store: AppStore) -> impl IntoView {
     });
     let actions = view! {
         <TimeRangePicker store />
+        <ActionButton store label="Drain\u{2026}" required_role=Role::Operator testid="drain-nodes" run=move || draining.set(true) />
         <ActionButton store label="Add node" required_role=Role::Admin class="primary add" testid="add-node" run=move || adding.set(true) />
     }
     .into_any();
@@ -98,7 +102,8 @@ pub fn NodesPage(store: AppStore) -> impl IntoView {
             Ok(true) => empty_state(store).into_any(),
             Ok(false) => view! { <div class="page-fill"><NodesToolbar store page /> <table::NodeTable store page /></div> }.into_any(),
         }}
-        <add::AddNodeDialog store open=adding />
+        <AddNodeDialog store open=adding />
+        <drain::DrainDialog store page open=draining />
     }
 }
 

@@ -5,6 +5,7 @@ use krakend_api::AuditActor;
 
 fn event(index: u64, kind: EventKind, message: &str) -> Event {
     Event {
+        term: None,
         index,
         position: 0,
         time: "2026-11-17T13:00:00Z".to_owned(),
@@ -146,6 +147,7 @@ fn text_finds_words_people_requests_and_indexes() {
 #[test]
 fn a_rows_term_is_that_of_the_election_before_it_where_that_is_sure() {
     let elected = |index, time: &str, term: u64| Event {
+        term: Some(term),
         time: time.to_owned(),
         ..event(
             index,

@@ -29,9 +29,26 @@ pub(crate) fn status() -> GroupStatus {
         nodes_total: 3,
         alarms: Vec::new(),
         incidents: Vec::new(),
+        health: None,
         last_backup: None,
         now: "2026-11-17T13:32:08Z".to_owned(),
         version: "0.1.0".to_owned(),
+    }
+}
+
+fn node_incident(kind: &str, severity: Severity) -> Incident {
+    Incident {
+        kind: kind.into(),
+        area: "nodes".into(),
+        severity,
+        ..failing_requests()
+    }
+}
+
+fn with_unreachable_nodes() -> GroupStatus {
+    GroupStatus {
+        incidents: vec![node_incident("nodes-unreachable", Severity::Warning)],
+        ..status()
     }
 }
 
@@ -101,7 +118,10 @@ fn a_silent_node_is_named_with_what_happens_next() {
     let mut unresponsive = node("gw-par-3");
     unresponsive.state = NodeState::Unreachable;
     unresponsive.down_at = Some("2026-11-17T13:38:00Z".to_owned());
-    let verdict = evaluate(&status(), &[node("a"), unresponsive, node("b")]);
+    let verdict = evaluate(
+        &with_unreachable_nodes(),
+        &[node("a"), unresponsive, node("b")],
+    );
     assert_eq!(verdict.title, "Serving traffic. 1 node is unreachable.");
     assert_eq!(
         verdict.lines[0],
@@ -118,7 +138,7 @@ fn nodes_that_are_down_are_counted() {
     let mut nodes = [node("a"), node("b"), node("c")];
     nodes[0].state = NodeState::Down;
     nodes[1].state = NodeState::Down;
-    let verdict = evaluate(&status(), &nodes);
+    let verdict = evaluate(&with_unreachable_nodes(), &nodes);
     assert_eq!(verdict.title, "Serving traffic. 2 nodes are down.");
     assert_eq!(verdict.mark, StatusMark::Down);
 }
@@ -147,13 +167,12 @@ fn a_missing_manager_says_what_else_may_fail() {
 }
 
 #[test]
-fn a_refusal_repeats_the_gateways_own_words() {
-    let mut refusing = node("gw-fra-1");
-    refusing.desired_version = Some(40);
-    refusing.refusal = Some("unknown namespace".to_owned());
-    let verdict = evaluate(&status(), &[refusing, node("b")]);
-    assert_eq!(verdict.title, "Serving traffic. 1 node refused v40.");
-    assert_eq!(verdict.lines[0], "gw-fra-1: unknown namespace");
+fn a_lost_node_is_no_problem_unless_the_managers_report_it() {
+    let mut gone = node("pod");
+    gone.state = NodeState::Unreachable;
+    let verdict = evaluate(&status(), &[gone, node("a"), node("b")]);
+    assert_eq!(verdict.title, "Serving traffic. 2 of 3 nodes are up.");
+    assert_eq!(verdict.severity, VerdictSeverity::Good);
 }
 
 #[test]
@@ -193,6 +212,9 @@ fn failing_requests_take_precedence_while_any_node_is_active() {
         verdict.lines,
         ["The details.", "It began at 14:02, with v8."]
     );
+    failing
+        .incidents
+        .push(node_incident("nodes-unreachable", Severity::Critical));
     assert!(
         evaluate(&failing, &[unresponsive])
             .title

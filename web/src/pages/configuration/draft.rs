@@ -1,0 +1,232 @@
+//! The draft that the form and the text editor both change. It is stored in this browser.
+
+use super::check::DraftCheckResult;
+use super::document;
+use super::origin::{self, OriginWarning};
+use crate::data::drafts::StoredDraft;
+use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt, RemoteData};
+use crate::data::{api, navigation, resource};
+use crate::pure::route::PageRoute;
+use crate::pure::{route, text_position};
+use crate::ui::button::confirm;
+use krakend_api::{ConfigurationFormat, Problem, Role};
+use leptos::prelude::*;
+use leptos::task::spawn_local;
+use std::sync::Arc;
+
+const FIRST_DRAFT: &str = "{\n  \"version\": 3,\n  \"timeout\": \"3s\",\n  \"endpoints\": []\n}";
+
+/// The state that the editor's components share.
+#[derive(Clone, Copy)]
+pub struct EditorDraft {
+    pub text: RwSignal<String>,
+    /// The number and digest of the newest version when the draft was started. Publishing requires that it is still the newest.
+    pub parent: RwSignal<Option<(u64, String)>>,
+    /// The serving version whose text the draft started from. `None` if the text came from the parent or from a node's file.
+    pub base: RwSignal<Option<u64>>,
+    pub check_result: RwSignal<Option<DraftCheckResult>>,
+    /// The current line of each finding, or `None` if its line was edited after the check.
+    pub finding_lines: Memo<Vec<Option<usize>>>,
+    /// The number of errors that the check found.
+    pub error_count: Memo<usize>,
+    pub checking: RwSignal<bool>,
+    /// The error response that describes a newer version, if one was published after the draft was started.
+    pub conflict: RwSignal<Option<Problem>>,
+    /// Has a value once the text has loaded, or the error if loading failed.
+    pub loaded: RwSignal<RemoteData<()>>,
+    pub saved_ms: RwSignal<Option<i64>>,
+    /// Line and column of the caret.
+    pub cursor: RwSignal<(usize, usize)>,
+    /// The line and column to which the text editor moves its caret once it is visible.
+    caret_request: RwSignal<Option<(usize, usize)>>,
+    pub format: RwSignal<RemoteData<ConfigurationFormat>>,
+    pub origin_warning: OriginWarning,
+}
+
+impl EditorDraft {
+    pub fn new(store: AppStore) -> Self {
+        let (text, check_result) = (
+            RwSignal::new(String::new()),
+            RwSignal::new(None::<DraftCheckResult>),
+        );
+        let finding_lines = Memo::new(move |_| {
+            let remap = |c: &DraftCheckResult| {
+                text.with(|t| text_position::remap_findings(&c.text, t, &c.findings))
+            };
+            check_result.with(|c| c.as_ref().map_or_else(Vec::new, remap))
+        });
+        let error_count =
+            Memo::new(move |_| check_result.with(|c| c.as_ref().map_or(0, |c| c.count("error"))));
+        let (parent, base) = (RwSignal::new(None::<(u64, String)>), RwSignal::new(None));
+        let source_version = Signal::derive(move || base.get().or(parent.get().map(|it| it.0)));
+        Self {
+            text,
+            parent,
+            base,
+            check_result,
+            finding_lines,
+            error_count,
+            checking: RwSignal::new(false),
+            conflict: RwSignal::new(None),
+            loaded: RwSignal::default(),
+            saved_ms: RwSignal::new(None),
+            cursor: RwSignal::new((1, 1)),
+            caret_request: RwSignal::new(None),
+            format: resource::once(store, || "/v1/format".to_owned()),
+            origin_warning: origin::warning(store, source_version),
+        }
+    }
+
+    /// Opens the text editor at this position.
+    pub fn show_in_editor(self, store: AppStore, line: usize, column: usize) {
+        if store
+            .location
+            .with_untracked(|it| it.page != PageRoute::Editor)
+        {
+            navigation::navigate(store, "/configuration/editor");
+        }
+        // A hidden editor can neither scroll nor take the focus.
+        request_animation_frame(move || self.caret_request.set(Some((line, column))));
+    }
+
+    /// Returns and clears the position from [`Self::show_in_editor`]. An effect that calls this runs again for the next one.
+    pub fn take_caret_request(self) -> Option<(usize, usize)> {
+        self.caret_request.track();
+        self.caret_request.write_untracked().take()
+    }
+
+    /// Updates the text and saves the draft in local storage, if it fits.
+    pub fn set_text(&self, store: AppStore, text: String) {
+        let is_saved = store.save_draft(StoredDraft {
+            fleet: store.fleet_name.get_untracked(),
+            text: text.clone(),
+            parent: self.parent.get_untracked(),
+            base: self.base.get_untracked(),
+        });
+        self.text.set(text);
+        self.saved_ms.set(is_saved.then(|| store.now_ms()));
+    }
+
+    /// Deletes the saved draft, after it was published or discarded.
+    pub fn delete_saved(&self, store: AppStore) {
+        store.delete_draft(&store.fleet_name.get_untracked());
+        self.saved_ms.set(None);
+    }
+
+    /// Discards the draft and starts over. Prompts for confirmation first if there are changes.
+    pub fn confirm_discard(self, store: AppStore) {
+        let start_over = move || {
+            self.delete_saved(store);
+            self.loaded.set(RemoteData::default());
+            self.restore(store);
+        };
+        if store.draft().is_none() {
+            return start_over();
+        }
+        let run: AsyncAction = Arc::new(move || {
+            start_over();
+            Box::pin(async { Ok("Draft discarded.".to_owned()) })
+        });
+        confirm(
+            store,
+            ConfirmPrompt {
+                title: "Discard your draft?".to_owned(),
+                consequences: vec![(
+                    "Your changes will be lost.".to_owned(),
+                    "The editor loads the serving version.".to_owned(),
+                )],
+                required_input: None,
+                cancel_label: "Keep it".to_owned(),
+                confirm_label: "Discard".to_owned(),
+                dangerous: true,
+                run,
+            },
+        );
+    }
+
+    fn finish_loading(self, text: String) {
+        self.text.set(text);
+        self.loaded.set(RemoteData::loaded(()));
+    }
+
+    /// Starts a new draft from the serving version.
+    fn reset(self, store: AppStore) {
+        let newest = self.start_new(store);
+        let fleet = store.fleet_name.get_untracked();
+        match newest {
+            None => self.finish_loading(FIRST_DRAFT.to_owned()),
+            Some((number, _)) => spawn_local(async move {
+                match document::fetch_serving(&fleet, number).await {
+                    // The user has switched fleets during the request, or a draft has arrived from another tab.
+                    _ if store.fleet_name.get_untracked() != fleet || store.draft().is_some() => {}
+                    Ok((serving, text)) => {
+                        self.base.set(Some(serving).filter(|it| *it != number));
+                        self.finish_loading(text);
+                    }
+                    Err(failure) => self.loaded.update(|l| l.failure = Some(failure)),
+                }
+            }),
+        }
+    }
+
+    /// Deletes the saved draft, and makes the newest version the parent of the next one. Returns that parent.
+    fn start_new(self, store: AppStore) -> Option<(u64, String)> {
+        let newest = store.newest.with_untracked(|n| {
+            n.value
+                .as_ref()
+                .and_then(Option::as_ref)
+                .map(|n| (n.number, n.digest.clone()))
+        });
+        self.parent.set(newest.clone());
+        self.base.set(None);
+        self.check_result.set(None);
+        self.delete_saved(store);
+        newest
+    }
+
+    /// Starts a draft from a node's drifted file, with the newest version as its parent.
+    fn adopt(self, store: AppStore, node: &str) {
+        // A user who may not read the node's file can still get here through a shared link.
+        if let Some(reason) = store.missing_role_reason(Role::Operator) {
+            store.show_toast(reason, true);
+            return self.reset(store);
+        }
+        let path = format!("/v1/nodes/{}/document", route::encode(node));
+        spawn_local(async move {
+            match api::get_text(&path).await {
+                Ok(text) => {
+                    self.start_new(store);
+                    self.set_text(store, document::pretty_print(&text));
+                    self.loaded.set(RemoteData::loaded(()));
+                    // Remove the node from the URL, because this is now an ordinary draft.
+                    navigation::replace(store, "/configuration/editor");
+                }
+                Err(failure) => {
+                    store.show_toast(failure.message(), true);
+                    self.reset(store);
+                }
+            }
+        });
+    }
+
+    /// Loads the saved draft, or starts a new one.
+    pub fn restore(self, store: AppStore) {
+        let saved = store.draft();
+        let node = store
+            .location
+            .with_untracked(|p| p.get("node").map(str::to_owned));
+        let saved = match (saved, node) {
+            (Some(saved), None) => saved,
+            (Some(saved), Some(_)) => {
+                let reason = "Discard your draft before you adopt the node's file.";
+                store.show_toast(reason.to_owned(), true);
+                saved
+            }
+            (None, Some(node)) => return self.adopt(store, &node),
+            (None, None) => return self.reset(store),
+        };
+        self.parent.set(saved.parent);
+        self.base.set(saved.base);
+        self.finish_loading(saved.text);
+    }
+}

@@ -1,0 +1,59 @@
+//! Warns that the draft starts from a version whose source lives elsewhere, so that the next publication from there undoes it.
+
+use crate::data::resource;
+use crate::data::store::AppStore;
+use crate::pure::event::StatusMark;
+use crate::ui::mark::MarkIcon;
+use leptos::prelude::*;
+use serde::Deserialize;
+
+/// The fields of a version that say where it came from.
+#[derive(Deserialize)]
+struct VersionOrigin {
+    number: u64,
+    author: String,
+    #[serde(default)]
+    from_pipeline: bool,
+    #[serde(default)]
+    from_template: bool,
+}
+
+/// A bold lead and the remaining text, if the version came from a template or a pipeline.
+pub type OriginWarning = Memo<Option<(String, String)>>;
+
+pub fn warning(store: AppStore, version: Signal<Option<u64>>) -> OriginWarning {
+    let origin = resource::once::<VersionOrigin>(store, move || {
+        let url = |number| store.fleet_path(&format!("versions/{number}?consistency=stale"));
+        version.get().map_or_else(String::new, url)
+    });
+    let describe = |it: &VersionOrigin| {
+        let (lead, source) = if it.from_template {
+            ("was rendered from a template".to_owned(), "the template")
+        } else if it.from_pipeline {
+            (
+                format!("was published by a pipeline or script, as {}", it.author),
+                "its source",
+            )
+        } else {
+            return None;
+        };
+        let rest = format!(
+            "Changes made here do not reach {source}, and the next publication from there replaces them."
+        );
+        Some((format!("v{} {lead}.", it.number), rest))
+    };
+    Memo::new(move |_| {
+        version
+            .get()
+            .and(origin.with(|it| it.value.as_ref().and_then(describe)))
+    })
+}
+
+#[component]
+pub fn OriginNotice(warning: OriginWarning) -> impl IntoView {
+    move || {
+        warning.get().map(|(lead, rest)| view! {
+            <p class="origin-notice" role="note" data-testid="origin"><MarkIcon mark=StatusMark::Unreachable /> <span><strong>{lead}</strong> " " {rest}</span></p>
+        })
+    }
+}
