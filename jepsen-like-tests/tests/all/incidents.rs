@@ -187,6 +187,8 @@ async fn lose_and_regain_the_quorum(reporter_returns: bool) -> Result<()> {
         &group,
         &["notifications", "add", "hook", "--url", &webhook.url()],
     )?;
+    // A failed heartbeat is retried within seconds, so the test need not wait a minute for the next one.
+    watchdog.respond_with(503);
     cli_stdout(
         &group,
         &[
@@ -199,16 +201,28 @@ async fn lose_and_regain_the_quorum(reporter_returns: bool) -> Result<()> {
             &watchdog.url(),
         ],
     )?;
-    watchdog.wait_for("heartbeat", None, 200).await?;
+    watchdog.wait_for("heartbeat", None, 503).await?;
     let survivor = group.wait_until_converged().await?;
     for index in (0..3).filter(|it| *it != survivor) {
         group.kill(index).await?;
     }
+    let heartbeats = until("the quorum is lost", TIMEOUT, || async {
+        let listed = cli_stdout(&group, &["incidents"])?;
+        Ok(if listed.contains("has no leader") {
+            PollResult::Ready(watchdog.requests().len())
+        } else {
+            PollResult::Pending(listed)
+        })
+    })
+    .await?;
     let opened = webhook
         .wait_for("incident.opened", Some("no-leader"), 200)
         .await?;
-    let listed = cli_stdout(&group, &["incidents"])?;
-    ensure!(listed.contains("has no leader"), "{listed}");
+    // One request may have been under way.
+    ensure!(
+        watchdog.requests().len() <= heartbeats + 1,
+        "heartbeats go on without a leader"
+    );
 
     group.kill(survivor).await?;
     for index in (0..3).filter(|it| reporter_returns || *it != survivor) {

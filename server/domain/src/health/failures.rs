@@ -14,12 +14,14 @@ use crate::series::{
     MINUTE_MS, NO_ROUTE, PackedWindow, SeriesKind, SeriesName, TieredWindowKey, WindowTier,
     align_down,
 };
-use crate::{Millis, NodeState};
+use crate::{Incident, IncidentSubject, Millis, NodeState};
 
 /// Maximum number of endpoints, of backends and of nodes reported per fleet. Those with an open incident come first.
 const MAX_FINDINGS_PER_KIND: usize = 10;
 /// The maximum while the whole fleet fails, when further findings would only repeat that.
 const MAX_FINDINGS_IN_OUTAGE: usize = 3;
+/// Some clients always leave early, so an endpoint hangs only if at least this share of them do.
+const MIN_ABANDONED_SHARE: f64 = 0.5;
 /// The time within which a minute's first samples arrive.
 const SAMPLE_DELAY_MS: u64 = 20_000;
 
@@ -48,8 +50,8 @@ impl FleetHealthCheck<'_> {
         }
         let of_kind = |kind| series.iter().filter(move |(name, _)| name.0 == kind);
         let worst = of_kind(SeriesKind::Endpoint)
-            .map(|(name, it)| (it.recent().failed, name))
-            .filter(|it| it.0 > 0)
+            .map(|(name, it)| ((it.latest().failed, it.recent().failed), name))
+            .filter(|((_, failed), _)| *failed > 0)
             .max();
         let worst = worst.map(|(_, (_, path, method))| ((*path).to_owned(), (*method).to_owned()));
         let mut failures: Vec<_> = of_kind(SeriesKind::Total)
@@ -100,7 +102,7 @@ impl FleetHealthCheck<'_> {
             };
             failures.extend(most_important(failing.collect(), max));
         }
-        let mut blamed = None;
+        let (mut blamed, first_finding) = (None, out.len());
         for (name, failure) in failures {
             let limit = if name.0 == SeriesKind::Total {
                 self.limits.fleet_error_rate
@@ -128,9 +130,50 @@ impl FleetHealthCheck<'_> {
             let version = incident
                 .and_then(|it| it.version)
                 .or_else(|| self.introducing_version(&onset, blamed));
+            let version = version.max(incident.and_then(|_| self.reintroducing_version(&onset)));
             blamed = blamed.or(version);
             out.push(self.finding(since_ms, version, failure.symptom));
         }
+        // In a quiet fleet, an earlier version's failures can hide that the totals got worse with a later one.
+        let newest_blamed = out[first_finding..]
+            .iter()
+            .filter_map(|it| it.version)
+            .max();
+        for finding in &mut out[first_finding..] {
+            let is_undone = |it| !self.state.version_status(self.fleet, it).is_accepted();
+            if matches!(finding.symptom, HealthSymptom::Fleet { .. })
+                && finding.version.is_some_and(is_undone)
+            {
+                finding.version = newest_blamed;
+            }
+        }
+    }
+
+    /// Adds findings for endpoints whose clients give up before the endpoint's timeout, so that no request counts as failed.
+    pub(super) fn check_abandoned(
+        &self,
+        windows: &[(Millis, PackedWindow)],
+        out: &mut Vec<HealthFinding>,
+    ) {
+        let mut endpoints = BTreeMap::<_, MinuteCounts>::new();
+        for (start, window) in windows {
+            for it in window.series().filter(|it| it.kind == SeriesKind::Endpoint) {
+                let minutes = endpoints.entry((it.first, it.second)).or_default();
+                minutes.set(self.minute - start, RequestCounts::of_abandoned(&it));
+            }
+        }
+        let limit = self.limits.individual_error_rate.filter(|it| *it > 0.0);
+        let limit = limit.map(|it| it.max(MIN_ABANDONED_SHARE));
+        let hanging = endpoints.iter().filter_map(|(&(path, method), minutes)| {
+            let symptom = |requests, abandoned| HealthSymptom::Abandoned {
+                name: (path.to_owned(), method.to_owned()),
+                requests,
+                abandoned,
+            };
+            Some(((), self.assess(minutes, limit, symptom)?))
+        });
+        let hanging = most_important(hanging.collect(), MAX_FINDINGS_IN_OUTAGE);
+        out.extend(hanging.map(|(_, it)| self.finding(self.minute, None, it.symptom)));
     }
 
     /// Returns the failure if the counts show one. `symptom` takes the numbers of requests and of failures.
@@ -150,16 +193,15 @@ impl FleetHealthCheck<'_> {
                     .checked_sub(ended_ms.next_multiple_of(MINUTE_MS))?,
             );
         }
-        if let Some(age_ms) = self.last_switch_age_ms() {
-            let mut since_switch = minutes.clone();
-            since_switch.truncate(age_ms);
-            if !since_switch.has_failures() {
-                return None;
-            }
+        let open = incident.filter(|it| it.is_open());
+        if self.has_ended_with_version(&minutes, open) {
+            return None;
         }
         let counts = minutes.recent();
-        let open = incident.filter(|it| it.is_open());
-        let counts_5xx = !matches!(symptom(0, 0), HealthSymptom::Backend { .. });
+        let counts_5xx = !matches!(
+            symptom(0, 0),
+            HealthSymptom::Backend { .. } | HealthSymptom::Abandoned { .. }
+        );
         let is_failing = match open {
             Some(_) if counts_5xx && minutes.would_have_failed_within(self.error_free_ms) => false,
             Some(incident) => {
@@ -172,6 +214,25 @@ impl FleetHealthCheck<'_> {
             counts,
             is_open: open.is_some(),
         })
+    }
+
+    /// Whether nothing has failed since the last change of version.
+    fn has_ended_with_version(&self, minutes: &MinuteCounts, open: Option<&Incident>) -> bool {
+        let Some(age_ms) = self.last_switch_age_ms() else {
+            return false;
+        };
+        let since = |age_ms| {
+            let mut minutes = minutes.clone();
+            minutes.truncate(age_ms);
+            minutes.total()
+        };
+        // Failures in the minute of the change may have come after it. That is assumed for an endpoint that nobody has called
+        // since, unless a version was to blame. A backend, in contrast, gets no more calls when a version replaces it.
+        let is_unproven = since(age_ms).total == 0
+            && open.is_some_and(|it| {
+                it.version.is_none() && matches!(it.key.subject, IncidentSubject::Endpoint { .. })
+            });
+        since(age_ms + if is_unproven { MINUTE_MS } else { 0 }).failed == 0
     }
 
     /// The age of the first minute after a node last changed its version, once that minute's first samples are due.

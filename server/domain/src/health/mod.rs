@@ -6,6 +6,7 @@ mod failures;
 mod onset;
 mod recent_counts;
 mod removed_endpoints;
+mod symptom;
 #[cfg(test)]
 mod tests;
 mod version_timeline;
@@ -15,13 +16,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::series::{
     LIVE_WINDOW_MS, MINUTE_MS, PackedWindow, SeriesKind, TieredWindowKey, WindowTier, align_down,
 };
-use crate::{
-    ClusterState, FleetName, Incident, IncidentKey, IncidentSubject, IncidentValue, Millis, NodeId,
-    NodeState,
-};
+use crate::{ClusterState, EventKind, FleetName, Incident, IncidentKey, Millis, NodeState};
 use recent_counts::RequestCounts;
 use removed_endpoints::ServedEndpoints;
 pub use removed_endpoints::{EndpointReader, EndpointSet};
+pub use symptom::HealthSymptom;
 use version_timeline::{TOTAL, VersionTimeline};
 
 /// How many recent minutes are searched for failing requests and restarts.
@@ -63,136 +62,6 @@ impl HealthLimits {
             count.failed >= self.min_errors.max(1)
                 && count.failed as f64 >= limit * count.total as f64
         })
-    }
-}
-
-/// The kind of problem that a health check found, with its measurements.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum HealthSymptom {
-    /// Requests to the whole fleet fail; the endpoint with the most failures is named.
-    Fleet {
-        requests: u64,
-        failed: u64,
-        worst: Option<(String, String)>,
-    },
-    /// Requests to one endpoint (path, method) fail.
-    Endpoint {
-        name: (String, String),
-        requests: u64,
-        failed: u64,
-    },
-    /// Calls to one backend (host, URL pattern) fail, although the gateway may respond without that backend.
-    Backend {
-        name: (String, String),
-        requests: u64,
-        failed: u64,
-    },
-    /// Requests to one node fail.
-    Node {
-        id: NodeId,
-        requests: u64,
-        failed: u64,
-    },
-    /// The gateway of a node has restarted by itself.
-    Restarts { id: NodeId, restarts: u64 },
-    /// Active nodes that report no statistics.
-    Silent { nodes: Vec<NodeId> },
-    /// Clients request endpoints that a version removed. `worst` is the most requested one.
-    RemovedEndpoints {
-        requests: u64,
-        missed: u64,
-        worst: (String, String),
-    },
-    /// Since a configuration version was published, requests to the whole fleet or to one endpoint get 4xx responses that they
-    /// did not get before.
-    Rejected {
-        fleet_wide: bool,
-        /// The affected endpoint, or the worst one if the whole fleet is affected.
-        endpoint: Option<(String, String)>,
-        requests: u64,
-        rejected: u64,
-    },
-    /// Steady traffic dropped sharply after a configuration version was published. Both values are requests per minute.
-    TrafficDrop { before: u64, current: u64 },
-}
-
-impl HealthSymptom {
-    pub fn value(&self) -> IncidentValue {
-        match *self {
-            Self::Fleet {
-                requests,
-                failed: count,
-                ..
-            }
-            | Self::Endpoint {
-                requests,
-                failed: count,
-                ..
-            }
-            | Self::Backend {
-                requests,
-                failed: count,
-                ..
-            }
-            | Self::Node {
-                requests,
-                failed: count,
-                ..
-            }
-            | Self::RemovedEndpoints {
-                requests,
-                missed: count,
-                ..
-            }
-            | Self::Rejected {
-                requests,
-                rejected: count,
-                ..
-            } => IncidentValue::share(count, requests),
-            Self::Restarts { restarts, .. } => IncidentValue::count(restarts),
-            Self::Silent { ref nodes } => IncidentValue::count(nodes.len() as u64),
-            Self::TrafficDrop { before, current } => {
-                IncidentValue::share(before.saturating_sub(current), before)
-            }
-        }
-    }
-
-    /// The identity of the incident that reports this symptom.
-    pub fn incident_key(&self, fleet: &FleetName) -> IncidentKey {
-        let endpoint = |(path, method): &(String, String)| IncidentSubject::Endpoint {
-            method: method.clone(),
-            path: path.clone(),
-        };
-        let (kind, subject) = match self {
-            Self::Fleet { .. } => ("requests-failing", IncidentSubject::Fleet),
-            Self::Endpoint { name, .. } => ("endpoint-failing", endpoint(name)),
-            Self::Backend {
-                name: (host, url_pattern),
-                ..
-            } => (
-                "backend-failing",
-                IncidentSubject::Backend {
-                    host: host.clone(),
-                    url_pattern: url_pattern.clone(),
-                },
-            ),
-            Self::Node { id, .. } => ("node-failing", IncidentSubject::Node(*id)),
-            Self::Restarts { id, .. } => ("gateway-restarting", IncidentSubject::Node(*id)),
-            Self::Silent { .. } => ("statistics-silent", IncidentSubject::Fleet),
-            Self::RemovedEndpoints { .. } => ("endpoints-gone", IncidentSubject::Fleet),
-            Self::Rejected {
-                fleet_wide: false,
-                endpoint: Some(name),
-                ..
-            } => ("endpoint-refusing", endpoint(name)),
-            Self::Rejected { .. } => ("requests-refused", IncidentSubject::Fleet),
-            Self::TrafficDrop { .. } => ("traffic-fallen", IncidentSubject::Fleet),
-        };
-        IncidentKey {
-            kind: kind.into(),
-            fleet: Some(fleet.clone()),
-            subject,
-        }
     }
 }
 
@@ -269,6 +138,23 @@ pub fn check_health(
         }
     }
     report
+}
+
+/// Whether the fleet had requests in the five minutes before `time_ms`, as far as its per-minute statistics reach back.
+pub fn had_traffic_before(state: &ClusterState, fleet: &FleetName, time_ms: Millis) -> bool {
+    let starts =
+        (0..5).map_while(|age| align_down(time_ms, MINUTE_MS).checked_sub(age * MINUTE_MS));
+    let mut windows = starts.filter_map(|it| {
+        state.series(&TieredWindowKey::for_fleet(
+            WindowTier::FleetMinute,
+            it,
+            fleet,
+        ))
+    });
+    windows.any(|it| {
+        it.find(SeriesKind::Total, "", "")
+            .is_some_and(|it| RequestCounts::from_series(&it).total > 0)
+    })
 }
 
 /// When an active node last changed from one version to another. The version that a node gets when it joins is no change.
@@ -382,6 +268,7 @@ impl FleetHealthCheck<'_> {
         let served = self.served_endpoints();
         self.check_rejections(timeline, &served, &windows, out);
         self.check_failures(&served, &windows, out);
+        self.check_abandoned(&windows, out);
     }
 
     /// Adds findings for 4xx responses and for drops in traffic that began with a configuration version.
@@ -456,7 +343,18 @@ impl FleetHealthCheck<'_> {
             (is_active && self.now.saturating_sub(silent_since) >= SILENCE_TIMEOUT_MS)
                 .then_some((silent_since, node.id))
         });
-        let late: Vec<_> = late.collect();
+        let mut late: Vec<_> = late.collect();
+        // Nodes cannot report while there is no leader.
+        let mut recent = self
+            .state
+            .events()
+            .take_while(|it| it.time_ms + SILENCE_TIMEOUT_MS > self.now);
+        let is_open = self
+            .latest_incident(&HealthSymptom::Silent { nodes: Vec::new() })
+            .is_some_and(Incident::is_open);
+        if !late.is_empty() && !is_open && recent.any(|it| it.kind == EventKind::LeaderElected) {
+            late.clear();
+        }
         if let Some(since) = late.iter().map(|(silent_since, _)| *silent_since).min() {
             let nodes = late.into_iter().map(|(_, id)| id).collect();
             out.push(self.finding(since, None, HealthSymptom::Silent { nodes }));

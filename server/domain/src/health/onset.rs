@@ -122,6 +122,17 @@ impl FleetHealthCheck<'_> {
         is_introduced.then_some(version.number)
     }
 
+    /// The version with which the failures of an open incident came back after a pause.
+    pub(super) fn reintroducing_version(&self, first: &FailureOnset<'_>) -> Option<u64> {
+        let since_ms = self.onset_ms(first.name, first.limit, first.earliest_ms);
+        let latest = FailureOnset {
+            since_ms,
+            detected_ms: self.now.min(since_ms + MINUTE_MS),
+            ..*first
+        };
+        (since_ms > first.detected_ms).then(|| self.introducing_version(&latest, None))?
+    }
+
     fn lacks_endpoint(&self, version: &VersionRecord, (_, path, method): SeriesName<'_>) -> bool {
         (self.endpoints)(version)
             .is_some_and(|it| !it.get(path).is_some_and(|it| it.contains(method)))

@@ -23,6 +23,9 @@ pub(super) struct RequestCounts {
     pub failed: u64,
 }
 
+/// The status of a request whose client left before the response.
+const CLIENT_CLOSED_STATUS: u64 = 499;
+
 impl RequestCounts {
     pub fn from_series(series: &PackedSeries<'_>) -> Self {
         let mut out = Self::default();
@@ -44,6 +47,16 @@ impl RequestCounts {
             }
         }
         out
+    }
+
+    /// Like [`Self::from_series`], but the failures are the requests whose clients gave up waiting.
+    pub fn of_abandoned(series: &PackedSeries<'_>) -> Self {
+        let abandoned = series.counters().filter(|it| it.0 == CLIENT_CLOSED_STATUS);
+        Self {
+            failed: abandoned.map(|it| it.1).sum(),
+            rejected: 0,
+            ..Self::from_series(series)
+        }
     }
 
     /// The share of failures, from 0 to 1. It is 0 without requests.
@@ -84,6 +97,15 @@ impl MinuteCounts {
         older.for_each(|it| *it = RequestCounts::default());
     }
 
+    /// Sums the current and the previous minute.
+    pub fn latest(&self) -> RequestCounts {
+        sum(self.0[..2].iter())
+    }
+
+    pub fn total(&self) -> RequestCounts {
+        sum(self.0.iter())
+    }
+
     pub fn has_failures(&self) -> bool {
         self.0.iter().any(|it| it.failed > 0)
     }
@@ -114,7 +136,7 @@ impl MinuteCounts {
 
     /// Whether failures at the pace of the last two minutes would almost certainly have shown within this time.
     pub fn would_have_failed_within(&self, duration_ms: u64) -> bool {
-        let failures_per_ms = sum(self.0[..2].iter()).failed as f64 / (2 * MINUTE_MS) as f64;
+        let failures_per_ms = self.latest().failed as f64 / (2 * MINUTE_MS) as f64;
         failures_per_ms * duration_ms as f64 >= MIN_EXPECTED_FAILURES
     }
 

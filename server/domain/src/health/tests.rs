@@ -184,3 +184,48 @@ fn an_active_node_that_reports_nothing_for_three_minutes_is_silent() {
     assert_eq!(all.len(), 1, "{all:?}");
     assert_eq!(all[0].symptom, HealthSymptom::Silent { nodes: vec![id(2)] });
 }
+
+#[test]
+fn nodes_are_not_silent_right_after_an_election() {
+    let mut group = TestCluster::bootstrapped();
+    run_traffic(&mut group, 1, 0);
+    group.advance(5 * MINUTE_MS);
+    group.apply(crate::Command::LeaderElected {
+        manager_id: uuid::Uuid::from_u128(9),
+        term: 9,
+    });
+    assert_eq!(symptoms(&group), []);
+    group.advance(SILENCE_TIMEOUT_MS);
+    assert!(matches!(
+        symptoms(&group)[..],
+        [HealthSymptom::Silent { .. }]
+    ));
+}
+
+#[test]
+fn an_endpoint_hangs_if_most_of_its_clients_give_up() {
+    let mut group = TestCluster::bootstrapped();
+    let endpoints = vec![
+        endpoint("/hangs", &[(200, 1), (499, 9)], &[]),
+        endpoint("/impatient", &[(200, 70), (499, 30)], &[]),
+    ];
+    group.send(1, sample(group.now, endpoints));
+    let expected = HealthSymptom::Abandoned {
+        name: ("/hangs".into(), "GET".into()),
+        requests: 10,
+        abandoned: 9,
+    };
+    assert_eq!(symptoms(&group), [expected]);
+}
+
+#[test]
+fn the_fleets_finding_names_the_endpoint_that_fails_now() {
+    let mut group = TestCluster::bootstrapped();
+    group.send(1, sample(group.now, vec![responses("/earlier", 0, 60)]));
+    group.advance(2 * MINUTE_MS);
+    group.send(1, sample(group.now, vec![responses("/now", 200, 20)]));
+    let HealthSymptom::Fleet { worst, .. } = symptoms(&group).remove(0) else {
+        panic!("the fleet's finding comes first");
+    };
+    assert_eq!(worst, Some(("/now".into(), "GET".into())));
+}

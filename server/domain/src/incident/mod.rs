@@ -251,7 +251,7 @@ impl Incident {
         let is_worse = observation
             .value
             .is_some_and(|value| self.worst.is_none_or(|worst| value.is_worse_than(worst)));
-        let version = self.version.or(observation.version);
+        let version = self.version.max(observation.version);
         if self.status == IncidentStatus::Active
             && !is_escalation
             && !is_worse

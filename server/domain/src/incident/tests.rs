@@ -246,6 +246,37 @@ fn a_backend_that_a_later_version_calls_again_begins_with_that_version() {
 }
 
 #[test]
+fn failures_that_return_with_a_later_version_are_blamed_on_it() {
+    let mut leader = SimulatedLeader::new();
+    leader.publish();
+    leader.serve(2 * MINUTE_MS, traffic(A_FAILS));
+    leader.publish();
+    leader.serve(MINUTE_MS, traffic(&[("/a", 20, 0), ("/b", 1_000, 0)]));
+    leader.publish();
+    leader.serve(MINUTE_MS, traffic(A_FAILS));
+    let incident = leader
+        .incidents("endpoint-failing")
+        .pop()
+        .expect("an incident");
+    assert_eq!((incident.is_recurrence, incident.version), (false, Some(4)));
+}
+
+#[test]
+fn an_unrelated_version_does_not_end_the_incident_of_an_endpoint_that_failed_after_it() {
+    let mut leader = SimulatedLeader::new();
+    let only_b = traffic(&[("/b", 1_000, 0)]);
+    leader.serve(3 * MINUTE_MS, traffic(A_FAILS));
+    leader.serve(STEP_MS, only_b);
+    leader.publish();
+    leader.serve(STEP_MS, traffic(A_FAILS));
+    leader.serve(5 * MINUTE_MS, only_b);
+    assert_eq!(
+        leader.only_incident("endpoint-failing").status,
+        IncidentStatus::Active
+    );
+}
+
+#[test]
 fn a_burst_below_the_limit_opens_nothing_when_the_next_minute_begins() {
     let mut leader = SimulatedLeader::new();
     let steady = traffic(&[("/a", 20, 0), ("/b", 1_000, 1)]);

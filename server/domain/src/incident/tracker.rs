@@ -13,10 +13,12 @@ const LEADER_WARM_UP_MS: u64 = 15_000;
 /// The nodes' samples for one interval do not arrive at once, and the first ones alone may look healthy.
 const RECOVERY_DELAY_MS: u64 = 4_000;
 /// The kinds that an ordinary restart of a manager or a gateway causes. They open an incident only after `RESTART_DELAY_MS`.
-const RESTART_KINDS: [&str; 3] = [
+const RESTART_KINDS: [&str; 5] = [
     MANAGER_UNREACHABLE_KIND,
     NODES_UNREACHABLE_KIND,
     NODES_NOT_READY_KIND,
+    "no-nodes",
+    "statistics-silent",
 ];
 const RESTART_DELAY_MS: u64 = 30_000;
 

@@ -36,6 +36,11 @@ pub(super) fn title(incident: &Incident, subject: &str, value: Option<IncidentVa
         "traffic-fallen" => "traffic fell sharply".into(),
         "endpoint-failing" => format!("{share} requests to {subject} {fail}"),
         "endpoint-refusing" => format!("{share} requests to {subject} {are} refused"),
+        "endpoint-hanging" => format!(
+            "{share} requests to {subject} {} no response in time",
+            tense("get", "got")
+        ),
+        "no-nodes" => format!("fleet {subject} {} no nodes left", tense("has", "had")),
         "backend-failing" => format!("{share} calls to {subject} {fail}"),
         "node-failing" => format!("{share} requests on {subject} {fail}"),
         "gateway-restarting" => format!(

@@ -122,6 +122,12 @@ impl NotificationBuilder<'_> {
         } else {
             "/incidents".into()
         };
+        let path = match &incident.key.fleet {
+            Some(fleet) if *fleet != krakend_domain::FleetName::default_fleet() => {
+                format!("{path}?fleet={fleet}")
+            }
+            _ => path,
+        };
         api::Notification {
             id: match event {
                 NotificationEvent::Escalated | NotificationEvent::Acknowledged => {

@@ -91,7 +91,10 @@ impl DestinationWorker {
         if periodic.is_none() && pending.is_empty() && destination.failure.is_some() {
             self.record_result(destination, None).await;
         }
-        if let Some(request) = periodic.filter(|_| now >= self.next_periodic) {
+        // A leader that has lost its quorum keeps its term, and must not reassure the watchdog.
+        let is_muted =
+            config.format == NotificationFormat::Heartbeat && self.group.stale().leader.is_none();
+        if let Some(request) = periodic.filter(|_| now >= self.next_periodic && !is_muted) {
             let result = self.send(destination, request).await;
             if result.is_ok() {
                 self.next_periodic = now + PERIODIC_INTERVAL;

@@ -3,7 +3,7 @@
 use krakend_domain::{
     ClusterState, FleetName, IncidentSeverity, IncidentSubject, IncidentValue, LicenseState,
     MANAGER_UNREACHABLE_KIND, MINUTE_MS, Millis, NODES_NOT_READY_KIND, NODES_UNREACHABLE_KIND,
-    NodeId, NodeRecord, NodeState, RolloutPhase, format_date, plural,
+    NodeId, NodeRecord, NodeState, RolloutPhase, format_date, had_traffic_before, plural,
 };
 use krakend_raft::StateView;
 
@@ -38,6 +38,7 @@ pub fn evaluate(api: &ApiContext, view: &StateView) -> Vec<ActiveAlarm> {
     let is_not_ready = |id| api.nodes.sessions.info(id).is_some_and(|it| !it.ready);
     for fleet in state.fleets().map(|it| &it.name) {
         found.extend(unreachable_nodes(state, fleet));
+        found.extend(no_nodes(state, fleet));
         found.extend(refused_version(state, fleet));
         found.extend(unready_nodes(state, fleet, now, is_not_ready));
         found.extend(awaited_approval(state, fleet));
@@ -91,6 +92,24 @@ fn unreachable_nodes(state: &ClusterState, fleet: &FleetName) -> Option<ActiveAl
             .value(value)
             .critical_if(active == 0),
     )
+}
+
+/// A fleet whose last node has stopped or was removed while clients were using it.
+fn no_nodes(state: &ClusterState, fleet: &FleetName) -> Option<ActiveAlarm> {
+    if state
+        .nodes_of(fleet)
+        .any(|it| it.state != NodeState::Removed)
+    {
+        return None;
+    }
+    let last = state.nodes_of(fleet).max_by_key(|it| it.state_since_ms)?;
+    let description = format!(
+        "{}, the last node of fleet {fleet}, has left while the fleet had traffic",
+        last.name
+    );
+    let alarm = ActiveAlarm::new("no-nodes", last.state_since_ms, description);
+    had_traffic_before(state, fleet, last.state_since_ms)
+        .then(|| alarm.fleet(fleet).severity(IncidentSeverity::Critical))
 }
 
 fn refused_version(state: &ClusterState, fleet: &FleetName) -> Option<ActiveAlarm> {
@@ -198,4 +217,26 @@ fn failing_destinations(state: &ClusterState, now: Millis) -> impl Iterator<Item
         );
         Some(alarm.subject(IncidentSubject::Destination(name.clone())))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use krakend_domain::{Command, GatewayKind};
+
+    use super::*;
+    use crate::test_support::{NODE, TestGroup};
+
+    #[test]
+    fn a_fleet_without_nodes_is_a_problem_only_if_it_had_traffic() {
+        for has_traffic in [false, true] {
+            let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
+            let fleet = FleetName::default_fleet();
+            if has_traffic {
+                group.record_sample(1, group.now, 7);
+            }
+            assert!(no_nodes(&group.state, &fleet).is_none());
+            group.apply(Command::RevokeNode { node_id: NODE });
+            assert_eq!(no_nodes(&group.state, &fleet).is_some(), has_traffic);
+        }
+    }
 }

@@ -120,6 +120,16 @@ fn to_alarm(
             let share = format_failure_rate(*failed, *requests, "requests");
             format!("{method} {path}: {share}, in fleet {fleet}")
         }
+        HealthSymptom::Abandoned {
+            name: (path, method),
+            requests,
+            abandoned,
+        } => {
+            let share = format_share(*abandoned, *requests);
+            format!(
+                "{method} {path}: {share} clients give up before the response, in fleet {fleet}; a backend probably hangs for longer than they wait"
+            )
+        }
         HealthSymptom::Backend {
             name: (host, path),
             requests,

@@ -1,0 +1,145 @@
+//! The kinds of problems that the health check finds.
+
+use crate::{FleetName, IncidentKey, IncidentSubject, IncidentValue, NodeId};
+
+/// The kind of problem that a health check found, with its measurements.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum HealthSymptom {
+    /// Requests to the whole fleet fail; the endpoint with the most failures is named.
+    Fleet {
+        requests: u64,
+        failed: u64,
+        worst: Option<(String, String)>,
+    },
+    /// Requests to one endpoint (path, method) fail.
+    Endpoint {
+        name: (String, String),
+        requests: u64,
+        failed: u64,
+    },
+    /// The clients of one endpoint give up before it responds.
+    Abandoned {
+        name: (String, String),
+        requests: u64,
+        abandoned: u64,
+    },
+    /// Calls to one backend (host, URL pattern) fail, although the gateway may respond without that backend.
+    Backend {
+        name: (String, String),
+        requests: u64,
+        failed: u64,
+    },
+    /// Requests to one node fail.
+    Node {
+        id: NodeId,
+        requests: u64,
+        failed: u64,
+    },
+    /// The gateway of a node has restarted by itself.
+    Restarts { id: NodeId, restarts: u64 },
+    /// Active nodes that report no statistics.
+    Silent { nodes: Vec<NodeId> },
+    /// Clients request endpoints that a version removed. `worst` is the most requested one.
+    RemovedEndpoints {
+        requests: u64,
+        missed: u64,
+        worst: (String, String),
+    },
+    /// Since a configuration version was published, requests to the whole fleet or to one endpoint get 4xx responses that they
+    /// did not get before.
+    Rejected {
+        fleet_wide: bool,
+        /// The affected endpoint, or the worst one if the whole fleet is affected.
+        endpoint: Option<(String, String)>,
+        requests: u64,
+        rejected: u64,
+    },
+    /// Steady traffic dropped sharply after a configuration version was published. Both values are requests per minute.
+    TrafficDrop { before: u64, current: u64 },
+}
+
+impl HealthSymptom {
+    pub fn value(&self) -> IncidentValue {
+        match *self {
+            Self::Fleet {
+                requests,
+                failed: count,
+                ..
+            }
+            | Self::Endpoint {
+                requests,
+                failed: count,
+                ..
+            }
+            | Self::Backend {
+                requests,
+                failed: count,
+                ..
+            }
+            | Self::Node {
+                requests,
+                failed: count,
+                ..
+            }
+            | Self::Abandoned {
+                requests,
+                abandoned: count,
+                ..
+            }
+            | Self::RemovedEndpoints {
+                requests,
+                missed: count,
+                ..
+            }
+            | Self::Rejected {
+                requests,
+                rejected: count,
+                ..
+            } => IncidentValue::share(count, requests),
+            Self::Restarts { restarts, .. } => IncidentValue::count(restarts),
+            Self::Silent { ref nodes } => IncidentValue::count(nodes.len() as u64),
+            Self::TrafficDrop { before, current } => {
+                IncidentValue::share(before.saturating_sub(current), before)
+            }
+        }
+    }
+
+    /// The identity of the incident that reports this symptom.
+    pub fn incident_key(&self, fleet: &FleetName) -> IncidentKey {
+        let endpoint = |(path, method): &(String, String)| IncidentSubject::Endpoint {
+            method: method.clone(),
+            path: path.clone(),
+        };
+        let (kind, subject) = match self {
+            Self::Fleet { .. } => ("requests-failing", IncidentSubject::Fleet),
+            Self::Endpoint { name, .. } => ("endpoint-failing", endpoint(name)),
+            Self::Abandoned { name, .. } => ("endpoint-hanging", endpoint(name)),
+            Self::Backend {
+                name: (host, url_pattern),
+                ..
+            } => (
+                "backend-failing",
+                IncidentSubject::Backend {
+                    host: host.clone(),
+                    url_pattern: url_pattern.clone(),
+                },
+            ),
+            Self::Node { id, .. } => ("node-failing", IncidentSubject::Node(*id)),
+            Self::Restarts { id, .. } => ("gateway-restarting", IncidentSubject::Node(*id)),
+            Self::Silent { .. } => ("statistics-silent", IncidentSubject::Fleet),
+            Self::RemovedEndpoints { .. } => ("endpoints-gone", IncidentSubject::Fleet),
+            Self::Rejected {
+                fleet_wide: false,
+                endpoint: Some(name),
+                ..
+            } => ("endpoint-refusing", endpoint(name)),
+            Self::Rejected { .. } => ("requests-refused", IncidentSubject::Fleet),
+            Self::TrafficDrop { .. } => ("traffic-fallen", IncidentSubject::Fleet),
+        };
+        IncidentKey {
+            kind: kind.into(),
+            fleet: Some(fleet.clone()),
+            subject,
+        }
+    }
+}
