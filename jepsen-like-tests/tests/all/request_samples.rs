@@ -96,6 +96,27 @@ async fn wait_for_sample(fleet: &TestFleet, query: &str) -> Result<Value> {
     .await
 }
 
+async fn assert_no_request_in_the_debug_archive(fleet: &TestFleet) -> Result<()> {
+    let file = fleet.group.dir.path().join("debug.tar.gz");
+    fleet
+        .run(&format!("debug bundle {}", file.display()), 0)
+        .await?;
+    let unpacked = std::process::Command::new("tar")
+        .arg("-xzOf")
+        .arg(&file)
+        .output()?;
+    let text = String::from_utf8_lossy(&unpacked.stdout);
+    ensure!(
+        text.contains("serving version 2"),
+        "the node's log is missing"
+    );
+    let leak = text
+        .lines()
+        .find(|it| it.contains("=private") || it.contains("[ENDPOINT"));
+    ensure!(leak.is_none(), "{leak:?}");
+    Ok(())
+}
+
 async fn assert_each_cause_is_found(fleet: &TestFleet) -> Result<()> {
     for (name, status, _) in CASES {
         ensure!(call(fleet, 0, name).await? == status, "{name}");
@@ -126,6 +147,7 @@ async fn assert_each_cause_is_found(fleet: &TestFleet) -> Result<()> {
             "{sample}"
         );
     }
+    assert_no_request_in_the_debug_archive(fleet).await?;
     ensure!(call(fleet, 0, "cut").await.is_err());
     let cut = wait_for_sample(fleet, "status=502").await?;
     ensure!(cut["backends"][0]["failure"] == "reset", "{cut}");

@@ -200,7 +200,10 @@ impl KnownFilterValues {
 
     /// Adds a backend under the names that statistics use: host, URL pattern and both joined, with secrets redacted.
     fn add_backend(&mut self, host: &str, pattern: &str) {
-        let (host, pattern) = (without_secrets(host), without_secrets(pattern));
+        let (host, pattern) = (
+            without_secrets(host),
+            krakend_redact::redact_url_pattern(pattern),
+        );
         self.backends.push(format!("{host}{pattern}"));
         self.backends.extend([host, pattern]);
     }

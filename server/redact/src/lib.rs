@@ -40,3 +40,26 @@ pub fn without_secrets(text: &str) -> String {
         placeholder(None)
     })
 }
+
+/// Redacts a backend's `url_pattern` for statistics, samples and incidents. Any query parameter can be a key, so only plain values
+/// are kept: an endpoint's parameters, short numbers and short lower-case words, which tell backends such as `?action=list` apart.
+pub fn redact_url_pattern(pattern: &str) -> String {
+    let pattern = without_secrets(pattern);
+    let Some((path, query)) = pattern.split_once('?') else {
+        return pattern;
+    };
+    let is_plain = |value: &str| {
+        let is_word = |it: &str| it.len() <= 16 && it.bytes().all(|it| it.is_ascii_lowercase());
+        let is_number = |it: &str| it.len() <= 4 && it.bytes().all(|it| it.is_ascii_digit());
+        let is_parameter = value.starts_with('{') && value.ends_with('}');
+        is_parameter
+            || value
+                .split([',', '_', '-', '.'])
+                .all(|it| is_word(it) || is_number(it))
+    };
+    let parameters = query.split('&').map(|it| match it.split_once('=') {
+        Some((name, value)) if !is_plain(value) => format!("{name}={}", placeholder(None)),
+        _ => it.to_owned(),
+    });
+    format!("{path}?{}", Vec::from_iter(parameters).join("&"))
+}

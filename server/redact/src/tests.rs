@@ -168,3 +168,14 @@ fn what_is_no_secret_stays_readable() {
     let (after, count) = redact(document);
     assert_eq!((after, count), (before, 0));
 }
+
+#[test]
+fn a_url_pattern_keeps_only_plain_query_values() {
+    let plain = "/a/{id}?action=list&page=2&id={id}&fields=name,created_at&all";
+    assert_eq!(crate::redact_url_pattern(plain), plain);
+    let redacted = crate::redact_url_pattern("/a?appid=MYAPP&code=a1b2&api_key=word&n=123456");
+    assert_eq!(
+        redacted.replace("=(hidden secret)", ""),
+        "/a?appid&code&api_key&n"
+    );
+}

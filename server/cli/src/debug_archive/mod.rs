@@ -32,6 +32,8 @@ use scrub::SecretScrubber;
 /// The timeout of each request, so that a hung manager does not keep the other managers' data out of the archive.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const LOG_LINES: u32 = 2_000;
+/// The `source` of a gateway's log lines.
+const GATEWAY_LOG_SOURCE: &str = "KRAKEND";
 /// The maximum number of nodes whose logs are fetched. Nodes with problems come first.
 const MAX_NODE_LOGS: usize = 50;
 /// A settings file is truncated to this size.
@@ -64,7 +66,8 @@ pub enum DebugCommand {
     /// Collect state, metrics, settings and logs of all reachable managers and nodes into a .tar.gz
     ///
     /// Secrets are removed: tokens, keys, licences, passwords and credentials in URLs. The archive lists the configuration
-    /// versions, but does not include their documents.
+    /// versions, but does not include their documents. It has the nodes' own log lines, but not their gateways', which quote clients'
+    /// requests and backends' responses; `nodes log` shows those.
     Bundle {
         /// File to write; `-` writes to standard output [default: krakend-cluster-<time>.tar.gz]
         file: Option<PathBuf>,
@@ -277,7 +280,8 @@ async fn collect_group_wide(client: &ApiClient, archive: &mut DebugArchive) -> a
     for node in nodes.iter().take(MAX_NODE_LOGS) {
         let path = format!("/v1/nodes/{}/log?lines={LOG_LINES}", node.id);
         match client.get::<api::NodeLog>(&path).await {
-            Ok(log) => {
+            Ok(mut log) => {
+                log.lines.retain(|it| it.source != GATEWAY_LOG_SOURCE);
                 let text = format_log_lines(&log.lines);
                 let name = sanitize_file_name(&node.name);
                 archive.add(

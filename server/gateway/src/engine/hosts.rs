@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use http::{Uri, uri::InvalidUri};
-use krakend_redact::without_secrets;
+use krakend_redact::{redact_url_pattern, without_secrets};
 use tokio::time::{Instant, timeout_at};
 
 use super::discovery::{DiscoveredHosts, system_srv_lookup};
@@ -62,7 +62,7 @@ enum HostSource {
 impl BackendHosts {
     pub fn new(backend: &config::BackendConfig, statistics: &Arc<GatewayStatistics>) -> Self {
         // Redact secrets, because more users may read the statistics than the configuration.
-        let pattern = without_secrets(&backend.url_pattern);
+        let pattern = redact_url_pattern(&backend.url_pattern);
         let source = match &backend.discovery {
             Some(discovery) => {
                 let statistics = statistics.clone();

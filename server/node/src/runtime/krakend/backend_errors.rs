@@ -92,7 +92,9 @@ impl BackendErrorReader {
             let endpoint = endpoints
                 .entry(path.replace('{', ":").replace('}', ""))
                 .or_default();
-            let url_pattern = without_secrets(backend["url_pattern"].as_str().unwrap_or_default());
+            let url_pattern = krakend_redact::redact_url_pattern(
+                backend["url_pattern"].as_str().unwrap_or_default(),
+            );
             for host in document.hosts_of(backend) {
                 let name = BackendName {
                     host: without_secrets(&host),

@@ -158,7 +158,7 @@ impl KrakendDocument {
             let host = without_secrets(&self.host_of(backend));
             for name in backend_names(text("method"), text("endpoint"), pattern) {
                 let entry = names.entry(name).or_insert_with(|| BackendName {
-                    url_pattern: without_secrets(pattern),
+                    url_pattern: krakend_redact::redact_url_pattern(pattern),
                     host: host.clone(),
                 });
                 if entry.host != host {
