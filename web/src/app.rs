@@ -32,6 +32,7 @@ fn App(is_failover: bool) -> impl IntoView {
     if is_failover {
         crate::data::draft_transfer::receive_from_opener(store);
     }
+    crate::data::drafts::listen(store);
     navigation::listen(store);
     stream::close_while_hidden(store);
     keyboard::listen(store);
@@ -76,7 +77,9 @@ fn PageRouter(store: AppStore) -> impl IntoView {
         PageRoute::Endpoints => PageRoute::Editor,
         other => other,
     });
-    move || match kind.get() {
+    // Another fleet gets a new page, so that no dialog, input or pending request carries over.
+    let mounted = Memo::new(move |_| (kind.get(), store.fleet_name.get()));
+    move || match mounted.get().0 {
         PageRoute::Overview => view! { <OverviewPage store /> }.into_any(),
         PageRoute::Nodes => view! { <pages::nodes::NodesPage store /> }.into_any(),
         PageRoute::Node(id) => view! { <pages::node::NodePage store id /> }.into_any(),

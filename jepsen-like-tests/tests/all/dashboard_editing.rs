@@ -257,18 +257,60 @@ async fn several_nodes_are_drained(page: &DashboardPage<'_>, dir: &Path) -> Resu
     Ok(())
 }
 
+/// Begins and ends in the fleet `staging`.
+async fn going_back_closes_the_dialog(page: &DashboardPage<'_>) -> Result<()> {
+    page.open("/configuration/editor?fleet=default", "Configuration")
+        .await?;
+    page.wait_for_editor_text("\"x-owner\": 1.50").await?;
+    let choose = "const s = document.querySelector('.side select'); if (!s) return false; s.value = 'staging'; return s.dispatchEvent(new Event('change', {bubbles: true}))";
+    page.wait_until("the other fleet is chosen", choose).await?;
+    page.wait_for_match(".editor-head", "first version").await?;
+    page.paste_draft(HANDWRITTEN).await?;
+    page.click("publish").await?;
+    page.wait_for_match("dialog[open] h2", "Publish v1 of staging")
+        .await?;
+    page.browser.run_script("history.back()").await?;
+    page.wait_for_match(".editor-head", "based on v").await?;
+    let is_closed = "return !document.querySelector('dialog[open]')";
+    page.wait_until("the dialog is closed", is_closed).await?;
+    page.open("/?fleet=staging", "Overview").await
+}
+
+/// A second tab sees the draft's edits. What it changes after the first tab's check is neither published nor lost.
+async fn tabs_share_the_draft(page: &DashboardPage<'_>) -> Result<()> {
+    page.open("/configuration/editor", "Configuration").await?;
+    page.paste_draft(&HANDWRITTEN.replace("1s", "5s")).await?;
+    page.click("publish").await?;
+    page.wait_for_match("dialog[open]", "Changes endpoint GET /a timeout 4s to 5s")
+        .await?;
+    page.browser
+        .run_script("window.open(location.href)")
+        .await?;
+    page.browser.switch_to_tab(1).await?;
+    page.paste_draft(&HANDWRITTEN.replace("1s", "6s")).await?;
+    page.browser.switch_to_tab(0).await?;
+    page.wait_for_editor_text("6s").await?;
+    page.click("confirm").await?;
+    page.wait_for_text("toast", "v4 is published").await?;
+    let version = page.api("/v1/fleets/default/versions/4").await?;
+    ensure!(
+        version["document"]["endpoints"][0]["timeout"] == "5s",
+        "{version}"
+    );
+    ensure!(draft(page).await?.contains("6s"));
+    page.open("/configuration/editor", "Configuration").await?;
+    page.click("publish").await?;
+    page.wait_for_match("dialog[open]", "started from v3, but the fleet is on v4")
+        .await
+}
+
 async fn a_fleet_is_created_changed_and_removed(
     page: &DashboardPage<'_>,
     dir: &Path,
 ) -> Result<()> {
-    let click_in_row = |test_id| {
-        format!(
-            "const e = document.querySelector('[data-name=staging] [data-testid={test_id}]'); e?.click(); return !!e"
-        )
-    };
     let staging = async || anyhow::Ok(page.api("/v1/fleets").await?["fleets"][1].clone());
     page.open("/fleets", "Fleets").await?;
-    page.wait_for_match("[data-testid=fleet-row]", "^default 2 v3 Embedded")
+    page.wait_for_match("[data-testid=fleet-row]", "^default 2 v4 Embedded")
         .await?;
     page.click("create-fleet").await?;
     page.paste("fleet-name", "Staging!").await?;
@@ -279,16 +321,15 @@ async fn a_fleet_is_created_changed_and_removed(
     page.paste("fleet-name", "staging").await?;
     page.click("submit-fleet").await?;
     page.wait_for_element("first-node").await?;
+    going_back_closes_the_dialog(page).await?;
     page.click("nav-s").await?;
-    page.wait_until("the engine is changed", &click_in_row("change-engine"))
-        .await?;
+    page.click("switch-staging-to-Embedded").await?;
     page.click("confirm").await?;
     page.wait_for_text("toast", "staging is now meant for")
         .await?;
     ensure!(staging().await?["gateway"] == "embedded");
     page.screenshot_and_audit(dir, "fleets").await?;
-    page.wait_until("the fleet is removed", &click_in_row("remove-fleet"))
-        .await?;
+    page.click("remove-staging").await?;
     page.wait_for_element("confirm-name").await?;
     page.paste("confirm-name", "staging").await?;
     page.click("confirm").await?;
@@ -304,6 +345,7 @@ async fn run_all_checks(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
     the_form_changes_only_what_is_edited(page).await?;
     the_editor_completes_folds_and_marks_findings(page, dir).await?;
     publishing_checks_and_warns(page, dir).await?;
+    tabs_share_the_draft(page).await?;
     several_nodes_are_drained(page, dir).await?;
     a_fleet_is_created_changed_and_removed(page, dir).await?;
     page.assert_accessible()

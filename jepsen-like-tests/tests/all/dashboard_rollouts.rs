@@ -159,7 +159,7 @@ async fn the_editor_starts_from_the_serving_version(
     dir: &Path,
 ) -> Result<()> {
     page.open("/configuration/editor", "Configuration").await?;
-    page.wait_for_match(".editor-head", "based on the serving v1, not on v2")
+    page.wait_for_match(".editor-head", "based on v1, not on v2")
         .await?;
     page.wait_for_editor_text(r#""timeout": "2s""#).await?;
     page.screenshot_and_audit(dir, "rollout-back-editor").await

@@ -31,6 +31,9 @@ interface Container {
 
 /** The empty value of each kind of key. The caret is placed at the `|`. */
 const EMPTY_VALUES: Record<string, string> = {
+  flag: "true|",
+  number: "|",
+  any: "|",
   text: '"|"',
   duration: '"|"',
   texts: '["|"]',
@@ -86,7 +89,9 @@ function replaceWord(label: string, valueText: string): Completion["apply"] {
     const isQuoted = doc.sliceString(wordFrom - 1, wordFrom) === '"';
     const after = doc.sliceString(wordTo, doc.lineAt(wordTo).to);
     const rest = (isQuoted ? /^[\w/.-]*"/.exec(after)?.[0] : undefined) ?? "";
-    const text = `"${label}"` + (/^\s*:/.test(after.slice(rest.length)) ? "" : valueText);
+    const following = doc.sliceString(wordTo + rest.length, wordTo + rest.length + 200).trimStart();
+    const comma = valueText.includes("|") && following.startsWith('"') ? "," : "";
+    const text = `"${label}"` + (following.startsWith(":") ? "" : valueText + comma);
     const from = isQuoted ? wordFrom - 1 : wordFrom;
     const anchor = from + (text.includes("|") ? text.indexOf("|") : text.length);
     view.dispatch({ changes: { from, to: wordTo + rest.length, insert: text.replace("|", "") }, selection: { anchor }, userEvent: "input.complete" });

@@ -24,13 +24,21 @@ fn storage_keys(fleet: &str) -> [String; 3] {
     ["", ":parent", ":base"].map(|suffix| format!("{KEY_PREFIX}{fleet}{suffix}"))
 }
 
-impl AppStore {
-    /// Returns the selected fleet's draft, if there is one.
-    #[must_use]
-    pub fn draft(&self) -> Option<StoredDraft> {
-        self.draft_of(&self.fleet_name.get_untracked())
-    }
+/// Follows the edits that other tabs make, and prompts before a draft that is only in memory is lost.
+pub fn listen(store: AppStore) {
+    let _storage = window_event_listener(leptos::ev::storage, move |event| {
+        if event.key().is_none_or(|key| key.starts_with(KEY_PREFIX)) {
+            store.draft_revision.update(|it| *it += 1);
+        }
+    });
+    let _unload = window_event_listener_untyped("beforeunload", move |event| {
+        if store.unsaved_drafts.with_untracked(|all| !all.is_empty()) {
+            event.prevent_default();
+        }
+    });
+}
 
+impl AppStore {
     #[must_use]
     pub fn draft_of(&self, fleet: &str) -> Option<StoredDraft> {
         let find = |all: &Vec<StoredDraft>| all.iter().find(|it| it.fleet == fleet).cloned();

@@ -64,6 +64,13 @@ fn apply_url(store: AppStore, url: &str, reset_focus: bool) {
     let same_page = store
         .location
         .with_untracked(|old| old.page == location.page);
+    let same_fleet = location
+        .get("fleet")
+        .is_none_or(|it| store.fleet_name.with_untracked(|name| name == it));
+    // The back button works while a dialog is open. Its action belongs to the page and fleet that it was opened on.
+    if !(same_page && same_fleet) {
+        store.prompt.set(None);
+    }
     if let Some(fleet) = location.get("fleet") {
         store.select_fleet(fleet.to_owned());
     }

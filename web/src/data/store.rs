@@ -77,7 +77,7 @@ pub struct AppStore {
     pub hover: RwSignal<Option<i64>>,
     /// The drafts that could not be saved in local storage. They are lost when the page closes.
     pub unsaved_drafts: RwSignal<Vec<StoredDraft>>,
-    /// Incremented when drafts have moved between tabs, so that an open editor loads its draft again.
+    /// Incremented when another tab has changed a draft, so that an open editor loads its draft again.
     pub draft_revision: RwSignal<u64>,
 }
 

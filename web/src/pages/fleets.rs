@@ -75,16 +75,16 @@ fn row(store: AppStore, fleet: Fleet) -> impl IntoView {
         .into_iter()
         .filter(|it| engines != [*it]);
     let switches = switches.map(|engine| view! {
-        <ActionButton store label=format!("Switch to {}", engine_name(engine)) required_role=Role::Operator class="small" testid="change-engine" run=move || confirm_engine(store, fleet.get_value(), engine) />
+        <ActionButton store label=format!("Switch to {}", engine_name(engine)) required_role=Role::Operator class="small" testid=format!("switch-{name}-to-{}", engine_name(engine)) run=move || confirm_engine(store, fleet.get_value(), engine) />
     }).collect_view();
     view! {
         <tr data-testid="fleet-row" data-name=name.clone()>
-            <td class="wide"><a class="row-link" href=route::build_url("/", &[("fleet", &name)])>{name.clone()}</a></td>
+            <td class="wide"><a href=route::build_url("/", &[("fleet", &name)])>{name.clone()}</a></td>
             <td class="number">{format::integer(nodes.into())}</td>
             <td class="hide-phone">{version}</td>
             <td>{names}</td>
             <td class="hide-phone">{rollouts}</td>
-            <td><div class="fleet-actions">{switches} <ActionButton store label="Remove" required_role=Role::Admin class="danger small" testid="remove-fleet" blocked=Signal::stored(blocked) run=move || confirm_removal(store, fleet.get_value().name) /></div></td>
+            <td><div class="fleet-actions">{switches} <ActionButton store label="Remove" required_role=Role::Admin class="danger small" testid=format!("remove-{name}") blocked=Signal::stored(blocked) run=move || confirm_removal(store, fleet.get_value().name) /></div></td>
         </tr>
     }
 }

@@ -92,6 +92,16 @@ pub fn from_input(kind: &str, text: &str) -> Option<Value> {
     }
 }
 
+/// The value of a key of this `kind` that means "not set", if there is one.
+#[must_use]
+pub fn empty_value(kind: &str) -> Option<Value> {
+    match kind {
+        "texts" => Some(json!([])),
+        "text" | "duration" => Some(json!("")),
+        _ => None,
+    }
+}
+
 /// The key under which `extra_config` has this namespace. The short name wins over a long one, as in KrakenD.
 #[must_use]
 pub fn namespace_key(extra_config: &Value, namespace: &FormatNamespace) -> Option<String> {

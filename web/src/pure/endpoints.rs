@@ -55,9 +55,11 @@ fn normalize_host(host: &str) -> String {
     host.trim_end_matches('/').to_owned()
 }
 
-/// Removes the parameter names from a URL pattern, because gateways spell them differently: `/{id}` or `/{{.Id}}`.
+/// Removes the parameter names from a URL pattern, because gateways spell them differently: `/{id}` or `/{{.Id}}`. Also
+/// removes the query, whose values the statistics may hide.
 fn normalize_pattern(text: &str) -> String {
-    let parts = text.split('/').map(|part| match part.find('{') {
+    let path = text.split('?').next().unwrap_or_default();
+    let parts = path.split('/').map(|part| match part.find('{') {
         Some(at) => &part[..=at],
         None => part,
     });

@@ -9,6 +9,7 @@ pub mod columns;
 pub mod config_status;
 pub mod contours;
 pub mod diff;
+pub mod draft_review;
 pub mod endpoint_form;
 pub mod endpoints;
 pub mod event;

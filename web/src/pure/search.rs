@@ -25,7 +25,7 @@ pub struct SearchResult {
     pub url: String,
 }
 
-/// Returns the matches by kind, followed by a link that searches the whole event history.
+/// Returns the matches by kind, followed by links that search the whole event history and the request samples.
 #[must_use]
 pub fn search(sources: &SearchSources<'_>, text: &str) -> Vec<SearchResult> {
     let text = text.trim();
@@ -96,6 +96,11 @@ pub fn search(sources: &SearchSources<'_>, text: &str) -> Vec<SearchResult> {
         "Search the whole history",
         list_url("/events"),
     ));
+    results.push(result(
+        "Requests",
+        "Search failed and slow requests",
+        list_url("/requests"),
+    ));
     results
 }
 
@@ -120,7 +125,7 @@ mod tests {
             events: &[event("edge"), event("other")],
         };
         let mut results = search(&sources, text);
-        results.pop();
+        results.truncate(results.len() - 2);
         results
             .iter()
             .map(|it| format!("{}: {}", it.kind, it.title))

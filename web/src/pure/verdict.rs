@@ -1,7 +1,7 @@
 //! The health verdict at the top of the overview: the fleet's state, followed by its consequences. The managers' incidents decide
 //! what is a problem and how severe it is.
 
-use krakend_api::{GroupStatus, Incident, Node, NodeState, Severity};
+use krakend_api::{GroupStatus, Incident, IncidentStatus, Node, NodeState, Severity};
 
 use super::clock::{self, TimeZone};
 use super::config_status::FleetConfigStatus;
@@ -46,8 +46,8 @@ impl HealthVerdict {
     #[must_use]
     pub fn evaluate(inputs: &HealthVerdictInputs<'_>) -> Self {
         no_leader(inputs)
-            .or_else(|| no_nodes(inputs))
             .or_else(|| outage(inputs))
+            .or_else(|| no_nodes(inputs))
             .or_else(|| other_incident(inputs))
             .or_else(|| missing_managers(inputs))
             .or_else(|| no_version(inputs))
@@ -194,13 +194,18 @@ fn unresponsive_nodes(
             .iter()
             .filter(|n| matches!(n.state, NodeState::Down | NodeState::Unreachable)),
     );
-    let since = clock::parse(&first.state_since)
+    // A node's own time restarts when it is marked down.
+    let since = verdict
+        .incident
+        .as_ref()
+        .map_or(&first.state_since, |it| &it.started_at);
+    let since = clock::parse(since)
         .map(|at| format::duration(inputs.now_ms - at))
         .unwrap_or_else(|| "a while".to_owned());
-    let mut line = if unresponsive == 1 {
-        format!("No contact with {names} for {since}. Its seat is kept.")
-    } else {
-        format!("No contact with {names}, the latest for {since}. Their seats are kept.")
+    let mut line = match unresponsive {
+        1 if first.holds_seat => format!("No contact with {names} for {since}. Its seat is kept."),
+        1 => format!("No contact with {names} for {since}."),
+        _ => format!("No contact with {names}, the first for {since}."),
     };
     if let Some(at) = first.down_at.as_deref().and_then(clock::parse)
         && first.state == NodeState::Unreachable
@@ -212,7 +217,8 @@ fn unresponsive_nodes(
         ));
     }
     let others = match active {
-        0 => "No manager can reach any node. Check the machines and the network.".to_owned(),
+        0 => "No manager can reach a node of this fleet. Check the machines and the network."
+            .to_owned(),
         1 => "The other node is handling the traffic.".to_owned(),
         n => format!(
             "The other {} nodes are handling the traffic{}.",
@@ -340,6 +346,18 @@ fn healthy(inputs: &HealthVerdictInputs<'_>) -> HealthVerdict {
             format::nodes(n)
         )),
     };
+    let is_silenced = |it: &&Incident| {
+        it.status == IncidentStatus::Active
+            && it.silenced_until.is_some()
+            && incident::concerns(it, inputs.fleet)
+    };
+    let silenced = inputs.status.incidents.iter().filter(is_silenced).count() as u32;
+    let silenced = (silenced > 0).then(|| {
+        format!(
+            "{} silenced.",
+            count_with_verb(silenced, "active incident", "is", "are")
+        )
+    });
     HealthVerdict {
         incident: None,
         severity: match headline {
@@ -348,7 +366,7 @@ fn healthy(inputs: &HealthVerdictInputs<'_>) -> HealthVerdict {
         },
         mark: headline.map_or(StatusMark::Applied, |(mark, _)| mark),
         title,
-        lines: [Some(first), drained, Some(second)]
+        lines: [Some(first), silenced, drained, Some(second)]
             .into_iter()
             .flatten()
             .collect(),

@@ -14,7 +14,7 @@ pub fn ActionButton(
     /// Extra CSS classes, such as `primary`, `danger` or `small`.
     #[prop(optional, into)]
     class: String,
-    #[prop(optional)] testid: &'static str,
+    #[prop(optional, into)] testid: String,
     /// An additional reason, specific to this action, why the button is disabled.
     #[prop(optional, into)]
     blocked: Option<Signal<Option<String>>>,

@@ -372,12 +372,13 @@ fn MobileTabBar(store: AppStore) -> impl IntoView {
             </a>
         }
     };
+    let incident_mark = Memo::new(move |_| badge(store, NavSection::Incidents).and_then(|it| it.0));
     let more = move |section: NavSection| view! { <NavItem store section /> };
     view! {
         <nav class="tabs" aria-label="Pages">
             {NavSection::ALL[..4].iter().copied().map(tab).collect_view()}
             <button type="button" class="tab" aria-expanded=move || open.get().to_string() on:click=move |_| open.update(|o| *o = !*o)>
-                <IconView icon=IconName::More />
+                <span class="tab-icon"><IconView icon=IconName::More /> {move || incident_mark.get().map(|mark| view! { <MarkIcon mark /> })}</span>
                 "More"
             </button>
             {move || open.get().then(|| view! {

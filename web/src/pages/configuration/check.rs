@@ -83,7 +83,7 @@ pub async fn run(store: AppStore, draft: EditorDraft) {
         return;
     }
     draft.checking.set(true);
-    let (text, fleet) = (draft.text.get_untracked(), store.fleet_name.get_untracked());
+    let (text, fleet) = (draft.text.get_untracked(), draft.fleet.get_value());
     let started_ms = store.now_ms();
     let path = format!("/v1/fleets/{}/check?summary=true", route::encode(&fleet));
     let (result, failure) = match api::write(Method::POST, &path, Some(&text), &[]).await {
@@ -187,7 +187,7 @@ pub fn FindingsPanel(store: AppStore, draft: EditorDraft) -> impl IntoView {
         })
     };
     view! {
-        <aside class="editor-side">
+        <aside class="editor-side" aria-label="Check and publication">
             <section class="cell" aria-labelledby="check-title">
                 <div class="cell-head"><h2 id="check-title">"Check"</h2> <span class="context" role="status" id=SUMMARY_ID data-testid="check-summary">{summary}</span> <span class="grow"></span> <span class="context">{when}</span></div>
                 {move || is_outdated().then(|| view! { <p class="note">"The text has changed since this check."</p> })}
@@ -263,7 +263,7 @@ pub fn DraftChanges(
         if let (Some(text), Some(parent)) = (passed, parent.get()) {
             let path = format!(
                 "/v1/fleets/{}/diff?from={parent}",
-                route::encode(&store.fleet_name.get_untracked())
+                route::encode(&draft.fleet.get_value())
             );
             spawn_local(async move {
                 // Older managers cannot diff a draft, in which case nothing is shown.

@@ -4,31 +4,41 @@ use super::VersionsPageState;
 use crate::data::api::{self, RequestError};
 use crate::data::browser;
 use crate::data::store::{AppStore, RemoteData};
-use crate::pure::route;
+use crate::pure::{draft_review, route};
 use crate::ui::cell;
 use krakend_api::{Version, VersionList};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 
-/// Fetches a version's document and pretty-prints it, preserving the published key order.
+/// Fetches a version's document as it was published. One that is a single line, or redacted for a viewer, is pretty-printed.
 pub async fn fetch(fleet: &str, number: u64) -> Result<String, RequestError> {
-    let path = format!(
-        "/v1/fleets/{}/versions/{number}?consistency=stale",
-        route::encode(fleet)
-    );
-    let version: Version = api::get(&path).await?;
-    serde_json::to_string_pretty(&version.document).map_err(|_| RequestError::InvalidResponse)
+    let path = format!("/v1/fleets/{}/versions/{number}", route::encode(fleet));
+    match api::get_text(&format!("{path}/document?consistency=stale")).await {
+        Ok(text) if text.trim().contains('\n') => Ok(text),
+        Ok(text) => Ok(pretty_print(&text)),
+        Err(failure) if failure.is_forbidden() => {
+            let version: Version = api::get(&format!("{path}?consistency=stale")).await?;
+            serde_json::to_string_pretty(&version.document)
+                .map_err(|_| RequestError::InvalidResponse)
+        }
+        Err(failure) => Err(failure),
+    }
 }
 
-/// Fetches the number and document of the version that the fleet serves. Managers of release 0.1 do not report it, so `newest` is
-/// the fallback.
-pub async fn fetch_serving(fleet: &str, newest: u64) -> Result<(u64, String), RequestError> {
+/// Fetches the number and document of the version that a draft starts from.
+pub async fn fetch_current(fleet: &str, newest: u64) -> Result<(u64, String), RequestError> {
     let path = format!(
         "/v1/fleets/{}/versions?consistency=stale&limit=1",
         route::encode(fleet)
     );
     let list: VersionList = api::get(&path).await?;
-    let number = list.serving_version.map_or(newest, |it| it.min(newest));
+    let rollout = list
+        .versions
+        .first()
+        .filter(|it| it.number == newest)
+        .and_then(|it| it.rollout_phase);
+    let number =
+        draft_review::current_version(list.serving_version.unwrap_or(newest), newest, rollout);
     Ok((number, fetch(fleet, number).await?))
 }
 

@@ -7,9 +7,9 @@ use crate::data::drafts::StoredDraft;
 use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt, RemoteData};
 use crate::data::{api, navigation, resource};
 use crate::pure::route::PageRoute;
-use crate::pure::{route, text_position};
+use crate::pure::{draft_review, route, text_position};
 use crate::ui::button::confirm;
-use krakend_api::{ConfigurationFormat, Problem, Role};
+use krakend_api::{ConfigurationFormat, Problem, Role, RolloutChange};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 use std::sync::Arc;
@@ -19,6 +19,8 @@ const FIRST_DRAFT: &str = "{\n  \"version\": 3,\n  \"timeout\": \"3s\",\n  \"end
 /// The state that the editor's components share.
 #[derive(Clone, Copy)]
 pub struct EditorDraft {
+    /// Fixed for the life of the page, so that no late event or response can reach another fleet's draft.
+    pub fleet: StoredValue<String>,
     pub text: RwSignal<String>,
     /// The number and digest of the newest version when the draft was started. Publishing requires that it is still the newest.
     pub parent: RwSignal<Option<(u64, String)>>,
@@ -60,6 +62,7 @@ impl EditorDraft {
         let (parent, base) = (RwSignal::new(None::<(u64, String)>), RwSignal::new(None));
         let source_version = Signal::derive(move || base.get().or(parent.get().map(|it| it.0)));
         Self {
+            fleet: StoredValue::new(store.fleet_name.get_untracked()),
             text,
             parent,
             base,
@@ -75,6 +78,36 @@ impl EditorDraft {
             format: resource::once(store, || "/v1/format".to_owned()),
             origin_warning: origin::warning(store, source_version),
         }
+    }
+
+    pub fn saved(self, store: AppStore) -> Option<StoredDraft> {
+        store.draft_of(&self.fleet.try_get_value()?)
+    }
+
+    /// Whether the last check was of the current text.
+    pub fn is_checked(self) -> bool {
+        self.check_result.with(|it| {
+            it.as_ref()
+                .is_some_and(|it| self.text.with(|text| *text == it.text))
+        })
+    }
+
+    /// Warns if the fleet has moved on from the version that the draft started from.
+    pub fn outdated_warning(self, store: AppStore) -> Option<(String, String)> {
+        let source = self.base.get().or(self.parent.get().map(|it| it.0))?;
+        let current = store.with_fleet(|fleet| {
+            let newest = fleet.version?;
+            let rollout = fleet
+                .rollout
+                .as_ref()
+                .filter(|it| it.version == newest && it.change == RolloutChange::Version);
+            Some(draft_review::current_version(
+                fleet.completed_version?,
+                newest,
+                rollout.map(|it| it.phase),
+            ))
+        })?;
+        draft_review::outdated_source(source, current)
     }
 
     /// Opens the text editor at this position.
@@ -97,8 +130,13 @@ impl EditorDraft {
 
     /// Updates the text and saves the draft in local storage, if it fits.
     pub fn set_text(&self, store: AppStore, text: String) {
+        // A pasted file may begin with a byte order mark, which nobody can see or delete.
+        let text = text
+            .strip_prefix('\u{feff}')
+            .map(str::to_owned)
+            .unwrap_or(text);
         let is_saved = store.save_draft(StoredDraft {
-            fleet: store.fleet_name.get_untracked(),
+            fleet: self.fleet.get_value(),
             text: text.clone(),
             parent: self.parent.get_untracked(),
             base: self.base.get_untracked(),
@@ -107,9 +145,8 @@ impl EditorDraft {
         self.saved_ms.set(is_saved.then(|| store.now_ms()));
     }
 
-    /// Deletes the saved draft, after it was published or discarded.
-    pub fn delete_saved(&self, store: AppStore) {
-        store.delete_draft(&store.fleet_name.get_untracked());
+    fn delete_saved(&self, store: AppStore) {
+        store.delete_draft(&self.fleet.get_value());
         self.saved_ms.set(None);
     }
 
@@ -120,7 +157,7 @@ impl EditorDraft {
             self.loaded.set(RemoteData::default());
             self.restore(store);
         };
-        if store.draft().is_none() {
+        if self.saved(store).is_none() {
             return start_over();
         }
         let run: AsyncAction = Arc::new(move || {
@@ -133,7 +170,7 @@ impl EditorDraft {
                 title: "Discard your draft?".to_owned(),
                 consequences: vec![(
                     "Your changes will be lost.".to_owned(),
-                    "The editor loads the serving version.".to_owned(),
+                    "The editor loads the fleet\u{2019}s current version.".to_owned(),
                 )],
                 required_input: None,
                 cancel_label: "Keep it".to_owned(),
@@ -149,16 +186,16 @@ impl EditorDraft {
         self.loaded.set(RemoteData::loaded(()));
     }
 
-    /// Starts a new draft from the serving version.
+    /// Starts a new draft from the serving version, or from the one that is being rolled out.
     fn reset(self, store: AppStore) {
         let newest = self.start_new(store);
-        let fleet = store.fleet_name.get_untracked();
+        let fleet = self.fleet.get_value();
         match newest {
             None => self.finish_loading(FIRST_DRAFT.to_owned()),
             Some((number, _)) => spawn_local(async move {
-                match document::fetch_serving(&fleet, number).await {
-                    // The user has switched fleets during the request, or a draft has arrived from another tab.
-                    _ if store.fleet_name.get_untracked() != fleet || store.draft().is_some() => {}
+                match document::fetch_current(&fleet, number).await {
+                    // A draft has arrived from another tab during the request.
+                    _ if self.saved(store).is_some() => {}
                     Ok((serving, text)) => {
                         self.base.set(Some(serving).filter(|it| *it != number));
                         self.finish_loading(text);
@@ -194,6 +231,7 @@ impl EditorDraft {
         let path = format!("/v1/nodes/{}/document", route::encode(node));
         spawn_local(async move {
             match api::get_text(&path).await {
+                _ if self.fleet.is_disposed() => {}
                 Ok(text) => {
                     self.start_new(store);
                     self.set_text(store, document::pretty_print(&text));
@@ -211,7 +249,7 @@ impl EditorDraft {
 
     /// Loads the saved draft, or starts a new one.
     pub fn restore(self, store: AppStore) {
-        let saved = store.draft();
+        let saved = self.saved(store);
         let node = store
             .location
             .with_untracked(|p| p.get("node").map(str::to_owned));

@@ -21,16 +21,11 @@ use leptos::prelude::*;
 pub fn EditorPage(store: AppStore) -> impl IntoView {
     let draft = EditorDraft::new(store);
     // Wait until the newest version has loaded, or is known not to exist.
-    let ready = Memo::new(move |_| {
-        store
-            .newest
-            .with(|n| n.value.is_some())
-            .then(|| store.fleet_name.get())
-    });
+    let ready = Memo::new(move |_| store.newest.with(|n| n.value.is_some()));
     Effect::new(move |_| {
         store.draft_revision.track();
         draft.loaded.set(RemoteData::default());
-        if ready.get().is_some() {
+        if ready.get() {
             draft.restore(store);
         }
     });
@@ -40,12 +35,7 @@ pub fn EditorPage(store: AppStore) -> impl IntoView {
             draft.restore(store);
         }
     });
-    // Each fleet's draft gets a new editor, so that undo cannot bring back another fleet's text.
-    let loaded_fleet = Memo::new(move |_| {
-        draft
-            .loaded
-            .with(|l| l.value.map(|()| store.fleet_name.get_untracked()))
-    });
+    let is_loaded = Memo::new(move |_| draft.loaded.with(|l| l.value.is_some()));
     let missing = move || {
         let newest = store.newest.with(|n| n.load_error().cloned());
         let failure = draft.loaded.with(|l| l.failure.clone());
@@ -53,7 +43,7 @@ pub fn EditorPage(store: AppStore) -> impl IntoView {
     };
     let note = move || {
         let n = draft.error_count.get();
-        (n > 0).then(|| {
+        (n > 0 && draft.is_checked()).then(|| {
             if n == 1 {
                 "1 error to fix before publishing".to_owned()
             } else {
@@ -76,7 +66,7 @@ pub fn EditorPage(store: AppStore) -> impl IntoView {
         <PageHeader store title="Configuration" context=context(store) middle actions />
         <div class="editor-page">
             <div class="editor-pane">
-                {move || if loaded_fleet.get().is_some() {
+                {move || if is_loaded.get() {
                     view! {
                         <EditorHeader store draft shows_text />
                         <OriginNotice warning=draft.origin_warning />
@@ -98,7 +88,7 @@ pub fn EditorPage(store: AppStore) -> impl IntoView {
 fn EditorHeader(store: AppStore, draft: EditorDraft, shows_text: Memo<bool>) -> impl IntoView {
     let parent = move || match draft.parent.get() {
         Some((number, _)) => match draft.base.get() {
-            Some(base) => format!("based on the serving v{base}, not on v{number}"),
+            Some(base) => format!("based on v{base}, not on v{number}"),
             None => format!("based on v{number}"),
         },
         None => "first version".to_owned(),
@@ -108,7 +98,14 @@ fn EditorHeader(store: AppStore, draft: EditorDraft, shows_text: Memo<bool>) -> 
             .newest
             .with(|n| n.value.as_ref().and_then(Option::as_ref).map(|n| n.number))?;
         let parent = draft.parent.get().map_or(0, |p| p.0);
-        (newest > parent).then(|| format!("v{newest} was published since"))
+        let outdated = || {
+            draft
+                .outdated_warning(store)
+                .map(|_| "the fleet is on another version".to_owned())
+        };
+        (newest > parent)
+            .then(|| format!("v{newest} was published since"))
+            .or_else(outdated)
     };
     let saved = move || {
         draft
@@ -124,7 +121,7 @@ fn EditorHeader(store: AppStore, draft: EditorDraft, shows_text: Memo<bool>) -> 
     };
     let has_draft = Memo::new(move |_| {
         draft.text.track();
-        store.draft().is_some()
+        draft.saved(store).is_some()
     });
     let lines = move || match draft.text.with(|t| t.lines().count()) {
         1 => "1 line".to_owned(),
@@ -136,7 +133,7 @@ fn EditorHeader(store: AppStore, draft: EditorDraft, shows_text: Memo<bool>) -> 
     };
     view! {
         <div class="editor-head">
-            <strong>"Draft"</strong>
+            <strong>"Draft" <span class="phone-only">" of " {draft.fleet.get_value()}</span></strong>
             <span title=move || draft.saved_ms.get().map(clock::format_utc)>{parent} {saved}</span>
             {move || unsaved().then(|| view! { <span class="tag warn" data-testid="unsaved">"not saved: too large for this browser"</span> })}
             {move || behind().map(|text| view! { <span class="tag warn">{text}</span> <button type="button" class="link" data-testid="start-from-it" on:click=move |_| draft.confirm_discard(store)>"Start over from it"</button> })}

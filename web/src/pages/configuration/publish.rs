@@ -7,7 +7,7 @@ use crate::data::api;
 use crate::data::browser;
 use crate::data::navigation;
 use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt, RemoteData};
-use crate::pure::{clock, config_status, format, policy, rollout, route};
+use crate::pure::{clock, config_status, draft_review, format, policy, rollout, route};
 use crate::ui::button::{ActionButton, confirm_with_options, run_action};
 use crate::ui::dialog::ModalDialog;
 use gloo_net::http::Method;
@@ -64,14 +64,10 @@ fn message() -> String {
 #[component]
 pub fn PublishButton(store: AppStore, draft: EditorDraft) -> impl IntoView {
     let blocked = Signal::derive(move || {
-        let is_checked = |it: &Option<check::DraftCheckResult>| {
-            it.as_ref()
-                .is_some_and(|it| draft.text.with(|text| *text == it.text))
-        };
         if draft.checking.get() || draft.loaded.with(|it| it.value.is_none()) {
             Some("Wait a moment.".to_owned())
         } else {
-            (draft.error_count.get() > 0 && draft.check_result.with(is_checked))
+            (draft.error_count.get() > 0 && draft.is_checked())
                 .then(|| "Fix the errors first.".to_owned())
         }
     });
@@ -108,9 +104,12 @@ async fn check_and_confirm(store: AppStore, draft: EditorDraft) {
         );
     }
     let frozen = untrack(|| store.with_fleet(|f| f.freeze.as_ref().map(policy::freeze_notice)));
-    let mut consequences = checked.warning_lines();
+    let mut consequences = Vec::from_iter(untrack(|| draft.outdated_warning(store)));
+    consequences.extend(diff.iter().flat_map(draft_review::lost_protections));
+    consequences.extend(checked.warning_lines());
     consequences.extend([frozen, removed].into_iter().flatten());
     let dangerous = !consequences.is_empty();
+    consequences.extend(diff.iter().flat_map(draft_review::change_lines));
     // Intended changes are declared to the judge, which only a staged rollout has.
     let is_staged = untrack(|| store.with_fleet(|f| f.has_policy.then_some(()))).is_some();
     let declarable = diff
@@ -132,9 +131,10 @@ async fn check_and_confirm(store: AppStore, draft: EditorDraft) {
         hint,
     ];
     consequences.extend(notices.into_iter().flatten());
-    let next = parent.map_or(1, |p| p.0 + 1);
+    let newest = untrack(|| store.with_fleet(|f| f.version));
+    let next = newest.max(parent.map(|it| it.0)).map_or(1, |it| it + 1);
     let prompt = ConfirmPrompt {
-        title: format!("Publish v{next}?"),
+        title: format!("Publish v{next} of {}?", draft.fleet.get_value()),
         consequences,
         required_input: None,
         cancel_label: "Cancel".to_owned(),
@@ -181,7 +181,7 @@ async fn diff_against_serving(store: AppStore, draft: EditorDraft) -> Option<Con
     let (parent, _) = draft.parent.get_untracked()?;
     let served = untrack(|| store.with_fleet(|f| f.completed_version));
     let parent = served.unwrap_or(parent);
-    let fleet = store.fleet_name.get_untracked();
+    let fleet = draft.fleet.get_value();
     let path = format!("/v1/fleets/{}/diff?from={parent}", route::encode(&fleet));
     let text = draft.text.get_untracked();
     let diff = api::write(Method::POST, &path, Some(&text), &[]).await;
@@ -206,6 +206,9 @@ fn ConflictDialog(store: AppStore, draft: EditorDraft) -> impl IntoView {
         draft.parent.set(newer().map(|v| (v.number, v.digest)));
         // Save the draft with its new parent, in case publishing is rejected again.
         draft.set_text(store, draft.text.get_untracked());
+        if !untrack(|| draft.is_checked()) {
+            return spawn_local(check_and_confirm(store, draft));
+        }
         run_action(store, &publish_action(store, draft));
     };
     let body = move || {
@@ -227,12 +230,14 @@ fn ConflictDialog(store: AppStore, draft: EditorDraft) -> impl IntoView {
     view! { <ModalDialog open title="A newer version exists" wide=true>{body}</ModalDialog> }
 }
 
-/// Returns the action that publishes the draft, and declares the changes that the user checked as intended.
+/// Returns the action that publishes the draft as it is now, whatever another tab makes of it before the user confirms. The action
+/// declares the changes that the user checked as intended.
 fn publish_action(store: AppStore, draft: EditorDraft) -> AsyncAction {
+    let text = draft.text.get_untracked();
+    let parent = draft.parent.get_untracked();
+    let fleet = draft.fleet.get_value();
     Arc::new(move || {
-        let text = draft.text.get_untracked();
-        let parent = draft.parent.get_untracked();
-        let fleet = store.fleet_name.get_untracked();
+        let (text, parent, fleet) = (text.clone(), parent.clone(), fleet.clone());
         Box::pin(async move {
             let path = route::build_url(
                 &format!("/v1/fleets/{}/versions", route::encode(&fleet)),
@@ -249,7 +254,10 @@ fn publish_action(store: AppStore, draft: EditorDraft) -> AsyncAction {
             match api::write(Method::POST, &path, Some(&text), &[header]).await {
                 Ok(response) => {
                     let published: Published = api::parse(&response)?;
-                    draft.delete_saved(store);
+                    // Edits that were made since stay a draft.
+                    if store.draft_of(&fleet).is_some_and(|it| it.text == text) {
+                        store.delete_draft(&fleet);
+                    }
                     navigation::navigate(store, "/configuration");
                     Ok(if published.unchanged {
                         format!("v{} already has this content.", published.number)

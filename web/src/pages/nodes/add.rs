@@ -1,6 +1,7 @@
 //! The dialog that provides the join token and the setup command for a new node.
 
 use crate::data::api::{self, RequestError};
+use crate::data::browser;
 use crate::data::store::AppStore;
 use crate::pure::{clock, nodes};
 use crate::ui::command::CopyableCommand;
@@ -40,7 +41,10 @@ pub fn AddNodeDialog(store: AppStore, open: RwSignal<bool>) -> impl IntoView {
             let response = api::write(Method::POST, "/v1/join-tokens", Some(&body), &[]).await;
             busy.set(false);
             match response.and_then(|text| api::parse::<NewJoinToken>(&text)) {
-                Ok(token) => created.set(Some(token)),
+                Ok(token) => {
+                    created.set(Some(token));
+                    request_animation_frame(|| browser::focus("[data-testid=join-token] button"));
+                }
                 Err(failure) => error.set(Some(RequestError::message(&failure))),
             }
         });

@@ -3,7 +3,7 @@
 use super::NodesPageState;
 use crate::data::api;
 use crate::data::store::AppStore;
-use crate::pure::format;
+use crate::pure::{format, nodes};
 use crate::ui::dialog::ModalDialog;
 use gloo_net::http::Method;
 use krakend_api::{Node, NodeState};
@@ -15,6 +15,7 @@ use leptos::task::spawn_local;
 struct DrainCandidate {
     id: String,
     name: String,
+    labels: String,
     is_drained: bool,
 }
 
@@ -31,6 +32,7 @@ fn candidates(store: AppStore, page: NodesPageState) -> Vec<DrainCandidate> {
         let candidate = |it: &Node| DrainCandidate {
             id: it.id.clone(),
             name: it.name.clone(),
+            labels: nodes::labels(it).join(", "),
             is_drained: it.draining_since.is_some(),
         };
         shown.map(candidate).collect()
@@ -84,7 +86,7 @@ fn form(store: AppStore, page: NodesPageState, open: RwSignal<bool>) -> AnyView 
         };
         view! {
             <label class="check"><input type="checkbox" data-testid=format!("drain-{name}") prop:checked=move || chosen.with(|all| all.contains(&node.read_value())) on:change=toggle />
-                <span>{name.clone()}</span> {is_drained.then(|| view! { <span class="tag">"drained"</span> })}</label>
+                <span>{name.clone()} " " <small class="none">{node.read_value().labels.clone()}</small></span> {is_drained.then(|| view! { <span class="tag">"drained"</span> })}</label>
         }
     };
     let total = all.with_value(Vec::len);

@@ -85,7 +85,7 @@ pub fn NodesPage(store: AppStore) -> impl IntoView {
     });
     let actions = view! {
         <TimeRangePicker store />
-        <ActionButton store label="Drain\u{2026}" required_role=Role::Operator testid="drain-nodes" run=move || draining.set(true) />
+        <ActionButton store label="Drain\u{2026}" required_role=Role::Operator class="drain" testid="drain-nodes" run=move || draining.set(true) />
         <ActionButton store label="Add node" required_role=Role::Admin class="primary add" testid="add-node" run=move || adding.set(true) />
     }
     .into_any();

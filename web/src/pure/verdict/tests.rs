@@ -4,7 +4,6 @@ use super::*;
 use crate::pure::config_status::tests::{fleet_status, nodes, summary};
 use crate::pure::incident::tests::failing_requests;
 use crate::pure::rollout::tests::node;
-use krakend_api::IncidentStatus;
 use krakend_api::{RolloutPhase, RolloutProgress};
 
 /// Three managers with a leader, all reachable.
@@ -40,6 +39,7 @@ fn node_incident(kind: &str, severity: Severity) -> Incident {
     Incident {
         kind: kind.into(),
         area: "nodes".into(),
+        started_at: "2026-11-17T12:59:00Z".into(),
         severity,
         ..failing_requests()
     }
@@ -125,7 +125,7 @@ fn a_silent_node_is_named_with_what_happens_next() {
     assert_eq!(verdict.title, "Serving traffic. 1 node is unreachable.");
     assert_eq!(
         verdict.lines[0],
-        "No contact with gw-par-3 for 3 min 12 s. Its seat is kept. It will be marked down at 14:38:00."
+        "No contact with gw-par-3 for 4 min 12 s. Its seat is kept. It will be marked down at 14:38:00."
     );
     assert_eq!(
         verdict.lines[1],

@@ -112,6 +112,12 @@ impl CorsPolicy {
             options.strings("allow_origins"),
             options.strings("allow_methods"),
         );
+        if origins.iter().any(|it| it.contains([' ', ','])) {
+            options.warn(
+                "allow_origins",
+                "an origin with a space or a comma matches no page; list each origin by itself",
+            );
+        }
         let mut headers = options.strings("allow_headers");
         let exposed = options.strings("expose_headers");
         let exposed: Vec<String> = exposed.iter().map(|name| canonical_name(name)).collect();

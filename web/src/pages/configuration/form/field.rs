@@ -83,9 +83,10 @@ fn text_input(binding: FieldBinding, example: &str) -> AnyView {
     });
     // An emptied key is removed only when the user leaves the field, so that retyping it does not move it in the document.
     let on_input = move |event| {
-        if let Some(value) = binding.parse(&event_target_value(&event)) {
-            binding.set(Some(value));
-        }
+        let empty = binding
+            .key
+            .with_value(|key| endpoint_form::empty_value(&key.kind));
+        binding.set(binding.parse(&event_target_value(&event)).or(empty));
     };
     let on_change = move |event| {
         if binding.parse(&event_target_value(&event)).is_none() {

@@ -1,0 +1,125 @@
+//! Decides which version a draft starts from, and what its author must know before publishing it.
+
+use krakend_api::{ChangeKind, ConfigurationDiff, RolloutPhase};
+
+use super::format;
+
+const MAX_LISTED_CHANGES: usize = 6;
+const MAX_DETAIL_CHARS: usize = 160;
+
+/// The version that a fleet serves or is about to serve. A draft that started from another one would undo or repeat changes.
+#[must_use]
+pub fn current_version(serving: u64, newest: u64, newest_rollout: Option<RolloutPhase>) -> u64 {
+    use RolloutPhase::{AwaitingApproval, Canary, Paused, Pending, Rolling, Verifying};
+    match newest_rollout {
+        Some(Pending | Canary | Rolling | Verifying | AwaitingApproval | Paused) => newest,
+        _ => serving.min(newest),
+    }
+}
+
+/// Warns, as a bold lead and the remaining text, that a draft started from `source` although the fleet is now on `current`.
+#[must_use]
+pub fn outdated_source(source: u64, current: u64) -> Option<(String, String)> {
+    let lead = format!("Your draft started from v{source}, but the fleet is on v{current}.");
+    let rest = match source.cmp(&current) {
+        std::cmp::Ordering::Equal => return None,
+        std::cmp::Ordering::Less => format!("Publishing it undoes the changes since v{source}."),
+        std::cmp::Ordering::Greater => {
+            format!("It contains the changes of v{source}, which failed.")
+        }
+    };
+    Some((lead, rest))
+}
+
+/// The protections and limits that a version drops or loosens.
+#[must_use]
+pub fn lost_protections(diff: &ConfigurationDiff) -> Vec<(String, String)> {
+    let lost = diff
+        .declarable
+        .iter()
+        .filter(|it| it.expect.split(':').next() == Some("rejections-gone"));
+    capped(
+        lost.map(|it| {
+            (
+                "Less protection:".to_owned(),
+                format!("{}.", it.description),
+            )
+        })
+        .collect(),
+    )
+}
+
+/// The added and changed parts. Removed endpoints have a warning of their own.
+#[must_use]
+pub fn change_lines(diff: &ConfigurationDiff) -> Vec<(String, String)> {
+    let listed = diff
+        .changes
+        .iter()
+        .filter(|it| it.kind != ChangeKind::Removed || it.endpoint.is_none());
+    let lines = listed.map(|change| {
+        let verb = match change.kind {
+            ChangeKind::Added => "Adds",
+            ChangeKind::Changed => "Changes",
+            ChangeKind::Removed => "Removes",
+        };
+        // The font has no arrow glyph.
+        let mut details = change.details.join(", ").replace('\u{2192}', "to");
+        if let Some((end, _)) = details.char_indices().nth(MAX_DETAIL_CHARS) {
+            details.replace_range(end.., "\u{2026}");
+        }
+        (format!("{verb} {}", change.subject), details)
+    });
+    capped(lines.collect())
+}
+
+fn capped(mut lines: Vec<(String, String)>) -> Vec<(String, String)> {
+    if let Some(more @ 1..) = lines.len().checked_sub(MAX_LISTED_CHANGES) {
+        lines.truncate(MAX_LISTED_CHANGES);
+        lines.push((
+            String::new(),
+            format!("And {}.", format::count(more as u64, "other")),
+        ));
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_draft_starts_from_a_rollout_in_progress_but_not_from_a_failed_one() {
+        assert_eq!(current_version(12, 13, Some(RolloutPhase::Verifying)), 13);
+        assert_eq!(current_version(12, 13, Some(RolloutPhase::Halted)), 12);
+        assert_eq!(current_version(12, 13, Some(RolloutPhase::RolledBack)), 12);
+        assert_eq!(current_version(12, 13, None), 12);
+    }
+
+    #[test]
+    fn a_draft_from_any_other_version_is_outdated() {
+        assert_eq!(outdated_source(13, 13), None);
+        assert!(outdated_source(12, 13).is_some_and(|it| it.1.contains("undoes")));
+        assert!(outdated_source(13, 12).is_some_and(|it| it.1.contains("failed")));
+    }
+
+    #[test]
+    fn a_dropped_token_check_is_named_and_long_lists_are_cut() {
+        let change = json!({"kind": "changed", "subject": "endpoint GET /a", "details": ["\u{fc}".repeat(500)]});
+        let declarable = json!([
+            {"expect": "rejections-gone:GET /a", "description": "GET /a loses auth/validator"},
+            {"expect": "client-errors:GET /b", "description": "GET /b gains auth/validator"},
+        ]);
+        let diff = json!({
+            "fleet": "", "from": 1, "to": 0, "endpoints_added": 0, "endpoints_changed": 9, "endpoints_removed": 0,
+            "changes": vec![change; 9], "unified": "", "declarable": declarable,
+        });
+        let diff = serde_json::from_value(diff).expect("a diff");
+        let lost: Vec<_> = lost_protections(&diff).into_iter().map(|it| it.1).collect();
+        assert_eq!(lost, ["GET /a loses auth/validator."]);
+        let lines = change_lines(&diff);
+        assert_eq!(lines[0].1.chars().count(), MAX_DETAIL_CHARS + 1);
+        assert_eq!(lines[MAX_LISTED_CHANGES].1, "And 3 others.");
+    }
+}
