@@ -405,12 +405,31 @@ async fn stale_reads_fall_back_to_minute_steps_without_a_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_page_has_a_new_nonce_for_styles_only() {
+    let manager = TestManager::start().await;
+    let mut rules = Vec::new();
+    for _ in 0..2 {
+        let response = manager.send("GET /", None).await;
+        let policy = response.headers()["content-security-policy"].to_str();
+        let all = policy.expect("text").split("; ");
+        rules.extend(all.filter(|it| it.contains("'nonce-")).map(str::to_owned));
+    }
+    assert!(
+        rules.iter().all(|it| it.starts_with("style-src ")),
+        "{rules:?}"
+    );
+    assert!(rules.len() == 2 && rules[0] != rules[1], "{rules:?}");
+    manager.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_security_policy_forbids_inline_scripts_and_styles() {
     let manager = TestManager::start().await;
     for path in ["/", "/nodes", "/assets/none.js", "/v1/fleets", "/v1/none"] {
         let response = manager.send(&format!("GET {path}"), None).await;
         let policy = response.headers()["content-security-policy"].to_str();
-        let policy: Vec<_> = policy.expect("text").split("; ").collect();
+        let rules = policy.expect("text").split("; ");
+        let policy: Vec<_> = rules.filter_map(|it| it.split(" 'nonce-").next()).collect();
         for rule in [
             "default-src 'self'",
             "script-src 'self' 'wasm-unsafe-eval'",
