@@ -304,6 +304,32 @@ async fn tabs_share_the_draft(page: &DashboardPage<'_>) -> Result<()> {
         .await
 }
 
+/// Another tab neither takes an emptied editor for a discarded draft, nor moves this tab's form to another endpoint.
+async fn another_tab_does_not_redirect_edits(page: &DashboardPage<'_>) -> Result<()> {
+    let document = |paths: &[&str]| {
+        json!({"version": 3, "endpoints": Vec::from_iter(paths.iter().map(|it| json!({"endpoint": it})))}).to_string()
+    };
+    let paste_in_other_tab = async |text: &str| {
+        page.browser.switch_to_tab(1).await?;
+        page.paste_draft(text).await?;
+        page.browser.switch_to_tab(0).await
+    };
+    paste_in_other_tab(&document(&["/first", "/mine", "/last"])).await?;
+    page.open("/configuration/endpoints?endpoint=1", "Configuration")
+        .await?;
+    page.wait_for_text("form-title", "/mine").await?;
+    paste_in_other_tab(&document(&["/mine", "/last"])).await?;
+    page.wait_for_match(
+        ".endpoint-list code, [data-testid=form-title]",
+        r"^/mine\|/last\|GET /mine$",
+    )
+    .await?;
+    paste_in_other_tab("").await?;
+    page.wait_for_element("not-json").await?;
+    page.click("discard").await?;
+    page.click("confirm").await
+}
+
 async fn a_fleet_is_created_changed_and_removed(
     page: &DashboardPage<'_>,
     dir: &Path,
@@ -346,6 +372,7 @@ async fn run_all_checks(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
     the_editor_completes_folds_and_marks_findings(page, dir).await?;
     publishing_checks_and_warns(page, dir).await?;
     tabs_share_the_draft(page).await?;
+    another_tab_does_not_redirect_edits(page).await?;
     several_nodes_are_drained(page, dir).await?;
     a_fleet_is_created_changed_and_removed(page, dir).await?;
     page.assert_accessible()

@@ -8,7 +8,7 @@ use wasm_bindgen::{JsCast, JsValue};
 /// The editor's JavaScript module.
 pub struct CodeEditorModule(JsValue);
 
-/// What the editor calls when the user types or moves the caret.
+/// The callbacks for changes of the text and moves of the caret.
 pub struct CodeEditorCallbacks {
     pub on_change: Box<dyn Fn(String)>,
     /// Receives the caret's line and column.

@@ -4,6 +4,7 @@
 //! the fleets that it took, whose drafts the old page then deletes. A URL would not do: drafts can be large and hold secrets, and
 //! anyone can write a link. The browser vouches for a message's origin, and delivers it only to the origin that the sender names.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use leptos::ev;
@@ -23,6 +24,13 @@ enum TransferMessage {
     Drafts(Vec<StoredDraft>),
     /// The fleets whose drafts were saved.
     Accepted(Vec<String>),
+}
+
+thread_local!(static HAS_MOVED_DRAFTS: Cell<bool> = const { Cell::new(false) });
+
+/// Whether this page has handed drafts to another manager's page. It must then not move on to a third one, which lacks them.
+pub fn has_moved_drafts() -> bool {
+    HAS_MOVED_DRAFTS.get()
 }
 
 fn post(to: &Window, origin: &str, message: &TransferMessage) {
@@ -57,6 +65,7 @@ pub fn open_with_drafts(store: AppStore, url: &str) {
         _ if origin != target => {}
         TransferMessage::Ready => post(&tab, &target, &TransferMessage::Drafts(store.drafts())),
         TransferMessage::Accepted(fleets) if !fleets.is_empty() => {
+            HAS_MOVED_DRAFTS.set(true);
             fleets.iter().for_each(|it| store.delete_draft(it));
             store.draft_revision.update(|it| *it += 1);
             store.show_toast("Your draft has moved to the new tab.".to_owned(), false);

@@ -75,7 +75,13 @@ impl AppStore {
             .map(|(number, digest)| format!("{number} {digest}"));
         let base = draft.base.map(|it| it.to_string());
         let [text_key, parent_key, base_key] = storage_keys(&draft.fleet);
-        let is_saved = browser::storage_set(&text_key, &draft.text)
+        // An empty value means that there is no draft, but an emptied editor is one.
+        let text = if draft.text.is_empty() {
+            "\n"
+        } else {
+            &draft.text
+        };
+        let is_saved = browser::storage_set(&text_key, text)
             && browser::storage_set(&parent_key, &parent.unwrap_or_default())
             && browser::storage_set(&base_key, &base.unwrap_or_default());
         self.unsaved_drafts.update(|all| {

@@ -49,6 +49,11 @@ pub fn probe_next_manager(store: AppStore, attempt: u64) {
     else {
         return;
     };
+    if super::draft_transfer::has_moved_drafts()
+        && store.failover_target.with_untracked(Option::is_some)
+    {
+        return;
+    }
     let silent_ms = store.now_ms() - last_message_ms;
     let request_failed = store.status.with_untracked(|s| s.failure.is_some());
     if silent_ms < failover::FAILOVER_DELAY_MS

@@ -150,7 +150,7 @@ fn confirm_removal(store: AppStore, name: String) {
         ConfirmPrompt {
             title: format!("Remove the fleet {name}?"),
             consequences: vec![(
-                "Its versions and join tokens are deleted.".to_owned(),
+                "Its versions, its join tokens and your draft for it are deleted.".to_owned(),
                 "Only a backup can restore them.".to_owned(),
             )],
             required_input: Some(name.clone()),

@@ -1,11 +1,13 @@
 //! Decides which version a draft starts from, and what its author must know before publishing it.
 
 use krakend_api::{ChangeKind, ConfigurationDiff, RolloutPhase};
+use serde_json::Value;
 
 use super::format;
+use super::json_edit::member;
 
-const MAX_LISTED_CHANGES: usize = 6;
-const MAX_DETAIL_CHARS: usize = 160;
+const MAX_LISTED_CHANGES: usize = 10;
+const MAX_DETAIL_CHARS: usize = 400;
 
 /// The version that a fleet serves or is about to serve. A draft that started from another one would undo or repeat changes.
 #[must_use]
@@ -49,14 +51,50 @@ pub fn lost_protections(diff: &ConfigurationDiff) -> Vec<(String, String)> {
     )
 }
 
-/// The added and changed parts. Removed endpoints have a warning of their own.
+/// Warns if a version removes an endpoint that authenticates its clients and adds one that does not. An endpoint whose path or
+/// method has changed looks like that, so the diff reports no lost protection for it.
+#[must_use]
+pub fn unprotected_replacement(old: &Value, new: &Value) -> Option<(String, String)> {
+    let (old, new) = (authentication_by_route(old), authentication_by_route(new));
+    let only_in = |these: &[(String, bool)], others: &[(String, bool)], authenticates: bool| {
+        let routes = these.iter().filter(|it| it.1 == authenticates);
+        let routes = routes.filter(|(route, _)| !others.iter().any(|it| it.0 == *route));
+        Vec::from_iter(routes.map(|it| it.0.as_str()).take(MAX_LISTED_CHANGES)).join(", ")
+    };
+    let (removed, added) = (only_in(&old, &new, true), only_in(&new, &old, false));
+    let text = format!("it removes {removed} with a token check, and adds {added} without one.");
+    (!removed.is_empty() && !added.is_empty()).then(|| ("Less protection:".to_owned(), text))
+}
+
+fn authentication_by_route(document: &Value) -> Vec<(String, bool)> {
+    const NAMESPACES: [&str; 4] = [
+        "auth/validator",
+        "auth/api-keys",
+        "auth/basic",
+        "github.com/devopsfaith/krakend-jose/validator",
+    ];
+    let entry = |row: super::endpoint_form::EndpointRow| {
+        let extra = member(&member(document, "endpoints")[row.index], "extra_config");
+        (
+            format!("{} {}", row.method, row.path),
+            NAMESPACES.iter().any(|it| extra.get(it).is_some()),
+        )
+    };
+    super::endpoint_form::rows(document, "")
+        .into_iter()
+        .map(entry)
+        .collect()
+}
+
+/// The added and changed parts, with the settings of the whole service first. Removed endpoints have a warning of their own.
 #[must_use]
 pub fn change_lines(diff: &ConfigurationDiff) -> Vec<(String, String)> {
     let listed = diff
         .changes
         .iter()
         .filter(|it| it.kind != ChangeKind::Removed || it.endpoint.is_none());
-    let lines = listed.map(|change| {
+    let (settings, endpoints): (Vec<_>, Vec<_>) = listed.partition(|it| it.endpoint.is_none());
+    let lines = settings.into_iter().chain(endpoints).map(|change| {
         let verb = match change.kind {
             ChangeKind::Added => "Adds",
             ChangeKind::Changed => "Changes",
@@ -105,6 +143,19 @@ mod tests {
     }
 
     #[test]
+    fn a_token_check_that_is_lost_together_with_its_path_is_reported() {
+        let document =
+            |path, extra| json!({"endpoints": [{"endpoint": path, "extra_config": extra}]});
+        let protected = |path| document(path, json!({"auth/validator": {}}));
+        let warning = unprotected_replacement(&protected("/d"), &document("/d2", json!({})));
+        assert!(warning.is_some_and(|it| it.1.contains("adds GET /d2 without")));
+        assert_eq!(
+            unprotected_replacement(&protected("/d"), &protected("/d2")),
+            None
+        );
+    }
+
+    #[test]
     fn a_dropped_token_check_is_named_and_long_lists_are_cut() {
         let change = json!({"kind": "changed", "subject": "endpoint GET /a", "details": ["\u{fc}".repeat(500)]});
         let declarable = json!([
@@ -113,7 +164,7 @@ mod tests {
         ]);
         let diff = json!({
             "fleet": "", "from": 1, "to": 0, "endpoints_added": 0, "endpoints_changed": 9, "endpoints_removed": 0,
-            "changes": vec![change; 9], "unified": "", "declarable": declarable,
+            "changes": vec![change; 13], "unified": "", "declarable": declarable,
         });
         let diff = serde_json::from_value(diff).expect("a diff");
         let lost: Vec<_> = lost_protections(&diff).into_iter().map(|it| it.1).collect();

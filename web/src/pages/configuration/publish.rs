@@ -7,7 +7,7 @@ use crate::data::api;
 use crate::data::browser;
 use crate::data::navigation;
 use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt, RemoteData};
-use crate::pure::{clock, config_status, draft_review, format, policy, rollout, route};
+use crate::pure::{clock, config_status, draft_review, format, json_edit, policy, rollout, route};
 use crate::ui::button::{ActionButton, confirm_with_options, run_action};
 use crate::ui::dialog::ModalDialog;
 use gloo_net::http::Method;
@@ -23,6 +23,9 @@ const MAX_MESSAGE_LEN: usize = 500;
 /// The input for the message that explains the change in the version list.
 #[component]
 pub fn MessageField(store: AppStore) -> impl IntoView {
+    let field = NodeRef::<leptos::html::Textarea>::new();
+    // Another fleet's page reuses the element, with its text.
+    Effect::new(move |_| field.get().inspect(|it| it.set_value("")).is_some());
     let plan = move || match store.with_fleet(|f| f.version.filter(|_| f.has_policy)) {
         Some(_) => format!(
             "Goes to {} in steps, by the fleet\u{2019}s policy.",
@@ -36,7 +39,7 @@ pub fn MessageField(store: AppStore) -> impl IntoView {
     view! {
         <section class="cell">
             <label class="strong" for=MESSAGE_FIELD_ID>"Message"</label>
-            <textarea class="message" id=MESSAGE_FIELD_ID data-testid="publish-message" rows="3" maxlength=MAX_MESSAGE_LEN placeholder="What changes, and why"></textarea>
+            <textarea node_ref=field class="message" id=MESSAGE_FIELD_ID data-testid="publish-message" rows="3" maxlength=MAX_MESSAGE_LEN placeholder="What changes, and why"></textarea>
             <p class="note">{plan}</p>
         </section>
     }
@@ -93,6 +96,7 @@ async fn check_and_confirm(store: AppStore, draft: EditorDraft) {
     }
     let diff = diff_against_serving(store, draft).await;
     let removed = compare::removal_warning(&store.fleet_name.get_untracked(), diff.as_ref()).await;
+    let replaced = unprotected_replacement(diff.as_ref(), &checked.text).await;
     let plan = describe_rollout(store).await;
     let Some(parent) = draft.parent.try_get_untracked() else {
         return;
@@ -106,6 +110,7 @@ async fn check_and_confirm(store: AppStore, draft: EditorDraft) {
     let frozen = untrack(|| store.with_fleet(|f| f.freeze.as_ref().map(policy::freeze_notice)));
     let mut consequences = Vec::from_iter(untrack(|| draft.outdated_warning(store)));
     consequences.extend(diff.iter().flat_map(draft_review::lost_protections));
+    consequences.extend(replaced);
     consequences.extend(checked.warning_lines());
     consequences.extend([frozen, removed].into_iter().flatten());
     let dangerous = !consequences.is_empty();
@@ -143,6 +148,18 @@ async fn check_and_confirm(store: AppStore, draft: EditorDraft) {
         run: publish_action(store, draft),
     };
     confirm_with_options(store, prompt, choices);
+}
+
+async fn unprotected_replacement(
+    diff: Option<&ConfigurationDiff>,
+    text: &str,
+) -> Option<(String, String)> {
+    let diff = diff.filter(|it| it.endpoints_added > 0 && it.endpoints_removed > 0)?;
+    let old = super::document::fetch(&diff.fleet, diff.from).await.ok()?;
+    draft_review::unprotected_replacement(
+        &json_edit::parse(&old).ok()?,
+        &json_edit::parse(text).ok()?,
+    )
 }
 
 /// Describes how many nodes the rollout would affect and how long it would take, as a bold lead and the remaining text.

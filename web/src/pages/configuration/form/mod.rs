@@ -7,7 +7,7 @@ mod section;
 use super::draft::EditorDraft;
 use crate::data::store::AppStore;
 use crate::data::{browser, navigation};
-use crate::pure::endpoint_form::{self, endpoints_path};
+use crate::pure::endpoint_form::{self, EndpointRow, endpoints_path};
 use crate::pure::json_edit::{self, JsonEdit, JsonPath, SyntaxError};
 use crate::ui::cell;
 use krakend_api::{Finding, FormatSection};
@@ -132,6 +132,37 @@ impl FormState {
         }
     }
 
+    /// Keeps the selection on its endpoint when another tab adds or removes one above it.
+    fn follow_selected_endpoint(self) {
+        Effect::new(move |previous: Option<(String, Vec<EndpointRow>)>| {
+            let query = self
+                .store
+                .location
+                .with(|it| it.get("endpoint").unwrap_or("0").to_owned());
+            let rows = self
+                .document
+                .with(|it| Some(endpoint_form::rows(it.as_ref().ok()?, "")));
+            let Some(rows) = rows else {
+                return previous.unwrap_or_default();
+            };
+            let old_rows = previous.filter(|it| it.0 == query && it.1.len() != rows.len());
+            if let Some(old) = old_rows.and_then(|it| it.1.into_iter().nth(query.parse().ok()?)) {
+                let same = rows
+                    .iter()
+                    .filter(|it| (&it.method, &it.path) == (&old.method, &old.path));
+                match same.min_by_key(|it| it.index.abs_diff(old.index)) {
+                    Some(row) => navigation::update_query(
+                        self.store,
+                        &[("endpoint", &row.index.to_string())],
+                    ),
+                    // The form now shows another endpoint, which must not receive the user's typing.
+                    None => browser::focus(".endpoint-list [aria-current]"),
+                }
+            }
+            (query, rows)
+        });
+    }
+
     fn show_in_editor(self, path: &JsonPath) {
         let line = self.draft.text.with_untracked(|it| path.line_in(it));
         self.draft.show_in_editor(self.store, line.unwrap_or(1), 1);
@@ -151,6 +182,7 @@ pub fn show_finding(store: AppStore, finding: &Finding) -> bool {
 #[component]
 pub fn EndpointForm(store: AppStore, draft: EditorDraft) -> impl IntoView {
     let form = FormState::new(store, draft);
+    form.follow_selected_endpoint();
     let syntax_error = Memo::new(move |_| form.document.with(|it| it.as_ref().err().copied()));
     let has_format = Memo::new(move |_| draft.format.with(|it| it.value.is_some()));
     // Other pages link here to add an endpoint.
