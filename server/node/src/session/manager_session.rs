@@ -96,6 +96,7 @@ impl ManagerSession<'_> {
                 Ok(()) = phase.changed() => {}
                 Ok(()) = reconnect.changed() => return Err(SessionEndReason::Reconnect),
                 Ok(()) = file.changed() => {}
+                () = state.replied.notified() => {}
                 Ok(()) = acks.changed() => {
                     let ack = acks.borrow_and_update().clone();
                     // After an engine change, the next `Hello` reports engine and version instead.
@@ -116,6 +117,7 @@ impl ManagerSession<'_> {
             // Before reconnecting, reply to open requests, such as a restart onto another KrakenD release. Each of them holds a
             // sender.
             if gateway() != registered && state.out.strong_count() == 1 {
+                close_gracefully(state, incoming).await;
                 return Err(SessionEndReason::Reconnect);
             }
             if state.term.is_some() {
@@ -247,7 +249,7 @@ impl ManagerSession<'_> {
     fn reply(&self, request: wire::Question, state: &SessionState) {
         let (operations, out) = (self.node.operations.clone(), state.out.clone());
         let applier = self.node.applier.clone();
-        let manager = self.connection.client.clone();
+        let (manager, replied) = (self.connection.client.clone(), state.replied.clone());
         tokio::spawn(async move {
             let reply = match &request.question {
                 Some(OperationRequest::CheckDocument(params)) => {
@@ -264,6 +266,8 @@ impl ManagerSession<'_> {
             let message = Some(Outbound::Answer(reply));
             // If the session has ended, the manager repeats the request in the next one.
             let _ = out.send(NodeMessage { message }).await;
+            drop(out);
+            replied.notify_one();
         });
     }
 
@@ -399,6 +403,15 @@ impl ManagerSession<'_> {
         }
         Ok(())
     }
+}
+
+/// Ends the outgoing stream and waits until the manager has read it to its end. Dropping `incoming` resets the HTTP/2 stream, which
+/// would discard a reply that is still queued.
+async fn close_gracefully(state: SessionState, mut incoming: Streaming<ManagerMessage>) {
+    drop(state);
+    let closed = async { while let Ok(Some(_)) = incoming.message().await {} };
+    // The next session starts whether or not the manager responds.
+    let _ = tokio::time::timeout(HEARTBEAT_TIMEOUT, closed).await;
 }
 
 fn ejected_hosts(hosts: Vec<krakend_gateway::EjectedHost>) -> Vec<wire::EjectedHost> {

@@ -1,10 +1,11 @@
 //! The mutable state of one session with a manager.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use krakend_proto::node::node_message::Message as Outbound;
 use krakend_proto::node::{self as wire, NodeMessage};
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
@@ -16,6 +17,8 @@ const STALL_THRESHOLD_MS: u64 = 2_000;
 
 pub(super) struct SessionState {
     pub(super) out: mpsc::Sender<NodeMessage>,
+    /// Wakes the session loop, which may be waiting for this reply in order to reconnect.
+    pub(super) replied: Arc<Notify>,
     /// The Raft term of the leader that accepted the session; `None` until its `Welcome` arrives.
     pub(super) term: Option<u64>,
     /// Whether the leader has queued the registration until a seat is free.
@@ -45,6 +48,7 @@ impl SessionState {
     pub(super) fn new(out: mpsc::Sender<NodeMessage>, boot_ms: u64) -> Self {
         Self {
             out,
+            replied: Arc::default(),
             term: None,
             awaits_seat: false,
             started: Instant::now(),
