@@ -104,6 +104,11 @@ pub static TOKEN_CHECK: SectionSchema = SectionSchema {
             "The claim that lists the token's roles.",
             "roles",
         ),
+        option("roles_key_is_nested", Flag).field(
+            "The roles claim is a path",
+            "Needed for a claim inside another, such as realm_access.roles.",
+            "true",
+        ),
         option("cache", Flag).field(
             "Cache the keys",
             "Otherwise every request fetches the key set.",
@@ -128,7 +133,6 @@ pub static TOKEN_CHECK: SectionSchema = SectionSchema {
         option("operation_debug", Flag),
         option("propagate_claims", Any),
         option("propagate_claims_preserve_array", Flag),
-        option("roles_key_is_nested", Flag),
         option("scopes", Texts),
         option("scopes_key", Text),
         option("scopes_matcher", Text),
