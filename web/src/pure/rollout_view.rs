@@ -127,8 +127,12 @@ fn nodes(batches: &[RolloutBatch]) -> Vec<&RolloutNode> {
 #[must_use]
 pub fn as_sentence(message: &str) -> String {
     let text = message.trim_end_matches('.').to_owned() + ".";
-    let mut first = text.chars().take_while(|c| !" ,:;".contains(*c));
-    if first.all(|c| c.is_ascii_alphabetic()) {
+    let first = text.split(' ').next().unwrap_or_default();
+    if first
+        .trim_end_matches([',', ':', ';'])
+        .chars()
+        .all(|c| c.is_ascii_alphabetic())
+    {
         format::capitalize(&text)
     } else {
         text

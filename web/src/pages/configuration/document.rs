@@ -6,7 +6,7 @@ use crate::data::browser;
 use crate::data::store::{AppStore, RemoteData};
 use crate::pure::{draft_review, route};
 use crate::ui::cell;
-use krakend_api::{Version, VersionList};
+use krakend_api::{Version, VersionList, VersionSummary};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 
@@ -25,21 +25,31 @@ pub async fn fetch(fleet: &str, number: u64) -> Result<String, RequestError> {
     }
 }
 
-/// Fetches the number and document of the version that a draft starts from.
-pub async fn fetch_current(fleet: &str, newest: u64) -> Result<(u64, String), RequestError> {
+/// The version that a new draft starts from.
+pub struct DraftSource {
+    pub number: u64,
+    pub text: String,
+    pub newest: VersionSummary,
+}
+
+/// Returns `None` if the fleet has no version. The store's newest version would lag right after a publication.
+pub async fn fetch_draft_source(fleet: &str) -> Result<Option<DraftSource>, RequestError> {
     let path = format!(
         "/v1/fleets/{}/versions?consistency=stale&limit=1",
         route::encode(fleet)
     );
     let list: VersionList = api::get(&path).await?;
-    let rollout = list
-        .versions
-        .first()
-        .filter(|it| it.number == newest)
-        .and_then(|it| it.rollout_phase);
-    let number =
-        draft_review::current_version(list.serving_version.unwrap_or(newest), newest, rollout);
-    Ok((number, fetch(fleet, number).await?))
+    let Some(newest) = list.versions.into_iter().next() else {
+        return Ok(None);
+    };
+    let serving = list.serving_version.unwrap_or(newest.number);
+    let number = draft_review::current_version(serving, newest.number, newest.rollout_phase);
+    let text = fetch(fleet, number).await?;
+    Ok(Some(DraftSource {
+        number,
+        text,
+        newest,
+    }))
 }
 
 /// Pretty-prints a JSON document. Text that is not valid JSON is returned unchanged.

@@ -188,37 +188,37 @@ impl EditorDraft {
 
     /// Starts a new draft from the serving version, or from the one that is being rolled out.
     fn reset(self, store: AppStore) {
-        let newest = self.start_new(store);
+        self.start_new(store);
         let fleet = self.fleet.get_value();
-        match newest {
-            None => self.finish_loading(FIRST_DRAFT.to_owned()),
-            Some((number, _)) => spawn_local(async move {
-                match document::fetch_current(&fleet, number).await {
-                    // A draft has arrived from another tab during the request.
-                    _ if self.saved(store).is_some() => {}
-                    Ok((serving, text)) => {
-                        self.base.set(Some(serving).filter(|it| *it != number));
-                        self.finish_loading(text);
-                    }
-                    Err(failure) => self.loaded.update(|l| l.failure = Some(failure)),
+        spawn_local(async move {
+            match document::fetch_draft_source(&fleet).await {
+                // A draft has arrived from another tab during the request.
+                _ if self.saved(store).is_some() => {}
+                Ok(None) => self.finish_loading(FIRST_DRAFT.to_owned()),
+                Ok(Some(source)) => {
+                    let newest = source.newest;
+                    self.base
+                        .set(Some(source.number).filter(|it| *it != newest.number));
+                    self.parent.set(Some((newest.number, newest.digest)));
+                    self.finish_loading(source.text);
                 }
-            }),
-        }
+                Err(failure) => self.loaded.update(|l| l.failure = Some(failure)),
+            }
+        });
     }
 
-    /// Deletes the saved draft, and makes the newest version the parent of the next one. Returns that parent.
-    fn start_new(self, store: AppStore) -> Option<(u64, String)> {
+    /// Deletes the saved draft, and makes the newest version the parent of the next one.
+    fn start_new(self, store: AppStore) {
         let newest = store.newest.with_untracked(|n| {
             n.value
                 .as_ref()
                 .and_then(Option::as_ref)
                 .map(|n| (n.number, n.digest.clone()))
         });
-        self.parent.set(newest.clone());
+        self.parent.set(newest);
         self.base.set(None);
         self.check_result.set(None);
         self.delete_saved(store);
-        newest
     }
 
     /// Starts a draft from a node's drifted file, with the newest version as its parent.

@@ -148,3 +148,9 @@ fn new_stands_against_old_and_only_endpoints_that_differ_are_named() {
     assert_eq!(phrase(1, 2), "401, 403, 429 0 % on v2, 25 % on v1");
     assert_eq!(phrase(2, 0), "errors 9.00 % on v2, no data on v1");
 }
+
+#[test]
+fn a_sentence_that_begins_with_a_url_keeps_its_case() {
+    assert_eq!(as_sentence("http://a/x: 5 fail"), "http://a/x: 5 fail.");
+    assert_eq!(as_sentence("fleet a: 5 fail"), "Fleet a: 5 fail.");
+}
