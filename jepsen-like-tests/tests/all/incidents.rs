@@ -102,6 +102,11 @@ async fn an_incident_is_notified_through_a_failover_and_ends_with_its_remedy() -
         "{}",
         opened.body
     );
+    let notified = &opened.body["incident"];
+    ensure!(
+        notified["current"]["percent"] == 100.0 && notified["remedies"][0]["version"] == 1,
+        "{notified}"
+    );
     if let Some(it) = &alertmanager {
         let alerts = it
             .wait_for_alerts("the alert fires", |all| all.iter().any(is_about_endpoint))

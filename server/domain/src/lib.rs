@@ -49,7 +49,7 @@ pub use command::{
 pub use event::{ClusterEvent, EventKind};
 pub use health::{
     EndpointReader, EndpointSet, HealthFinding, HealthLimits, HealthReport, HealthSymptom,
-    check_health, had_traffic_before,
+    LiveStatisticsReader, check_health, had_traffic_before,
 };
 pub use idempotency::IdempotencyRecord;
 pub use ids::{Digest, DigestError, FleetName, FleetNameError, ManagerId, NodeId, TokenId};

@@ -1,10 +1,13 @@
 //! The result of an alarm rule. It is listed as an alarm, and the leader turns it into an incident.
 
+use std::sync::Arc;
+
 use krakend_api as api;
 use krakend_domain::{
     FleetName, IncidentKey, IncidentObservation, IncidentSeverity, IncidentSubject, IncidentValue,
     Millis,
 };
+use krakend_raft::StateView;
 
 use crate::clock::rfc3339;
 
@@ -12,10 +15,11 @@ use crate::clock::rfc3339;
 const MAX_STORED_CHARS: usize = 1_000;
 
 /// The kinds that always affect clients or block changes. Other rules decide by themselves.
-const CRITICAL_KINDS: [&str; 11] = [
+const CRITICAL_KINDS: [&str; 12] = [
     "disk-low-majority",
     "disk-stalled",
     "endpoint-failing",
+    "endpoint-hanging",
     "epoch-behind",
     "foreign-nodes",
     "no-leader",
@@ -131,6 +135,9 @@ pub struct AlarmReport {
     /// Further problems, which the status reports in fields of their own and not as alarms.
     pub conditions: Vec<ActiveAlarm>,
 }
+
+/// Evaluates all rules, which can be slow.
+pub type AlarmFinder = Arc<dyn Fn(&StateView) -> AlarmReport + Send + Sync>;
 
 impl AlarmReport {
     pub fn into_observations(self) -> Vec<IncidentObservation> {

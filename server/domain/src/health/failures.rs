@@ -4,10 +4,10 @@
 //! successful requests, a fleet without any error, five minutes below the limit, or a change of version after which nothing has failed.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::onset::FailureOnset;
-use super::recent_counts::{MinuteCounts, RequestCounts};
+use super::recent_counts::{CountedSeries, MinuteCounts, RequestCounts};
 use super::removed_endpoints::ServedEndpoints;
 use super::{FleetHealthCheck, HealthFinding, HealthSymptom};
 use crate::series::{
@@ -21,7 +21,7 @@ const MAX_FINDINGS_PER_KIND: usize = 10;
 /// The maximum while the whole fleet fails, when further findings would only repeat that.
 const MAX_FINDINGS_IN_OUTAGE: usize = 3;
 /// Some clients always leave early, so an endpoint hangs only if at least this share of them do.
-const MIN_ABANDONED_SHARE: f64 = 0.5;
+pub(super) const MIN_ABANDONED_SHARE: f64 = 0.5;
 /// The time within which a minute's first samples arrive.
 const SAMPLE_DELAY_MS: u64 = 20_000;
 
@@ -102,37 +102,16 @@ impl FleetHealthCheck<'_> {
             };
             failures.extend(most_important(failing.collect(), max));
         }
-        let (mut blamed, first_finding) = (None, out.len());
+        let (mut blamed, first_finding) = (BTreeSet::new(), out.len());
         for (name, failure) in failures {
             let limit = if name.0 == SeriesKind::Total {
                 self.limits.fleet_error_rate
             } else {
                 limit
             };
-            let limit = limit.unwrap_or(1.0);
-            let incident = self
-                .latest_incident(&failure.symptom)
-                .filter(|it| it.is_open());
-            let earliest_ms = self.minute_after_previous_incident(&failure.symptom);
-            let since_ms = incident.map_or_else(
-                || self.onset_ms(name, limit, earliest_ms),
-                |it| it.started_ms,
-            );
-            let detected_ms = incident.map_or(self.now, |it| it.opened_ms);
-            let onset = FailureOnset {
-                name,
-                limit,
-                since_ms,
-                detected_ms,
-                earliest_ms,
-                counts: failure.counts,
-            };
-            let version = incident
-                .and_then(|it| it.version)
-                .or_else(|| self.introducing_version(&onset, blamed));
-            let version = version.max(incident.and_then(|_| self.reintroducing_version(&onset)));
-            blamed = blamed.or(version);
-            out.push(self.finding(since_ms, version, failure.symptom));
+            let finding = self.with_onset(name, limit.unwrap_or(1.0), failure, &blamed);
+            blamed.extend(finding.version);
+            out.push(finding);
         }
         // In a quiet fleet, an earlier version's failures can hide that the totals got worse with a later one.
         let newest_blamed = out[first_finding..]
@@ -149,6 +128,42 @@ impl FleetHealthCheck<'_> {
         }
     }
 
+    /// Adds a failure's start, and the version that introduced it. `blamed` has the versions of the fleet's other failures.
+    fn with_onset(
+        &self,
+        name: SeriesName<'_>,
+        limit: f64,
+        failure: Failure,
+        blamed: &BTreeSet<u64>,
+    ) -> HealthFinding {
+        let series = CountedSeries {
+            name,
+            counts_abandoned: matches!(failure.symptom, HealthSymptom::Abandoned { .. }),
+        };
+        let incident = self
+            .latest_incident(&failure.symptom)
+            .filter(|it| it.is_open());
+        let earliest_ms = self.minute_after_previous_incident(&failure.symptom);
+        let since_ms = incident.map_or_else(
+            || self.onset_ms(series, limit, earliest_ms),
+            |it| it.started_ms,
+        );
+        let onset = FailureOnset {
+            series,
+            limit,
+            since_ms,
+            detected_ms: incident.map_or(self.now, |it| it.opened_ms),
+            earliest_ms,
+            counts: failure.counts,
+            has_open_incident: incident.is_some(),
+        };
+        let version = incident
+            .and_then(|it| it.version)
+            .or_else(|| self.introducing_version(&onset, blamed));
+        let version = version.max(incident.and_then(|_| self.reintroducing_version(&onset)));
+        self.finding(since_ms, version, failure.symptom)
+    }
+
     /// Adds findings for endpoints whose clients give up before the endpoint's timeout, so that no request counts as failed.
     pub(super) fn check_abandoned(
         &self,
@@ -159,21 +174,25 @@ impl FleetHealthCheck<'_> {
         for (start, window) in windows {
             for it in window.series().filter(|it| it.kind == SeriesKind::Endpoint) {
                 let minutes = endpoints.entry((it.first, it.second)).or_default();
-                minutes.set(self.minute - start, RequestCounts::of_abandoned(&it));
+                let counts = RequestCounts::from_series(&it).with_abandoned_as_failed();
+                minutes.set(self.minute - start, counts);
             }
         }
-        let limit = self.limits.individual_error_rate.filter(|it| *it > 0.0);
-        let limit = limit.map(|it| it.max(MIN_ABANDONED_SHARE));
+        let Some(limit) = self.limits.individual_error_rate.filter(|it| *it > 0.0) else {
+            return;
+        };
+        let limit = limit.max(MIN_ABANDONED_SHARE);
         let hanging = endpoints.iter().filter_map(|(&(path, method), minutes)| {
             let symptom = |requests, abandoned| HealthSymptom::Abandoned {
                 name: (path.to_owned(), method.to_owned()),
                 requests,
                 abandoned,
             };
-            Some(((), self.assess(minutes, limit, symptom)?))
+            let name = (SeriesKind::Endpoint, path, method);
+            Some((name, self.assess(minutes, Some(limit), symptom)?))
         });
         let hanging = most_important(hanging.collect(), MAX_FINDINGS_IN_OUTAGE);
-        out.extend(hanging.map(|(_, it)| self.finding(self.minute, None, it.symptom)));
+        out.extend(hanging.map(|(name, it)| self.with_onset(name, limit, it, &BTreeSet::new())));
     }
 
     /// Returns the failure if the counts show one. `symptom` takes the numbers of requests and of failures.
@@ -244,7 +263,7 @@ impl FleetHealthCheck<'_> {
     /// Adds findings for nodes that fail while the others do not, and for gateways that restart.
     pub(super) fn check_nodes(&self, out: &mut Vec<HealthFinding>) {
         let (mut failing, mut restarting, mut others) =
-            (Vec::new(), Vec::new(), RequestCounts::default());
+            (Vec::new(), Vec::new(), MinuteCounts::default());
         for node in self
             .state
             .nodes_of(self.fleet)
@@ -271,8 +290,8 @@ impl FleetHealthCheck<'_> {
                 failed,
             };
             match self.assess(&minutes, self.limits.individual_error_rate, symptom) {
-                Some(failure) => failing.push(((), failure)),
-                None => others += minutes.recent(),
+                Some(failure) => failing.push((minutes, failure)),
+                None => others.add(&minutes),
             }
             if self.limits.restarts > 0 && restarts >= self.limits.restarts {
                 restarting.push(self.finding(
@@ -283,8 +302,17 @@ impl FleetHealthCheck<'_> {
             }
         }
         // If the other nodes fail nearly as often, or have no requests, the finding about the fleet covers the problem.
-        failing.retain(|(_, it)| {
-            others.total > 0 && (it.is_open || it.counts.error_rate() >= 2.0 * others.error_rate())
+        // Only the same minutes are compared, because a quiet node's recent counts reach back further than a busy one's.
+        failing.retain(|(minutes, it)| {
+            let (own, same_minutes) = (
+                minutes.during_failures_of(minutes),
+                others.during_failures_of(minutes),
+            );
+            if it.is_open {
+                others.recent().total > 0
+            } else {
+                same_minutes.total > 0 && own.error_rate() >= 2.0 * same_minutes.error_rate()
+            }
         });
         let failing = most_important(failing, MAX_FINDINGS_PER_KIND);
         out.extend(failing.map(|(_, it)| self.finding(self.minute, None, it.symptom)));

@@ -1,8 +1,9 @@
 //! Detects problems that node liveness alone would hide: 5xx responses, 4xx responses that began with a configuration version, a
 //! drop in traffic, gateways that restart unexpectedly, and nodes that serve but report no statistics. The only inputs are the
-//! per-minute statistics, the versions and the stored incidents.
+//! statistics, the versions and the stored incidents.
 
 mod failures;
+mod live_onset;
 mod onset;
 mod recent_counts;
 mod removed_endpoints;
@@ -16,7 +17,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::series::{
     LIVE_WINDOW_MS, MINUTE_MS, PackedWindow, SeriesKind, TieredWindowKey, WindowTier, align_down,
 };
-use crate::{ClusterState, EventKind, FleetName, Incident, IncidentKey, Millis, NodeState};
+use crate::{
+    ClusterState, EventKind, FleetName, Incident, IncidentKey, LiveStatisticsSnapshot, Millis,
+    NodeState,
+};
 use recent_counts::RequestCounts;
 use removed_endpoints::ServedEndpoints;
 pub use removed_endpoints::{EndpointReader, EndpointSet};
@@ -87,11 +91,15 @@ pub struct HealthReport {
     pub healthy_fleets: BTreeSet<FleetName>,
 }
 
+/// Returns a fleet's ten-second statistics, which only the leader has.
+pub type LiveStatisticsReader<'a> = dyn Fn(&FleetName) -> Option<LiveStatisticsSnapshot> + 'a;
+
 /// Checks the health of every fleet.
 pub fn check_health(
     state: &ClusterState,
     limits: &HealthLimits,
     endpoints: &EndpointReader<'_>,
+    live: &LiveStatisticsReader<'_>,
     now: Millis,
 ) -> HealthReport {
     let mut report = HealthReport::default();
@@ -101,7 +109,9 @@ pub fn check_health(
         .map(|it| (&it.key, it.as_ref()))
         .collect();
     for fleet in state.fleets() {
+        let live = live(&fleet.name);
         let check = FleetHealthCheck {
+            live: live.as_ref(),
             latest_incidents: &latest_incidents,
             last_switch_ms: last_switch_ms(state, &fleet.name),
             error_free_ms: error_free_ms(state, &fleet.name, now),
@@ -205,6 +215,7 @@ struct FleetHealthCheck<'a> {
     latest_incidents: &'a BTreeMap<&'a IncidentKey, &'a Incident>,
     last_switch_ms: Option<Millis>,
     error_free_ms: u64,
+    live: Option<&'a LiveStatisticsSnapshot>,
     state: &'a ClusterState,
     limits: &'a HealthLimits,
     endpoints: &'a EndpointReader<'a>,

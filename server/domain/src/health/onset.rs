@@ -1,9 +1,12 @@
 //! Finds when failures began, and whether they began with a version.
 
-use super::recent_counts::{ENOUGH_REQUESTS, RequestCounts};
+use super::live_onset::LiveOnset;
+use super::recent_counts::{CountedSeries, ENOUGH_REQUESTS, RequestCounts};
+use std::collections::BTreeSet;
+
 use super::{FleetHealthCheck, HealthSymptom};
 use crate::series::{MINUTE_MS, SeriesKind, SeriesName, TieredWindowKey, WindowTier, align_down};
-use crate::{Millis, VersionRecord};
+use crate::{Millis, NodeState, VersionRecord};
 
 /// How many minutes to look back for the start of failures, and for the traffic before a version.
 const MAX_LOOKBACK_MINUTES: u64 = 60;
@@ -12,7 +15,7 @@ const MAX_ONSET_DELAY_MS: u64 = 10 * MINUTE_MS;
 
 /// The start of one series' failures.
 pub(super) struct FailureOnset<'a> {
-    pub name: SeriesName<'a>,
+    pub series: CountedSeries<'a>,
     /// The error rate from which the series counts as failing.
     pub limit: f64,
     pub since_ms: Millis,
@@ -21,35 +24,26 @@ pub(super) struct FailureOnset<'a> {
     pub earliest_ms: Millis,
     /// The series' recent counts.
     pub counts: RequestCounts,
+    pub has_open_incident: bool,
 }
 
 impl FleetHealthCheck<'_> {
-    fn counts_in_minute(
-        &self,
-        (kind, first, second): SeriesName<'_>,
-        start: Millis,
-    ) -> RequestCounts {
-        let window = self.state.series(&TieredWindowKey::for_fleet(
-            WindowTier::FleetMinute,
-            start,
-            self.fleet,
-        ));
-        let series = window.as_ref().and_then(|it| it.find(kind, first, second));
-        series
-            .map(|it| RequestCounts::from_series(&it))
-            .unwrap_or_default()
+    fn counts_in_minute(&self, series: CountedSeries<'_>, start: Millis) -> RequestCounts {
+        let key = TieredWindowKey::for_fleet(WindowTier::FleetMinute, start, self.fleet);
+        let window = self.state.series(&key);
+        window.map_or_else(Default::default, |it| series.counts_in(&it))
     }
 
     /// The series' minutes that have requests, from `newest` backwards.
     fn minutes_with_requests(
         &self,
-        name: SeriesName<'_>,
+        series: CountedSeries<'_>,
         newest: Millis,
     ) -> impl Iterator<Item = (Millis, RequestCounts)> {
         let starts =
             (0..MAX_LOOKBACK_MINUTES).map_while(move |age| newest.checked_sub(age * MINUTE_MS));
         starts
-            .map(move |start| (start, self.counts_in_minute(name, start)))
+            .map(move |start| (start, self.counts_in_minute(series, start)))
             .filter(|(_, it)| it.total > 0)
     }
 
@@ -65,9 +59,14 @@ impl FleetHealthCheck<'_> {
     }
 
     /// Returns the start of the latest run of minutes in which the series' error rate reached `limit`.
-    pub(super) fn onset_ms(&self, name: SeriesName<'_>, limit: f64, earliest_ms: Millis) -> Millis {
+    pub(super) fn onset_ms(
+        &self,
+        series: CountedSeries<'_>,
+        limit: f64,
+        earliest_ms: Millis,
+    ) -> Millis {
         let minutes = self
-            .minutes_with_requests(name, self.minute)
+            .minutes_with_requests(series, self.minute)
             .take_while(|it| it.0 >= earliest_ms);
         let failing = minutes
             .skip_while(|(_, it)| it.error_rate() < limit)
@@ -76,11 +75,11 @@ impl FleetHealthCheck<'_> {
     }
 
     /// The version that introduced the failures: they began right after its publication, and were far rarer before it. `blamed`
-    /// is the version that introduced another failure of this fleet.
+    /// has the versions that introduced other failures of this fleet.
     pub(super) fn introducing_version(
         &self,
         onset: &FailureOnset<'_>,
-        blamed: Option<u64>,
+        blamed: &BTreeSet<u64>,
     ) -> Option<u64> {
         let mut versions = self
             .state
@@ -89,48 +88,84 @@ impl FleetHealthCheck<'_> {
         let version = versions.find(|it| {
             it.published_ms <= onset.detected_ms
                 && align_down(it.published_ms, MINUTE_MS) <= onset.since_ms
+                && !self
+                    .live_onset(onset, it)
+                    .is_some_and(|it| it.failed_before())
         })?;
         let previous = versions.next()?;
         let published = align_down(version.published_ms, MINUTE_MS);
-        if onset.since_ms - published > MAX_ONSET_DELAY_MS {
+        // Only the leader has the ten-second statistics, and not for long. Its decision about an open incident must stand.
+        let has_live = self
+            .live
+            .is_some_and(|it| it.complete_from_ms() <= published);
+        if (onset.has_open_incident && !has_live)
+            || onset.since_ms - published > MAX_ONSET_DELAY_MS
+            || self.served_well_at_first(onset, version)
+        {
             return None;
         }
         let mut minutes_between =
             (published + MINUTE_MS..onset.since_ms).step_by(MINUTE_MS as usize);
         if minutes_between.any(|start| {
-            self.counts_in_minute(onset.name, start).successful() >= self.limits.min_errors.max(1)
+            self.counts_in_minute(onset.series, start).successful() >= self.limits.min_errors.max(1)
         }) {
             return None;
         }
         let mut before = RequestCounts::default();
-        let earlier = self.minutes_with_requests(onset.name, published.checked_sub(MINUTE_MS)?);
+        let earlier = self.minutes_with_requests(onset.series, published.checked_sub(MINUTE_MS)?);
         for (_, counts) in earlier.take_while(|it| it.0 >= onset.earliest_ms) {
             before += counts;
             if before.total >= ENOUGH_REQUESTS && before.total as f64 * onset.limit >= 10.0 {
                 break;
             }
         }
-        let is_introduced = match (before.total, onset.name.0) {
+        let is_introduced = match (before.total, onset.series.name.0) {
             (1.., _) => {
                 before.error_rate() < onset.limit
                     && onset.counts.error_rate() >= 2.0 * before.error_rate()
             }
-            (0, SeriesKind::Endpoint) => self.lacks_endpoint(previous, onset.name),
+            (0, SeriesKind::Endpoint) => self.lacks_endpoint(previous, onset.series.name),
             // A backend without earlier calls may be new, or may have been broken unnoticed.
-            (0, _) => blamed == Some(version.number),
+            (0, _) => blamed.contains(&version.number),
         };
         is_introduced.then_some(version.number)
     }
 
+    fn live_onset(&self, onset: &FailureOnset<'_>, version: &VersionRecord) -> Option<LiveOnset> {
+        let (limit, rate) = (onset.limit, onset.counts.error_rate());
+        let live = self.live?;
+        Some(LiveOnset::new(
+            live,
+            onset.series,
+            version.published_ms,
+            limit,
+            rate,
+        ))
+    }
+
+    /// Whether all nodes had served the series well with this version before the failures began.
+    fn served_well_at_first(&self, onset: &FailureOnset<'_>, version: &VersionRecord) -> bool {
+        let nodes = self.state.nodes_of(self.fleet);
+        let active = nodes.filter(|it| it.state == NodeState::Active);
+        let switches = active.filter_map(|it| it.applied.as_ref());
+        let switches = switches.map(|it| (it.number == version.number).then_some(it.at_ms));
+        let switches: Option<Vec<_>> = switches.collect();
+        let switched_ms = switches.and_then(|it| it.into_iter().max());
+        let live = self.live_onset(onset, version);
+        live.zip(switched_ms)
+            .is_some_and(|(live, at_ms)| live.succeeded_after(at_ms))
+    }
+
     /// The version with which the failures of an open incident came back after a pause.
     pub(super) fn reintroducing_version(&self, first: &FailureOnset<'_>) -> Option<u64> {
-        let since_ms = self.onset_ms(first.name, first.limit, first.earliest_ms);
+        let since_ms = self.onset_ms(first.series, first.limit, first.earliest_ms);
         let latest = FailureOnset {
             since_ms,
             detected_ms: self.now.min(since_ms + MINUTE_MS),
             ..*first
         };
-        (since_ms > first.detected_ms).then(|| self.introducing_version(&latest, None))?
+        (since_ms > first.detected_ms)
+            .then(|| self.introducing_version(&latest, &BTreeSet::new()))?
     }
 
     fn lacks_endpoint(&self, version: &VersionRecord, (_, path, method): SeriesName<'_>) -> bool {

@@ -4,7 +4,7 @@ use std::ops::AddAssign;
 
 use super::LOOKBACK_MINUTES;
 use crate::EndpointSample;
-use crate::series::{MINUTE_MS, PackedSeries, SeriesKind};
+use crate::series::{MINUTE_MS, PackedSeries, PackedWindow, SeriesKind, SeriesName};
 
 /// Statistics from before the previous minute are added to a series' recent counts only while it has fewer requests than this.
 pub(super) const ENOUGH_REQUESTS: u64 = 100;
@@ -20,6 +20,8 @@ pub(super) struct RequestCounts {
     pub total: u64,
     /// Responses with status 4xx, caused by the client or by the configuration.
     pub rejected: u64,
+    /// Requests whose client left before the response.
+    pub abandoned: u64,
     pub failed: u64,
 }
 
@@ -40,6 +42,7 @@ impl RequestCounts {
                     out.total += count;
                     match id {
                         500.. => out.failed += count,
+                        CLIENT_CLOSED_STATUS => out.abandoned += count,
                         400.. => out.rejected += count,
                         _ => {}
                     }
@@ -49,13 +52,12 @@ impl RequestCounts {
         out
     }
 
-    /// Like [`Self::from_series`], but the failures are the requests whose clients gave up waiting.
-    pub fn of_abandoned(series: &PackedSeries<'_>) -> Self {
-        let abandoned = series.counters().filter(|it| it.0 == CLIENT_CLOSED_STATUS);
+    /// Counts the abandoned requests as the failures.
+    pub fn with_abandoned_as_failed(self) -> Self {
         Self {
-            failed: abandoned.map(|it| it.1).sum(),
-            rejected: 0,
-            ..Self::from_series(series)
+            failed: self.abandoned,
+            abandoned: 0,
+            ..self
         }
     }
 
@@ -65,7 +67,8 @@ impl RequestCounts {
     }
 
     pub fn successful(self) -> u64 {
-        self.total.saturating_sub(self.rejected + self.failed)
+        self.total
+            .saturating_sub(self.rejected + self.abandoned + self.failed)
     }
 }
 
@@ -73,7 +76,29 @@ impl AddAssign for RequestCounts {
     fn add_assign(&mut self, other: Self) {
         self.total += other.total;
         self.rejected += other.rejected;
+        self.abandoned += other.abandoned;
         self.failed += other.failed;
+    }
+}
+
+/// A series, and which of its requests count as failures.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct CountedSeries<'a> {
+    pub name: SeriesName<'a>,
+    /// Whether the failures are the abandoned requests instead of the 5xx responses.
+    pub counts_abandoned: bool,
+}
+
+impl CountedSeries<'_> {
+    pub fn counts_in(self, window: &PackedWindow) -> RequestCounts {
+        let (kind, first, second) = self.name;
+        let series = window.find(kind, first, second);
+        let counts = series.map_or_else(Default::default, |it| RequestCounts::from_series(&it));
+        if self.counts_abandoned {
+            counts.with_abandoned_as_failed()
+        } else {
+            counts
+        }
     }
 }
 
@@ -104,6 +129,16 @@ impl MinuteCounts {
 
     pub fn total(&self) -> RequestCounts {
         sum(self.0.iter())
+    }
+
+    pub fn add(&mut self, other: &Self) {
+        (self.0.iter_mut().zip(other.0)).for_each(|(minute, counts)| *minute += counts);
+    }
+
+    /// Sums the minutes in which `other` has failures.
+    pub fn during_failures_of(&self, other: &Self) -> RequestCounts {
+        let pairs = self.0.iter().zip(other.0);
+        sum(pairs.filter(|(_, other)| other.failed > 0).map(|it| it.0))
     }
 
     pub fn has_failures(&self) -> bool {
@@ -163,7 +198,7 @@ impl MinuteCounts {
     }
 }
 
-fn sum<'a>(minutes: impl Iterator<Item = &'a RequestCounts>) -> RequestCounts {
+pub(super) fn sum<'a>(minutes: impl Iterator<Item = &'a RequestCounts>) -> RequestCounts {
     let mut sum = RequestCounts::default();
     minutes.for_each(|it| sum += *it);
     sum

@@ -9,7 +9,7 @@ use crate::{EndpointSample, StatisticsSample};
 
 /// The findings when the versions' documents cannot be read.
 fn findings(group: &TestCluster, limits: &HealthLimits) -> Vec<HealthFinding> {
-    check_health(&group.state, limits, &|_| None, group.now).findings
+    check_health(&group.state, limits, &|_| None, &|_| None, group.now).findings
 }
 
 /// The symptoms of the current findings under the default limits.
@@ -126,6 +126,29 @@ fn a_node_that_fails_alone_is_reported_unless_the_limit_is_disabled() {
         ..HealthLimits::default()
     };
     assert_eq!(findings(&group, &disabled), []);
+}
+
+#[test]
+fn a_quiet_node_does_not_fail_alone_because_its_counts_reach_further_back() {
+    let mut group = TestCluster::bootstrapped();
+    for failing in [1, 0, 0, 0] {
+        group.send(
+            1,
+            sample(
+                group.now,
+                vec![responses("/a", 500 * (1 - failing), 500 * failing)],
+            ),
+        );
+        group.send(
+            2,
+            sample(
+                group.now,
+                vec![responses("/a", 10 * (1 - failing), 30 * failing)],
+            ),
+        );
+        group.advance(MINUTE_MS);
+    }
+    assert_eq!(symptoms(&group), []);
 }
 
 #[test]

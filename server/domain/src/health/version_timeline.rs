@@ -3,7 +3,9 @@
 //! later have other causes.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
+use super::failures::MIN_ABANDONED_SHARE;
 use super::{FleetHealthCheck, HealthLimits, recent_counts::RequestCounts};
 use crate::series::{
     HOUR_MS, MINUTE_MS, PackedWindow, SeriesKind, SeriesName, TieredWindowKey, WindowTier,
@@ -21,6 +23,9 @@ const LOOKBACK_MS: u64 = 24 * HOUR_MS;
 const MIN_STEADY_REQUESTS: u64 = 20;
 const TRAFFIC_DROP_FACTOR: u64 = 10;
 
+/// The kinds of incidents about requests that get a 5xx response or none.
+const FAILURE_KINDS: [&str; 3] = ["requests-failing", "endpoint-failing", "endpoint-hanging"];
+
 pub(super) const TOTAL: SeriesName<'static> = (SeriesKind::Total, "", "");
 
 /// The period in which a version served, with the statistics of its first and last minutes.
@@ -28,6 +33,8 @@ pub(super) struct ServingPeriod<'a> {
     pub version: &'a VersionRecord,
     first: Vec<PackedWindow>,
     last: Vec<PackedWindow>,
+    /// Whether requests failed in this period, but no incident attributes that to this version or an earlier one.
+    has_unrelated_failures: bool,
 }
 
 /// Requests and backend calls, summed over several minutes.
@@ -82,6 +89,7 @@ impl FleetHealthCheck<'_> {
                 version,
                 first,
                 last: self.windows(last, end),
+                has_unrelated_failures: self.has_unrelated_failures(version, &(from..end)),
             });
             end = published;
             if version.published_ms < since || periods.len() == MAX_VERSIONS {
@@ -90,6 +98,16 @@ impl FleetHealthCheck<'_> {
         }
         periods.reverse();
         periods
+    }
+
+    fn has_unrelated_failures(&self, version: &VersionRecord, period: &Range<Millis>) -> bool {
+        let incidents = self.state.incidents().filter(|it| {
+            it.overlaps(period)
+                && it.key.fleet.as_ref() == Some(self.fleet)
+                && FAILURE_KINDS.contains(&it.key.kind.as_str())
+        });
+        let causes: Vec<_> = incidents.map(|it| it.version).collect();
+        !causes.is_empty() && causes.iter().flatten().all(|it| *it > version.number)
     }
 
     fn windows(&self, from: Millis, to: Millis) -> Vec<PackedWindow> {
@@ -195,8 +213,28 @@ impl<'a> TrafficCounts<'a> {
         self.minutes.iter().sum::<u64>() / (self.minutes.len() as u64).max(1)
     }
 
-    fn judge(&self, before: Option<&Self>, limits: &HealthLimits) -> VersionHealth {
-        let total = self.get(TOTAL);
+    /// The abandoned requests of the endpoints that hang, but did not in `before`.
+    fn newly_abandoned(&self, before: &Self) -> u64 {
+        let hangs =
+            |it: RequestCounts| it.with_abandoned_as_failed().error_rate() >= MIN_ABANDONED_SHARE;
+        let endpoints = self
+            .endpoints()
+            .filter(|it| hangs(self.get(*it)) && !hangs(before.get(*it)));
+        endpoints.map(|it| self.get(it).abandoned).sum()
+    }
+
+    /// With `ignores_failures`, only 4xx responses and a drop in traffic count against the version.
+    fn judge(
+        &self,
+        before: Option<&Self>,
+        limits: &HealthLimits,
+        ignores_failures: bool,
+    ) -> VersionHealth {
+        let mut total = self.get(TOTAL);
+        total.failed += before.map_or(0, |it| self.newly_abandoned(it));
+        if ignores_failures {
+            total.failed = 0;
+        }
         if before.is_some_and(|before| self.has_dropped(before)) {
             return VersionHealth::Unhealthy;
         }
@@ -241,7 +279,8 @@ impl<'a> VersionTimeline<'a> {
                 TrafficCounts::from_windows(&period.first),
                 TrafficCounts::from_windows(&period.last),
             );
-            let verdicts = [&last, &first].map(|it| it.judge(baseline.as_ref(), limits));
+            let verdicts = [&last, &first]
+                .map(|it| it.judge(baseline.as_ref(), limits, period.has_unrelated_failures));
             match verdicts {
                 [VersionHealth::Healthy, _] | [_, VersionHealth::Healthy] => {
                     let is_last = verdicts[0] == VersionHealth::Healthy;
@@ -260,8 +299,8 @@ impl<'a> VersionTimeline<'a> {
             TrafficCounts::from_windows(&current.first),
             TrafficCounts::from_windows(&current.last),
         );
-        let verdicts = [&first, &recent].map(|it| it.judge(baseline.as_ref(), limits));
-        match verdicts[0] {
+        let verdicts = [&first, &recent].map(|it| it.judge(baseline.as_ref(), limits, false));
+        match first.judge(baseline.as_ref(), limits, current.has_unrelated_failures) {
             VersionHealth::Healthy => healthy.push(current.version),
             VersionHealth::Unhealthy => unhealthy.push(current.version.number),
             VersionHealth::Unknown => {}

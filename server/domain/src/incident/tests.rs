@@ -1,12 +1,13 @@
 //! Runs the health check and the tracker in virtual time, as the leader does.
 
+mod blame;
 mod notifications;
 
 use super::*;
 use crate::series::tests::{TestCluster, backend, endpoint, id, sample};
 use crate::{
-    ClusterState, Command, Digest, HealthLimits, MINUTE_MS, StatisticsSample, VersionPublication,
-    check_health,
+    ClusterState, Command, Digest, HealthLimits, HealthReport, LiveSample, LiveSeries, MINUTE_MS,
+    SampleStreamId, StatisticsSample, VersionPublication, check_health,
 };
 
 const STEP_MS: u64 = 10_000;
@@ -14,6 +15,7 @@ const STEP_MS: u64 = 10_000;
 struct SimulatedLeader {
     group: TestCluster,
     tracker: IncidentTracker,
+    live: LiveSeries,
 }
 
 /// The traffic of ten seconds.
@@ -22,6 +24,8 @@ struct Traffic {
     /// Successful and failed requests, by endpoint.
     endpoints: &'static [(&'static str, u64, u64)],
     failed_backend_calls: u64,
+    /// Whether the clients of the failed requests gave up waiting.
+    hangs: bool,
 }
 
 fn traffic(endpoints: &'static [(&'static str, u64, u64)]) -> Traffic {
@@ -39,6 +43,7 @@ impl SimulatedLeader {
         let group = TestCluster::bootstrapped();
         let mut leader = Self {
             tracker: IncidentTracker::new(0),
+            live: LiveSeries::new(group.now, u64::MAX),
             group,
         };
         leader.publish();
@@ -70,6 +75,7 @@ impl SimulatedLeader {
     fn fail_over(&mut self) {
         self.group.state = ClusterState::from_records(self.group.state.records()).expect("records");
         self.tracker = IncidentTracker::new(self.group.now);
+        self.live = LiveSeries::new(self.group.now, u64::MAX);
     }
 
     fn publish(&mut self) {
@@ -104,25 +110,31 @@ impl SimulatedLeader {
         for _ in 0..duration_ms / STEP_MS {
             let start_ms = self.group.now;
             self.group.advance(STEP_MS);
+            let status = if traffic.hangs { 499 } else { 500 };
             let rows = traffic.endpoints.iter();
-            let rows = rows
-                .map(|(path, good, failed)| endpoint(path, &[(200, *good), (500, *failed)], &[]));
+            let rows = rows.map(|(path, good, failed)| {
+                endpoint(path, &[(200, *good), (status, *failed)], &[])
+            });
             let calls = traffic.failed_backend_calls;
             let backends = Vec::from_iter((calls > 0).then(|| backend(calls, calls)));
-            self.group.send(
-                1,
-                StatisticsSample {
-                    backends,
-                    ..sample(start_ms, rows.collect())
-                },
+            let first = StatisticsSample {
+                seq: start_ms,
+                backends,
+                ..sample(start_ms, rows.collect())
+            };
+            let (fleet, stream) = (
+                FleetName::default_fleet(),
+                (id(1), SampleStreamId(uuid::Uuid::nil())),
             );
-            self.group.send(2, sample(start_ms, Vec::new()));
-            let report = check_health(
-                &self.group.state,
-                &HealthLimits::default(),
-                &|_| None,
+            self.live.add(
                 self.group.now,
+                &fleet,
+                stream,
+                &[LiveSample::from_sample(&first)],
             );
+            self.group.send(1, first);
+            self.group.send(2, sample(start_ms, Vec::new()));
+            let report = self.health();
             let observations = report.findings.iter().map(|it| IncidentObservation {
                 key: it.symptom.incident_key(&it.fleet),
                 since_ms: it.since_ms,
@@ -132,6 +144,17 @@ impl SimulatedLeader {
             });
             self.observe(&observations.collect::<Vec<_>>());
         }
+    }
+
+    fn health(&self) -> HealthReport {
+        let live = |fleet: &_| Some(self.live.steps_of(fleet));
+        check_health(
+            &self.group.state,
+            &HealthLimits::default(),
+            &|_| None,
+            &live,
+            self.group.now,
+        )
     }
 
     /// The incidents of one kind, oldest first.
@@ -208,6 +231,7 @@ fn a_backend_that_a_rollback_removes_ends_soon_and_does_not_return() {
         Traffic {
             endpoints: A_FAILS,
             failed_backend_calls: 3,
+            hangs: false,
         },
     );
     leader.publish();
@@ -230,6 +254,7 @@ fn a_backend_that_a_later_version_calls_again_begins_with_that_version() {
             Traffic {
                 endpoints: A_FAILS,
                 failed_backend_calls: 3,
+                hangs: false,
             },
         );
         let incident = leader

@@ -12,15 +12,17 @@ use crate::{ClusterState, MINUTE_MS, Millis};
 const LEADER_WARM_UP_MS: u64 = 15_000;
 /// The nodes' samples for one interval do not arrive at once, and the first ones alone may look healthy.
 const RECOVERY_DELAY_MS: u64 = 4_000;
-/// The kinds that an ordinary restart of a manager or a gateway causes. They open an incident only after `RESTART_DELAY_MS`.
-const RESTART_KINDS: [&str; 5] = [
+/// These kinds open an incident only after `TRANSIENT_DELAY_MS`. An ordinary restart of a manager or a gateway causes most of them.
+/// A node seems to fail alone while the others have not delivered their statistics yet, as after a lost quorum.
+const TRANSIENT_KINDS: [&str; 6] = [
     MANAGER_UNREACHABLE_KIND,
     NODES_UNREACHABLE_KIND,
     NODES_NOT_READY_KIND,
     "no-nodes",
+    "node-failing",
     "statistics-silent",
 ];
-const RESTART_DELAY_MS: u64 = 30_000;
+const TRANSIENT_DELAY_MS: u64 = 30_000;
 
 /// The leader's local debounce state. Create a new one for each term.
 #[derive(Debug)]
@@ -84,8 +86,8 @@ impl IncidentTracker {
         {
             let since = present_since.get(key).copied().unwrap_or(now);
             self.present_since.insert(key.clone(), since);
-            if !RESTART_KINDS.contains(&key.kind.as_str())
-                || now.abs_diff(since) >= RESTART_DELAY_MS
+            if !TRANSIENT_KINDS.contains(&key.kind.as_str())
+                || now.abs_diff(since) >= TRANSIENT_DELAY_MS
             {
                 let since_ms = observation.since_ms.min(since);
                 commands.push(IncidentCommand::Observe(IncidentObservation {

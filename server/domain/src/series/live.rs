@@ -152,6 +152,13 @@ impl LiveStatisticsInterval {
         self.nodes_bytes += node.len();
     }
 
+    /// A sample is stored in the ten-second step in which it began, but may last longer. The step's data ends with its longest
+    /// sample.
+    fn length_ms(&self) -> u64 {
+        let lengths = self.nodes.values().map(|it| it.header().covered_ms);
+        align_down(lengths.max().unwrap_or(0), LIVE_WINDOW_MS).max(LIVE_WINDOW_MS)
+    }
+
     fn bytes(&self) -> u64 {
         let nodes = self.nodes_bytes + self.nodes.len() as u64 * WINDOW_OVERHEAD_BYTES;
         self.fleet.len() + self.interner.bytes() + nodes
@@ -179,6 +186,12 @@ impl LiveStatisticsSnapshot {
         self.complete_from_ms
     }
 
+    /// The whole fleet's statistics of each step with the period that they cover, oldest first.
+    pub(crate) fn fleet_windows(&self) -> impl Iterator<Item = (Range<Millis>, &PackedWindow)> {
+        let steps = self.steps.iter();
+        steps.map(|(start_ms, step)| (*start_ms..start_ms + step.length_ms(), &step.fleet))
+    }
+
     /// Sums the samples that lie wholly within the period, for one node or for the whole fleet.
     pub(crate) fn sum_in_period(
         &self,
@@ -187,12 +200,7 @@ impl LiveStatisticsSnapshot {
     ) -> PackedWindow {
         let mut sum = PackedWindow::default();
         for (start_ms, step) in self.steps.iter().filter(|it| period.contains(&it.0)) {
-            // A sample is stored in the ten-second step in which it began, but may last longer. Use the longest sample to find
-            // where the step's data ends.
-            let lengths = step.nodes.values().map(|it| it.header().covered_ms);
-            let length_ms =
-                align_down(lengths.max().unwrap_or(0), LIVE_WINDOW_MS).max(LIVE_WINDOW_MS);
-            if start_ms + length_ms > period.end {
+            if start_ms + step.length_ms() > period.end {
                 continue;
             }
             match node.map(|id| step.nodes.get(&id)) {

@@ -85,6 +85,16 @@ impl ClusterState {
         })
     }
 
+    /// The version to roll back to in order to undo version `number`, together with all later ones. Returns `None` if the fleet does
+    /// not build on that version any more.
+    pub fn version_before(&self, fleet: &FleetName, number: u64) -> Option<u64> {
+        let digest = |number| self.version(fleet, number).map(|it| it.digest);
+        let is_undone = !self.version_status(fleet, number).is_accepted()
+            || digest(self.replaced_version(fleet, number)) == digest(self.serving_version(fleet));
+        let mut candidates = self.rollback_candidates(fleet).map(|it| it.number);
+        candidates.find(|it| *it < number).filter(|_| !is_undone)
+    }
+
     /// Whether at least half of the responding nodes refused the version, going by each node's last response in the retained
     /// events.
     fn was_widely_refused(&self, fleet: &FleetName, number: u64) -> bool {

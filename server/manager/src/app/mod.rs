@@ -90,8 +90,8 @@ fn spawn_tasks(app: &ManagerApp, ports: ManagerListeners) -> JoinSet<anyhow::Res
     tasks.spawn(control::drive_rollouts(app.nodes.clone(), http::impact));
     let alarms_api = api.clone();
     let alarms = Arc::new(move |view: &_| http::evaluate_rules(&alarms_api, view));
-    tasks.spawn(control::record_incidents(group(), alarms, stop()));
-    tasks.spawn(notifications::deliver(group(), stop()));
+    tasks.spawn(control::record_incidents(group(), alarms.clone(), stop()));
+    tasks.spawn(notifications::deliver(group(), alarms, stop()));
     tasks.spawn(notifications::LeaderlessReporter::new(app.control.clone()).run());
     let locator = app.locator.clone();
     tasks.spawn(gossip::refresh_address(

@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -10,11 +9,11 @@ use krakend_domain::{
     ALARM_EVENT_LEVEL, AlarmEventKey, AlarmEventTracker, ClusterState, Command, INCIDENT_LEVEL,
     IncidentStatus, IncidentSubject, IncidentTracker,
 };
-use krakend_raft::{GroupHandle, MemberStatus, StateView};
+use krakend_raft::{GroupHandle, MemberStatus};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    alarm::{ActiveAlarm, AlarmReport, truncate_for_storage},
+    alarm::{ActiveAlarm, AlarmFinder, AlarmReport, truncate_for_storage},
     clock,
     propose::PROPOSE_TIMEOUT,
 };
@@ -33,9 +32,6 @@ const ALARMS_WITH_OWN_EVENTS: [&str; 10] = [
     "rollout-regressed",
     "rollout-rolled-back",
 ];
-
-/// Evaluates all rules, which can be slow.
-pub type AlarmFinder = Arc<dyn Fn(&StateView) -> AlarmReport + Send + Sync>;
 
 /// The debounce state of one term.
 struct TermTrackers {

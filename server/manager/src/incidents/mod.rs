@@ -4,12 +4,11 @@ mod remedies;
 mod titles;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 use krakend_api as api;
 use krakend_domain::{
-    ClusterState, FleetName, Incident, IncidentKey, IncidentObservation, IncidentSeverity,
-    IncidentStatus, IncidentSubject, IncidentValue, Millis,
+    ClusterState, Incident, IncidentKey, IncidentObservation, IncidentSeverity, IncidentStatus,
+    IncidentSubject, IncidentValue, Millis,
 };
 
 use crate::clock::rfc3339;
@@ -19,18 +18,15 @@ pub struct IncidentView<'a> {
     pub state: &'a ClusterState,
     pub now: Millis,
     pub observations: Vec<IncidentObservation>,
-    /// The version that each fleet would roll back to.
-    pub rollback_targets: BTreeMap<FleetName, u64>,
 }
 
 impl<'a> IncidentView<'a> {
-    /// A view without current values and rollbacks.
+    /// A view without current values.
     pub fn stored_only(state: &'a ClusterState, now: Millis) -> Self {
         Self {
             state,
             now,
             observations: Vec::new(),
-            rollback_targets: BTreeMap::new(),
         }
     }
 

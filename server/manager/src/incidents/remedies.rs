@@ -40,14 +40,7 @@ impl IncidentView<'_> {
 
     /// A rollback is offered only while the fleet serves the version with which the problem began, or a later one that builds on it.
     fn rollback(&self, fleet: &FleetName, incident: &Incident) -> Option<IncidentRemedy> {
-        let blamed = incident
-            .version
-            .filter(|it| self.state.version_status(fleet, *it).is_accepted())?;
-        let version = self
-            .rollback_targets
-            .get(fleet)
-            .copied()
-            .filter(|it| *it < blamed)?;
+        let version = self.state.version_before(fleet, incident.version?)?;
         let fleet_flag = if *fleet == FleetName::default_fleet() {
             String::new()
         } else {

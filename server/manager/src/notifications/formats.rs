@@ -4,7 +4,7 @@
 
 use krakend_api as api;
 use krakend_domain::{
-    ClusterState, DeliveredState, DestinationConfig, Incident, IncidentSeverity, MINUTE_MS, Millis,
+    DeliveredState, DestinationConfig, Incident, IncidentSeverity, MINUTE_MS, Millis,
     NO_LEADER_KIND, NotificationEvent, NotificationFormat, format_duration,
 };
 use serde_json::{Value, json};
@@ -28,9 +28,8 @@ pub(super) struct OutgoingRequest {
 }
 
 pub(super) struct NotificationBuilder<'a> {
-    pub state: &'a ClusterState,
+    pub incidents: IncidentView<'a>,
     pub config: &'a DestinationConfig,
-    pub now: Millis,
 }
 
 fn hash(identity: &impl serde::Serialize) -> String {
@@ -65,15 +64,14 @@ impl NotificationBuilder<'_> {
         match self.config.format {
             NotificationFormat::Heartbeat => Some(self.heartbeat()),
             NotificationFormat::Alertmanager => {
-                let firing =
-                    self.state
-                        .open_incidents()
-                        .filter_map(|it| match it.delivered.get(name)? {
-                            DeliveredState::Open { severity, .. } => {
-                                Some(self.alert(it, *severity, self.now + ALERT_LIFETIME_MS))
-                            }
-                            DeliveredState::Resolved => None,
-                        });
+                let firing = self.incidents.state.open_incidents().filter_map(|it| {
+                    match it.delivered.get(name)? {
+                        DeliveredState::Open { severity, .. } => {
+                            Some(self.alert(it, *severity, self.incidents.now + ALERT_LIFETIME_MS))
+                        }
+                        DeliveredState::Resolved => None,
+                    }
+                });
                 let firing: Vec<_> = firing.collect();
                 (!firing.is_empty()).then(|| OutgoingRequest {
                     id: String::new(),
@@ -87,9 +85,9 @@ impl NotificationBuilder<'_> {
     pub fn heartbeat(&self) -> OutgoingRequest {
         let body = json!({
             "type": "heartbeat",
-            "timestamp": rfc3339(self.now),
+            "timestamp": rfc3339(self.incidents.now),
             "group_id": self.group_id(),
-            "open_incidents": self.state.open_incidents().count(),
+            "open_incidents": self.incidents.state.open_incidents().count(),
         });
         OutgoingRequest {
             id: String::new(),
@@ -98,7 +96,12 @@ impl NotificationBuilder<'_> {
     }
 
     fn group_id(&self) -> String {
-        self.state.meta().group_id.unwrap_or_default().to_string()
+        self.incidents
+            .state
+            .meta()
+            .group_id
+            .unwrap_or_default()
+            .to_string()
     }
 
     fn describe(&self, incident: &Incident, event: NotificationEvent) -> api::Notification {
@@ -109,6 +112,7 @@ impl NotificationBuilder<'_> {
         // destination.
         let incident_uid = if incident.key.kind == NO_LEADER_KIND {
             let destination = self
+                .incidents
                 .state
                 .destinations()
                 .find(|(_, it)| it.config == *self.config);
@@ -136,7 +140,7 @@ impl NotificationBuilder<'_> {
                 NotificationEvent::Opened | NotificationEvent::Resolved => format!("{uid}-{name}"),
             },
             kind: format!("incident.{name}"),
-            timestamp: rfc3339(self.now),
+            timestamp: rfc3339(self.incidents.now),
             group_id: self.group_id(),
             incident_uid,
             url: self
@@ -144,7 +148,7 @@ impl NotificationBuilder<'_> {
                 .dashboard_url
                 .as_ref()
                 .map(|base| format!("{base}{path}")),
-            incident: IncidentView::stored_only(self.state, self.now).to_api(incident),
+            incident: self.incidents.to_api(incident),
         }
     }
 
@@ -193,8 +197,8 @@ impl NotificationBuilder<'_> {
             ALERT_LIFETIME_MS
         };
         let ends_ms = match event {
-            NotificationEvent::Resolved => incident.ended_ms().unwrap_or(self.now),
-            _ => self.now + lifetime_ms,
+            NotificationEvent::Resolved => incident.ended_ms().unwrap_or(self.incidents.now),
+            _ => self.incidents.now + lifetime_ms,
         };
         let known = incident.delivered.values().filter_map(|it| match it {
             DeliveredState::Open { severity, .. } => Some(*severity),
@@ -205,7 +209,7 @@ impl NotificationBuilder<'_> {
             .collect();
         let replaced = lower
             .into_iter()
-            .map(|severity| self.alert(incident, severity, self.now));
+            .map(|severity| self.alert(incident, severity, self.incidents.now));
         replaced
             .chain([self.alert(incident, incident.severity, ends_ms)])
             .collect()
@@ -328,10 +332,10 @@ mod tests {
             id: 7,
             ..Incident::from_observation(&alarm.observation, 0)
         };
+        let state = krakend_domain::ClusterState::default();
         let builder = NotificationBuilder {
-            state: &ClusterState::default(),
+            incidents: IncidentView::stored_only(&state, 0),
             config: &config,
-            now: 0,
         };
         builder.notification(&incident, event).unwrap().body
     }

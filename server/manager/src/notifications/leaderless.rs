@@ -23,6 +23,7 @@ use crate::{
     alarm::ActiveAlarm,
     clock,
     control::{ControlLoopContext, left_out_reason},
+    incidents::IncidentView,
     propose::propose,
 };
 
@@ -126,9 +127,8 @@ impl LeaderlessReporter {
         });
         let sending = due.map(|(name, destination)| {
             let builder = NotificationBuilder {
-                state,
+                incidents: IncidentView::stored_only(state, now),
                 config: &destination.config,
-                now,
             };
             let request = builder.notification(&incident, NotificationEvent::Opened);
             async move {

@@ -15,7 +15,11 @@ use krakend_domain::{
 use krakend_raft::GroupHandle;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-use crate::{alarm::ActiveAlarm, clock};
+use crate::{
+    alarm::{ActiveAlarm, AlarmFinder},
+    clock,
+    incidents::IncidentView,
+};
 use formats::NotificationBuilder;
 use sender::{DeliveryError, send};
 use worker::DestinationWorker;
@@ -26,7 +30,11 @@ pub use validation::validate;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs until the manager stops.
-pub async fn deliver(group: GroupHandle, stop: CancellationToken) -> anyhow::Result<()> {
+pub async fn deliver(
+    group: GroupHandle,
+    alarms: AlarmFinder,
+    stop: CancellationToken,
+) -> anyhow::Result<()> {
     let mut workers = BTreeMap::<(u64, String), AbortOnDropHandle<()>>::new();
     loop {
         let leadership = *group.leadership().borrow();
@@ -41,7 +49,8 @@ pub async fn deliver(group: GroupHandle, stop: CancellationToken) -> anyhow::Res
             let running = previous.remove(&key).filter(|it| !it.is_finished());
             let start = || {
                 AbortOnDropHandle::new(tokio::spawn(
-                    DestinationWorker::new(group.clone(), key.0, key.1.clone()).run(),
+                    DestinationWorker::new(group.clone(), alarms.clone(), key.0, key.1.clone())
+                        .run(),
                 ))
             };
             let worker = running.unwrap_or_else(start);
@@ -63,7 +72,10 @@ pub async fn send_test(
     by: &str,
 ) -> Result<(), DeliveryError> {
     let now = clock::group_time_ms(state);
-    let builder = NotificationBuilder { state, config, now };
+    let builder = NotificationBuilder {
+        incidents: IncidentView::stored_only(state, now),
+        config,
+    };
     if config.format == NotificationFormat::Heartbeat {
         return send(config, builder.heartbeat()).await;
     }

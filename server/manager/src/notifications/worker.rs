@@ -6,8 +6,8 @@ use std::{
 };
 
 use krakend_domain::{
-    ClusterState, Command, Destination, DestinationConfig, NotificationCommand, NotificationFormat,
-    PendingNotification,
+    ClusterState, Command, Destination, DestinationConfig, IncidentObservation,
+    NotificationCommand, NotificationFormat, PendingNotification,
 };
 use krakend_raft::{GroupHandle, ProposeError};
 
@@ -16,7 +16,7 @@ use super::{
     formats::{NotificationBuilder, OutgoingRequest},
     sender::{DeliveryError, send},
 };
-use crate::{clock, propose::PROPOSE_TIMEOUT};
+use crate::{alarm::AlarmFinder, clock, incidents::IncidentView, propose::PROPOSE_TIMEOUT};
 
 /// The interval of heartbeats, and of the repetitions that keep alerts firing in an Alertmanager.
 const PERIODIC_INTERVAL: Duration = Duration::from_secs(60);
@@ -27,6 +27,7 @@ const SLACK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct DestinationWorker {
     group: GroupHandle,
+    alarms: AlarmFinder,
     term: u64,
     name: String,
     /// The settings of the last request. A change ends the backoff.
@@ -40,10 +41,11 @@ pub(super) struct DestinationWorker {
 }
 
 impl DestinationWorker {
-    pub fn new(group: GroupHandle, term: u64, name: String) -> Self {
+    pub fn new(group: GroupHandle, alarms: AlarmFinder, term: u64, name: String) -> Self {
         let now = Instant::now();
         Self {
             group,
+            alarms,
             term,
             name,
             config: None,
@@ -79,12 +81,15 @@ impl DestinationWorker {
         if now < self.next_request {
             return false;
         }
-        let builder = NotificationBuilder {
-            state,
-            config,
-            now: clock::group_time_ms(state),
-        };
-        let pending = state.pending_notifications(&self.name, builder.now);
+        let incidents = IncidentView::stored_only(state, clock::group_time_ms(state));
+        let pending = state.pending_notifications(&self.name, incidents.now);
+        let mut builder = NotificationBuilder { incidents, config };
+        let is_periodic_due = now >= self.next_periodic;
+        let repeats_alerts = config.format == NotificationFormat::Alertmanager
+            && state.open_incidents().next().is_some();
+        if !pending.is_empty() || (repeats_alerts && is_periodic_due) {
+            builder.incidents.observations = self.observations().await;
+        }
         self.rejections
             .retain(|id, _| pending.iter().any(|it| it.incident.id == *id));
         let periodic = builder.periodic(&self.name);
@@ -94,7 +99,7 @@ impl DestinationWorker {
         // A leader that has lost its quorum keeps its term, and must not reassure the watchdog.
         let is_muted =
             config.format == NotificationFormat::Heartbeat && self.group.stale().leader.is_none();
-        if let Some(request) = periodic.filter(|_| now >= self.next_periodic && !is_muted) {
+        if let Some(request) = periodic.filter(|_| is_periodic_due && !is_muted) {
             let result = self.send(destination, request).await;
             if result.is_ok() {
                 self.next_periodic = now + PERIODIC_INTERVAL;
@@ -110,6 +115,13 @@ impl DestinationWorker {
         };
         self.deliver(destination, &builder, next).await;
         true
+    }
+
+    /// The problems' current values, which are not stored. Without them, a notification states the worst value.
+    async fn observations(&self) -> Vec<IncidentObservation> {
+        let (alarms, view) = (self.alarms.clone(), self.group.stale());
+        let report = tokio::task::spawn_blocking(move || alarms(&view)).await;
+        report.unwrap_or_default().into_observations()
     }
 
     async fn deliver(

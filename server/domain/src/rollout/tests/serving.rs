@@ -25,7 +25,13 @@ impl TestFleet {
     }
 
     fn advised_rollback(&self) -> Option<u64> {
-        let health = check_health(&self.state, &HealthLimits::default(), &|_| None, self.now);
+        let health = check_health(
+            &self.state,
+            &HealthLimits::default(),
+            &|_| None,
+            &|_| None,
+            self.now,
+        );
         health.rollback_targets.get(&fleet()).copied()
     }
 

@@ -72,10 +72,18 @@ fn with_snapshot<T>(api: &ApiContext, state: &ClusterState, select: fn(&HealthSn
         let now = clock::now_ms();
         let endpoints = RefCell::new(std::mem::take(&mut cached.endpoints));
         let endpoints_of = |version: &_| endpoints.borrow_mut().get(version);
-        let health = check_health(state, &api.settings.health, &endpoints_of, now);
+        let live = |fleet: &_| api.nodes.sessions.live_statistics.steps_of(fleet);
+        let health = check_health(state, &api.settings.health, &endpoints_of, &live, now);
         let findings = health.findings.iter();
         let mut alarms: Vec<_> = findings
-            .map(|it| to_alarm(state, it, health.rollback_targets.get(&it.fleet)))
+            .map(|it| {
+                to_alarm(
+                    state,
+                    it,
+                    it.version
+                        .and_then(|number| state.version_before(&it.fleet, number)),
+                )
+            })
             .collect();
         if api.settings.influx.is_some() {
             alarms.extend(export_lag_alarm(state, now));
@@ -96,7 +104,7 @@ fn with_snapshot<T>(api: &ApiContext, state: &ClusterState, select: fn(&HealthSn
 fn to_alarm(
     state: &ClusterState,
     finding: &HealthFinding,
-    rollback_target: Option<&u64>,
+    rollback_target: Option<u64>,
 ) -> ActiveAlarm {
     let fleet = &finding.fleet;
     // Each message starts with its subject, because narrow displays truncate it.
@@ -235,7 +243,7 @@ fn to_alarm(
 }
 
 /// Names the version with which the problem began, and the rollback command if there is a version to roll back to.
-fn format_rollback_hint(fleet: &FleetName, version: u64, rollback_target: Option<&u64>) -> String {
+fn format_rollback_hint(fleet: &FleetName, version: u64, rollback_target: Option<u64>) -> String {
     let message = format!("it began with v{version}");
     let fleet_flag = if *fleet == FleetName::default_fleet() {
         String::new()
@@ -314,7 +322,7 @@ mod tests {
             version,
             symptom,
         };
-        let alarm = to_alarm(&ClusterState::default(), &finding, Some(&7)).to_api();
+        let alarm = to_alarm(&ClusterState::default(), &finding, Some(7)).to_api();
         assert_eq!(alarm.fleet.as_deref(), Some(fleet));
         (alarm.kind, alarm.message)
     }

@@ -36,19 +36,14 @@ pub fn evaluate_rules(api: &ApiContext, view: &StateView) -> AlarmReport {
 
 /// The stored incidents, with this manager's current observations.
 pub fn incident_view<'a>(api: &ApiContext, view: &'a StateView) -> IncidentView<'a> {
-    incident_view_of(api, view, evaluate_rules(api, view))
+    incident_view_of(view, evaluate_rules(api, view))
 }
 
-pub fn incident_view_of<'a>(
-    api: &ApiContext,
-    view: &'a StateView,
-    report: AlarmReport,
-) -> IncidentView<'a> {
+pub fn incident_view_of(view: &StateView, report: AlarmReport) -> IncidentView<'_> {
     IncidentView {
         state: &view.state,
         now: clock::group_time_ms(&view.state),
         observations: report.into_observations(),
-        rollback_targets: health::rollback_targets(api, &view.state),
     }
 }
 

@@ -91,6 +91,12 @@ fn build(incidents: &IncidentView<'_>, fleet: &FleetName, range: Range<Millis>) 
         .events_after((0, 0))
         .filter(|it| range.contains(&it.time_ms) && is_relevant(&it.fleet));
     let mut entries = event_entries(events);
+    for event in entries.iter_mut().filter_map(|it| it.1.event.as_mut()) {
+        let is_rollback = event.version.is_some_and(|it| state.is_rollback(fleet, it));
+        if is_rollback && event.kind == api::EventKind::VersionPublished {
+            event.message.push_str(" as a rollback");
+        }
+    }
     let unstored = incidents.unstored();
     let all = state.incidents().rev().map(AsRef::as_ref).chain(&unstored);
     let overlapping = all.filter(|it| is_relevant(&it.key.fleet) && it.overlaps(&range));

@@ -1,0 +1,85 @@
+//! Clears a version of blame by the ten-second statistics. Whole minutes cannot show whether failures began just before a
+//! publication, or only after the version had served well.
+
+use std::ops::Range;
+
+use super::recent_counts::{CountedSeries, RequestCounts, sum};
+use crate::{LiveStatisticsSnapshot, MINUTE_MS, Millis};
+
+/// Only this much time before and after a publication is examined.
+const MAX_DISTANCE_MS: u64 = 2 * MINUTE_MS;
+/// A run of requests counts as healthy once the later error rate would have caused this many failures in it.
+const MIN_EXPECTED_FAILURES: f64 = 10.0;
+/// Cached responses and keys can hide a version's fault for a while.
+const MIN_HEALTHY_SERVICE_MS: u64 = 20_000;
+
+/// One series' counts in the intervals around a publication, oldest first.
+pub(super) struct LiveOnset {
+    intervals: Vec<(Range<Millis>, RequestCounts)>,
+    published_ms: Millis,
+    /// The error rate since the publication.
+    later_rate: f64,
+    /// Requests count as failing from this error rate.
+    threshold: f64,
+}
+
+impl LiveOnset {
+    /// `limit` is the error rate that opens an incident, and `recent_rate` is the series' rate in the last minutes.
+    pub fn new(
+        live: &LiveStatisticsSnapshot,
+        series: CountedSeries<'_>,
+        published_ms: Millis,
+        limit: f64,
+        recent_rate: f64,
+    ) -> Self {
+        let intervals = live.fleet_windows();
+        let intervals: Vec<_> = intervals
+            .filter(|(period, _)| period.start.abs_diff(published_ms) <= MAX_DISTANCE_MS)
+            .map(|(period, window)| (period, series.counts_in(window)))
+            .collect();
+        let later = intervals.iter().filter(|it| it.0.start >= published_ms);
+        let later = later
+            .map(|it| &it.1)
+            .skip_while(|it| it.error_rate() < limit);
+        // The recent rate includes healthy minutes, but no whole interval may have followed the publication yet.
+        let later_rate = sum(later).error_rate().max(recent_rate);
+        Self {
+            intervals,
+            published_ms,
+            later_rate,
+            // The interval in which an outage began has only a part of the later rate.
+            threshold: limit.clamp(later_rate / 4.0, later_rate / 2.0),
+        }
+    }
+
+    /// Whether the last requests before the publication were already failing.
+    pub fn failed_before(&self) -> bool {
+        let mut earlier = RequestCounts::default();
+        let intervals = self.intervals.iter().rev();
+        for (_, counts) in intervals.filter(|it| it.0.end <= self.published_ms) {
+            earlier += *counts;
+            if self.is_failing(earlier) || self.is_conclusive(earlier) {
+                break;
+            }
+        }
+        self.is_failing(earlier)
+    }
+
+    /// Whether the series was served well for a while after the last node had switched to the version.
+    pub fn succeeded_after(&self, switched_ms: Millis) -> bool {
+        let intervals = self.intervals.iter().filter(|it| it.0.start >= switched_ms);
+        let healthy: Vec<_> = intervals.take_while(|it| !self.is_failing(it.1)).collect();
+        let successful = healthy.iter().filter(|it| it.1.successful() > 0);
+        let served_ms: u64 = successful.map(|it| it.0.end - it.0.start).sum();
+        served_ms >= MIN_HEALTHY_SERVICE_MS
+            && self.is_conclusive(sum(healthy.iter().map(|it| &it.1)))
+    }
+
+    fn is_failing(&self, counts: RequestCounts) -> bool {
+        counts.failed > 0 && counts.error_rate() >= self.threshold
+    }
+
+    fn is_conclusive(&self, counts: RequestCounts) -> bool {
+        counts.total as f64 * self.later_rate >= MIN_EXPECTED_FAILURES
+    }
+}
