@@ -76,7 +76,7 @@ async fn silence_an_incident_and_roll_back(page: &DashboardPage<'_>, dir: &Path)
     .await?;
     page.screenshot_and_audit(dir, "incident").await?;
     page.click("remedy").await?;
-    page.wait_for_match("dialog[open]", "v1 is published again as v3")
+    page.wait_for_match("dialog[open]", "v1 is published again as v3.*GET /broken")
         .await?;
     page.click("confirm").await?;
     page.wait_for_match(
@@ -93,7 +93,7 @@ async fn silence_an_incident_and_roll_back(page: &DashboardPage<'_>, dir: &Path)
     page.open("/timeline", "Incidents").await?;
     page.wait_for_match(
         "[data-testid=timeline-row]",
-        "v3.*GET /broken failed.*published v2",
+        "v3 as a rollback.*GET /broken failed.*published v2",
     )
     .await?;
     page.screenshot_and_audit(dir, "incident-timeline").await

@@ -1,14 +1,15 @@
 //! Rolls back by publishing the content of an old version as a new version.
 
-use super::{VersionsPageState, publish};
+use super::{VersionsPageState, compare, publish};
 use crate::data::api;
 use crate::data::navigation;
 use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt};
-use crate::pure::route;
+use crate::pure::{draft_review, route};
 use crate::ui::button::{ActionButton, confirm};
 use gloo_net::http::Method;
-use krakend_api::{Published, Role, RolloutPhase, VersionSummary};
+use krakend_api::{ConfigurationDiff, Published, Role, RolloutPhase, VersionSummary};
 use leptos::prelude::*;
+use leptos::task::spawn_local;
 use serde_json::json;
 use std::sync::Arc;
 
@@ -83,21 +84,47 @@ pub fn RollBackButton(store: AppStore, page: VersionsPageState) -> impl IntoView
         };
         let mut consequences = vec![(bold, rest.to_owned()), (String::new(), description)];
         consequences.extend(untrack(|| publish::supersede_notice(store)));
-        confirm(
-            store,
-            ConfirmPrompt {
-                title: format!("Roll back to v{}?", to.number),
-                consequences,
-                required_input: None,
-                cancel_label: match status.failed {
-                    Some(_) => "Cancel".to_owned(),
-                    None => format!("Keep v{}", newest.number),
-                },
-                confirm_label: format!("Roll back to v{}", to.number),
-                dangerous: true,
-                run: action,
+        let mut prompt = ConfirmPrompt {
+            title: format!("Roll back to v{}?", to.number),
+            consequences,
+            required_input: None,
+            cancel_label: match status.failed {
+                Some(_) => "Cancel".to_owned(),
+                None => format!("Keep v{}", newest.number),
             },
-        );
+            confirm_label: format!("Roll back to v{}", to.number),
+            dangerous: true,
+            run: action,
+        };
+        spawn_local(async move {
+            let fleet = store.fleet_name.get_untracked();
+            prompt
+                .consequences
+                .extend(rollback_changes(&fleet, status.version, number).await);
+            confirm(store, prompt);
+        });
     };
     view! { <ActionButton store label required_role=Role::Operator blocked testid="roll-back" run /> }
+}
+
+/// Describes what a rollback from version `from` to `to` changes, beginning with the protections and endpoints that it removes. An
+/// error does not prevent the rollback, which may be urgent.
+pub async fn rollback_changes(fleet: &str, from: u64, to: u64) -> Vec<(String, String)> {
+    let path = format!(
+        "/v1/fleets/{}/diff?from={from}&to={to}",
+        route::encode(fleet)
+    );
+    let diff = match api::get::<ConfigurationDiff>(&path).await {
+        Ok(diff) => diff,
+        Err(failure) => {
+            return vec![(
+                "Its changes could not be loaded.".to_owned(),
+                failure.message(),
+            )];
+        }
+    };
+    let mut lines = draft_review::lost_protections(&diff);
+    lines.extend(compare::removal_warning(fleet, Some(&diff)).await);
+    lines.extend(draft_review::change_lines(&diff));
+    lines
 }

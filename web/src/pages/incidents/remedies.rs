@@ -2,7 +2,7 @@
 
 use crate::data::api::{self, RequestError};
 use crate::data::store::{AppStore, ConfirmPrompt};
-use crate::pages::configuration::run_rollout_action;
+use crate::pages::configuration::{rollback_changes, run_rollout_action};
 use crate::pages::node::{confirm_drain, confirm_restart};
 use crate::pure::route;
 use crate::ui::button::{ActionButton, confirm};
@@ -43,10 +43,8 @@ async fn begin(
     incident: &Incident,
     remedy: &IncidentRemedy,
 ) -> Result<(), RequestError> {
-    let fleet_path = format!(
-        "/v1/fleets/{}",
-        route::encode(incident.fleet.as_deref().unwrap_or_default())
-    );
+    let fleet = incident.fleet.as_deref().unwrap_or_default();
+    let fleet_path = format!("/v1/fleets/{}", route::encode(fleet));
     let subject = &incident.subject;
     match (
         remedy.action.as_str(),
@@ -56,7 +54,7 @@ async fn begin(
     ) {
         ("drain", Some(id), ..) => confirm_drain(store, id, &subject.name),
         ("restart", Some(id), ..) => confirm_restart(store, id, &subject.name),
-        ("roll-back", _, _, Some(version)) => confirm_rollback(store, &fleet_path, version).await?,
+        ("roll-back", _, _, Some(version)) => confirm_rollback(store, fleet, version).await?,
         (verb, _, Some(id), _) => {
             let rollout: StagedRollout = api::get(&format!("{fleet_path}/rollouts/{id}")).await?;
             run_rollout_action(store, &rollout.summary, verb);
@@ -66,11 +64,8 @@ async fn begin(
     Ok(())
 }
 
-async fn confirm_rollback(
-    store: AppStore,
-    fleet_path: &str,
-    version: u64,
-) -> Result<(), RequestError> {
+async fn confirm_rollback(store: AppStore, fleet: &str, version: u64) -> Result<(), RequestError> {
+    let fleet_path = format!("/v1/fleets/{}", route::encode(fleet));
     // Pin the parent before prompting, so that a concurrent publication is not overwritten.
     let list: VersionList = api::get(&format!("{fleet_path}/versions?limit=1")).await?;
     let Some(newest) = list.versions.first() else {
@@ -78,7 +73,7 @@ async fn confirm_rollback(
     };
     let label = format!("Roll back to v{version}");
     let body = json!({ "to": version, "message": label, "parent": newest.digest }).to_string();
-    let prompt = ConfirmPrompt {
+    let mut prompt = ConfirmPrompt {
         title: format!("{label}?"),
         consequences: vec![(
             format!(
@@ -100,6 +95,10 @@ async fn confirm_rollback(
             format!("Rolled back to v{version}."),
         ),
     };
+    let serving = list.serving_version.unwrap_or(newest.number);
+    prompt
+        .consequences
+        .extend(rollback_changes(fleet, serving, version).await);
     confirm(store, prompt);
     Ok(())
 }
