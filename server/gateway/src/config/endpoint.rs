@@ -8,7 +8,7 @@ use super::paths::{EndpointPathProblem, path_problem};
 use super::schema::ENDPOINT;
 use super::service::ServiceDefaults;
 use super::severity_rules::FindingMessage;
-use super::{backend, extra, response_filters, routes, token_rules, websocket};
+use super::{backend, client_limits, extra, response_filters, routes, token_rules, websocket};
 use crate::layers::{ConfigLevel, proxy};
 
 pub const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
@@ -37,6 +37,7 @@ pub fn read(
     let method = read_method(linter, object);
     let is_routed = METHODS.contains(&method.as_str());
     let path = read_path(linter, object)?;
+    client_limits::check_endpoint(linter, object, &path);
     match path_problem(&path, inherited.parameters_anywhere) {
         // The router never sees the path of a skipped endpoint.
         Some(EndpointPathProblem::Unroutable(_) | EndpointPathProblem::Suspicious(_))

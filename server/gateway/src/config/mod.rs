@@ -2,6 +2,7 @@
 
 mod backend;
 mod client_ip;
+mod client_limits;
 mod coerce;
 mod duplicate_parser;
 mod duplicates;

@@ -252,3 +252,13 @@ fn no_number_of_other_findings_hides_a_dropped_protection() {
     }
     assert_eq!(dropped_protections(text.as_bytes()).len(), 300);
 }
+
+#[test]
+fn a_limit_by_a_parameter_that_the_path_lacks_is_a_warning() {
+    for (key, warnings) in [("id", 0), ("user", 1), ("{id}", 1)] {
+        let options = json!({"client_max_rate": 1, "strategy": "param", "key": key});
+        let document = with_members(&extra("endpoint", json!({"qos/ratelimit/router": options})));
+        let report = check(&document, CheckStrictness::Strict);
+        assert_eq!(report.findings.len(), warnings, "{report}");
+    }
+}

@@ -118,6 +118,12 @@ impl CorsPolicy {
                 "an origin with a space or a comma matches no page; list each origin by itself",
             );
         }
+        if origins.iter().any(|it| it.ends_with('/')) {
+            options.warn(
+                "allow_origins",
+                "an origin that ends with a slash matches no page; remove the slash",
+            );
+        }
         let mut headers = options.strings("allow_headers");
         let exposed = options.strings("expose_headers");
         let exposed: Vec<String> = exposed.iter().map(|name| canonical_name(name)).collect();
@@ -416,6 +422,7 @@ mod tests {
     fn mistyped_options_that_could_allow_every_origin_are_warnings() {
         for (options, warnings) in [
             (json!({"allow_origins": "http://a.com"}), 1),
+            (json!({"allow_origins": ["http://a.com/"]}), 1),
             (json!({"allow_credentials": "true", "max_age": "12"}), 2),
             (
                 json!({"allow_origins": [], "max_age": "12h", "debug": true}),
