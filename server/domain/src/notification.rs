@@ -176,7 +176,7 @@ impl ClusterState {
             return Vec::new();
         };
         let pending = self.incidents().rev().filter_map(|incident| {
-            let is_silenced = self.silence(&incident.key, now).is_some();
+            let is_silenced = self.silence(incident, now).is_some();
             let is_wanted = match incident.status {
                 IncidentStatus::Ended { at_ms, .. }
                     if now.saturating_sub(at_ms) > MAX_DELIVERY_DELAY_MS =>

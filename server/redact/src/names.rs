@@ -45,7 +45,7 @@ const METADATA_SUFFIXES: [&str; 20] = [
 /// Last words of names whose value may be either a secret or an identifier.
 const AMBIGUOUS_SUFFIXES: [&str; 7] = ["key", "keys", "auth", "sig", "signature", "appid", "pin"];
 /// URL parameters that hold a secret, but are too short to count as secret names elsewhere. Azure puts signatures in `sig`.
-const SECRET_PARAMETERS: [&str; 3] = ["sig", "pwd", "pass"];
+const SECRET_PARAMETERS: [&str; 4] = ["sig", "pw", "pwd", "pass"];
 
 /// Whether a parameter of this name is a secret.
 pub fn is_secret_parameter(name: &str) -> bool {

@@ -6,6 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::live_onset::has_failed_since;
 use super::onset::FailureOnset;
 use super::recent_counts::{CountedSeries, MinuteCounts, RequestCounts};
 use super::removed_endpoints::ServedEndpoints;
@@ -14,22 +15,20 @@ use crate::series::{
     MINUTE_MS, NO_ROUTE, PackedWindow, SeriesKind, SeriesName, TieredWindowKey, WindowTier,
     align_down,
 };
-use crate::{Incident, IncidentSubject, Millis, NodeState};
+use crate::{Incident, IncidentStatus, IncidentSubject, Millis, NodeState};
 
 /// Maximum number of endpoints, of backends and of nodes reported per fleet. Those with an open incident come first.
 const MAX_FINDINGS_PER_KIND: usize = 10;
 /// The maximum while the whole fleet fails, when further findings would only repeat that.
-const MAX_FINDINGS_IN_OUTAGE: usize = 3;
-/// Some clients always leave early, so an endpoint hangs only if at least this share of them do.
-pub(super) const MIN_ABANDONED_SHARE: f64 = 0.5;
+pub(super) const MAX_FINDINGS_IN_OUTAGE: usize = 3;
 /// The time within which a minute's first samples arrive.
 const SAMPLE_DELAY_MS: u64 = 20_000;
 
 /// A symptom of failing requests, before its start and its version are known.
-struct Failure {
-    symptom: HealthSymptom,
-    counts: RequestCounts,
-    is_open: bool,
+pub(super) struct Failure {
+    pub symptom: HealthSymptom,
+    pub counts: RequestCounts,
+    pub is_open: bool,
 }
 
 impl FleetHealthCheck<'_> {
@@ -110,8 +109,8 @@ impl FleetHealthCheck<'_> {
                 limit
             };
             let finding = self.with_onset(name, limit.unwrap_or(1.0), failure, &blamed);
-            blamed.extend(finding.version);
-            out.push(finding);
+            blamed.extend(finding.as_ref().and_then(|it| it.version));
+            out.extend(finding);
         }
         // In a quiet fleet, an earlier version's failures can hide that the totals got worse with a later one.
         let newest_blamed = out[first_finding..]
@@ -128,21 +127,31 @@ impl FleetHealthCheck<'_> {
         }
     }
 
-    /// Adds a failure's start, and the version that introduced it. `blamed` has the versions of the fleet's other failures.
-    fn with_onset(
+    /// Adds a failure's start, and the version that introduced it. `blamed` has the versions of the fleet's other failures. Returns
+    /// `None` if the incident is recovering, and the failures are those from before.
+    pub(super) fn with_onset(
         &self,
         name: SeriesName<'_>,
         limit: f64,
         failure: Failure,
         blamed: &BTreeSet<u64>,
-    ) -> HealthFinding {
+    ) -> Option<HealthFinding> {
         let series = CountedSeries {
             name,
-            counts_abandoned: matches!(failure.symptom, HealthSymptom::Abandoned { .. }),
+            class: failure.symptom.failure_class(),
         };
         let incident = self
             .latest_incident(&failure.symptom)
             .filter(|it| it.is_open());
+        let has_relapsed = match (incident.map(|it| it.status), self.live) {
+            (Some(IncidentStatus::Recovering { since_ms }), Some(live)) => {
+                has_failed_since(live, series, since_ms, limit)
+            }
+            _ => None,
+        };
+        if has_relapsed == Some(false) {
+            return None;
+        }
         let earliest_ms = self.minute_after_previous_incident(&failure.symptom);
         let since_ms = incident.map_or_else(
             || self.onset_ms(series, limit, earliest_ms),
@@ -157,46 +166,23 @@ impl FleetHealthCheck<'_> {
             counts: failure.counts,
             has_open_incident: incident.is_some(),
         };
-        let version = incident
-            .and_then(|it| it.version)
-            .or_else(|| self.introducing_version(&onset, blamed));
-        let version = version.max(incident.and_then(|_| self.reintroducing_version(&onset)));
-        self.finding(since_ms, version, failure.symptom)
-    }
-
-    /// Adds findings for endpoints whose clients give up before the endpoint's timeout, so that no request counts as failed.
-    pub(super) fn check_abandoned(
-        &self,
-        windows: &[(Millis, PackedWindow)],
-        out: &mut Vec<HealthFinding>,
-    ) {
-        let mut endpoints = BTreeMap::<_, MinuteCounts>::new();
-        for (start, window) in windows {
-            for it in window.series().filter(|it| it.kind == SeriesKind::Endpoint) {
-                let minutes = endpoints.entry((it.first, it.second)).or_default();
-                let counts = RequestCounts::from_series(&it).with_abandoned_as_failed();
-                minutes.set(self.minute - start, counts);
+        let version = match incident.and_then(|it| it.version) {
+            // A later version had ended the failures, so the blamed one does not explain their return.
+            Some(blamed)
+                if has_relapsed == Some(true)
+                    && self.served_versions().iter().all(|it| it.number > blamed) =>
+            {
+                None
             }
-        }
-        let Some(limit) = self.limits.individual_error_rate.filter(|it| *it > 0.0) else {
-            return;
+            None => self.introducing_version(&onset, blamed),
+            version => version,
         };
-        let limit = limit.max(MIN_ABANDONED_SHARE);
-        let hanging = endpoints.iter().filter_map(|(&(path, method), minutes)| {
-            let symptom = |requests, abandoned| HealthSymptom::Abandoned {
-                name: (path.to_owned(), method.to_owned()),
-                requests,
-                abandoned,
-            };
-            let name = (SeriesKind::Endpoint, path, method);
-            Some((name, self.assess(minutes, Some(limit), symptom)?))
-        });
-        let hanging = most_important(hanging.collect(), MAX_FINDINGS_IN_OUTAGE);
-        out.extend(hanging.map(|(name, it)| self.with_onset(name, limit, it, &BTreeSet::new())));
+        let version = version.max(incident.and_then(|_| self.reintroducing_version(&onset)));
+        Some(self.finding(since_ms, version, failure.symptom))
     }
 
     /// Returns the failure if the counts show one. `symptom` takes the numbers of requests and of failures.
-    fn assess(
+    pub(super) fn assess(
         &self,
         minutes: &MinuteCounts,
         limit: Option<f64>,
@@ -219,7 +205,9 @@ impl FleetHealthCheck<'_> {
         let counts = minutes.recent();
         let counts_5xx = !matches!(
             symptom(0, 0),
-            HealthSymptom::Backend { .. } | HealthSymptom::Abandoned { .. }
+            HealthSymptom::Backend { .. }
+                | HealthSymptom::Abandoned { .. }
+                | HealthSymptom::Unauthorized { .. }
         );
         let is_failing = match open {
             Some(_) if counts_5xx && minutes.would_have_failed_within(self.error_free_ms) => false,
@@ -321,7 +309,7 @@ impl FleetHealthCheck<'_> {
 }
 
 /// Keeps every failure with an open incident, and fills up to `max` with those that fail most often.
-fn most_important<T>(
+pub(super) fn most_important<T>(
     mut failures: Vec<(T, Failure)>,
     max: usize,
 ) -> impl Iterator<Item = (T, Failure)> {

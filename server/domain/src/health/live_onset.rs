@@ -83,3 +83,19 @@ impl LiveOnset {
         counts.total as f64 * self.later_rate >= MIN_EXPECTED_FAILURES
     }
 }
+
+/// Whether any interval since `since_ms` came close to the error rate `limit`. Returns `None` if the statistics do not reach back so
+/// far, or the series has had no requests since.
+pub(super) fn has_failed_since(
+    live: &LiveStatisticsSnapshot,
+    series: CountedSeries<'_>,
+    since_ms: Millis,
+    limit: f64,
+) -> Option<bool> {
+    let windows = live.fleet_windows().filter(|it| it.0.end > since_ms);
+    let counts = windows
+        .map(|it| series.counts_in(it.1))
+        .filter(|it| it.total > 0);
+    let has_failed = counts.map(|it| it.error_rate() >= limit / 2.0).max();
+    has_failed.filter(|_| live.complete_from_ms() <= since_ms)
+}

@@ -10,6 +10,7 @@ mod removed_endpoints;
 mod symptom;
 #[cfg(test)]
 mod tests;
+mod unserved;
 mod version_timeline;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -279,7 +280,7 @@ impl FleetHealthCheck<'_> {
         let served = self.served_endpoints();
         self.check_rejections(timeline, &served, &windows, out);
         self.check_failures(&served, &windows, out);
-        self.check_abandoned(&windows, out);
+        self.check_unserved(&windows, out);
     }
 
     /// Adds findings for 4xx responses and for drops in traffic that began with a configuration version.

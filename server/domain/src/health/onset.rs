@@ -35,7 +35,7 @@ impl FleetHealthCheck<'_> {
     }
 
     /// The series' minutes that have requests, from `newest` backwards.
-    fn minutes_with_requests(
+    pub(super) fn minutes_with_requests(
         &self,
         series: CountedSeries<'_>,
         newest: Millis,

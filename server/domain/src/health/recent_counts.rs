@@ -20,6 +20,8 @@ pub(super) struct RequestCounts {
     pub total: u64,
     /// Responses with status 4xx, caused by the client or by the configuration.
     pub rejected: u64,
+    /// The rejected requests that got 401.
+    pub unauthorized: u64,
     /// Requests whose client left before the response.
     pub abandoned: u64,
     pub failed: u64,
@@ -46,18 +48,26 @@ impl RequestCounts {
                         400.. => out.rejected += count,
                         _ => {}
                     }
+                    out.unauthorized += if id == 401 { count } else { 0 };
                 }
             }
         }
         out
     }
 
-    /// Counts the abandoned requests as the failures.
-    pub fn with_abandoned_as_failed(self) -> Self {
+    /// The counts in which the requests of this class are the failures.
+    pub fn measured_by(self, class: FailureClass) -> Self {
+        let others = self.failed + self.rejected + self.abandoned;
+        let failed = match class {
+            FailureClass::ServerError => return self,
+            FailureClass::Abandoned => self.abandoned,
+            FailureClass::Unauthorized => self.unauthorized,
+        };
         Self {
-            failed: self.abandoned,
-            abandoned: 0,
-            ..self
+            total: self.total,
+            failed,
+            rejected: others - failed,
+            ..Self::default()
         }
     }
 
@@ -76,17 +86,25 @@ impl AddAssign for RequestCounts {
     fn add_assign(&mut self, other: Self) {
         self.total += other.total;
         self.rejected += other.rejected;
+        self.unauthorized += other.unauthorized;
         self.abandoned += other.abandoned;
         self.failed += other.failed;
     }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FailureClass {
+    /// A 5xx response, or a failed backend call.
+    ServerError,
+    Abandoned,
+    Unauthorized,
 }
 
 /// A series, and which of its requests count as failures.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CountedSeries<'a> {
     pub name: SeriesName<'a>,
-    /// Whether the failures are the abandoned requests instead of the 5xx responses.
-    pub counts_abandoned: bool,
+    pub class: FailureClass,
 }
 
 impl CountedSeries<'_> {
@@ -94,11 +112,7 @@ impl CountedSeries<'_> {
         let (kind, first, second) = self.name;
         let series = window.find(kind, first, second);
         let counts = series.map_or_else(Default::default, |it| RequestCounts::from_series(&it));
-        if self.counts_abandoned {
-            counts.with_abandoned_as_failed()
-        } else {
-            counts
-        }
+        counts.measured_by(self.class)
     }
 }
 

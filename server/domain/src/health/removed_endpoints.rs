@@ -4,7 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{FleetHealthCheck, HealthSymptom, recent_counts::RequestCounts};
+use super::{
+    FleetHealthCheck, HealthSymptom,
+    recent_counts::{CountedSeries, FailureClass, RequestCounts},
+};
 use crate::series::{HOUR_MS, MINUTE_MS, PackedWindow, SeriesKind, align_down};
 use crate::{Millis, VersionRecord, VersionStatus};
 
@@ -135,12 +138,32 @@ impl FleetHealthCheck<'_> {
                 || (share >= limit && age_ms < 24 * HOUR_MS))
     }
 
+    /// Whether the endpoint had successful requests in the hour before the version was replaced.
+    fn has_succeeded_under(&self, version: &VersionRecord, (path, method): (&str, &str)) -> bool {
+        let series = CountedSeries {
+            name: (SeriesKind::Endpoint, path, method),
+            class: FailureClass::ServerError,
+        };
+        let successor = self.state.version(self.fleet, version.number + 1);
+        let replaced = align_down(successor.map_or(self.now, |it| it.published_ms), MINUTE_MS);
+        let minutes = self
+            .minutes_with_requests(series, replaced)
+            .take_while(|it| it.0 + MINUTE_MS > version.published_ms);
+        minutes.map(|it| it.1.successful()).sum::<u64>() >= self.limits.min_errors.max(1)
+    }
+
     /// The version that removed the endpoint: it lacks the endpoint, and its predecessor has it.
     fn removed_by(&self, (path, method): (&str, &str)) -> Option<&VersionRecord> {
         let mut first_without = None;
         let versions = self.state.versions(self.fleet).take(MAX_VERSIONS);
+        // Clients cannot have come to depend on an endpoint of a failed rollout, or on one that never worked.
         let is_undone = |it: &VersionRecord| {
             self.state.version_status(self.fleet, it.number) == VersionStatus::RolledBack
+                && (self
+                    .state
+                    .rollout_of(self.fleet, it.number)
+                    .is_some_and(|it| it.has_failed())
+                    || !self.has_succeeded_under(it, (path, method)))
         };
         for version in versions.filter(|it| self.was_served(it) && !is_undone(it)) {
             let endpoints = (self.endpoints)(version)?;

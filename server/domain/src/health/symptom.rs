@@ -1,5 +1,6 @@
 //! The kinds of problems that the health check finds.
 
+use super::recent_counts::FailureClass;
 use crate::{FleetName, IncidentKey, IncidentSubject, IncidentValue, NodeId};
 
 /// The kind of problem that a health check found, with its measurements.
@@ -22,6 +23,12 @@ pub enum HealthSymptom {
         name: (String, String),
         requests: u64,
         abandoned: u64,
+    },
+    /// Nearly all requests to one endpoint get 401, although they used to succeed.
+    Unauthorized {
+        name: (String, String),
+        requests: u64,
+        unauthorized: u64,
     },
     /// Calls to one backend (host, URL pattern) fail, although the gateway may respond without that backend.
     Backend {
@@ -86,6 +93,11 @@ impl HealthSymptom {
                 abandoned: count,
                 ..
             }
+            | Self::Unauthorized {
+                requests,
+                unauthorized: count,
+                ..
+            }
             | Self::RemovedEndpoints {
                 requests,
                 missed: count,
@@ -104,6 +116,15 @@ impl HealthSymptom {
         }
     }
 
+    /// Which requests count as this symptom's failures.
+    pub(super) fn failure_class(&self) -> FailureClass {
+        match self {
+            Self::Abandoned { .. } => FailureClass::Abandoned,
+            Self::Unauthorized { .. } => FailureClass::Unauthorized,
+            _ => FailureClass::ServerError,
+        }
+    }
+
     /// The identity of the incident that reports this symptom.
     pub fn incident_key(&self, fleet: &FleetName) -> IncidentKey {
         let endpoint = |(path, method): &(String, String)| IncidentSubject::Endpoint {
@@ -114,6 +135,7 @@ impl HealthSymptom {
             Self::Fleet { .. } => ("requests-failing", IncidentSubject::Fleet),
             Self::Endpoint { name, .. } => ("endpoint-failing", endpoint(name)),
             Self::Abandoned { name, .. } => ("endpoint-hanging", endpoint(name)),
+            Self::Unauthorized { name, .. } => ("endpoint-unauthorized", endpoint(name)),
             Self::Backend {
                 name: (host, url_pattern),
                 ..

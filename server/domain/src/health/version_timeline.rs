@@ -5,8 +5,11 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::failures::MIN_ABANDONED_SHARE;
-use super::{FleetHealthCheck, HealthLimits, recent_counts::RequestCounts};
+use super::unserved::MIN_ABANDONED_SHARE;
+use super::{
+    FleetHealthCheck, HealthLimits,
+    recent_counts::{FailureClass, RequestCounts},
+};
 use crate::series::{
     HOUR_MS, MINUTE_MS, PackedWindow, SeriesKind, SeriesName, TieredWindowKey, WindowTier,
     align_down,
@@ -215,8 +218,9 @@ impl<'a> TrafficCounts<'a> {
 
     /// The abandoned requests of the endpoints that hang, but did not in `before`.
     fn newly_abandoned(&self, before: &Self) -> u64 {
-        let hangs =
-            |it: RequestCounts| it.with_abandoned_as_failed().error_rate() >= MIN_ABANDONED_SHARE;
+        let hangs = |it: RequestCounts| {
+            it.measured_by(FailureClass::Abandoned).error_rate() >= MIN_ABANDONED_SHARE
+        };
         let endpoints = self
             .endpoints()
             .filter(|it| hangs(self.get(*it)) && !hangs(before.get(*it)));

@@ -101,7 +101,7 @@ impl IncidentValue {
     /// Compares shares in steps of 0.1 %, so that small fluctuations cause no log entries.
     pub fn is_worse_than(self, other: Self) -> bool {
         let rank = |it: Self| match it.total {
-            Some(total) => u128::from(it.count) * 1_000 / u128::from(total.max(1)),
+            Some(total) => (u128::from(it.count) * 2_000 / u128::from(total.max(1))).div_ceil(2),
             None => u128::from(it.count),
         };
         rank(self) > rank(other)
@@ -164,11 +164,13 @@ pub struct IncidentAcknowledgement {
     pub at_ms: Millis,
 }
 
-/// Suppresses the notifications of all incidents with one key.
+/// Suppresses the notifications of all incidents with one key, up to a severity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncidentSilence {
     pub by: String,
     pub until_ms: Millis,
+    /// The severity of the incident that was silenced. Silencing one dead node must not hide the loss of the whole fleet.
+    pub max_severity: IncidentSeverity,
 }
 
 /// A change of the stored incidents. Append variants at the end: the position is the wire format.

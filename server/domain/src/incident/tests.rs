@@ -24,8 +24,8 @@ struct Traffic {
     /// Successful and failed requests, by endpoint.
     endpoints: &'static [(&'static str, u64, u64)],
     failed_backend_calls: u64,
-    /// Whether the clients of the failed requests gave up waiting.
-    hangs: bool,
+    /// The status of the failed requests, if it is not 500.
+    status: Option<u16>,
 }
 
 fn traffic(endpoints: &'static [(&'static str, u64, u64)]) -> Traffic {
@@ -110,7 +110,7 @@ impl SimulatedLeader {
         for _ in 0..duration_ms / STEP_MS {
             let start_ms = self.group.now;
             self.group.advance(STEP_MS);
-            let status = if traffic.hangs { 499 } else { 500 };
+            let status = traffic.status.unwrap_or(500);
             let rows = traffic.endpoints.iter();
             let rows = rows.map(|(path, good, failed)| {
                 endpoint(path, &[(200, *good), (status, *failed)], &[])
@@ -231,7 +231,7 @@ fn a_backend_that_a_rollback_removes_ends_soon_and_does_not_return() {
         Traffic {
             endpoints: A_FAILS,
             failed_backend_calls: 3,
-            hangs: false,
+            status: None,
         },
     );
     leader.publish();
@@ -254,7 +254,7 @@ fn a_backend_that_a_later_version_calls_again_begins_with_that_version() {
             Traffic {
                 endpoints: A_FAILS,
                 failed_backend_calls: 3,
-                hangs: false,
+                status: None,
             },
         );
         let incident = leader

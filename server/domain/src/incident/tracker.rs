@@ -64,6 +64,16 @@ impl IncidentTracker {
             open_count += 1;
             // The group's clock can be set back, so measure distances in both directions.
             let command = match (observed.remove(&incident.key), incident.status) {
+                // The problem has returned with another cause, so it is another incident.
+                (Some(observation), IncidentStatus::Recovering { .. })
+                    if incident.version.is_some() && observation.version.is_none() =>
+                {
+                    commands.push(IncidentCommand::End { id });
+                    Some(IncidentCommand::Observe(IncidentObservation {
+                        since_ms: now,
+                        ..observation.clone()
+                    }))
+                }
                 (Some(observation), _) => incident
                     .updated(observation)
                     .map(|_| IncidentCommand::Observe(observation.clone())),

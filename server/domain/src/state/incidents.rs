@@ -30,9 +30,10 @@ impl ClusterState {
             .ok_or(CommandError::NoSuchIncident(id))
     }
 
-    /// The silence of a key, unless it has expired.
-    pub fn silence(&self, key: &IncidentKey, now: Millis) -> Option<&IncidentSilence> {
-        self.silences.get(key).filter(|it| now < it.until_ms)
+    /// The silence that covers an incident.
+    pub fn silence(&self, incident: &Incident, now: Millis) -> Option<&IncidentSilence> {
+        let silence = self.silences.get(&incident.key);
+        silence.filter(|it| now < it.until_ms && incident.severity <= it.max_severity)
     }
 
     pub(super) fn summarize_incident_command(&self, command: &IncidentCommand) -> AuditSummary {
@@ -81,10 +82,7 @@ impl ApplyTransaction<'_> {
                 }
             }),
             IncidentCommand::End { id } => {
-                let was_silenced = self
-                    .state
-                    .silence(&self.state.incident(*id)?.key, now)
-                    .is_some();
+                let was_silenced = self.state.silence(self.state.incident(*id)?, now).is_some();
                 self.change_incident(*id, |it| {
                     if let IncidentStatus::Recovering { since_ms } = it.status {
                         it.status = IncidentStatus::Ended {
@@ -116,11 +114,13 @@ impl ApplyTransaction<'_> {
                 duration_ms,
                 by,
             } => {
+                let incident = self.state.incident(*id)?;
                 let silence = duration_ms.map(|ms| IncidentSilence {
+                    max_severity: incident.severity,
                     by: by.clone(),
                     until_ms: now.saturating_add(ms),
                 });
-                self.set_silence(self.state.incident(*id)?.key.clone(), silence)
+                self.set_silence(incident.key.clone(), silence)
             }
         }
     }
@@ -160,7 +160,7 @@ impl ApplyTransaction<'_> {
         }
         incident.status = IncidentStatus::Ended {
             at_ms: ended_ms.max(incident.started_ms),
-            was_silenced: self.state.silence(&incident.key, self.now).is_some(),
+            was_silenced: self.state.silence(&incident, self.now).is_some(),
         };
         let opened = DeliveredState::Open {
             severity: incident.severity,
@@ -212,7 +212,13 @@ impl ApplyTransaction<'_> {
         key: IncidentKey,
         silence: Option<IncidentSilence>,
     ) -> Result<CommandOutput, CommandError> {
-        if self.state.silence(&key, self.now) == silence.as_ref() {
+        if self
+            .state
+            .silences
+            .get(&key)
+            .filter(|it| self.now < it.until_ms)
+            == silence.as_ref()
+        {
             return Ok(CommandOutput::Unchanged);
         }
         let mut silences = self.state.silences.clone();

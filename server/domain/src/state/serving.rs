@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{
-    Digest, EventKind, FleetName, NodeRecord, NodeState, RecordKey, Rollout, RolloutChange,
-    RolloutPhase, SERVING_LEVEL, VersionHistory, VersionRecord, VersionStatus,
+    Digest, EventKind, FleetName, IncidentStatus, NodeRecord, NodeState, RecordKey, Rollout,
+    RolloutChange, RolloutPhase, SERVING_LEVEL, VersionHistory, VersionRecord, VersionStatus,
 };
 
 impl ClusterState {
@@ -86,13 +86,28 @@ impl ClusterState {
     }
 
     /// The version to roll back to in order to undo version `number`, together with all later ones. Returns `None` if the fleet does
-    /// not build on that version any more.
+    /// not build on that version any more, or if no earlier one is fit to serve.
     pub fn version_before(&self, fleet: &FleetName, number: u64) -> Option<u64> {
-        let digest = |number| self.version(fleet, number).map(|it| it.digest);
-        let is_undone = !self.version_status(fleet, number).is_accepted()
-            || digest(self.replaced_version(fleet, number)) == digest(self.serving_version(fleet));
-        let mut candidates = self.rollback_candidates(fleet).map(|it| it.number);
-        candidates.find(|it| *it < number).filter(|_| !is_undone)
+        let serving = self.version(fleet, self.serving_version(fleet))?;
+        let mut successor = self
+            .version(fleet, number)
+            .filter(|_| self.version_status(fleet, number).is_accepted())?;
+        loop {
+            let candidate = self.version(fleet, self.replaced_version(fleet, successor.number))?;
+            if candidate.digest == serving.digest || candidate.number >= successor.number {
+                return None;
+            }
+            // Going back would bring back a problem that a later version has ended.
+            let is_faulty = self.incidents().any(|it| {
+                (it.version, it.key.fleet.as_ref()) == (Some(candidate.number), Some(fleet))
+                    && it.ended_ms().is_none_or(|at| at >= successor.published_ms)
+                    && it.status != IncidentStatus::Active
+            });
+            if !is_faulty {
+                return candidate.has_document().then_some(candidate.number);
+            }
+            successor = candidate;
+        }
     }
 
     /// Whether at least half of the responding nodes refused the version, going by each node's last response in the retained

@@ -67,7 +67,7 @@ impl<'a> IncidentView<'a> {
         let incident = updated.as_ref().unwrap_or(stored);
         let current = observation.and_then(|it| it.value);
         let subject = self.subject(&incident.key);
-        let silence = self.state.silence(&incident.key, self.now);
+        let silence = self.state.silence(incident, self.now);
         api::Incident {
             id: Some(incident.id).filter(|id| *id > 0),
             kind: incident.key.kind.clone(),

@@ -36,6 +36,9 @@ pub(super) fn title(incident: &Incident, subject: &str, value: Option<IncidentVa
         "traffic-fallen" => "traffic fell sharply".into(),
         "endpoint-failing" => format!("{share} requests to {subject} {fail}"),
         "endpoint-refusing" => format!("{share} requests to {subject} {are} refused"),
+        "endpoint-unauthorized" => {
+            format!("{share} requests to {subject} {} 401", tense("get", "got"))
+        }
         "endpoint-hanging" => format!(
             "{share} requests to {subject} {} no response in time",
             tense("get", "got")

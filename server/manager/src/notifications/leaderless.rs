@@ -121,7 +121,7 @@ impl LeaderlessReporter {
         let Some(report) = &self.report else { return };
         let incident = Incident::from_observation(&self.observation(report), report.since_ms);
         let state = &view.state;
-        let is_silenced = state.silence(&incident.key, now).is_some();
+        let is_silenced = state.silence(&incident, now).is_some();
         let due = state.destinations().filter(|(name, it)| {
             !is_silenced && it.config.accepts(&incident) && !report.notified.contains(name)
         });

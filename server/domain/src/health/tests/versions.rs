@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::{Command, Digest, VersionPublication, VersionRecord};
+use crate::{Command, Digest, RolloutOptions, VersionPublication, VersionRecord};
 
 /// The endpoints of a test version, selected by the first byte of its digest.
 fn endpoints(version: &VersionRecord) -> Option<Arc<EndpointSet>> {
@@ -40,11 +40,20 @@ fn is_healthy(group: &TestCluster) -> bool {
 
 /// Publishes `content` at the start of a minute. Node 1 applies it, or refuses it with `refusal`.
 fn publish(group: &mut TestCluster, content: u8, refusal: Option<&str>) {
+    publish_with(group, content, refusal, RolloutOptions::default());
+}
+
+fn publish_with(
+    group: &mut TestCluster,
+    content: u8,
+    refusal: Option<&str>,
+    options: RolloutOptions,
+) {
     let fleet = FleetName::default_fleet();
     let newest = group.state.newest_version(&fleet);
     let parent = newest.map(|it| it.digest);
     let digest = Digest([content; 32]);
-    group.apply(Command::Publish(VersionPublication {
+    let publication = VersionPublication {
         fleet: fleet.clone(),
         parent,
         digest,
@@ -52,7 +61,13 @@ fn publish(group: &mut TestCluster, content: u8, refusal: Option<&str>) {
         size_bytes: 1,
         author: "maria".into(),
         message: String::new(),
-    }));
+    };
+    group.apply(Command::PublishWith {
+        publication,
+        upload: None,
+        options: Box::new(options),
+        files: None,
+    });
     let fleet = group.state.fleet(&fleet).expect("a fleet").clone();
     group.apply(Command::AcknowledgeVersion {
         node_id: id(1),
@@ -316,4 +331,37 @@ fn the_newest_version_serves_well_once_it_has_answered_and_while_nothing_is_wron
     publish(&mut group, 9, Some("no such endpoint"));
     serve(&mut group, 3, &good);
     assert!(!is_healthy(&group), "a gateway refuses it");
+}
+
+#[test]
+fn a_rollback_that_removes_an_endpoint_is_reported_only_if_the_endpoint_worked() {
+    for (status, expected) in [(200, 1), (503, 0)] {
+        let mut group = TestCluster::bootstrapped();
+        publish(&mut group, 3, None);
+        serve(&mut group, 3, &[("/b", 200, 10)]);
+        publish(&mut group, 1, None);
+        serve(&mut group, 3, &[("/a", status, 50), ("/b", 200, 10)]);
+        publish_with(
+            &mut group,
+            3,
+            None,
+            RolloutOptions {
+                rollback_to: Some(1),
+                ..RolloutOptions::default()
+            },
+        );
+        assert_eq!(
+            group.state.version_status(&FleetName::default_fleet(), 2),
+            crate::VersionStatus::RolledBack
+        );
+        serve(&mut group, 3, &[("/a", 404, 50), ("/b", 200, 10)]);
+        let removed = symptoms(&group)
+            .into_iter()
+            .filter(|it| matches!(it.1, HealthSymptom::RemovedEndpoints { .. }));
+        assert_eq!(removed.count(), expected, "{status}");
+        assert_eq!(
+            group.state.version_before(&FleetName::default_fleet(), 3),
+            Some(2)
+        );
+    }
 }

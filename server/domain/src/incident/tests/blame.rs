@@ -91,7 +91,7 @@ fn a_version_that_makes_an_endpoint_hang_is_named_and_rejects_nothing() {
     let mut leader = healthy_until(20);
     let published_ms = leader.group.now;
     let hanging = Traffic {
-        hangs: true,
+        status: Some(499),
         ..traffic(ONLY_A_FAILS)
     };
     for _ in 2..=3 {
@@ -112,4 +112,62 @@ fn a_node_that_delivers_its_failures_before_the_others_opens_no_incident() {
         &[observation("node-failing", IncidentSeverity::Warning)],
     );
     assert_eq!(leader.incidents("node-failing"), []);
+}
+
+#[test]
+fn an_outage_soon_after_a_fix_is_another_incident_without_a_version() {
+    let mut leader = healthy_until(0);
+    leader.publish();
+    leader.serve(MINUTE_MS, traffic(ONLY_A_FAILS));
+    leader.publish();
+    leader.serve(5 * STEP_MS, traffic(BOTH_HEALTHY));
+    leader.serve(3 * MINUTE_MS, traffic(ONLY_A_FAILS));
+    let incidents = leader.incidents("endpoint-failing");
+    let incidents: Vec<_> = incidents
+        .iter()
+        .map(|it| (it.version, it.is_open()))
+        .collect();
+    assert_eq!(incidents, [(Some(2), false), (None, true)]);
+}
+
+#[test]
+fn a_remedy_skips_a_version_whose_problem_a_later_one_has_ended() {
+    let mut leader = healthy_until(0);
+    leader.publish();
+    leader.serve(2 * MINUTE_MS, traffic(ONLY_A_FAILS));
+    leader.publish();
+    leader.serve(4 * MINUTE_MS, traffic(&[("/a", 100, 0), ("/b", 0, 100)]));
+    assert_eq!(leader.incidents("endpoint-failing")[1].version, Some(3));
+    assert_eq!(
+        leader
+            .group
+            .state
+            .version_before(&FleetName::default_fleet(), 3),
+        Some(1)
+    );
+}
+
+#[test]
+fn an_endpoint_that_rejects_all_tokens_is_an_incident_unless_its_clients_are_still_served() {
+    const ATTACK: &[(&str, u64, u64)] = &[("/a", 100, 50_000), ("/never", 0, 100)];
+    for second in (0..60).step_by(10) {
+        for (endpoints, expected) in [(ONLY_A_FAILS, 1), (ATTACK, 0)] {
+            let mut leader = healthy_until(second);
+            leader.serve(
+                12 * MINUTE_MS,
+                Traffic {
+                    status: Some(401),
+                    ..traffic(endpoints)
+                },
+            );
+            assert_eq!(
+                leader.group.state.open_incidents().count(),
+                expected,
+                "{second} {endpoints:?}"
+            );
+            leader.serve(3 * MINUTE_MS, traffic(BOTH_HEALTHY));
+            assert_eq!(leader.incidents("endpoint-unauthorized").len(), expected);
+            assert_eq!(leader.group.state.open_incidents().count(), 0);
+        }
+    }
 }

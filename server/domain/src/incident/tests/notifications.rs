@@ -164,3 +164,14 @@ fn a_period_without_a_leader_is_stored_once_and_resolved_where_it_was_reported()
     assert_eq!(leader.deliver("reached"), [Resolved]);
     assert_eq!(leader.deliver("missed"), [Opened, Resolved]);
 }
+
+#[test]
+fn a_silence_does_not_cover_a_higher_severity() {
+    let mut leader = SimulatedLeader::new();
+    leader.set_destination("hook", config(Warning));
+    leader.observe(&[observation("a", Warning)]);
+    leader.silence(1, HOUR_MS);
+    assert_eq!(leader.deliver("hook"), []);
+    leader.observe(&[observation("a", Critical)]);
+    assert_eq!(leader.deliver("hook"), [Opened]);
+}

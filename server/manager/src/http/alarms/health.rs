@@ -138,6 +138,16 @@ fn to_alarm(
                 "{method} {path}: {share} clients give up before the response, in fleet {fleet}; a backend probably hangs for longer than they wait"
             )
         }
+        HealthSymptom::Unauthorized {
+            name: (path, method),
+            requests,
+            unauthorized,
+        } => {
+            let share = format_share(*unauthorized, *requests);
+            format!(
+                "{method} {path}: {share} requests get 401 where requests used to succeed, in fleet {fleet}; the key server may be down, or its keys may have changed"
+            )
+        }
         HealthSymptom::Backend {
             name: (host, path),
             requests,
@@ -216,7 +226,9 @@ fn to_alarm(
         HealthSymptom::Node { .. } => {
             ": `nodes log` shows why, `nodes drain` takes it out of traffic"
         }
-        HealthSymptom::Restarts { .. } | HealthSymptom::Silent { .. } => "; `nodes log` shows why",
+        HealthSymptom::Unauthorized { .. }
+        | HealthSymptom::Restarts { .. }
+        | HealthSymptom::Silent { .. } => "; `nodes log` shows why",
         _ => "",
     };
     let hint = finding.version.map(|version| {

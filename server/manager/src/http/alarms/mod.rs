@@ -57,7 +57,9 @@ pub fn all_alarms(api: &ApiContext, view: &StateView) -> Vec<ActiveAlarm> {
     ];
     let mut alarms: Vec<_> = alarms.into_iter().flatten().collect();
     alarms.extend(rollouts::alarms(state, clock::group_time_ms(state)));
-    alarms.extend(health::alarms(api, state));
+    // Without a leader, no node can deliver statistics.
+    let health = health::alarms(api, state).into_iter();
+    alarms.extend(health.filter(|it| view.leader.is_some() || it.kind() != "statistics-silent"));
     alarms.extend(clock_problems::alarms(api, view));
     alarms.extend(crate::licensing::alarms(&api.licensing, view));
     alarms.extend(gossip_blocked_alarm(&view.state));

@@ -91,7 +91,7 @@ impl ScopeQuery {
             query: SampleQuery {
                 from_ms,
                 to_ms,
-                endpoint: filter(self.endpoint),
+                endpoint: filter(self.endpoint).map(without_method),
                 host: filter(self.host),
                 ..query
             },
@@ -237,4 +237,14 @@ fn call_title(call: &BackendCall) -> String {
         (None, _) => "slow",
     };
     title.to_owned()
+}
+
+/// Accepts an endpoint as incidents name it, such as `GET /users`. Samples are grouped by path alone.
+fn without_method(endpoint: String) -> String {
+    match endpoint.split_once(" /") {
+        Some((method, path)) if method.bytes().all(|it| it.is_ascii_alphabetic()) => {
+            format!("/{path}")
+        }
+        _ => endpoint,
+    }
 }

@@ -1,0 +1,112 @@
+//! Finds endpoints that serve nobody although no request counts as failed: their clients give up waiting, or all get 401, as when
+//! the key server is down.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::failures::{Failure, MAX_FINDINGS_IN_OUTAGE, most_important};
+use super::recent_counts::{CountedSeries, FailureClass, MinuteCounts, RequestCounts};
+use super::{FleetHealthCheck, HealthFinding, HealthSymptom};
+use crate::Millis;
+use crate::series::{PackedWindow, SeriesKind, SeriesName};
+
+/// Some clients always leave early, so an endpoint hangs only if at least this share of them do.
+pub(super) const MIN_ABANDONED_SHARE: f64 = 0.5;
+/// Some tokens are always expired, so 401 responses are an outage only from this share.
+const MIN_UNAUTHORIZED_SHARE: f64 = 0.9;
+/// The successes of one minute before the 401 responses must be this many times those since. An attacker who guesses tokens adds
+/// 401 responses without reducing successes.
+const SUCCESS_DROP_FACTOR: u64 = 10;
+
+impl FleetHealthCheck<'_> {
+    /// `out` has the findings so far, of this fleet and of others.
+    pub(super) fn check_unserved(
+        &self,
+        windows: &[(Millis, PackedWindow)],
+        out: &mut Vec<HealthFinding>,
+    ) {
+        let Some(min_share) = self.limits.individual_error_rate.filter(|it| *it > 0.0) else {
+            return;
+        };
+        let has_rejections = out.iter().any(|it| {
+            it.fleet == *self.fleet && matches!(it.symptom, HealthSymptom::Rejected { .. })
+        });
+        for (class, limit) in [
+            (FailureClass::Abandoned, MIN_ABANDONED_SHARE),
+            (FailureClass::Unauthorized, MIN_UNAUTHORIZED_SHARE),
+        ] {
+            let limit = limit.max(min_share);
+            let mut failures = self.failing_endpoints(windows, class, limit);
+            if class == FailureClass::Unauthorized {
+                failures.retain(|(name, it)| {
+                    it.is_open || (!has_rejections && self.has_lost_successes(*name, limit, it))
+                });
+            }
+            let failures = most_important(failures, MAX_FINDINGS_IN_OUTAGE);
+            out.extend(
+                failures
+                    .filter_map(|(name, it)| self.with_onset(name, limit, it, &BTreeSet::new())),
+            );
+        }
+    }
+
+    fn failing_endpoints<'w>(
+        &self,
+        windows: &'w [(Millis, PackedWindow)],
+        class: FailureClass,
+        limit: f64,
+    ) -> Vec<(SeriesName<'w>, Failure)> {
+        let mut endpoints = BTreeMap::<_, MinuteCounts>::new();
+        for (start, window) in windows {
+            for it in window.series().filter(|it| it.kind == SeriesKind::Endpoint) {
+                let counts = RequestCounts::from_series(&it).measured_by(class);
+                endpoints
+                    .entry(it.key())
+                    .or_default()
+                    .set(self.minute - start, counts);
+            }
+        }
+        let failing = endpoints.iter().filter_map(|(&series, minutes)| {
+            let symptom = |requests, count| {
+                let name = (series.1.to_owned(), series.2.to_owned());
+                match class {
+                    FailureClass::Unauthorized => HealthSymptom::Unauthorized {
+                        name,
+                        requests,
+                        unauthorized: count,
+                    },
+                    _ => HealthSymptom::Abandoned {
+                        name,
+                        requests,
+                        abandoned: count,
+                    },
+                }
+            };
+            Some((series, self.assess(minutes, Some(limit), symptom)?))
+        });
+        failing.collect()
+    }
+
+    fn has_lost_successes(&self, name: SeriesName<'_>, limit: f64, failure: &Failure) -> bool {
+        let series = CountedSeries {
+            name,
+            class: FailureClass::Unauthorized,
+        };
+        let since_ms = self.onset_ms(series, limit, 0);
+        let minutes = self.minutes_with_requests(series, since_ms).take(3);
+        let before = minutes
+            .filter(|it| it.0 + 3 * crate::MINUTE_MS >= since_ms)
+            .map(|it| it.1.successful())
+            .max();
+        let since = self
+            .minutes_with_requests(series, self.minute)
+            .take_while(|it| it.0 > since_ms);
+        let (minutes, successes) = since.fold((0, 0_u64), |(minutes, sum), it| {
+            (minutes + 1, sum + it.1.successful())
+        });
+        // The first failing minute may have successes from before the outage, unless it is the only one.
+        let per_minute = successes
+            .checked_div(minutes)
+            .unwrap_or(failure.counts.successful());
+        before >= Some((SUCCESS_DROP_FACTOR * per_minute).max(2 * self.limits.min_errors))
+    }
+}
