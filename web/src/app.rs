@@ -33,6 +33,9 @@ fn App(is_failover: bool) -> impl IntoView {
         crate::data::draft_transfer::receive_from_opener(store);
     }
     crate::data::drafts::listen(store);
+    // Links name no fleet, so one that is opened in a new tab must find this tab's fleet as the default.
+    let _pointer =
+        window_event_listener_untyped("pointerdown", move |_| store.save_selected_fleet());
     navigation::listen(store);
     stream::close_while_hidden(store);
     keyboard::listen(store);

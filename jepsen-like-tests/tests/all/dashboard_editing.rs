@@ -324,6 +324,14 @@ async fn another_tab_does_not_redirect_edits(page: &DashboardPage<'_>) -> Result
         r"^/mine\|/last\|GET /mine$",
     )
     .await?;
+    page.click("remove-endpoint").await?;
+    page.wait_for_element("undo").await?;
+    paste_in_other_tab(&document(&["/last", "/later"])).await?;
+    page.wait_until(
+        "the removal can no longer be undone",
+        "return !document.querySelector('[data-testid=undo]')",
+    )
+    .await?;
     paste_in_other_tab("").await?;
     page.wait_for_element("not-json").await?;
     page.click("discard").await?;
@@ -364,6 +372,23 @@ async fn a_fleet_is_created_changed_and_removed(
     Ok(())
 }
 
+async fn a_change_of_engine_names_the_limits_that_it_ends(page: &DashboardPage<'_>) -> Result<()> {
+    let limits = json!({"router": {"max_payload": 10}, "qos/ratelimit/service": {"max_rate": 3}});
+    page.open("/configuration/editor", "Configuration").await?;
+    page.paste_draft(&json!({"version": 3, "extra_config": limits}).to_string())
+        .await?;
+    page.click("publish").await?;
+    page.click("confirm").await?;
+    page.wait_for_text("toast", "v5 is published").await?;
+    page.open("/fleets", "Fleets").await?;
+    page.click("switch-default-to-KrakenD").await?;
+    page.wait_for_match(
+        "dialog[open]",
+        "(?=.*max_payload)(?=.*qos/ratelimit/service)",
+    )
+    .await
+}
+
 async fn run_all_checks(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
     page.sign_in().await?;
     let pool = the_first_node_joins(page, dir).await?;
@@ -375,6 +400,7 @@ async fn run_all_checks(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
     another_tab_does_not_redirect_edits(page).await?;
     several_nodes_are_drained(page, dir).await?;
     a_fleet_is_created_changed_and_removed(page, dir).await?;
+    a_change_of_engine_names_the_limits_that_it_ends(page).await?;
     page.assert_accessible()
 }
 

@@ -165,6 +165,9 @@ async fn a_publication_conflict_is_reported(
         }
     }
     page.click("keep-mine").await?;
+    page.wait_for_match("dialog[open]", "Publish v.*timeout 7s to 4s")
+        .await?;
+    page.click("confirm").await?;
     page.wait_for_text("toast", &format!("v{} is published", theirs + 1))
         .await?;
     let mine = page.api(&format!("{VERSIONS}/{}", theirs + 1)).await?;

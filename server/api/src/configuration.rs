@@ -167,6 +167,23 @@ pub struct ConfigurationDiff {
     pub files: Vec<crate::FileDiff>,
     #[serde(default)]
     pub declarable: Vec<crate::DeclarableChange>,
+    /// The protections that the newer document lacks, such as `"auth/validator" of endpoint GET /a`. An endpoint under a new path
+    /// or method is compared with the removed one that resembles it most.
+    #[serde(default)]
+    pub lost_protections: Vec<String>,
+    /// The protections whose options differ, and which may have become weaker.
+    #[serde(default)]
+    pub changed_protections: Vec<String>,
+}
+
+/// Response of `GET /v1/fleets/{fleet}/embedded-features`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct EmbeddedFeatures {
+    /// The serving version, or 0 if there is none.
+    pub version: u64,
+    /// One sentence for each feature, at most 100.
+    pub features: Vec<String>,
 }
 
 /// One endpoint, or one part of the document outside of endpoints, that differs.

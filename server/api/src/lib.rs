@@ -37,9 +37,9 @@ mod token;
 pub use audit::{AuditActor, AuditList, AuditRecord, AuditVerification};
 pub use clock::{Clock, ClockHold, ClockSet, ManagerClock};
 pub use configuration::{
-    ChangeKind, Checked, ConfigurationChange, ConfigurationDiff, Drift, Finding, FindingSummary,
-    Published, RollbackRequest, RolloutProgress, Version, VersionList, VersionStatus,
-    VersionSummary,
+    ChangeKind, Checked, ConfigurationChange, ConfigurationDiff, Drift, EmbeddedFeatures, Finding,
+    FindingSummary, Published, RollbackRequest, RolloutProgress, Version, VersionList,
+    VersionStatus, VersionSummary,
 };
 pub use event::{Event, EventKind, EventList};
 pub use feature_level::{FeatureLevel, FeatureLevelRaised, ManagerFeatureLevel};

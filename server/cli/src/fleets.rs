@@ -124,10 +124,33 @@ impl FleetsCommand {
                     GatewayKindArg::Krakend => api::GatewayKind::Krakend,
                     GatewayKindArg::Embedded => api::GatewayKind::Embedded,
                 });
+                if gateway == Some(api::GatewayKind::Krakend) {
+                    confirm_lost_features(client, &fleet).await?;
+                }
                 rollout::start_without_version(client, &fleet, gateway, &start, wait, output).await
             }
         }
     }
+}
+
+/// Warns about the features that KrakenD CE lacks, and prompts a user at a terminal. KrakenD Enterprise has most of them, so a
+/// pipeline is not stopped.
+async fn confirm_lost_features(client: &ApiClient, fleet: &str) -> anyhow::Result<()> {
+    // An older manager lacks this path. The next request reports any other error.
+    let found = client
+        .get::<api::EmbeddedFeatures>(&fleet_path(fleet, "/embedded-features"))
+        .await;
+    let features = found.map(|it| it.features).unwrap_or_default();
+    for feature in &features {
+        krakend_log::print_stderr!("warning: {feature}");
+    }
+    if !features.is_empty()
+        && rollout::is_interactive_caller()
+        && !crate::prompt::confirm("Switch anyway?")?
+    {
+        anyhow::bail!("nothing was changed");
+    }
+    Ok(())
 }
 
 async fn create(

@@ -32,6 +32,7 @@ mod options;
 pub mod output;
 mod policy;
 mod profile;
+mod prompt;
 mod requests;
 mod response_error;
 mod rollout;

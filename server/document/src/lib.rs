@@ -6,6 +6,7 @@ mod format;
 mod migrate;
 mod namespaces;
 mod protection;
+mod protection_changes;
 mod syntax;
 mod translate;
 mod tree;
@@ -14,6 +15,7 @@ pub use format::{ConfigFormat, FormatError};
 pub use migrate::{MigrateError, MigratedFile, migrate, migrate_settings};
 pub use namespaces::{ALIASES, ENTERPRISE, WITHOUT_ALIAS, is_protecting, short_namespace};
 pub use protection::missing_protections;
+pub use protection_changes::ProtectionChanges;
 pub use syntax::SyntaxVersion;
 pub use translate::{
     TranslateError, TranslationNote, TranslationReport, TranslationTarget, shorten_namespaces,

@@ -11,7 +11,7 @@ use crate::{is_protecting, short_namespace};
 const HARMLESS_WHEN_ABSENT: [&str; 3] =
     ["security/cors", "qos/http-cache", "auth/client-credentials"];
 /// Options without which a token check, a host check or a rate limit admits more requests.
-const RESTRICTING_OPTIONS: [&str; 7] = [
+pub(crate) const RESTRICTING_OPTIONS: [&str; 7] = [
     "allowed_hosts",
     "roles",
     "scopes",
@@ -100,6 +100,22 @@ fn has_same_method(preview: &Value, rendering: &Value) -> bool {
 
 fn compare_endpoint(route: &str, preview: &Value, rendering: &Value, missing: &mut Vec<String>) {
     compare(&format!("endpoint {route}"), preview, rendering, missing);
+    for (number, previewed, rendered) in paired_backends(preview, rendering) {
+        compare(
+            &format!("backend {number} of endpoint {route}"),
+            previewed,
+            rendered,
+            missing,
+        );
+    }
+}
+
+/// Each backend of `rendering` with its number, after its counterpart in `preview`.
+pub(crate) fn paired_backends<'v>(
+    preview: &'v Value,
+    rendering: &'v Value,
+) -> Vec<(usize, &'v Value, &'v Value)> {
+    let mut pairs = Vec::new();
     let (previewed, backends) = (objects(preview, "backend"), objects(rendering, "backend"));
     let is_same = |previewed: &Value, rendered: &Value| {
         matches(
@@ -117,13 +133,18 @@ fn compare_endpoint(route: &str, preview: &Value, rendering: &Value, missing: &m
             .find(|it| is_same(it, rendered))
             .or_else(|| moved.next())
         {
-            let location = format!("backend {} of endpoint {route}", index + 1);
-            compare(&location, counterpart, rendered, missing);
+            pairs.push((index + 1, counterpart, rendered));
         }
     }
+    pairs
 }
 
-fn compare(location: &str, preview: &Value, rendering: &Value, missing: &mut Vec<String>) {
+pub(crate) fn compare(
+    location: &str,
+    preview: &Value,
+    rendering: &Value,
+    missing: &mut Vec<String>,
+) {
     let rendered = protections(rendering);
     for protection in protections(preview) {
         // A namespace that is missing as a whole is reported once, not with each of its options.
@@ -225,7 +246,7 @@ fn is_on(section: &Value, flag: &str) -> bool {
     member(section, flag).is_some_and(|value| is_set(value) && !value.as_str().is_some_and(is_off))
 }
 
-fn is_set(value: &Value) -> bool {
+pub(crate) fn is_set(value: &Value) -> bool {
     match value {
         Value::Null => false,
         Value::Bool(flag) => *flag,

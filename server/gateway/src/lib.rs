@@ -49,8 +49,9 @@ pub use config::{
     AllowList, BackendConfig, BackendEncoding, CATCH_ALL, CheckStrictness, ClientIpRules,
     ConfigReport, EndpointConfig, Finding, FindingGroup, FindingSeverity, GoDurationError,
     KrakendCheckResult, MAX_DOCUMENT_BYTES, OutputEncoding, ServiceConfig, check, check_files,
-    check_new, check_new_before_krakend, coerce_like_krakend, dropped_protections, health_route,
-    is_root_key, may_have_wildcards, parse, parse_duration, parse_routes,
+    check_new, check_new_before_krakend, coerce_like_krakend, dropped_protections,
+    embedded_only_features, health_route, is_root_key, may_have_wildcards, parse, parse_duration,
+    parse_routes,
 };
 pub use cores::run_on_every_core;
 pub use engine::{ApplyError, EjectedHost, Engine, RouteTable, open_websockets};

@@ -24,6 +24,19 @@ fn storage_keys(fleet: &str) -> [String; 3] {
     ["", ":parent", ":base"].map(|suffix| format!("{KEY_PREFIX}{fleet}{suffix}"))
 }
 
+fn message_key(fleet: &str) -> String {
+    format!("{KEY_PREFIX}{fleet}:message")
+}
+
+/// The message with which the fleet's draft is to be published.
+pub fn message_of(fleet: &str) -> String {
+    browser::storage_get(&message_key(fleet)).unwrap_or_default()
+}
+
+pub fn save_message(fleet: &str, message: &str) {
+    browser::storage_set(&message_key(fleet), message);
+}
+
 /// Follows the edits that other tabs make, and prompts before a draft that is only in memory is lost.
 pub fn listen(store: AppStore) {
     let _storage = window_event_listener(leptos::ev::storage, move |event| {
@@ -92,7 +105,7 @@ impl AppStore {
     }
 
     pub fn delete_draft(&self, fleet: &str) {
-        for key in storage_keys(fleet) {
+        for key in storage_keys(fleet).into_iter().chain([message_key(fleet)]) {
             browser::storage_remove(&key);
         }
         self.unsaved_drafts

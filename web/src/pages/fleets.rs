@@ -9,7 +9,7 @@ use crate::ui::control::SegmentedControl;
 use crate::ui::dialog::ModalDialog;
 use crate::ui::layout::PageHeader;
 use gloo_net::http::Method;
-use krakend_api::{Fleet, GatewayKind, Role, RolloutRequest};
+use krakend_api::{EmbeddedFeatures, Fleet, GatewayKind, Role, RolloutRequest};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 use std::sync::Arc;
@@ -75,7 +75,7 @@ fn row(store: AppStore, fleet: Fleet) -> impl IntoView {
         .into_iter()
         .filter(|it| engines != [*it]);
     let switches = switches.map(|engine| view! {
-        <ActionButton store label=format!("Switch to {}", engine_name(engine)) required_role=Role::Operator class="small" testid=format!("switch-{name}-to-{}", engine_name(engine)) run=move || confirm_engine(store, fleet.get_value(), engine) />
+        <ActionButton store label=format!("Switch to {}", engine_name(engine)) required_role=Role::Operator class="small" testid=format!("switch-{name}-to-{}", engine_name(engine)) run=move || spawn_local(confirm_engine(store, fleet.get_value(), engine)) />
     }).collect_view();
     view! {
         <tr data-testid="fleet-row" data-name=name.clone()>
@@ -89,7 +89,26 @@ fn row(store: AppStore, fleet: Fleet) -> impl IntoView {
     }
 }
 
-fn confirm_engine(store: AppStore, fleet: Fleet, engine: GatewayKind) {
+/// Warns about each feature of the serving version that the engine lacks.
+async fn lost_features(fleet: &str, engine: GatewayKind) -> Vec<(String, String)> {
+    if engine == GatewayKind::Embedded {
+        return Vec::new();
+    }
+    match api::get::<EmbeddedFeatures>(&(fleet_url(fleet, None) + "/embedded-features")).await {
+        Ok(found) => Vec::from_iter(found.features.iter().map(|it| {
+            (
+                format!("v{} needs the embedded gateway:", found.version),
+                format!("{it}."),
+            )
+        })),
+        Err(failure) => vec![(
+            "The configuration could not be checked for KrakenD.".to_owned(),
+            failure.message(),
+        )],
+    }
+}
+
+async fn confirm_engine(store: AppStore, fleet: Fleet, engine: GatewayKind) {
     let (name, target) = (fleet.name.clone(), engine_name(engine));
     let consequence = match (fleet.nodes, fleet.has_policy) {
         (0, _) => (
@@ -105,11 +124,13 @@ fn confirm_engine(store: AppStore, fleet: Fleet, engine: GatewayKind) {
             "Each node checks the configuration first. No requests are lost.",
         ),
     };
+    let mut consequences = lost_features(&name, engine).await;
+    consequences.push((consequence.0.to_owned(), consequence.1.to_owned()));
     confirm(
         store,
         ConfirmPrompt {
             title: format!("Switch {name} to {target}?"),
-            consequences: vec![(consequence.0.to_owned(), consequence.1.to_owned())],
+            consequences,
             required_input: None,
             cancel_label: "Cancel".to_owned(),
             confirm_label: format!("Switch to {target}"),

@@ -1,10 +1,8 @@
 //! Decides which version a draft starts from, and what its author must know before publishing it.
 
 use krakend_api::{ChangeKind, ConfigurationDiff, RolloutPhase};
-use serde_json::Value;
 
 use super::format;
-use super::json_edit::member;
 
 const MAX_LISTED_CHANGES: usize = 10;
 const MAX_DETAIL_CHARS: usize = 400;
@@ -33,57 +31,22 @@ pub fn outdated_source(source: u64, current: u64) -> Option<(String, String)> {
     Some((lead, rest))
 }
 
-/// The protections and limits that a version drops or loosens.
+/// The protections that a version drops, and those that it may weaken.
 #[must_use]
-pub fn lost_protections(diff: &ConfigurationDiff) -> Vec<(String, String)> {
-    let lost = diff
-        .declarable
-        .iter()
-        .filter(|it| it.expect.split(':').next() == Some("rejections-gone"));
-    capped(
-        lost.map(|it| {
-            (
-                "Less protection:".to_owned(),
-                format!("{}.", it.description),
-            )
-        })
-        .collect(),
-    )
-}
-
-/// Warns if a version removes an endpoint that authenticates its clients and adds one that does not. An endpoint whose path or
-/// method has changed looks like that, so the diff reports no lost protection for it.
-#[must_use]
-pub fn unprotected_replacement(old: &Value, new: &Value) -> Option<(String, String)> {
-    let (old, new) = (authentication_by_route(old), authentication_by_route(new));
-    let only_in = |these: &[(String, bool)], others: &[(String, bool)], authenticates: bool| {
-        let routes = these.iter().filter(|it| it.1 == authenticates);
-        let routes = routes.filter(|(route, _)| !others.iter().any(|it| it.0 == *route));
-        Vec::from_iter(routes.map(|it| it.0.as_str()).take(MAX_LISTED_CHANGES)).join(", ")
+pub fn protection_lines(diff: &ConfigurationDiff) -> Vec<(String, String)> {
+    let lines = |lead: &str, verb: &str, all: &[String]| {
+        capped(Vec::from_iter(
+            all.iter()
+                .map(|it| (lead.to_owned(), format!("it {verb} {it}."))),
+        ))
     };
-    let (removed, added) = (only_in(&old, &new, true), only_in(&new, &old, false));
-    let text = format!("it removes {removed} with a token check, and adds {added} without one.");
-    (!removed.is_empty() && !added.is_empty()).then(|| ("Less protection:".to_owned(), text))
-}
-
-fn authentication_by_route(document: &Value) -> Vec<(String, bool)> {
-    const NAMESPACES: [&str; 4] = [
-        "auth/validator",
-        "auth/api-keys",
-        "auth/basic",
-        "github.com/devopsfaith/krakend-jose/validator",
-    ];
-    let entry = |row: super::endpoint_form::EndpointRow| {
-        let extra = member(&member(document, "endpoints")[row.index], "extra_config");
-        (
-            format!("{} {}", row.method, row.path),
-            NAMESPACES.iter().any(|it| extra.get(it).is_some()),
-        )
-    };
-    super::endpoint_form::rows(document, "")
-        .into_iter()
-        .map(entry)
-        .collect()
+    let mut all = lines("Less protection:", "drops", &diff.lost_protections);
+    all.extend(lines(
+        "Changed protection:",
+        "changes",
+        &diff.changed_protections,
+    ));
+    all
 }
 
 /// The added and changed parts, with the settings of the whole service first. Removed endpoints have a warning of their own.
@@ -105,7 +68,10 @@ pub fn change_lines(diff: &ConfigurationDiff) -> Vec<(String, String)> {
         if let Some((end, _)) = details.char_indices().nth(MAX_DETAIL_CHARS) {
             details.replace_range(end.., "\u{2026}");
         }
-        (format!("{verb} {}", change.subject), details)
+        (
+            format!("{verb} {}", change.subject.replace("~1", "/")),
+            details,
+        )
     });
     capped(lines.collect())
 }
@@ -143,32 +109,15 @@ mod tests {
     }
 
     #[test]
-    fn a_token_check_that_is_lost_together_with_its_path_is_reported() {
-        let document =
-            |path, extra| json!({"endpoints": [{"endpoint": path, "extra_config": extra}]});
-        let protected = |path| document(path, json!({"auth/validator": {}}));
-        let warning = unprotected_replacement(&protected("/d"), &document("/d2", json!({})));
-        assert!(warning.is_some_and(|it| it.1.contains("adds GET /d2 without")));
-        assert_eq!(
-            unprotected_replacement(&protected("/d"), &protected("/d2")),
-            None
-        );
-    }
-
-    #[test]
     fn a_dropped_token_check_is_named_and_long_lists_are_cut() {
         let change = json!({"kind": "changed", "subject": "endpoint GET /a", "details": ["\u{fc}".repeat(500)]});
-        let declarable = json!([
-            {"expect": "rejections-gone:GET /a", "description": "GET /a loses auth/validator"},
-            {"expect": "client-errors:GET /b", "description": "GET /b gains auth/validator"},
-        ]);
         let diff = json!({
             "fleet": "", "from": 1, "to": 0, "endpoints_added": 0, "endpoints_changed": 9, "endpoints_removed": 0,
-            "changes": vec![change; 13], "unified": "", "declarable": declarable,
+            "changes": vec![change; 13], "unified": "", "lost_protections": ["a check"],
         });
         let diff = serde_json::from_value(diff).expect("a diff");
-        let lost: Vec<_> = lost_protections(&diff).into_iter().map(|it| it.1).collect();
-        assert_eq!(lost, ["GET /a loses auth/validator."]);
+        let lost: Vec<_> = protection_lines(&diff).into_iter().map(|it| it.1).collect();
+        assert_eq!(lost, ["it drops a check."]);
         let lines = change_lines(&diff);
         assert_eq!(lines[0].1.chars().count(), MAX_DETAIL_CHARS + 1);
         assert_eq!(lines[MAX_LISTED_CHANGES].1, "And 3 others.");

@@ -76,6 +76,8 @@ mod tests {
         let mut diff = ConfigurationDiff {
             files: Vec::new(),
             declarable: Vec::new(),
+            lost_protections: Vec::new(),
+            changed_protections: Vec::new(),
             fleet: "default".to_owned(),
             from: 1,
             to: 2,

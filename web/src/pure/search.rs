@@ -1,6 +1,6 @@
 //! The overview's search over versions, nodes, endpoints, backends and events.
 
-use krakend_api::{Event, Node};
+use krakend_api::{Event, Node, VersionSummary};
 
 use super::endpoints::ConfiguredEndpoint;
 use super::nodes::NodeFilter;
@@ -12,6 +12,7 @@ const MAX_RESULTS_PER_KIND: usize = 6;
 /// The selected fleet's data.
 pub struct SearchSources<'a> {
     pub fleet: &'a str,
+    pub versions: &'a [VersionSummary],
     pub nodes: &'a [Node],
     pub endpoints: &'a [ConfiguredEndpoint],
     /// The recent events of all fleets, newest first.
@@ -78,6 +79,14 @@ pub fn search(sources: &SearchSources<'_>, text: &str) -> Vec<SearchResult> {
     }
     add("Endpoint", list_url("/configuration/endpoints"), endpoints);
     add("Backend", list_url("/configuration/endpoints"), backends);
+    let versions = sources.versions.iter().filter(|it| is_match(&it.message));
+    let versions = versions.map(|it| {
+        (
+            format!("v{}: {}", it.number, it.message),
+            format!("/configuration/{}", it.number),
+        )
+    });
+    add("Version", String::new(), versions.collect());
     let is_relevant = |it: &&Event| it.fleet.as_ref().is_none_or(|it| it == sources.fleet);
     let events = sources
         .events
@@ -120,6 +129,7 @@ mod tests {
         };
         let sources = SearchSources {
             fleet: "edge",
+            versions: &[],
             nodes: &[],
             endpoints: &from_document(&document),
             events: &[event("edge"), event("other")],

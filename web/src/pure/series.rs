@@ -53,7 +53,8 @@ impl ChartInputs<'_> {
                 let count = p.totals.status_4xx + p.totals.status_5xx;
                 (seconds > 0.0).then(|| count as f64 / seconds)
             },
-            |n| n.errors_per_s,
+            // The live metrics lack the 4xx responses, so they would end the line in a false drop.
+            |_| None,
         );
         self.chart(
             false,

@@ -276,6 +276,16 @@ pub fn format_diff(diff: &api::ConfigurationDiff) -> String {
             }
         }
     }
+    lines.extend(
+        diff.lost_protections
+            .iter()
+            .map(|it| format!("lost protection: {it}")),
+    );
+    lines.extend(
+        diff.changed_protections
+            .iter()
+            .map(|it| format!("changed protection: {it}")),
+    );
     lines.join("\n")
 }
 
@@ -332,6 +342,8 @@ mod tests {
             unified: String::new(),
             files: Vec::new(),
             declarable: Vec::new(),
+            lost_protections: Vec::new(),
+            changed_protections: Vec::new(),
         };
         let text = format_diff_summary(&diff);
         let lines: Vec<_> = text.lines().collect();

@@ -1,7 +1,7 @@
 //! Warns, before publishing, about the endpoints that a new version removes.
 
 use std::collections::BTreeSet;
-use std::io::{IsTerminal, Write};
+use std::io::IsTerminal;
 
 use http::Method;
 use krakend_api as api;
@@ -65,7 +65,7 @@ pub async fn warn_and_confirm(
         return Ok(false);
     }
     print_stderr!("{}", format_warning(fleet, &removed, statistics.is_some()));
-    if !should_prompt || prompt_to_confirm()? {
+    if !should_prompt || crate::prompt::confirm("Publish anyway?")? {
         Ok(should_prompt)
     } else {
         Err(ExitCodeError::with_code(1, "nothing was published"))
@@ -151,16 +151,6 @@ fn format_warning(fleet: &str, removed: &[RemovedEndpoint], has_counts: bool) ->
     lines.join("\n")
 }
 
-fn prompt_to_confirm() -> anyhow::Result<bool> {
-    let mut terminal = std::io::stderr();
-    write!(terminal, "Publish anyway? [y/N] ")?;
-    terminal.flush()?;
-    let mut input = String::new();
-    std::io::stdin().read_line(&mut input)?;
-    let input = input.trim().to_lowercase();
-    Ok(input == "y" || input == "yes")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -191,6 +181,8 @@ mod tests {
             unified: String::new(),
             files: Vec::new(),
             declarable: Vec::new(),
+            lost_protections: Vec::new(),
+            changed_protections: Vec::new(),
         };
         let rows = ["/kept", "/orders"].map(|path| api::EndpointTotals {
             endpoint: path.into(),

@@ -32,6 +32,8 @@ pub struct ConfigLinter {
     pub(super) has_mtls: bool,
     /// The features that a lenient check accepted although the embedded engine does not support them.
     pub unsupported: Vec<String>,
+    /// Describes the features that KrakenD CE lacks.
+    pub embedded_only: std::collections::BTreeSet<String>,
     suggestions: HashMap<(&'static str, String), Option<&'static str>>,
 }
 
@@ -118,6 +120,7 @@ impl ConfigLinter {
             scope: FindingScope::service(),
             has_mtls: false,
             unsupported: Vec::new(),
+            embedded_only: Default::default(),
             suggestions: HashMap::new(),
         }
     }

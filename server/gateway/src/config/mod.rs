@@ -133,6 +133,15 @@ pub fn dropped_protections(document: &[u8]) -> BTreeSet<String> {
     linter.findings.into_dropped_protections()
 }
 
+/// Describes the features of a document that the embedded gateway has and KrakenD CE lacks, at most 100.
+pub fn embedded_only_features(document: &[u8]) -> Vec<String> {
+    let mut linter = ConfigLinter::new(CheckStrictness::Strict);
+    if let Ok(source) = source::read(document) {
+        read_source(&mut linter, &source);
+    }
+    linter.embedded_only.into_iter().take(100).collect()
+}
+
 /// Parses and lints a document. The value is `None` if it is not JSON, and the configuration is also `None` if its syntax version
 /// is unsupported.
 fn analyze(

@@ -243,6 +243,7 @@ pub fn check_edition(linter: &mut ConfigLinter, extra: &ConfigObject<'_>, name: 
             "{name:?} works on the embedded gateway and on KrakenD Enterprise; KrakenD CE ignores it, so there {}",
             consequence_of_ignoring(short)
         );
+        linter.embedded_only.insert(message.clone());
         linter.warn("enterprise-namespace", extra.pointer_to(name), message);
     }
 }

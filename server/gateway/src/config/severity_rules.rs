@@ -179,6 +179,7 @@ impl ConfigLinter {
         pointer: String,
         krakend_behavior: FindingMessage,
     ) {
+        self.embedded_only.insert(krakend_behavior.text.clone());
         if self.strictness != CheckStrictness::Strict {
             let text = format!(
                 "{}; it needs the embedded gateway (`fleets gateway embedded`)",

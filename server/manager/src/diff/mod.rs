@@ -6,6 +6,7 @@ mod declarable;
 mod endpoints;
 mod files;
 mod impact;
+mod protections;
 mod redaction;
 mod routes;
 mod text;
@@ -15,11 +16,13 @@ mod values;
 mod tests;
 
 use krakend_api::{ChangeKind, ConfigurationChange};
+use krakend_gateway::coerce_like_krakend;
 use serde_json::Value;
 
 pub use declarable::declarable;
 pub use files::{file_diffs, list_lines};
 pub use impact::impact;
+pub use protections::protection_changes;
 pub use redaction::redact_secrets;
 pub use text::unified;
 
@@ -36,6 +39,7 @@ pub struct StructuralDiff {
 /// Compares endpoints and their backends, then the rest of the document. Formatting, key order and endpoint order are ignored,
 /// but the order of an endpoint's backends is significant.
 pub fn structural(old: &Value, new: &Value) -> StructuralDiff {
+    let (old, new) = (&coerce_like_krakend(old), &coerce_like_krakend(new));
     let mut changes = endpoints::compare(old, new);
     let count_of = |kind| changes.iter().filter(|it| it.kind == kind).count() as u32;
     let mut difference = StructuralDiff {

@@ -161,3 +161,14 @@ fn a_difference_is_reported_exactly_when_the_documents_differ() {
         assert_eq!(is_reported, !unified(&old, &new, "a", "b", None).is_empty());
     }
 }
+
+#[test]
+fn keys_in_another_case_are_compared_as_krakend_reads_them() {
+    let old = json!({"Endpoints": [{"Endpoint": "/a", "Timeout": "1s"}]});
+    let new = json!({"endpoints": [{"endpoint": "/a", "timeout": "2s"}]});
+    let lines = diff_lines(&old, &new);
+    assert!(
+        lines.len() == 1 && lines[0].starts_with("endpoint GET /a: timeout"),
+        "{lines:?}"
+    );
+}

@@ -45,8 +45,8 @@ use crate::{
     settings::ManagerConfig, trust::CredentialStore, watch::TopicWatch,
 };
 use handlers::{
-    assets, audit, bundles, clock, configuration, cookie, difference, discovery, events,
-    feature_level, fleets, group, incidents, join_tokens, keyring, licensing, managers,
+    assets, audit, bundles, clock, configuration, cookie, difference, discovery, embedded_features,
+    events, feature_level, fleets, group, incidents, join_tokens, keyring, licensing, managers,
     measurements, nodes, notifications, operations, requests, restart, rollout, secret, snapshot,
     staged::{self, policy},
     statistics, timeline, tokens,
@@ -152,6 +152,10 @@ fn document_routes() -> Vec<ApiRoute> {
         (
             "/v1/fleets/{fleet}/diff",
             get(difference::between).post(difference::diff_document),
+        ),
+        (
+            "/v1/fleets/{fleet}/embedded-features",
+            get(embedded_features::show),
         ),
         ("/v1/fleets/{fleet}/check", post(configuration::check)),
         (

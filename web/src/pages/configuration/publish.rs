@@ -5,10 +5,11 @@ use super::compare::{self, ChangeList};
 use super::draft::EditorDraft;
 use crate::data::api;
 use crate::data::browser;
+use crate::data::drafts;
 use crate::data::navigation;
 use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt, RemoteData};
-use crate::pure::{clock, config_status, draft_review, format, json_edit, policy, rollout, route};
-use crate::ui::button::{ActionButton, confirm_with_options, run_action};
+use crate::pure::{clock, config_status, draft_review, format, policy, rollout, route};
+use crate::ui::button::{ActionButton, confirm_with_options};
 use crate::ui::dialog::ModalDialog;
 use gloo_net::http::Method;
 use krakend_api::{ConfigurationDiff, Node, Published, Role};
@@ -25,7 +26,13 @@ const MAX_MESSAGE_LEN: usize = 500;
 pub fn MessageField(store: AppStore) -> impl IntoView {
     let field = NodeRef::<leptos::html::Textarea>::new();
     // Another fleet's page reuses the element, with its text.
-    Effect::new(move |_| field.get().inspect(|it| it.set_value("")).is_some());
+    let fleet = StoredValue::new(store.fleet_name.get_untracked());
+    Effect::new(move |_| {
+        field
+            .get()
+            .inspect(|it| it.set_value(&drafts::message_of(&fleet.get_value())))
+            .is_some()
+    });
     let plan = move || match store.with_fleet(|f| f.version.filter(|_| f.has_policy)) {
         Some(_) => format!(
             "Goes to {} in steps, by the fleet\u{2019}s policy.",
@@ -39,7 +46,7 @@ pub fn MessageField(store: AppStore) -> impl IntoView {
     view! {
         <section class="cell">
             <label class="strong" for=MESSAGE_FIELD_ID>"Message"</label>
-            <textarea node_ref=field class="message" id=MESSAGE_FIELD_ID data-testid="publish-message" rows="3" maxlength=MAX_MESSAGE_LEN placeholder="What changes, and why"></textarea>
+            <textarea node_ref=field class="message" id=MESSAGE_FIELD_ID data-testid="publish-message" rows="3" maxlength=MAX_MESSAGE_LEN placeholder="What changes, and why" on:input=move |event| drafts::save_message(&fleet.get_value(), &event_target_value(&event))></textarea>
             <p class="note">{plan}</p>
         </section>
     }
@@ -94,9 +101,17 @@ async fn check_and_confirm(store: AppStore, draft: EditorDraft) {
         request_animation_frame(|| browser::focus(".findings button"));
         return store.show_toast(reason, true);
     }
-    let diff = diff_against_serving(store, draft).await;
+    let (diff, diff_failure) = match diff_against_serving(draft).await {
+        Ok(diff) => (diff, None),
+        Err(failure) => (
+            None,
+            Some((
+                "The changes could not be loaded.".to_owned(),
+                failure.message(),
+            )),
+        ),
+    };
     let removed = compare::removal_warning(&store.fleet_name.get_untracked(), diff.as_ref()).await;
-    let replaced = unprotected_replacement(diff.as_ref(), &checked.text).await;
     let plan = describe_rollout(store).await;
     let Some(parent) = draft.parent.try_get_untracked() else {
         return;
@@ -109,8 +124,8 @@ async fn check_and_confirm(store: AppStore, draft: EditorDraft) {
     }
     let frozen = untrack(|| store.with_fleet(|f| f.freeze.as_ref().map(policy::freeze_notice)));
     let mut consequences = Vec::from_iter(untrack(|| draft.outdated_warning(store)));
-    consequences.extend(diff.iter().flat_map(draft_review::lost_protections));
-    consequences.extend(replaced);
+    consequences.extend(diff.iter().flat_map(draft_review::protection_lines));
+    consequences.extend(diff_failure);
     consequences.extend(checked.warning_lines());
     consequences.extend([frozen, removed].into_iter().flatten());
     let dangerous = !consequences.is_empty();
@@ -150,18 +165,6 @@ async fn check_and_confirm(store: AppStore, draft: EditorDraft) {
     confirm_with_options(store, prompt, choices);
 }
 
-async fn unprotected_replacement(
-    diff: Option<&ConfigurationDiff>,
-    text: &str,
-) -> Option<(String, String)> {
-    let diff = diff.filter(|it| it.endpoints_added > 0 && it.endpoints_removed > 0)?;
-    let old = super::document::fetch(&diff.fleet, diff.from).await.ok()?;
-    draft_review::unprotected_replacement(
-        &json_edit::parse(&old).ok()?,
-        &json_edit::parse(text).ok()?,
-    )
-}
-
 /// Describes how many nodes the rollout would affect and how long it would take, as a bold lead and the remaining text.
 async fn describe_rollout(store: AppStore) -> (String, String) {
     let (nodes, fleet) = untrack(|| (target_nodes_text(store), store.fleet_name.get()));
@@ -193,21 +196,24 @@ pub fn supersede_notice(store: AppStore) -> Option<(String, String)> {
     ))
 }
 
-/// Diffs the draft against the version that the fleet serves. After a failed rollout, that is not the newest version.
-async fn diff_against_serving(store: AppStore, draft: EditorDraft) -> Option<ConfigurationDiff> {
-    let (parent, _) = draft.parent.get_untracked()?;
-    let served = untrack(|| store.with_fleet(|f| f.completed_version));
-    let parent = served.unwrap_or(parent);
-    let fleet = draft.fleet.get_value();
-    let path = format!("/v1/fleets/{}/diff?from={parent}", route::encode(&fleet));
-    let text = draft.text.get_untracked();
-    let diff = api::write(Method::POST, &path, Some(&text), &[]).await;
-    // Errors in the document are reported when it is published.
-    diff.and_then(|response| api::parse(&response)).ok()
+/// Diffs the draft against the version that the fleet serves, if there is one. After a failed rollout, that is not the newest
+/// version.
+async fn diff_against_serving(
+    draft: EditorDraft,
+) -> Result<Option<ConfigurationDiff>, api::RequestError> {
+    let (Some(Some(_)), Some(fleet)) = (
+        draft.parent.try_get_untracked(),
+        draft.fleet.try_get_value(),
+    ) else {
+        return Ok(None);
+    };
+    let path = format!("/v1/fleets/{}/diff", route::encode(&fleet));
+    let response = api::write(Method::POST, &path, Some(&draft.text.get_untracked()), &[]).await?;
+    api::parse(&response).map(Some)
 }
 
-/// Opens if another version was published after the draft was started. Shows its author and changes, and offers to publish on top
-/// of it.
+/// Opens if another version was published after the draft was started. Shows its author and changes, and offers to review the draft
+/// as its replacement.
 #[component]
 fn ConflictDialog(store: AppStore, draft: EditorDraft) -> impl IntoView {
     let open = RwSignal::new(false);
@@ -220,13 +226,15 @@ fn ConflictDialog(store: AppStore, draft: EditorDraft) -> impl IntoView {
     let number = Signal::derive(move || newer().map(|v| v.number));
     let publish_anyway = move |_| {
         open.set(false);
+        let source = draft
+            .base
+            .get_untracked()
+            .or(draft.parent.get_untracked().map(|it| it.0));
+        draft.base.set(source);
         draft.parent.set(newer().map(|v| (v.number, v.digest)));
         // Save the draft with its new parent, in case publishing is rejected again.
         draft.set_text(store, draft.text.get_untracked());
-        if !untrack(|| draft.is_checked()) {
-            return spawn_local(check_and_confirm(store, draft));
-        }
-        run_action(store, &publish_action(store, draft));
+        spawn_local(check_and_confirm(store, draft));
     };
     let body = move || {
         let (problem, newer) = (draft.conflict.get()?, newer()?);
@@ -240,7 +248,7 @@ fn ConflictDialog(store: AppStore, draft: EditorDraft) -> impl IntoView {
             <DraftChanges store draft parent=number />
             <div class="dialog-foot">
                 <button type="button" class="button" autofocus on:click=move |_| open.set(false)>"Back to my draft"</button>
-                <button type="button" class="button danger filled" data-testid="keep-mine" on:click=publish_anyway>"Publish mine on top of " {name}</button>
+                <button type="button" class="button danger filled" data-testid="keep-mine" on:click=publish_anyway>"Replace " {name} " with mine\u{2026}"</button>
             </div>
         })
     };

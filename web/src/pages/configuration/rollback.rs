@@ -123,7 +123,7 @@ pub async fn rollback_changes(fleet: &str, from: u64, to: u64) -> Vec<(String, S
             )];
         }
     };
-    let mut lines = draft_review::lost_protections(&diff);
+    let mut lines = draft_review::protection_lines(&diff);
     lines.extend(compare::removal_warning(fleet, Some(&diff)).await);
     lines.extend(draft_review::change_lines(&diff));
     lines

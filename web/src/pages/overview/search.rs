@@ -2,11 +2,11 @@
 
 use crate::data::api;
 use crate::data::store::AppStore;
-use crate::pure::endpoints;
 use crate::pure::search::{self, SearchResult, SearchSources};
+use crate::pure::{endpoints, route};
 use crate::ui::control::SearchField;
 use crate::ui::dialog::ModalDialog;
-use krakend_api::Version;
+use krakend_api::{Version, VersionList};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 
@@ -37,15 +37,20 @@ pub fn OverviewSearch(store: AppStore) -> impl IntoView {
 }
 
 async fn find(store: AppStore, text: &str) -> Vec<SearchResult> {
-    let url = untrack(|| store.newest_version_url());
-    // Without a version, or if the request fails, the other kinds are still searched.
-    let version = if url.is_empty() {
-        None
-    } else {
-        api::get::<Version>(&url).await.ok()
+    let fleet = store.fleet_name.get_untracked();
+    let path = format!("/v1/fleets/{}/versions", route::encode(&fleet));
+    // If a request fails, the other kinds are still searched.
+    let versions = api::get::<VersionList>(&format!("{path}?consistency=stale&limit=100")).await;
+    let versions = versions.map(|it| it.versions).unwrap_or_default();
+    let version = match versions.first() {
+        Some(newest) => api::get::<Version>(&format!("{path}/{}?consistency=stale", newest.number))
+            .await
+            .ok(),
+        None => None,
     };
     let sources = SearchSources {
-        fleet: &store.fleet_name.get_untracked(),
+        fleet: &fleet,
+        versions: &versions,
         nodes: &store.nodes.get_untracked().value.unwrap_or_default(),
         endpoints: &version.map_or_else(Vec::new, |it| endpoints::from_document(&it.document)),
         events: &store.events.get_untracked().value.unwrap_or_default(),

@@ -176,6 +176,7 @@ impl DiffRequest {
     /// Computes the diff. This is slow for large documents.
     fn compare(&self, mut old: Value, mut new: Value) -> api::ConfigurationDiff {
         let declarable = diff::declarable(&old, &new);
+        let protections = diff::protection_changes(&old, &new);
         let files = diff::file_diffs(&old, &new, self.hides_secrets, &|file| self.file_text(file));
         if self.hides_secrets {
             diff::redact_secrets(&mut old, &mut new);
@@ -193,6 +194,8 @@ impl DiffRequest {
             changes: difference.changes,
             unified: diff::unified(&old, &new, &format!("v{}", self.from), &new_name, None),
             files,
+            lost_protections: protections.lost,
+            changed_protections: protections.changed,
             declarable: if self.from == 0 {
                 Vec::new()
             } else {

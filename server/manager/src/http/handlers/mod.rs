@@ -9,6 +9,7 @@ pub mod configuration;
 pub mod cookie;
 pub mod difference;
 pub mod discovery;
+pub mod embedded_features;
 pub mod events;
 pub mod feature_level;
 pub mod fleets;

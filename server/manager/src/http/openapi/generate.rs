@@ -6,10 +6,10 @@ use utoipa::OpenApi;
 use super::{rules, schemas};
 use crate::http::{
     handlers::{
-        audit, bundles, clock, configuration, cookie, difference, discovery, events, feature_level,
-        fleets, format, group, incidents, join_tokens, keyring, licensing, managers, measurements,
-        nodes, notifications, operations, requests, restart, rollout, secret, snapshot, staged,
-        statistics, timeline, tokens,
+        audit, bundles, clock, configuration, cookie, difference, discovery, embedded_features,
+        events, feature_level, fleets, format, group, incidents, join_tokens, keyring, licensing,
+        managers, measurements, nodes, notifications, operations, requests, restart, rollout,
+        secret, snapshot, staged, statistics, timeline, tokens,
     },
     metrics, openapi,
 };
@@ -38,6 +38,7 @@ use crate::http::{
         difference::diff_document,
         difference::between,
         difference::export,
+        embedded_features::show,
         difference::rollback,
         discovery::prometheus,
         events::events,

@@ -82,14 +82,19 @@ fn text_input(binding: FieldBinding, example: &str) -> AnyView {
         }
     });
     // An emptied key is removed only when the user leaves the field, so that retyping it does not move it in the document.
+    // `change` cannot be used for that: it does not fire if a field that was empty is typed in and emptied again.
+    let is_edited = StoredValue::new(false);
     let on_input = move |event| {
+        is_edited.set_value(true);
         let empty = binding
             .key
             .with_value(|key| endpoint_form::empty_value(&key.kind));
         binding.set(binding.parse(&event_target_value(&event)).or(empty));
     };
-    let on_change = move |event| {
-        if binding.parse(&event_target_value(&event)).is_none() {
+    let on_blur = move |event| {
+        if is_edited.try_update_value(std::mem::take) == Some(true)
+            && binding.parse(&event_target_value(&event)).is_none()
+        {
             binding.set(None);
         }
     };
@@ -97,7 +102,7 @@ fn text_input(binding: FieldBinding, example: &str) -> AnyView {
     view! {
         <div class="field">
             <input node_ref=element id=pointer.clone() data-testid=pointer.clone() aria-describedby=format!("{pointer}#help") placeholder=format!("e.g. {example}")
-                readonly=move || binding.text.with(Option::is_none) autocomplete="off" autocapitalize="off" spellcheck="false" on:input=on_input on:change=on_change />
+                readonly=move || binding.text.with(Option::is_none) autocomplete="off" autocapitalize="off" spellcheck="false" on:input=on_input on:blur=on_blur />
         </div>
     }
     .into_any()

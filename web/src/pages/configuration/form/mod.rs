@@ -32,6 +32,8 @@ struct FormState {
 struct Removal {
     name: String,
     text_before: String,
+    /// Undoing is offered only for this text, because it would erase what another tab has changed since.
+    text_after: String,
 }
 
 impl FormState {
@@ -112,7 +114,12 @@ impl FormState {
     fn remove(self, path: &JsonPath, name: String) {
         let text_before = self.draft.text.get_untracked();
         if self.edit(path, &JsonEdit::Remove) {
-            self.last_removal.set(Some(Removal { name, text_before }));
+            let text_after = self.draft.text.get_untracked();
+            self.last_removal.set(Some(Removal {
+                name,
+                text_before,
+                text_after,
+            }));
             request_animation_frame(|| browser::focus("[data-testid=undo]"));
         }
     }
@@ -221,12 +228,15 @@ pub fn EndpointForm(store: AppStore, draft: EditorDraft) -> impl IntoView {
 }
 
 fn undo_notice(form: FormState) -> Option<AnyView> {
-    let name = form
-        .last_removal
-        .with(|it| Some(it.as_ref()?.name.clone()))?;
+    let name = form.last_removal.with(|it| {
+        it.as_ref()
+            .filter(|it| form.draft.text.with(|text| *text == it.text_after))
+            .map(|it| it.name.clone())
+    })?;
     let undo = move |_| {
         if let Some(removal) = form.last_removal.try_update(Option::take).flatten() {
             form.draft.set_text(form.store, removal.text_before);
+            request_animation_frame(|| browser::focus(".endpoint-list [aria-current]"));
         }
     };
     Some(view! {

@@ -1,0 +1,104 @@
+//! Compares the protections of two versions of a service or an endpoint, for the user who is about to publish one.
+
+use serde_json::Value;
+
+use crate::protection::{RESTRICTING_OPTIONS, compare, is_set, paired_backends};
+use crate::tree::member;
+use crate::{is_protecting, short_namespace};
+
+/// Namespaces that have a protecting prefix, but whose options admit no request.
+const UNRELATED_NAMESPACES: [&str; 3] = [
+    "qos/http-cache",
+    "qos/circuit-breaker",
+    "auth/client-credentials",
+];
+/// Options that affect only performance and logging.
+const UNRELATED_OPTIONS: [&str; 5] = ["cache", "cache_size", "debug", "max_age", "operation_debug"];
+/// Options that admit fewer requests when they are lowered.
+const LIMIT_OPTIONS: [&str; 5] = [
+    "max_rate",
+    "client_max_rate",
+    "capacity",
+    "client_capacity",
+    "max_payload",
+];
+
+/// Each entry names a protection and its place, such as `"roles" in "auth/validator" of endpoint GET /a`. None quotes an option's
+/// value, which may be a secret.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ProtectionChanges {
+    pub lost: Vec<String>,
+    /// Protections that both versions have, with other options. They may have become weaker.
+    pub changed: Vec<String>,
+}
+
+impl ProtectionChanges {
+    /// Adds the differences between two services or two endpoints, and between their backends. Both must have short namespace names.
+    pub fn add(&mut self, location: &str, old: &Value, new: &Value) {
+        self.add_level(location, old, new);
+        for (number, old, new) in paired_backends(old, new) {
+            self.add_level(&format!("backend {number} of {location}"), old, new);
+        }
+    }
+
+    fn add_level(&mut self, location: &str, old: &Value, new: &Value) {
+        compare(location, old, new, &mut self.lost);
+        let allowed = |it: &'_ Value| {
+            member(it, "allow")
+                .and_then(Value::as_array)
+                .cloned()
+                .unwrap_or_default()
+        };
+        let before = allowed(old);
+        if !before.is_empty() && allowed(new).iter().any(|it| !before.contains(it)) {
+            self.changed.push(format!("\"allow\" of {location}"));
+        }
+        for (name, before) in old["extra_config"].as_object().into_iter().flatten() {
+            let after = &new["extra_config"][name];
+            let changed = if !is_protecting(short_namespace(name)) {
+                Vec::from_iter(
+                    (is_set(&before["max_payload"]) && may_weaken("max_payload", before, after))
+                        .then_some("max_payload"),
+                )
+            } else if UNRELATED_NAMESPACES.contains(&name.as_str()) {
+                continue;
+            } else if after.is_null() {
+                // A namespace without options, such as an endpoint's `auth/basic`, protects too.
+                self.lost.extend(
+                    (name.starts_with("auth/") && !is_set(before))
+                        .then(|| format!("{name:?} of {location}")),
+                );
+                continue;
+            } else if let (Value::Object(old_options), Value::Object(new_options)) = (before, after)
+            {
+                let added = new_options
+                    .keys()
+                    .filter(|it| !old_options.contains_key(*it));
+                let options = old_options.keys().chain(added).map(String::as_str);
+                options.filter(|it| may_weaken(it, before, after)).collect()
+            } else {
+                self.changed
+                    .extend((before != after).then(|| format!("{name:?} of {location}")));
+                continue;
+            };
+            if !changed.is_empty() {
+                let options = Vec::from_iter(changed.iter().map(|it| format!("{it:?}"))).join(", ");
+                self.changed
+                    .push(format!("{options} in {name:?} of {location}"));
+            }
+        }
+    }
+}
+
+/// Whether an option's change needs a review. A restricting option that is added needs none, and one that is removed is listed as lost.
+fn may_weaken(option: &str, old: &Value, new: &Value) -> bool {
+    let (old, new) = (&old[option], &new[option]);
+    let is_lowered = LIMIT_OPTIONS.contains(&option) && is_set(new) && new.as_f64() <= old.as_f64();
+    let is_set_in = [old, new].into_iter().filter(|it| is_set(it)).count();
+    let min_set = if RESTRICTING_OPTIONS.contains(&option) {
+        2
+    } else {
+        1
+    };
+    old != new && is_set_in >= min_set && !is_lowered && !UNRELATED_OPTIONS.contains(&option)
+}
