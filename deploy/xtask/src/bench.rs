@@ -15,7 +15,8 @@ use crate::{build, golang, krakend, run};
 pub struct BenchArgs {
     /// Passed on: group [--quick] [--json] [--seconds-each N] [--kills N] [--nodes N] [--to leader|each] [--dir DIR], nodes [--nodes N]
     /// [--kept-h N] [--rest-s N] [--no-gossip] [--json] [--dir DIR], gossip [--quick] [--hour-of N] [--json] [--seed N], statistics [--nodes N] [--endpoints N] [--days N]
-    /// [--json], gateway [--quick] [--json] [--row NAME] [--server NAME] [--connections N] [--other-node FILE], soak [--seconds N], judge [--seed N] [--rollouts N] [--json], --help
+    /// [--json], gateway [--quick] [--json] [--row NAME] [--server NAME] [--connections N] [--other-node FILE], soak [--seconds N], judge [--seed N] [--rollouts N] [--json],
+    /// limits [--quick] [--seed N] [--json], --help
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<String>,
 }
@@ -26,8 +27,10 @@ pub struct BenchArgs {
 /// The build fails, or the system to compare with is not cached and there is no Go toolchain to build it.
 pub fn run(args: &BenchArgs) -> Result<()> {
     let benchmark = args.arguments.first().map_or("", String::as_str);
-    if benchmark == "judge" {
-        return exec_judge_bench(&args.arguments[1..]);
+    match benchmark {
+        "judge" => return exec_simulation("krakend-judge-bench", &args.arguments[1..]),
+        "limits" => return exec_simulation("krakend-limiter-bench", &args.arguments[1..]),
+        _ => {}
     }
     if args.arguments.iter().any(|it| it == "--help" || it == "-h") {
         return exec_help(&args.arguments);
@@ -95,14 +98,11 @@ pub fn run(args: &BenchArgs) -> Result<()> {
     bail!("start {}: {error}", program.display())
 }
 
-/// Runs the benchmark of the rollout judge. It uses virtual time, so the `release` profile is enough.
-fn exec_judge_bench(arguments: &[String]) -> Result<()> {
+/// Runs a benchmark that uses virtual time, for which the `release` profile is enough.
+fn exec_simulation(package: &str, arguments: &[String]) -> Result<()> {
     let mut cargo = run::cargo_command();
     cargo.args(["run", "--locked", "--release", "--package"]);
-    let error = cargo
-        .args(["krakend-judge-bench", "--"])
-        .args(arguments)
-        .exec();
+    let error = cargo.args([package, "--"]).args(arguments).exec();
     bail!("start cargo: {error}")
 }
 

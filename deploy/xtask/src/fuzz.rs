@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::{build, run};
 
-const TARGETS: [&str; 10] = [
+const TARGETS: [&str; 11] = [
     "request",
     "response",
     "chunked",
@@ -20,6 +20,7 @@ const TARGETS: [&str; 10] = [
     "configuration",
     "template",
     "gob",
+    "limiter",
 ];
 
 #[derive(Clone, Debug, clap::Args)]

@@ -32,7 +32,7 @@ fn sources(folder: &str) -> Vec<(PathBuf, String)> {
 
 /// Maps each crate's folder to the names of its dependencies, excluding dev-dependencies.
 fn dependencies() -> BTreeMap<&'static str, Vec<String>> {
-    const CRATES: [&str; 27] = [
+    const CRATES: [&str; 29] = [
         "server/allocator",
         "server/domain",
         "server/api",
@@ -55,6 +55,8 @@ fn dependencies() -> BTreeMap<&'static str, Vec<String>> {
         "server/manager",
         "server/bench",
         "server/judge-bench",
+        "server/limiter",
+        "server/limiter-bench",
         "server/fuzz",
         "server/test-ports",
         "web",
@@ -85,6 +87,7 @@ fn a_crate_depends_on_lower_layers_only() {
     let layers = BTreeMap::from([
         ("krakend-domain", 0),
         ("krakend-api", 0),
+        ("krakend-limiter", 0),
         ("krakend-log", 0),
         ("krakend-settings", 0),
         ("krakend-document", 0),
@@ -105,6 +108,7 @@ fn a_crate_depends_on_lower_layers_only() {
         ("server/domain", 0),
         ("server/api", 0),
         ("server/allocator", 0),
+        ("server/limiter", 0),
         ("server/log", 0),
         ("server/settings", 0),
         ("server/document", 0),
@@ -122,6 +126,7 @@ fn a_crate_depends_on_lower_layers_only() {
         ("server/manager", 3),
         ("server/fuzz", 3),
         ("server/judge-bench", 3),
+        ("server/limiter-bench", 3),
     ]);
     for (folder, names) in dependencies() {
         let Some(layer) = layer_by_folder.get(folder) else {

@@ -7,6 +7,7 @@ mod bodies;
 mod configuration;
 mod http1;
 mod http2;
+mod limiter;
 mod revocations;
 mod template;
 mod token;
@@ -19,7 +20,7 @@ pub struct FuzzTarget {
     pub seeds: &'static [&'static [u8]],
 }
 
-pub static TARGETS: [FuzzTarget; 10] = [
+pub static TARGETS: [FuzzTarget; 11] = [
     http1::REQUEST,
     http1::RESPONSE,
     http1::CHUNKED,
@@ -30,6 +31,7 @@ pub static TARGETS: [FuzzTarget; 10] = [
     configuration::CONFIGURATION,
     template::TEMPLATE,
     revocations::GOB,
+    limiter::PACKET,
 ];
 
 #[cfg(test)]

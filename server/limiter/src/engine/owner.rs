@@ -1,0 +1,104 @@
+//! Grants tokens from the buckets that this node holds.
+
+use std::collections::{HashMap, VecDeque};
+
+use super::{LimiterEngine, pop_due};
+use crate::membership::mix;
+use crate::message::{Acquire, Grant, Release};
+use crate::{BucketKey, MILLISECOND, MemberId, Micros, RateLimit};
+
+/// A grant is remembered for much longer than its acquire is retried, because packets can be delayed.
+const GRANT_RETENTION: Micros = 250 * MILLISECOND;
+const MAX_RECENT_GRANTS: usize = 100_000;
+
+/// The latest grants by requester and id, so that a retried acquire is not charged twice.
+#[derive(Debug, Default)]
+pub(super) struct RecentGrants {
+    grants: HashMap<(MemberId, u64), Grant>,
+    expiries: VecDeque<(Micros, (MemberId, u64))>,
+}
+
+impl RecentGrants {
+    fn insert(&mut self, now: Micros, requester: MemberId, grant: Grant) {
+        self.expire(now);
+        if self.expiries.len() >= MAX_RECENT_GRANTS
+            && let Some((_, oldest)) = self.expiries.pop_front()
+        {
+            self.grants.remove(&oldest);
+        }
+        self.grants.insert((requester, grant.id), grant);
+        self.expiries
+            .push_back((now + GRANT_RETENTION, (requester, grant.id)));
+    }
+
+    pub fn expire(&mut self, now: Micros) {
+        while let Some(expired) = pop_due(&mut self.expiries, now) {
+            self.grants.remove(&expired);
+        }
+    }
+}
+
+impl LimiterEngine {
+    pub(super) fn grant_once(
+        &mut self,
+        now: Micros,
+        requester: MemberId,
+        acquire: &Acquire,
+    ) -> Grant {
+        if let Some(grant) = self.recent_grants.grants.get(&(requester, acquire.id)) {
+            return *grant;
+        }
+        let grant = self.grant(now, acquire);
+        self.recent_grants.insert(now, requester, grant);
+        grant
+    }
+
+    /// Serves the acquire even if this node does not consider itself the key's owner: the requester may know better.
+    pub(super) fn grant(&mut self, now: Micros, acquire: &Acquire) -> Grant {
+        let limit = acquire.limit.for_share(self.connectivity().share());
+        let grant = self.take_tokens(now, acquire.key, limit, acquire);
+        if grant.tokens > 0 {
+            self.queue_for_replication(now, acquire.key);
+        }
+        grant
+    }
+
+    /// Decides without the key's replicas. Every node may be doing so, so each takes only its own share of the limit. That needs a
+    /// bucket of its own, because this node may also be a replica of the shared one.
+    pub(super) fn grant_from_fallback(&mut self, now: Micros, acquire: &Acquire) -> Grant {
+        self.counters.fallbacks += u64::from(self.membership.has_peers());
+        let limit = acquire
+            .limit
+            .for_share(1.0 / self.connectivity().members as f64);
+        self.take_tokens(
+            now,
+            BucketKey(mix(acquire.key.0 ^ self.id.0)),
+            limit,
+            acquire,
+        )
+    }
+
+    fn take_tokens(
+        &mut self,
+        now: Micros,
+        key: BucketKey,
+        limit: RateLimit,
+        acquire: &Acquire,
+    ) -> Grant {
+        let bucket = self.table.get_or_insert(now, key, &mut self.random);
+        Grant {
+            id: acquire.id,
+            tokens: bucket.take(now, limit, acquire.tokens, acquire.known_used.into()),
+            used: bucket.used(now) as f32,
+            retry_after: bucket.retry_after(now, limit),
+        }
+    }
+
+    pub(super) fn handle_release(&mut self, now: Micros, release: &Release) {
+        let limit = release.limit.for_share(self.connectivity().share());
+        if let Some(bucket) = self.table.buckets.get_mut(&release.key) {
+            bucket.release(now, limit, release.tokens);
+            self.queue_for_replication(now, release.key);
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Copies buckets to their other replica, so that a limit survives its owner, and hands them over when the members change.
+
+use std::collections::VecDeque;
+
+use super::{LimiterEngine, MAX_SWEEP_ENTRIES, remove_idle};
+use crate::membership::mix;
+use crate::message::{BucketUpdate, Message};
+use crate::{BucketKey, MILLISECOND, Member, Micros};
+
+/// A killed owner loses the consumption of this much time. A bucket that is full again by then is not replicated at all.
+const REPLICATION_DELAY: Micros = 100 * MILLISECOND;
+/// Updates are sent in steps of this interval, which fills packets, and keeps a handover from overflowing the receivers' sockets.
+const STEP_INTERVAL: Micros = 10 * MILLISECOND;
+
+#[derive(Debug, Default)]
+pub(super) struct ReplicationState {
+    /// The changed buckets, with the time at which each is due.
+    queue: VecDeque<(Micros, BucketKey)>,
+    /// A handover goes through the table backwards, and has this many buckets left. An eviction moves only the last bucket, so none
+    /// is missed.
+    handover_remaining: usize,
+    next_step: Micros,
+    idle_cursor: usize,
+}
+
+impl ReplicationState {
+    pub fn next_timeout(&self) -> Option<Micros> {
+        let due = match self.handover_remaining {
+            0 => self.queue.front()?.0,
+            _ => 0,
+        };
+        Some(due.max(self.next_step))
+    }
+}
+
+impl LimiterEngine {
+    /// Whether every bucket has been sent to its current replicas. A stopping node waits for this.
+    pub fn is_replicated(&self) -> bool {
+        self.replication.next_timeout().is_none()
+    }
+
+    pub(super) fn queue_for_replication(&mut self, now: Micros, key: BucketKey) {
+        if let Some(bucket) = self.table.buckets.get_mut(&key)
+            && !std::mem::replace(&mut bucket.is_queued_for_replication, true)
+        {
+            self.replication
+                .queue
+                .push_back((now + REPLICATION_DELAY, key));
+        }
+    }
+
+    pub(super) fn start_handover(&mut self, now: Micros) {
+        self.replication.handover_remaining = self.table.buckets.len();
+        self.replication.next_step = now;
+    }
+
+    pub(super) fn replicate(&mut self, now: Micros) {
+        if self.replication.next_timeout().is_none_or(|it| now < it) {
+            return;
+        }
+        self.replication.next_step = now + STEP_INTERVAL;
+        while let Some(key) = super::pop_due(&mut self.replication.queue, now) {
+            if let Some(index) = self.table.buckets.get_index_of(&key) {
+                self.table.buckets[index].is_queued_for_replication = false;
+                self.send_update(now, index, true);
+            }
+        }
+        let end = self
+            .replication
+            .handover_remaining
+            .min(self.table.buckets.len());
+        self.replication.handover_remaining = end.saturating_sub(MAX_SWEEP_ENTRIES);
+        for index in self.replication.handover_remaining..end {
+            self.send_update(now, index, false);
+        }
+    }
+
+    /// Sends the bucket at `index` to its replicas if it has changed, or if they have.
+    fn send_update(&mut self, now: Micros, index: usize, has_changed: bool) {
+        let Some((key, bucket)) = self.table.buckets.get_index_mut(index) else {
+            return;
+        };
+        // Fallback buckets have no replicas, and a queued bucket is about to be sent anyway.
+        if !has_changed && (bucket.replicas_hash == 0 || bucket.is_queued_for_replication) {
+            return;
+        }
+        let replicas = self.membership.replicas(*key);
+        let previous_hash = std::mem::replace(&mut bucket.replicas_hash, hash(replicas));
+        let update = bucket.take_update(now, *key);
+        if update.used > 0.0 && (has_changed || previous_hash != bucket.replicas_hash) {
+            for replica in replicas.into_iter().flatten().filter(|it| it.id != self.id) {
+                self.outbox
+                    .send(replica.address, Message::Replicate(update));
+            }
+        }
+    }
+
+    pub(super) fn handle_update(&mut self, now: Micros, update: &BucketUpdate) {
+        let replicas = self.membership.replicas(update.key);
+        let bucket = self.table.get_or_insert(now, update.key, &mut self.random);
+        bucket.merge(now, update);
+        bucket.replicas_hash = hash(replicas);
+    }
+
+    pub(super) fn remove_full_buckets(&mut self, now: Micros) {
+        let cursor = &mut self.replication.idle_cursor;
+        remove_idle(&mut self.table.buckets, cursor, |it| it.is_idle(now));
+    }
+}
+
+/// Never 0, and the same if owner and deputy swap.
+fn hash(replicas: [Option<Member>; 2]) -> u32 {
+    let ids = replicas.into_iter().flatten().map(|it| mix(it.id.0));
+    ids.fold(0, |hash, id| hash ^ id) as u32 | 1
+}
