@@ -35,6 +35,7 @@ pub fn read(
         response_filters::check_no_op_backend(linter, object);
     } else {
         response_filters::check_precedence(linter, object);
+        response_filters::check_string_backend(linter, object);
     }
     let discovery = read_discovery(linter, object, inherited);
     let method = object.non_empty_string("method");

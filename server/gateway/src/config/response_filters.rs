@@ -26,6 +26,26 @@ pub fn check_no_op_backend(linter: &mut ConfigLinter, backend: &ConfigObject<'_>
     check_expressions(linter, backend);
 }
 
+/// Checks a backend whose encoding is `string`, and whose whole body therefore becomes the field `content`.
+pub fn check_string_backend(linter: &mut ConfigLinter, backend: &ConfigObject<'_>) {
+    const CAUSE: &str = "the string encoding passes the whole body on as \"content\"; set the backend's encoding to json";
+    if !backend
+        .string("encoding")
+        .is_some_and(|it| it.eq_ignore_ascii_case("string"))
+    {
+        return;
+    }
+    if backend
+        .strings("deny")
+        .iter()
+        .any(|it| !it.is_empty() && it != "content")
+    {
+        let message = format!("\"deny\" filters nothing, because {CAUSE}");
+        linter.warn_dropped_protection(CODE, backend.pointer_to("deny"), &message);
+    }
+    check_deletions(linter, backend, CAUSE);
+}
+
 /// Checks that a backend's filters do not replace each other: a flatmap replaces `allow` and `deny`, and `allow` replaces `deny`.
 pub fn check_precedence(linter: &mut ConfigLinter, backend: &ConfigObject<'_>) {
     let (allowed, denied) = (backend.strings("allow"), backend.strings("deny"));

@@ -167,10 +167,30 @@ pub fn lowercased(options: &Value) -> Value {
     let Some(members) = options.as_object() else {
         return options.clone();
     };
-    let members = members.iter().filter(|(_, value)| !value.is_null());
+    let mut members = Vec::from_iter(members.iter().filter(|(_, value)| !value.is_null()));
+    // KrakenD passes the options to that decoder sorted by name, so of two spellings the later one in that order wins.
+    members.sort_by_key(|(name, _)| *name);
     Value::Object(
         members
+            .into_iter()
             .map(|(name, value)| (name.to_lowercase(), value.clone()))
             .collect(),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_option_in_lower_case_wins_over_another_spelling_in_any_order() {
+        for options in [
+            json!({"roles": ["a"], "Roles": []}),
+            json!({"Roles": [], "roles": ["a"]}),
+        ] {
+            assert_eq!(lowercased(&options), json!({"roles": ["a"]}));
+        }
+    }
 }

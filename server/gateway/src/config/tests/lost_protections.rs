@@ -379,3 +379,18 @@ fn a_filter_that_partial_responses_skip_is_reported() {
         assert_plain_warning(&merged, "if one backend fails");
     }
 }
+
+#[test]
+fn the_string_encoding_drops_a_backends_filters() {
+    for filter in [r#", "deny": ["secret"]"#, &extra(DELETION)] {
+        assert_dropped(
+            &document("", "", &format!(r#", "encoding": "string"{filter}"#)),
+            "string encoding",
+        );
+    }
+    assert_clean(&document(
+        "",
+        "",
+        r#", "encoding": "string", "deny": ["content"]"#,
+    ));
+}
