@@ -172,12 +172,17 @@ fn unresponsive_nodes(
         in_state(NodeState::Down).count(),
         in_state(NodeState::Unreachable).count(),
     );
-    let active = in_state(NodeState::Active).count();
+    let active = in_state(NodeState::Active)
+        .filter(|n| n.draining_since.is_none())
+        .count();
+    let is_any_drained = in_state(NodeState::Active).count() > active;
     let unresponsive = u32::try_from(down + unreachable).unwrap_or(u32::MAX);
     let first = in_state(NodeState::Unreachable)
         .next()
         .or_else(|| in_state(NodeState::Down).next())?;
-    let title = if active == 0 {
+    let title = if active == 0 && is_any_drained {
+        "No node takes traffic.".to_owned()
+    } else if active == 0 {
         "No node is reachable. Traffic is at risk.".to_owned()
     } else {
         let state = if unreachable == 0 {
@@ -217,6 +222,7 @@ fn unresponsive_nodes(
         ));
     }
     let others = match active {
+        0 if is_any_drained => "The remaining nodes are drained. Undrain one.".to_owned(),
         0 => "No manager can reach a node of this fleet. Check the machines and the network."
             .to_owned(),
         1 => "The other node is handling the traffic.".to_owned(),

@@ -21,6 +21,8 @@ use crate::{Incident, IncidentStatus, IncidentSubject, Millis, NodeState};
 const MAX_FINDINGS_PER_KIND: usize = 10;
 /// The maximum while the whole fleet fails, when further findings would only repeat that.
 pub(super) const MAX_FINDINGS_IN_OUTAGE: usize = 3;
+/// Failures that began at most this long ago can be told apart from those of older incidents.
+const RECENT_START_MS: u64 = 5 * MINUTE_MS;
 /// The time within which a minute's first samples arrive.
 const SAMPLE_DELAY_MS: u64 = 20_000;
 
@@ -29,6 +31,10 @@ pub(super) struct Failure {
     pub symptom: HealthSymptom,
     pub counts: RequestCounts,
     pub is_open: bool,
+    /// The start of the minute in which the failures began, if that is recent.
+    recent_start_ms: Option<Millis>,
+    /// When the incident was opened, if it is open and not silenced.
+    notified_ms: Option<Millis>,
 }
 
 impl FleetHealthCheck<'_> {
@@ -210,7 +216,13 @@ impl FleetHealthCheck<'_> {
                 | HealthSymptom::Unauthorized { .. }
         );
         let is_failing = match open {
-            Some(_) if counts_5xx && minutes.would_have_failed_within(self.error_free_ms) => false,
+            Some(_)
+                if counts_5xx
+                    && minutes.would_have_failed_within(self.error_free_ms)
+                    && !self.is_uncalled(&symptom(0, 0)) =>
+            {
+                false
+            }
             Some(incident) => {
                 !minutes.has_recovered(rate, self.now.saturating_sub(incident.opened_ms))
             }
@@ -220,7 +232,28 @@ impl FleetHealthCheck<'_> {
             symptom: symptom(counts.total, counts.failed),
             counts,
             is_open: open.is_some(),
+            recent_start_ms: Some(minutes.oldest_failure_age_ms(rate / 2.0))
+                .filter(|it| *it <= RECENT_START_MS)
+                .map(|it| self.minute - it),
+            notified_ms: open
+                .filter(|it| self.state.silence(it, self.now).is_none())
+                .map(|it| it.opened_ms),
         })
+    }
+
+    /// Whether an endpoint is known to have had no requests while the fleet was free of errors, which then says nothing about it.
+    fn is_uncalled(&self, symptom: &HealthSymptom) -> bool {
+        let (HealthSymptom::Endpoint { name, .. }, Some(live)) = (symptom, self.live) else {
+            return false;
+        };
+        let series = CountedSeries {
+            name: (SeriesKind::Endpoint, &name.0, &name.1),
+            class: symptom.failure_class(),
+        };
+        let since_ms = self.now.saturating_sub(self.error_free_ms);
+        let mut windows = live.fleet_windows().filter(|it| it.0.end > since_ms);
+        live.complete_from_ms() <= since_ms
+            && windows.all(|it| series.counts_in(it.1).successful() == 0)
     }
 
     /// Whether nothing has failed since the last change of version.
@@ -228,6 +261,13 @@ impl FleetHealthCheck<'_> {
         let Some(age_ms) = self.last_switch_age_ms() else {
             return false;
         };
+        // The failures followed that change, so it cannot have ended them.
+        if open
+            .and_then(|it| it.version)
+            .is_some_and(|blamed| self.served_versions().iter().any(|it| it.number == blamed))
+        {
+            return false;
+        }
         let since = |age_ms| {
             let mut minutes = minutes.clone();
             minutes.truncate(age_ms);
@@ -308,14 +348,22 @@ impl FleetHealthCheck<'_> {
     }
 }
 
-/// Keeps every failure with an open incident, and fills up to `max` with those that fail most often.
+/// Keeps every failure with an open incident, and fills up to `max` with those that fail most often. The limit is meant for one
+/// cause, so a recent failure does not compete with incidents that are silenced, or older than itself.
 pub(super) fn most_important<T>(
     mut failures: Vec<(T, Failure)>,
     max: usize,
 ) -> impl Iterator<Item = (T, Failure)> {
     failures.sort_by_key(|(_, it)| Reverse((it.is_open, it.counts.failed)));
-    let numbered = failures.into_iter().enumerate();
-    numbered
-        .filter(move |(index, (_, it))| it.is_open || *index < max)
-        .map(|(_, it)| it)
+    let open = failures.iter().filter(|it| it.1.is_open);
+    let (open, mut added): (Vec<_>, usize) = (open.map(|it| it.1.notified_ms).collect(), 0);
+    failures.into_iter().filter(move |(_, it)| {
+        let competing = open
+            .iter()
+            .filter(|notified| **notified >= it.recent_start_ms)
+            .count();
+        let is_added = !it.is_open && added + competing < max;
+        added += usize::from(is_added);
+        it.is_open || is_added
+    })
 }

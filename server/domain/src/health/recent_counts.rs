@@ -155,6 +155,15 @@ impl MinuteCounts {
         sum(pairs.filter(|(_, other)| other.failed > 0).map(|it| it.0))
     }
 
+    /// The age of the oldest minute whose error rate reached `rate`.
+    pub fn oldest_failure_age_ms(&self, rate: f64) -> u64 {
+        self.0
+            .iter()
+            .rposition(|it| it.error_rate() >= rate)
+            .unwrap_or(0) as u64
+            * MINUTE_MS
+    }
+
     pub fn has_failures(&self) -> bool {
         self.0.iter().any(|it| it.failed > 0)
     }

@@ -423,3 +423,32 @@ fn the_oldest_ended_incident_is_pruned_and_an_open_one_never() {
     let oldest = leader.group.state.incidents().rev().take(2);
     assert_eq!(oldest.map(|it| it.id).collect::<Vec<_>>(), [1, 3]);
 }
+
+#[test]
+fn older_incidents_do_not_hide_a_new_outage_and_one_outage_opens_only_three() {
+    const POLLS: &[(&str, u64, u64)] = &[
+        ("/1", 0, 50),
+        ("/2", 0, 50),
+        ("/3", 0, 50),
+        ("/4", 0, 40),
+        ("/pay", 10, 0),
+    ];
+    const ALL: &[(&str, u64, u64)] = &[
+        ("/1", 0, 50),
+        ("/2", 0, 50),
+        ("/3", 0, 50),
+        ("/4", 0, 40),
+        ("/pay", 0, 10),
+    ];
+    let mut leader = SimulatedLeader::new();
+    for (endpoints, expected) in [(POLLS, 3), (ALL, 4)] {
+        leader.serve(
+            15 * MINUTE_MS,
+            Traffic {
+                status: Some(499),
+                ..traffic(endpoints)
+            },
+        );
+        assert_eq!(leader.incidents("endpoint-hanging").len(), expected);
+    }
+}

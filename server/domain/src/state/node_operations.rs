@@ -5,7 +5,7 @@ use imbl::OrdMap;
 use super::ApplyTransaction;
 use crate::{
     ActiveDrain, ClusterState, CommandError, CommandOutput, DrainOrder, EventKind, FileDrift,
-    NodeId, NodeRecord, RecordKey,
+    FleetName, NodeId, NodeRecord, NodeState, RecordKey,
 };
 
 /// Maximum number of drain orders retained for nodes whose records have been deleted.
@@ -26,6 +26,15 @@ impl ClusterState {
     /// Returns when and by whom the node was drained, if it is drained now.
     pub fn draining(&self, id: NodeId) -> Option<&ActiveDrain> {
         self.drains.get(&id)?.draining.as_ref()
+    }
+
+    /// The fleet's active nodes that take traffic.
+    pub fn undrained_nodes<'s>(
+        &'s self,
+        fleet: &'s FleetName,
+    ) -> impl Iterator<Item = &'s NodeRecord> {
+        self.nodes_of(fleet)
+            .filter(|it| it.state == NodeState::Active && self.draining(it.id).is_none())
     }
 
     /// How a node's gateway file differs from what the node wrote.

@@ -24,10 +24,8 @@ impl IncidentView<'_> {
                         id.to_prefixed_string()
                     )
                 };
-                let drain = self
-                    .state
-                    .draining(*id)
-                    .is_none()
+                let has_others = self.state.undrained_nodes(fleet).any(|it| it.id != *id);
+                let drain = (has_others && self.state.draining(*id).is_none())
                     .then(|| remedy("drain", "Drain the node", command("drain")));
                 drain
                     .into_iter()

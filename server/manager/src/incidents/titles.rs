@@ -43,7 +43,10 @@ pub(super) fn title(incident: &Incident, subject: &str, value: Option<IncidentVa
             "{share} requests to {subject} {} no response in time",
             tense("get", "got")
         ),
-        "no-nodes" => format!("fleet {subject} {} no nodes left", tense("has", "had")),
+        "no-nodes" => format!(
+            "fleet {subject} {} no node left in traffic",
+            tense("has", "had")
+        ),
         "backend-failing" => format!("{share} calls to {subject} {fail}"),
         "node-failing" => format!("{share} requests on {subject} {fail}"),
         "gateway-restarting" => format!(

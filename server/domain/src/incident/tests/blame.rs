@@ -171,3 +171,16 @@ fn an_endpoint_that_rejects_all_tokens_is_an_incident_unless_its_clients_are_sti
         }
     }
 }
+
+#[test]
+fn failures_right_after_a_version_stay_active_while_nobody_calls_the_endpoint() {
+    let mut leader = SimulatedLeader::new();
+    leader.publish();
+    leader.serve(5 * STEP_MS, traffic(A_FAILS));
+    leader.serve(6 * MINUTE_MS, traffic(&[("/b", 1_000, 0)]));
+    let incident = leader.only_incident("endpoint-failing");
+    assert_eq!(
+        (incident.status, incident.version),
+        (IncidentStatus::Active, Some(2))
+    );
+}

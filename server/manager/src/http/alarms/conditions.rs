@@ -71,7 +71,7 @@ fn active_nodes<'a>(state: &'a ClusterState, fleet: &FleetName) -> Vec<&'a NodeR
 }
 
 fn unreachable_nodes(state: &ClusterState, fleet: &FleetName) -> Option<ActiveAlarm> {
-    let active = active_nodes(state, fleet).len();
+    let active = state.undrained_nodes(fleet).count();
     // An ephemeral node that vanishes is routine, as long as others serve.
     let lost = state
         .nodes_of(fleet)
@@ -81,9 +81,9 @@ fn unreachable_nodes(state: &ClusterState, fleet: &FleetName) -> Option<ActiveAl
         .collect();
     let since_ms = lost.iter().map(|it| it.state_since_ms).min()?;
     let description = format!(
-        "no contact with {}; fleet {fleet} has {} left",
+        "no contact with {}; fleet {fleet} has {} left in traffic",
         format_names(&lost),
-        plural(active, "active node")
+        plural(active, "node")
     );
     let value = IncidentValue::share(lost.len() as u64, (lost.len() + active) as u64);
     Some(
@@ -94,21 +94,23 @@ fn unreachable_nodes(state: &ClusterState, fleet: &FleetName) -> Option<ActiveAl
     )
 }
 
-/// A fleet whose last node has stopped or was removed while clients were using it.
+/// A fleet whose last node was stopped, removed or drained while clients were using it.
 fn no_nodes(state: &ClusterState, fleet: &FleetName) -> Option<ActiveAlarm> {
-    if state
+    let left_ms = |node: &NodeRecord| match node.state {
+        NodeState::Removed => Some(node.state_since_ms),
+        NodeState::Active => state.draining(node.id).map(|it| it.since_ms),
+        _ => None,
+    };
+    let left: Option<Vec<_>> = state
         .nodes_of(fleet)
-        .any(|it| it.state != NodeState::Removed)
-    {
-        return None;
-    }
-    let last = state.nodes_of(fleet).max_by_key(|it| it.state_since_ms)?;
+        .map(|it| Some((left_ms(it)?, &it.name)))
+        .collect();
+    let (since_ms, name) = left?.into_iter().max()?;
     let description = format!(
-        "{}, the last node of fleet {fleet}, has left while the fleet had traffic",
-        last.name
+        "{name}, the last node of fleet {fleet} in traffic, has left or was drained while the fleet had clients"
     );
-    let alarm = ActiveAlarm::new("no-nodes", last.state_since_ms, description);
-    had_traffic_before(state, fleet, last.state_since_ms)
+    let alarm = ActiveAlarm::new("no-nodes", since_ms, description);
+    had_traffic_before(state, fleet, since_ms)
         .then(|| alarm.fleet(fleet).severity(IncidentSeverity::Critical))
 }
 
@@ -238,5 +240,17 @@ mod tests {
             group.apply(Command::RevokeNode { node_id: NODE });
             assert_eq!(no_nodes(&group.state, &fleet).is_some(), has_traffic);
         }
+    }
+
+    #[test]
+    fn a_drained_node_does_not_count_as_serving() {
+        let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
+        group.record_sample(1, group.now, 7);
+        group.apply(Command::DrainNode {
+            node_id: NODE,
+            draining: true,
+            by: "ops".into(),
+        });
+        assert!(no_nodes(&group.state, &FleetName::default_fleet()).is_some());
     }
 }
