@@ -386,7 +386,11 @@ async fn a_change_of_engine_names_the_limits_that_it_ends(page: &DashboardPage<'
         "dialog[open]",
         "(?=.*max_payload)(?=.*qos/ratelimit/service)",
     )
-    .await
+    .await?;
+    publish_as(page, &page.group.token, json!({"version": 3}).to_string()).await?;
+    page.click("confirm").await?;
+    page.wait_for_match("dialog[open]", "Nothing was done")
+        .await
 }
 
 async fn run_all_checks(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {

@@ -128,7 +128,7 @@ async fn an_aborted_version_appears_rolled_back(
     dir: &Path,
 ) -> Result<()> {
     page.click("abort").await?;
-    page.wait_for_match("dialog[open]", "will return to v1")
+    page.wait_for_match("dialog[open]", "will return to v1.*(Changes|Adds|Removes) ")
         .await?;
     page.click("confirm").await?;
     page.wait_for_text("track-title", "v2 was rolled back")

@@ -11,6 +11,7 @@ mod fetch;
 mod model;
 pub mod navigation;
 pub mod resource;
+pub mod reviewed_state;
 pub mod selection;
 pub mod store;
 pub mod stream;

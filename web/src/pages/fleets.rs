@@ -2,6 +2,7 @@
 
 use crate::data::api;
 use crate::data::navigation;
+use crate::data::reviewed_state::ReviewedState;
 use crate::data::store::{AppStore, ConfirmPrompt, DEFAULT_FLEET};
 use crate::pure::{format, route};
 use crate::ui::button::{ActionButton, confirm};
@@ -79,7 +80,7 @@ fn row(store: AppStore, fleet: Fleet) -> impl IntoView {
     }).collect_view();
     view! {
         <tr data-testid="fleet-row" data-name=name.clone()>
-            <td class="wide"><a href=route::build_url("/", &[("fleet", &name)])>{name.clone()}</a></td>
+            <td class="wide fleet-name"><a href=route::build_url("/", &[("fleet", &name)])>{name.clone()}</a></td>
             <td class="number">{format::integer(nodes.into())}</td>
             <td class="hide-phone">{version}</td>
             <td>{names}</td>
@@ -90,7 +91,7 @@ fn row(store: AppStore, fleet: Fleet) -> impl IntoView {
 }
 
 /// Warns about each feature of the serving version that the engine lacks.
-async fn lost_features(fleet: &str, engine: GatewayKind) -> Vec<(String, String)> {
+pub async fn lost_features(fleet: &str, engine: GatewayKind) -> Vec<(String, String)> {
     if engine == GatewayKind::Embedded {
         return Vec::new();
     }
@@ -124,6 +125,10 @@ async fn confirm_engine(store: AppStore, fleet: Fleet, engine: GatewayKind) {
             "Each node checks the configuration first. No requests are lost.",
         ),
     };
+    let reviewed = match ReviewedState::fetch(&name).await {
+        Ok(reviewed) => reviewed,
+        Err(failure) => return store.show_toast(failure.message(), true),
+    };
     let mut consequences = lost_features(&name, engine).await;
     consequences.push((consequence.0.to_owned(), consequence.1.to_owned()));
     confirm(
@@ -135,7 +140,7 @@ async fn confirm_engine(store: AppStore, fleet: Fleet, engine: GatewayKind) {
             cancel_label: "Cancel".to_owned(),
             confirm_label: format!("Switch to {target}"),
             dangerous: fleet.nodes > 0,
-            run: Arc::new(move || {
+            run: reviewed.guard(Arc::new(move || {
                 let name = name.clone();
                 Box::pin(async move {
                     if fleet.nodes == 0 {
@@ -160,7 +165,7 @@ async fn confirm_engine(store: AppStore, fleet: Fleet, engine: GatewayKind) {
                     );
                     Ok(format!("{name} is switching to {target}."))
                 })
-            }),
+            })),
         },
     );
 }

@@ -31,22 +31,20 @@ pub fn outdated_source(source: u64, current: u64) -> Option<(String, String)> {
     Some((lead, rest))
 }
 
-/// The protections that a version drops, and those that it may weaken.
+/// The protections that a version drops, and those that it may weaken. The list is never cut, because any entry may be the one that matters.
 #[must_use]
 pub fn protection_lines(diff: &ConfigurationDiff) -> Vec<(String, String)> {
-    let lines = |lead: &str, verb: &str, all: &[String]| {
-        capped(Vec::from_iter(
-            all.iter()
-                .map(|it| (lead.to_owned(), format!("it {verb} {it}."))),
-        ))
-    };
-    let mut all = lines("Less protection:", "drops", &diff.lost_protections);
-    all.extend(lines(
-        "Changed protection:",
-        "changes",
-        &diff.changed_protections,
-    ));
-    all
+    let lost = diff
+        .lost_protections
+        .iter()
+        .map(|it| ("Less protection:".to_owned(), format!("it drops {it}.")));
+    let changed = diff.changed_protections.iter().map(|it| {
+        (
+            "Changed protection:".to_owned(),
+            format!("it changes {it}."),
+        )
+    });
+    lost.chain(changed).collect()
 }
 
 /// The added and changed parts, with the settings of the whole service first. Removed endpoints have a warning of their own.
@@ -113,11 +111,11 @@ mod tests {
         let change = json!({"kind": "changed", "subject": "endpoint GET /a", "details": ["\u{fc}".repeat(500)]});
         let diff = json!({
             "fleet": "", "from": 1, "to": 0, "endpoints_added": 0, "endpoints_changed": 9, "endpoints_removed": 0,
-            "changes": vec![change; 13], "unified": "", "lost_protections": ["a check"],
+            "changes": vec![change; 13], "unified": "", "lost_protections": vec!["a check"; 13],
         });
         let diff = serde_json::from_value(diff).expect("a diff");
         let lost: Vec<_> = protection_lines(&diff).into_iter().map(|it| it.1).collect();
-        assert_eq!(lost, ["it drops a check."]);
+        assert_eq!(lost, ["it drops a check."; 13]);
         let lines = change_lines(&diff);
         assert_eq!(lines[0].1.chars().count(), MAX_DETAIL_CHARS + 1);
         assert_eq!(lines[MAX_LISTED_CHANGES].1, "And 3 others.");

@@ -20,7 +20,7 @@ mod version_list;
 pub use drift::DriftPage;
 pub use editor::EditorPage;
 pub use progress::version_comparison;
-pub use rollback::rollback_changes;
+pub use rollback::version_changes;
 pub use staged_rollout::run_rollout_action;
 
 use crate::data::resource;

@@ -7,6 +7,7 @@ use crate::data::api;
 use crate::data::browser;
 use crate::data::drafts;
 use crate::data::navigation;
+use crate::data::reviewed_state::ReviewedState;
 use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt, RemoteData};
 use crate::pure::{clock, config_status, draft_review, format, policy, rollout, route};
 use crate::ui::button::{ActionButton, confirm_with_options};
@@ -101,6 +102,10 @@ async fn check_and_confirm(store: AppStore, draft: EditorDraft) {
         request_animation_frame(|| browser::focus(".findings button"));
         return store.show_toast(reason, true);
     }
+    let reviewed = match ReviewedState::fetch(&draft.fleet.get_value()).await {
+        Ok(reviewed) => reviewed,
+        Err(failure) => return store.show_toast(failure.message(), true),
+    };
     let (diff, diff_failure) = match diff_against_serving(draft).await {
         Ok(diff) => (diff, None),
         Err(failure) => (
@@ -160,7 +165,7 @@ async fn check_and_confirm(store: AppStore, draft: EditorDraft) {
         cancel_label: "Cancel".to_owned(),
         confirm_label: format!("Publish v{next}"),
         dangerous,
-        run: publish_action(store, draft),
+        run: reviewed.guard_publication(publish_action(store, draft)),
     };
     confirm_with_options(store, prompt, choices);
 }

@@ -100,16 +100,16 @@ pub fn RollBackButton(store: AppStore, page: VersionsPageState) -> impl IntoView
             let fleet = store.fleet_name.get_untracked();
             prompt
                 .consequences
-                .extend(rollback_changes(&fleet, status.version, number).await);
+                .extend(version_changes(&fleet, status.version, number).await);
             confirm(store, prompt);
         });
     };
     view! { <ActionButton store label required_role=Role::Operator blocked testid="roll-back" run /> }
 }
 
-/// Describes what a rollback from version `from` to `to` changes, beginning with the protections and endpoints that it removes. An
+/// Describes what going from version `from` to `to` changes, beginning with the protections and endpoints that it removes. An
 /// error does not prevent the rollback, which may be urgent.
-pub async fn rollback_changes(fleet: &str, from: u64, to: u64) -> Vec<(String, String)> {
+pub async fn version_changes(fleet: &str, from: u64, to: u64) -> Vec<(String, String)> {
     let path = format!(
         "/v1/fleets/{}/diff?from={from}&to={to}",
         route::encode(fleet)

@@ -1,8 +1,10 @@
 //! Shows a staged rollout, with a column for each batch, a row for each node, and the comparison of new and old below.
 
 use super::VersionsPageState;
+use super::version_changes;
 use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt};
 use crate::data::{api, resource};
+use crate::pages::fleets::lost_features;
 use crate::pure::event::StatusMark;
 use crate::pure::rollout_controls::{self, RolloutControl};
 use crate::pure::rollout_view::{
@@ -14,8 +16,9 @@ use crate::ui::button::{ActionButton, confirm_with_options, run_action};
 use crate::ui::cell;
 use crate::ui::mark::MarkIcon;
 use gloo_net::http::Method;
-use krakend_api::{Role, RolloutChange, RolloutList, RolloutSummary};
+use krakend_api::{GatewayKind, Role, RolloutChange, RolloutList, RolloutSummary};
 use leptos::prelude::*;
+use leptos::task::spawn_local;
 use std::sync::Arc;
 
 /// How long a finished restart or engine change remains visible.
@@ -155,7 +158,7 @@ pub fn run_rollout_action(store: AppStore, it: &RolloutSummary, verb: &str) {
     let Some([title, bold, rest]) = control.confirmation else {
         return run_action(store, &run);
     };
-    let prompt = ConfirmPrompt {
+    let mut prompt = ConfirmPrompt {
         title,
         consequences: vec![(bold, rest)],
         required_input: None,
@@ -164,7 +167,27 @@ pub fn run_rollout_action(store: AppStore, it: &RolloutSummary, verb: &str) {
         dangerous: verb != "approve",
         run,
     };
-    confirm_with_options(store, prompt, choices);
+    let rollout = it.clone();
+    spawn_local(async move {
+        prompt
+            .consequences
+            .extend(action_changes(&rollout, verb).await);
+        confirm_with_options(store, prompt, choices);
+    });
+}
+
+/// Describes what the nodes lose and gain if the rollout is aborted or retried.
+async fn action_changes(rollout: &RolloutSummary, verb: &str) -> Vec<(String, String)> {
+    let (fleet, old, new) = (&rollout.fleet, rollout.from_version, rollout.version);
+    match (rollout.change, verb, rollout.gateway) {
+        (RolloutChange::Version, "abort", _) => version_changes(fleet, new, old).await,
+        (RolloutChange::Version, "retry", _) => version_changes(fleet, old, new).await,
+        (RolloutChange::Gateway, "abort", Some(GatewayKind::Embedded))
+        | (RolloutChange::Gateway, "retry", Some(GatewayKind::Krakend)) => {
+            lost_features(fleet, GatewayKind::Krakend).await
+        }
+        _ => Vec::new(),
+    }
 }
 
 fn body(rollout: &RolloutSummary, plan: &RolloutDetails, now_ms: i64) -> AnyView {

@@ -2,7 +2,7 @@
 
 use crate::data::api::{self, RequestError};
 use crate::data::store::{AppStore, ConfirmPrompt};
-use crate::pages::configuration::{rollback_changes, run_rollout_action};
+use crate::pages::configuration::{run_rollout_action, version_changes};
 use crate::pages::node::{confirm_drain, confirm_restart};
 use crate::pure::route;
 use crate::ui::button::{ActionButton, confirm};
@@ -98,7 +98,7 @@ async fn confirm_rollback(store: AppStore, fleet: &str, version: u64) -> Result<
     let serving = list.serving_version.unwrap_or(newest.number);
     prompt
         .consequences
-        .extend(rollback_changes(fleet, serving, version).await);
+        .extend(version_changes(fleet, serving, version).await);
     confirm(store, prompt);
     Ok(())
 }
