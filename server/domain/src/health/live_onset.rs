@@ -54,6 +54,16 @@ impl LiveOnset {
 
     /// Whether the last requests before the publication were already failing.
     pub fn failed_before(&self) -> bool {
+        self.is_failing(self.last_requests_before())
+    }
+
+    /// Whether enough requests succeeded right before the publication to rule out the later error rate.
+    pub fn succeeded_before(&self) -> bool {
+        let earlier = self.last_requests_before();
+        !self.is_failing(earlier) && self.is_conclusive(earlier)
+    }
+
+    fn last_requests_before(&self) -> RequestCounts {
         let mut earlier = RequestCounts::default();
         let intervals = self.intervals.iter().rev();
         for (_, counts) in intervals.filter(|it| it.0.end <= self.published_ms) {
@@ -62,7 +72,7 @@ impl LiveOnset {
                 break;
             }
         }
-        self.is_failing(earlier)
+        earlier
     }
 
     /// Whether the series was served well for a while after the last node had switched to the version.

@@ -124,6 +124,15 @@ impl FleetHealthCheck<'_> {
                 before.error_rate() < onset.limit
                     && onset.counts.error_rate() >= 2.0 * before.error_rate()
             }
+            // No whole minute has passed since the previous incident, or since the first request.
+            (0, _)
+                if version.published_ms + MINUTE_MS >= onset.earliest_ms
+                    && self
+                        .live_onset(onset, version)
+                        .is_some_and(|it| it.succeeded_before()) =>
+            {
+                true
+            }
             (0, SeriesKind::Endpoint) => self.lacks_endpoint(previous, onset.series.name),
             // A backend without earlier calls may be new, or may have been broken unnoticed.
             (0, _) => blamed.contains(&version.number),

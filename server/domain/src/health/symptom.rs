@@ -155,7 +155,10 @@ impl HealthSymptom {
                 endpoint: Some(name),
                 ..
             } => ("endpoint-refusing", endpoint(name)),
-            Self::Rejected { .. } => ("requests-refused", IncidentSubject::Fleet),
+            Self::Rejected { .. } => (
+                crate::incident::REQUESTS_REFUSED_KIND,
+                IncidentSubject::Fleet,
+            ),
             Self::TrafficDrop { .. } => ("traffic-fallen", IncidentSubject::Fleet),
         };
         IncidentKey {

@@ -7,6 +7,7 @@ use super::failures::{Failure, MAX_FINDINGS_IN_OUTAGE, most_important};
 use super::recent_counts::{CountedSeries, FailureClass, MinuteCounts, RequestCounts};
 use super::{FleetHealthCheck, HealthFinding, HealthSymptom};
 use crate::Millis;
+use crate::incident::REQUESTS_REFUSED_KIND;
 use crate::series::{PackedWindow, SeriesKind, SeriesName};
 
 /// Some clients always leave early, so an endpoint hangs only if at least this share of them do.
@@ -92,6 +93,14 @@ impl FleetHealthCheck<'_> {
             class: FailureClass::Unauthorized,
         };
         let since_ms = self.onset_ms(series, limit, 0);
+        let was_reported = self.state.incidents().any(|it| {
+            it.key.kind == REQUESTS_REFUSED_KIND
+                && it.key.fleet.as_ref() == Some(self.fleet)
+                && it.overlaps(&(since_ms..since_ms + crate::MINUTE_MS))
+        });
+        if was_reported {
+            return false;
+        }
         let minutes = self.minutes_with_requests(series, since_ms).take(3);
         let before = minutes
             .filter(|it| it.0 + 3 * crate::MINUTE_MS >= since_ms)

@@ -26,6 +26,7 @@ pub const MAX_INCIDENTS: usize = 3_000;
 /// The kind of incident that a manager reports by itself while it has no leader.
 pub const NO_LEADER_KIND: &str = "no-leader";
 pub const MANAGER_UNREACHABLE_KIND: &str = "manager-unreachable";
+pub const REQUESTS_REFUSED_KIND: &str = "requests-refused";
 pub const NODES_UNREACHABLE_KIND: &str = "nodes-unreachable";
 pub const NODES_NOT_READY_KIND: &str = "nodes-not-ready";
 

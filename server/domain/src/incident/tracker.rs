@@ -32,6 +32,8 @@ pub struct IncidentTracker {
     present_since: BTreeMap<IncidentKey, Millis>,
     /// Since when the problem of each active incident has been missing.
     absent_since: BTreeMap<u64, Millis>,
+    /// Since when the problem of each open incident has been less severe than the incident.
+    lesser_since: BTreeMap<u64, Millis>,
 }
 
 impl IncidentTracker {
@@ -41,6 +43,7 @@ impl IncidentTracker {
             created_ms: now,
             present_since: BTreeMap::new(),
             absent_since: BTreeMap::new(),
+            lesser_since: BTreeMap::new(),
         }
     }
 
@@ -54,16 +57,25 @@ impl IncidentTracker {
         let mut observed: BTreeMap<_, _> =
             observations.iter().rev().map(|it| (&it.key, it)).collect();
         let is_warming_up = now.abs_diff(self.created_ms) < LEADER_WARM_UP_MS;
-        let (present_since, absent_since) = (
-            std::mem::take(&mut self.present_since),
-            std::mem::take(&mut self.absent_since),
-        );
+        let present_since = std::mem::take(&mut self.present_since);
+        let absent_since = std::mem::take(&mut self.absent_since);
+        let lesser_since = std::mem::take(&mut self.lesser_since);
         let (mut commands, mut open_count) = (Vec::new(), 0);
         for incident in state.open_incidents() {
             let id = incident.id;
             open_count += 1;
             // The group's clock can be set back, so measure distances in both directions.
-            let command = match (observed.remove(&incident.key), incident.status) {
+            let observation = observed.remove(&incident.key);
+            if observation.is_some_and(|it| has_become_less_severe(incident, it)) {
+                let since = lesser_since.get(&id).copied().unwrap_or(now);
+                self.lesser_since.insert(id, since);
+                if now.abs_diff(since) >= end_delay_ms(incident) {
+                    commands.push(IncidentCommand::BeginRecovery { id });
+                    commands.push(IncidentCommand::End { id });
+                    continue;
+                }
+            }
+            let command = match (observation, incident.status) {
                 // The problem has returned with another cause, so it is another incident.
                 (Some(observation), IncidentStatus::Recovering { .. })
                     if incident.version.is_some() && observation.version.is_none() =>
@@ -108,6 +120,13 @@ impl IncidentTracker {
         }
         commands
     }
+}
+
+/// Such an incident ends, and the rest of its problem opens another. If it stayed open, the next outage would be part of a page
+/// that has been acknowledged. A rollout fails only once, so its incident can stay.
+fn has_become_less_severe(incident: &Incident, observation: &IncidentObservation) -> bool {
+    observation.severity < incident.severity
+        && !matches!(incident.key.subject, IncidentSubject::Rollout(_))
 }
 
 /// How long a problem must stay away before its incident ends.

@@ -11,8 +11,8 @@ use std::{
 
 use futures::future::join_all;
 use krakend_domain::{
-    ClusterState, Command, INCIDENT_LEVEL, Incident, IncidentCommand, IncidentObservation, Millis,
-    NO_LEADER_KIND, NotificationEvent,
+    ClusterState, Command, INCIDENT_LEVEL, Incident, IncidentCommand, IncidentObservation,
+    MINUTE_MS, Millis, NO_LEADER_KIND, NotificationEvent, NotificationFormat,
 };
 use krakend_gossip::{MemberRole, MemberState};
 use krakend_raft::StateView;
@@ -122,8 +122,13 @@ impl LeaderlessReporter {
         let incident = Incident::from_observation(&self.observation(report), report.since_ms);
         let state = &view.state;
         let is_silenced = state.silence(&incident, now).is_some();
+        // An Alertmanager resolves an alert that is not repeated.
+        let is_repetition_due = now.abs_diff(report.notified_ms) >= MINUTE_MS;
         let due = state.destinations().filter(|(name, it)| {
-            !is_silenced && it.config.accepts(&incident) && !report.notified.contains(name)
+            let repeats = is_repetition_due && it.config.format == NotificationFormat::Alertmanager;
+            !is_silenced
+                && it.config.accepts(&incident)
+                && (repeats || !report.notified.contains(name))
         });
         let sending = due.map(|(name, destination)| {
             let builder = NotificationBuilder {
@@ -150,6 +155,7 @@ impl LeaderlessReporter {
             .as_mut()
             .filter(|it| !notified.is_empty() || it.ended_ms.is_some())
         {
+            report.notified.retain(|it| !notified.contains(it));
             report.notified.extend(notified);
             (report.ended_ms, report.notified_ms) = (None, now);
             self.save().await;

@@ -184,3 +184,18 @@ fn failures_right_after_a_version_stay_active_while_nobody_calls_the_endpoint() 
         (IncidentStatus::Active, Some(2))
     );
 }
+
+#[test]
+fn a_bad_version_soon_after_a_fix_is_named() {
+    for second in (0..60).step_by(10) {
+        let mut leader = healthy_until(second);
+        leader.publish();
+        leader.serve(MINUTE_MS, traffic(ONLY_A_FAILS));
+        leader.publish();
+        leader.serve(9 * STEP_MS, traffic(BOTH_HEALTHY));
+        leader.publish();
+        leader.serve(2 * MINUTE_MS, traffic(ONLY_A_FAILS));
+        let latest = leader.incidents("endpoint-failing").pop();
+        assert_eq!(latest.and_then(|it| it.version), Some(4), "{second}");
+    }
+}

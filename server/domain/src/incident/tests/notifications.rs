@@ -175,3 +175,26 @@ fn a_silence_does_not_cover_a_higher_severity() {
     leader.observe(&[observation("a", Critical)]);
     assert_eq!(leader.deliver("hook"), [Opened]);
 }
+
+#[test]
+fn a_second_outage_is_notified_although_the_lesser_problem_never_went_away() {
+    use NotificationEvent::{Escalated, Opened, Resolved};
+    let mut leader = SimulatedLeader::new();
+    leader.set_destination("all", config(IncidentSeverity::Info));
+    leader.set_destination("pager", config(IncidentSeverity::Critical));
+    let outage = [observation("nodes-unreachable", IncidentSeverity::Critical)];
+    let one_node = [observation("nodes-unreachable", IncidentSeverity::Warning)];
+    for _ in 0..3 {
+        leader.observe_for(40_000, &outage);
+        leader.observe_for(10_000, &one_node);
+    }
+    assert_eq!(leader.deliver("pager"), [Opened]);
+    assert_eq!(leader.deliver("all"), [Opened]);
+    leader.observe_for(MINUTE_MS, &one_node);
+    assert_eq!(leader.deliver("pager"), [Resolved]);
+    assert_eq!(leader.deliver("all"), [Resolved, Opened]);
+    leader.silence(2, 60 * MINUTE_MS);
+    leader.observe(&outage);
+    assert_eq!(leader.deliver("pager"), [Opened]);
+    assert_eq!(leader.deliver("all"), [Escalated]);
+}
