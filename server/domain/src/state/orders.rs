@@ -1,13 +1,13 @@
 //! Maintains the orders: the instructions that assign a version and a gateway to each node. Every change of an order, including a
 //! rollback, gets a new generation number.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ApplyTransaction, ClusterState};
 use crate::rollout::FleetVersionAssignments;
 use crate::{
-    BatchMember, FleetName, MEMBERSHIP_LEVEL, NodeAssignment, NodeId, NodeRecord, RecordKey,
-    Rollout, RolloutChange, VersionStatus,
+    BatchMember, FleetName, GatewayKind, MEMBERSHIP_LEVEL, NodeAssignment, NodeId, NodeRecord,
+    RecordKey, Rollout, RolloutChange, VersionStatus,
 };
 
 impl ClusterState {
@@ -72,12 +72,25 @@ impl ApplyTransaction<'_> {
 
     /// Orders all nodes of the fleet to serve `version` at once.
     pub(super) fn order_all(&mut self, fleet: &FleetName, version: u64) {
+        let gateways = self.individual_gateways(fleet);
         self.change_orders(fleet, |orders, generation| {
             orders.base.version = version;
             orders.base.generation = generation;
             orders.base.restart = false;
             orders.nodes.clear();
+            retain_gateways(orders, gateways);
         });
+    }
+
+    /// The gateways that single nodes were ordered back to, in a fleet that has none of its own. An order without a gateway leaves
+    /// a node on its current one, so later orders must repeat these.
+    fn individual_gateways(&self, fleet: &FleetName) -> BTreeMap<NodeId, GatewayKind> {
+        let orders = self.state.orders.get(fleet).filter(|it| {
+            it.base.gateway.is_none() && self.state.meta.feature_level >= MEMBERSHIP_LEVEL
+        });
+        let own = orders.into_iter().flat_map(|it| &it.nodes);
+        own.filter_map(|(id, order)| Some((*id, order.gateway?)))
+            .collect()
     }
 
     /// Instructs these nodes to apply the rollout's change, and returns the generation of that instruction.
@@ -89,6 +102,7 @@ impl ApplyTransaction<'_> {
                 node.refusal = None;
             }
         }
+        let gateways = self.individual_gateways(&rollout.fleet);
         self.change_orders(&rollout.fleet, |orders, generation| {
             let order = NodeAssignment {
                 version: rollout.version,
@@ -100,6 +114,7 @@ impl ApplyTransaction<'_> {
                 },
             };
             orders.nodes.extend(nodes.iter().map(|id| (*id, order)));
+            retain_gateways(orders, gateways);
         })
     }
 
@@ -115,6 +130,7 @@ impl ApplyTransaction<'_> {
         if affected.is_empty() {
             return;
         }
+        let gateways = self.individual_gateways(&rollout.fleet);
         self.change_orders(&rollout.fleet, |orders, generation| {
             let order = NodeAssignment {
                 version: rollout.from,
@@ -126,6 +142,7 @@ impl ApplyTransaction<'_> {
                 },
             };
             orders.nodes.extend(affected.iter().map(|id| (*id, order)));
+            retain_gateways(orders, gateways);
         });
     }
 
@@ -158,6 +175,8 @@ impl ApplyTransaction<'_> {
         let ordered = rollout.batches.iter().flat_map(|it| &it.members);
         let ordered = ordered.filter(|it| it.ordered.is_some());
         let ordered: BTreeSet<_> = ordered.map(|it| it.id).collect();
+        let mut gateways = self.individual_gateways(fleet);
+        gateways.retain(|id, _| gateway.is_none() && registered.contains_key(id));
         self.change_orders(fleet, |orders, generation| {
             let base = &mut orders.base;
             let version = if is_rollback {
@@ -171,11 +190,20 @@ impl ApplyTransaction<'_> {
             base.gateway = gateway.or(base.gateway);
             let own = std::mem::take(&mut orders.nodes).into_iter();
             let matching = own.filter(|(id, order)| {
-                (order.version, order.gateway) == (base.version, base.gateway)
+                order.version == base.version
+                    && (order.gateway == base.gateway || gateways.contains_key(id))
                     && registered.contains_key(id)
                     && (!is_restart || ordered.contains(id))
             });
             orders.nodes = matching.collect();
+            retain_gateways(orders, gateways);
         });
+    }
+}
+
+fn retain_gateways(orders: &mut FleetVersionAssignments, gateways: BTreeMap<NodeId, GatewayKind>) {
+    for (id, gateway) in gateways {
+        let order = orders.nodes.entry(id).or_insert(orders.base);
+        order.gateway.get_or_insert(gateway);
     }
 }

@@ -409,6 +409,11 @@ impl ApplyTransaction<'_> {
             if rollout.phase == RolloutPhase::RollingBack {
                 rollout.phase = RolloutPhase::RolledBack;
             } else {
+                if matches!(rollout.change, RolloutChange::Gateway(_))
+                    && self.state.meta.feature_level >= crate::MEMBERSHIP_LEVEL
+                {
+                    self.order_rollback(&rollout, |_| true);
+                }
                 rollout.phase = RolloutPhase::Superseded;
                 let text = format!(
                     "the rollout of {} gave way to {successor}",

@@ -79,3 +79,33 @@ fn the_version_before_the_last_excuses_nothing() {
         );
     }
 }
+
+#[test]
+fn a_version_that_supersedes_the_first_engine_change_takes_its_canary_back() {
+    for is_urgent in [false, true] {
+        let mut world = TestFleet::new(3, Some(canary_of_one()));
+        world.apply_ok(Command::BeginRollout {
+            fleet: fleet(),
+            gateway: Some(GatewayKind::Krakend),
+            options: Box::default(),
+            by: "maria".into(),
+        });
+        while let Some(step) = world.next_command() {
+            world.apply_ok(step);
+        }
+        let gateways = |world: &TestFleet| {
+            let nodes = world.active();
+            Vec::from_iter(nodes.iter().filter_map(|it| world.state.order(it).gateway))
+        };
+        assert_eq!(gateways(&world), [GatewayKind::Krakend]);
+        let options = RolloutOptions {
+            urgent: is_urgent.then(|| "an outage".into()),
+            ..Default::default()
+        };
+        world.publish(2, options).expect("published");
+        assert_eq!(gateways(&world), [GatewayKind::Embedded]);
+        world.run_healthy(300);
+        assert_eq!(world.serving(), [2; 3]);
+        assert_eq!(gateways(&world), [GatewayKind::Embedded]);
+    }
+}
