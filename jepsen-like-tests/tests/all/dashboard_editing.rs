@@ -221,7 +221,14 @@ async fn publishing_checks_and_warns(page: &DashboardPage<'_>, dir: &Path) -> Re
         .await?;
     page.wait_for_text("findings", "auth/validator").await?;
     page.paste_draft(&HANDWRITTEN.replace("1s", "4s")).await?;
+    let shorten = "document.querySelectorAll('dialog').forEach(it => it.style.maxHeight = '120px')";
+    page.browser.run_script(shorten).await?;
     page.click("publish").await?;
+    let is_at_top = "const it = document.querySelector('dialog[open]');
+        if (it?.scrollTop !== 0 || !document.activeElement.matches('h2')) return false;
+        document.querySelectorAll('dialog').forEach(it => it.style.maxHeight = ''); return true";
+    page.wait_until("a long dialog opens at its top", is_at_top)
+        .await?;
     page.wait_for_match("dialog[open]", "Warning, line 6: .*x-owner.*pipeline")
         .await?;
     page.screenshot_and_audit(dir, "publish-warnings").await?;

@@ -14,16 +14,22 @@ use wasm_bindgen::{JsCast, JsValue};
 use web_sys::{MessageEvent, Window};
 
 use super::browser;
-use super::drafts::StoredDraft;
+use super::drafts::{self, StoredDraft};
 use super::store::{AppStore, ConfirmPrompt};
 use crate::pure::failover;
 
 #[derive(Serialize, Deserialize)]
 enum TransferMessage {
     Ready,
-    Drafts(Vec<StoredDraft>),
+    Drafts(Vec<MovedDraft>),
     /// The fleets whose drafts were saved.
     Accepted(Vec<String>),
+}
+
+#[derive(Serialize, Deserialize)]
+struct MovedDraft {
+    draft: StoredDraft,
+    message: String,
 }
 
 thread_local!(static HAS_MOVED_DRAFTS: Cell<bool> = const { Cell::new(false) });
@@ -63,14 +69,24 @@ pub fn open_with_drafts(store: AppStore, url: &str) {
     let peer = JsValue::from(tab.clone());
     let handle = move |origin: String, message| match message {
         _ if origin != target => {}
-        TransferMessage::Ready => post(&tab, &target, &TransferMessage::Drafts(store.drafts())),
+        TransferMessage::Ready => {
+            let moved = store.drafts().into_iter().map(|draft| MovedDraft {
+                message: drafts::message_of(&draft.fleet),
+                draft,
+            });
+            post(&tab, &target, &TransferMessage::Drafts(moved.collect()));
+        }
         TransferMessage::Accepted(fleets) if !fleets.is_empty() => {
             HAS_MOVED_DRAFTS.set(true);
             fleets.iter().for_each(|it| store.delete_draft(it));
             store.draft_revision.update(|it| *it += 1);
             store.show_toast("Your draft has moved to the new tab.".to_owned(), false);
         }
-        _ => {}
+        TransferMessage::Accepted(_) => {
+            let text = "Your draft stays in this tab, because the new tab has another one.";
+            store.show_toast(text.to_owned(), true);
+        }
+        TransferMessage::Drafts(_) => {}
     };
     listen(peer, Box::new(handle));
 }
@@ -96,7 +112,7 @@ pub fn receive_from_opener(store: AppStore) {
 }
 
 /// Takes the drafts if they come from a manager's address. Any other origin, such as a load balancer's, needs confirmation.
-fn offer(store: AppStore, origin: String, drafts: Vec<StoredDraft>) {
+fn offer(store: AppStore, origin: String, drafts: Vec<MovedDraft>) {
     let host = origin
         .strip_prefix(&format!("{}//", browser::scheme()))
         .unwrap_or_default();
@@ -128,12 +144,13 @@ fn offer(store: AppStore, origin: String, drafts: Vec<StoredDraft>) {
 }
 
 /// Saves the drafts, but never over another one. Returns a message for the user.
-fn accept(store: AppStore, origin: &str, drafts: &[StoredDraft]) -> String {
+fn accept(store: AppStore, origin: &str, moved: &[MovedDraft]) -> String {
     let (mut accepted, mut conflicts) = (Vec::new(), Vec::new());
-    for draft in drafts {
+    for MovedDraft { draft, message } in moved {
         if store.draft_of(&draft.fleet).is_some_and(|it| it != *draft) {
             conflicts.push(draft.fleet.as_str());
         } else if store.save_draft(draft.clone()) {
+            drafts::save_message(&draft.fleet, message);
             accepted.push(draft.fleet.clone());
         }
     }

@@ -1,6 +1,7 @@
 //! Modal dialogs. They use the native `dialog` element, which traps the focus and closes on Esc.
 
 use super::mark::MarkIcon;
+use crate::data::browser;
 use crate::data::store::{AppStore, ConfirmPrompt};
 use crate::pure::event::StatusMark;
 use leptos::html;
@@ -21,15 +22,25 @@ pub fn ModalDialog(
             return;
         };
         if open && !dialog.open() {
-            dialog.show_modal().unwrap_or_default();
+            show_from_top(&dialog);
         } else if !open && dialog.open() {
             dialog.close();
         }
     });
     view! {
         <dialog class="dialog" class:wide=wide node_ref=node aria-label=title on:close=move |_| open.set(false)>
-            {move || open.get().then(|| view! { <div class="dialog-body"><h2>{title}</h2> {children()}</div> })}
+            {move || open.get().then(|| view! { <div class="dialog-body"><h2 tabindex="-1">{title}</h2> {children()}</div> })}
         </dialog>
+    }
+}
+
+/// The browser scrolls to the focused control, which is at the end. A long dialog starts at its heading instead, because the
+/// gravest warnings come first.
+fn show_from_top(dialog: &web_sys::HtmlDialogElement) {
+    dialog.show_modal().unwrap_or_default();
+    if dialog.scroll_top() > 0 {
+        browser::focus("dialog[open] h2");
+        dialog.set_scroll_top(0);
     }
 }
 
@@ -49,7 +60,7 @@ pub fn ConfirmDialog(store: AppStore) -> impl IntoView {
             return;
         };
         if open && !dialog.open() {
-            dialog.show_modal().unwrap_or_default();
+            show_from_top(&dialog);
         } else if !open && dialog.open() {
             dialog.close();
         }
@@ -122,7 +133,7 @@ fn ConfirmForm(store: AppStore, prompt: ConfirmPrompt, open: RwSignal<bool>) -> 
     view! {
         <div class="dialog-body with-mark">
             <MarkIcon mark=if prompt.dangerous { StatusMark::Unreachable } else { StatusMark::Leader } />
-            <h2>{prompt.title}</h2>
+            <h2 tabindex="-1">{prompt.title}</h2>
             {lines}
             {choices}
             {required_input.map(|name| view! {

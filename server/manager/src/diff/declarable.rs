@@ -131,18 +131,15 @@ pub fn declarable(old: &Value, new: &Value) -> Vec<DeclarableChange> {
 fn differences(old: &Value, new: &Value) -> Vec<(FindingKind, String)> {
     let mut found = Vec::new();
     for (name, stricter, looser) in PROTECTIONS {
-        let (verb, kinds) = match (section(old, name), section(new, name)) {
-            (None, Some(_)) => ("gains", [Some(stricter), None]),
-            (Some(_), None) => ("loses", [None, looser]),
-            (Some(old), Some(new)) if !equal(old, new) => ("changes", [Some(stricter), looser]),
-            _ => continue,
-        };
-        found.extend(
-            kinds
-                .into_iter()
-                .flatten()
-                .map(|it| (it, format!("{verb} {name}"))),
-        );
+        match (section(old, name), section(new, name)) {
+            (None, Some(_)) => found.push((stricter, format!("gains {name}"))),
+            (Some(_), None) => found.extend(looser.map(|it| (it, format!("loses {name}")))),
+            (Some(old), Some(new)) if !equal(old, new) => {
+                found.push((stricter, format!("changes {name} to reject more")));
+                found.extend(looser.map(|it| (it, format!("changes {name} to reject less"))));
+            }
+            _ => {}
+        }
     }
     for (name, key, stricter, looser) in LIMITS {
         let [before, after] = [old, new].map(|it| rate_and_burst(section(it, name), key));

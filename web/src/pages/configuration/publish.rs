@@ -29,6 +29,7 @@ pub fn MessageField(store: AppStore) -> impl IntoView {
     // Another fleet's page reuses the element, with its text.
     let fleet = StoredValue::new(store.fleet_name.get_untracked());
     Effect::new(move |_| {
+        store.draft_revision.track();
         field
             .get()
             .inspect(|it| it.set_value(&drafts::message_of(&fleet.get_value())))
@@ -135,6 +136,10 @@ async fn check_and_confirm(store: AppStore, draft: EditorDraft) {
     consequences.extend([frozen, removed].into_iter().flatten());
     let dangerous = !consequences.is_empty();
     consequences.extend(diff.iter().flat_map(draft_review::change_lines));
+    if diff.as_ref().is_some_and(|it| it.changes.is_empty()) {
+        let rest = "The draft differs from the serving version at most in its formatting.";
+        consequences.push(("No setting changes.".to_owned(), rest.to_owned()));
+    }
     // Intended changes are declared to the judge, which only a staged rollout has.
     let is_staged = untrack(|| store.with_fleet(|f| f.has_policy.then_some(()))).is_some();
     let declarable = diff

@@ -64,7 +64,7 @@ pub fn RollBackButton(store: AppStore, page: VersionsPageState) -> impl IntoView
             })
         });
         let republished = format!("v{number} is published again as v{}", newest.number + 1);
-        let safety_note = "No requests are lost. Versions in between are kept.";
+        let safety_note = "No requests are lost. The changes of later versions are undone, but those versions stay in the history.";
         let (bold, rest) = match to.rollout_phase {
             Some(phase) if phase != RolloutPhase::Complete => (
                 republished + ", like any new version.",

@@ -115,7 +115,12 @@ impl<'o> RateLimitOptionReader<'o> {
         };
         let number = value.as_f64();
         if number.is_none_or(|number| number < 0.0) {
-            let problem = format!("{name} must be a number of at least 0, not a string");
+            let hint = if value.is_string() {
+                ", not a string"
+            } else {
+                ""
+            };
+            let problem = format!("{name} must be a number of at least 0{hint}");
             if name.ends_with("max_rate") {
                 self.diagnostics.unprotected(
                     format!("/{name}"),
