@@ -9,9 +9,29 @@ use std::sync::Arc;
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{
-    Digest, EventKind, FleetName, IncidentStatus, NodeRecord, NodeState, RecordKey, Rollout,
-    RolloutChange, RolloutPhase, SERVING_LEVEL, VersionHistory, VersionRecord, VersionStatus,
+    Digest, EventKind, FleetName, Incident, IncidentStatus, IncidentSubject, MINUTE_MS, Millis,
+    NodeRecord, NodeState, RecordKey, Rollout, RolloutChange, RolloutPhase, SERVING_LEVEL,
+    VersionHistory, VersionRecord, VersionStatus,
 };
+
+/// Within this time of a publication, the leader notices that a problem is gone.
+const RECOVERY_DETECTION_MS: u64 = 3 * MINUTE_MS;
+
+/// Whether the incident was going on when `version` was published, and that version or a later one may have ended it.
+fn may_have_ended(version: &VersionRecord, incident: &Incident, now: Millis) -> bool {
+    let published_ms = version.published_ms;
+    let is_soon = |at: Millis| at < published_ms + RECOVERY_DETECTION_MS;
+    let has_earlier_cause = incident.version.is_some_and(|it| it < version.number);
+    let is_unexplained = incident.version.is_none()
+        && incident.started_ms < published_ms
+        && matches!(incident.key.subject, IncidentSubject::Endpoint { .. });
+    match incident.status {
+        IncidentStatus::Active => has_earlier_cause && is_soon(now),
+        IncidentStatus::Recovering { since_ms: at } | IncidentStatus::Ended { at_ms: at, .. } => {
+            at >= published_ms && (has_earlier_cause || (is_unexplained && is_soon(at)))
+        }
+    }
+}
 
 impl ClusterState {
     /// The version assigned to the fleet as a whole, or 0 before the first publication. Individual nodes, such as canaries, may
@@ -85,29 +105,23 @@ impl ClusterState {
         })
     }
 
-    /// The version to roll back to in order to undo version `number`, together with all later ones. Returns `None` if the fleet does
-    /// not build on that version any more, or if no earlier one is fit to serve.
-    pub fn version_before(&self, fleet: &FleetName, number: u64) -> Option<u64> {
+    /// The version to roll back to in order to undo version `number`, together with all later ones: the one that it replaced. Returns
+    /// `None` if the fleet serves that content already, or if it would bring back another problem. An older version is no
+    /// substitute, because it may lack endpoints that clients use.
+    pub fn version_before(&self, fleet: &FleetName, number: u64, now: Millis) -> Option<u64> {
         let serving = self.version(fleet, self.serving_version(fleet))?;
-        let mut successor = self
+        let named = self
             .version(fleet, number)
             .filter(|_| self.version_status(fleet, number).is_accepted())?;
-        loop {
-            let candidate = self.version(fleet, self.replaced_version(fleet, successor.number))?;
-            if candidate.digest == serving.digest || candidate.number >= successor.number {
-                return None;
-            }
-            // Going back would bring back a problem that a later version has ended.
-            let is_faulty = self.incidents().any(|it| {
-                (it.version, it.key.fleet.as_ref()) == (Some(candidate.number), Some(fleet))
-                    && it.ended_ms().is_none_or(|at| at >= successor.published_ms)
-                    && it.status != IncidentStatus::Active
-            });
-            if !is_faulty {
-                return candidate.has_document().then_some(candidate.number);
-            }
-            successor = candidate;
-        }
+        let replaced = self.version(fleet, self.replaced_version(fleet, number))?;
+        let mut incidents = self
+            .incidents()
+            .filter(|it| it.key.fleet.as_ref() == Some(fleet));
+        let is_fit = replaced.number < number
+            && replaced.digest != serving.digest
+            && replaced.has_document()
+            && !incidents.any(|it| may_have_ended(named, it, now));
+        is_fit.then_some(replaced.number)
     }
 
     /// Whether at least half of the responding nodes refused the version, going by each node's last response in the retained

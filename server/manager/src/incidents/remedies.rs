@@ -38,7 +38,9 @@ impl IncidentView<'_> {
 
     /// A rollback is offered only while the fleet serves the version with which the problem began, or a later one that builds on it.
     fn rollback(&self, fleet: &FleetName, incident: &Incident) -> Option<IncidentRemedy> {
-        let version = self.state.version_before(fleet, incident.version?)?;
+        let version = self
+            .state
+            .version_before(fleet, incident.version?, self.now)?;
         let fleet_flag = if *fleet == FleetName::default_fleet() {
             String::new()
         } else {

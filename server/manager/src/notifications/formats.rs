@@ -25,6 +25,8 @@ const MAX_SLACK_TEXT_CHARS: usize = 3_000;
 pub(super) struct OutgoingRequest {
     pub id: String,
     pub body: Value,
+    /// A body that must be accepted first.
+    pub preceding: Option<Value>,
 }
 
 pub(super) struct NotificationBuilder<'a> {
@@ -53,7 +55,12 @@ impl NotificationBuilder<'_> {
             (NotificationFormat::PagerDuty, _) => self.pagerduty_event(&notification, event),
             (NotificationFormat::Alertmanager, _) => self.alerts(incident, event).into(),
         };
+        // PagerDuty appends a second trigger to the open alert, and pages nobody.
+        let reopens = self.config.format == NotificationFormat::PagerDuty
+            && event == NotificationEvent::Escalated;
         Some(OutgoingRequest {
+            preceding: reopens
+                .then(|| self.pagerduty_event(&notification, NotificationEvent::Resolved)),
             id: notification.id,
             body,
         })
@@ -76,6 +83,7 @@ impl NotificationBuilder<'_> {
                 (!firing.is_empty()).then(|| OutgoingRequest {
                     id: String::new(),
                     body: firing.into(),
+                    preceding: None,
                 })
             }
             _ => None,
@@ -92,6 +100,7 @@ impl NotificationBuilder<'_> {
         OutgoingRequest {
             id: String::new(),
             body,
+            preceding: None,
         }
     }
 
@@ -318,6 +327,10 @@ mod tests {
     const MARKUP: &str = "/<!channel> *a* <http://x|y> &";
 
     fn body(format: &str, path: &str, event: NotificationEvent) -> Value {
+        request(format, path, event).body
+    }
+
+    fn request(format: &str, path: &str, event: NotificationEvent) -> OutgoingRequest {
         let key = (format == "pagerduty").then(|| "k".repeat(32));
         let request = json!({"format": format, "url": "http://a/", "key": key, "dashboard_url": "https://d/"});
         let config = validate(serde_json::from_value(request).unwrap(), None).unwrap();
@@ -337,7 +350,7 @@ mod tests {
             incidents: IncidentView::stored_only(&state, 0),
             config: &config,
         };
-        builder.notification(&incident, event).unwrap().body
+        builder.notification(&incident, event).unwrap()
     }
 
     #[test]
@@ -375,6 +388,11 @@ mod tests {
         assert_eq!(
             body("pagerduty", &path, NotificationEvent::Resolved),
             expected
+        );
+        let escalation = request("pagerduty", &path, NotificationEvent::Escalated);
+        assert_eq!(
+            (escalation.preceding, escalation.body),
+            (Some(expected), trigger.clone())
         );
         assert_ne!(
             body("pagerduty", "/other", NotificationEvent::Opened)["dedup_key"],

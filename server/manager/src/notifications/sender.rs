@@ -10,6 +10,7 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_util::{client::legacy::Client, rt::TokioExecutor};
 use krakend_connect::HttpsConnector;
 use krakend_domain::{DestinationConfig, NotificationFormat};
+use serde_json::Value;
 use sha2::Sha256;
 
 use super::formats::OutgoingRequest;
@@ -64,7 +65,18 @@ pub(super) async fn send(
     config: &DestinationConfig,
     request: OutgoingRequest,
 ) -> Result<(), DeliveryError> {
-    let exchange = tokio::time::timeout(REQUEST_TIMEOUT, exchange(config, request)).await;
+    for body in request.preceding.iter().chain([&request.body]) {
+        send_body(config, &request.id, body).await?;
+    }
+    Ok(())
+}
+
+async fn send_body(
+    config: &DestinationConfig,
+    id: &str,
+    body: &Value,
+) -> Result<(), DeliveryError> {
+    let exchange = tokio::time::timeout(REQUEST_TIMEOUT, exchange(config, id, body)).await;
     exchange
         .map_err(|_| DeliveryError::Timeout)?
         .map_err(|error| {
@@ -80,8 +92,8 @@ pub(super) async fn send(
         })
 }
 
-async fn exchange(config: &DestinationConfig, outgoing: OutgoingRequest) -> anyhow::Result<()> {
-    let body = serde_json::to_vec(&outgoing.body)?;
+async fn exchange(config: &DestinationConfig, id: &str, body: &Value) -> anyhow::Result<()> {
+    let body = serde_json::to_vec(body)?;
     let mut request = Request::post(&config.url.0)
         .header(header::CONTENT_TYPE, "application/json")
         .header(
@@ -98,11 +110,11 @@ async fn exchange(config: &DestinationConfig, outgoing: OutgoingRequest) -> anyh
     {
         let timestamp = clock::now_ms() / 1_000;
         request = request
-            .header("webhook-id", &outgoing.id)
+            .header("webhook-id", id)
             .header("webhook-timestamp", timestamp)
             .header(
                 "webhook-signature",
-                signature(&key.0, &outgoing.id, timestamp, &body)?,
+                signature(&key.0, id, timestamp, &body)?,
             );
     }
     let connector =
@@ -118,7 +130,7 @@ async fn exchange(config: &DestinationConfig, outgoing: OutgoingRequest) -> anyh
     let retry_after = response
         .headers()
         .get(header::RETRY_AFTER)
-        .and_then(|it| it.to_str().ok()?.trim().parse().ok());
+        .and_then(|it| parse_retry_after(it.to_str().ok()?, clock::now_ms()));
     let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES)
         .collect()
         .await;
@@ -130,10 +142,21 @@ async fn exchange(config: &DestinationConfig, outgoing: OutgoingRequest) -> anyh
         .map(|it| if it.is_control() { ' ' } else { it });
     Err(DeliveryError::Status {
         status,
-        retry_after: retry_after.map(|seconds| Duration::from_secs(seconds).min(MAX_RETRY_AFTER)),
+        retry_after,
         body: printable.take(MAX_EXCERPT_CHARS).collect(),
     }
     .into())
+}
+
+/// The header has seconds or a date.
+fn parse_retry_after(text: &str, now_ms: u64) -> Option<Duration> {
+    let seconds = text.trim().parse().ok().or_else(|| {
+        let date = jiff::fmt::rfc2822::parse(text.trim()).ok()?;
+        u64::try_from(date.timestamp().as_second())
+            .ok()?
+            .checked_sub(now_ms / 1_000)
+    });
+    seconds.map(|it| Duration::from_secs(it).min(MAX_RETRY_AFTER))
 }
 
 /// Servers quote the request in their errors, in any encoding. So each word of a secret is masked on its own.
@@ -173,6 +196,22 @@ fn signature(key: &str, id: &str, timestamp: u64, body: &[u8]) -> anyhow::Result
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn retry_after_is_read_as_seconds_or_as_a_date() {
+        for (text, seconds) in [
+            ("30", Some(30)),
+            ("Thu, 01 Jan 1970 00:01:40 GMT", Some(40)),
+            ("Thu, 01 Jan 1970 00:00:10 GMT", None),
+            ("86400", Some(600)),
+        ] {
+            assert_eq!(
+                parse_retry_after(text, 60_000),
+                seconds.map(Duration::from_secs),
+                "{text}"
+            );
+        }
+    }
 
     #[test]
     fn secrets_that_a_destination_quotes_are_masked() {

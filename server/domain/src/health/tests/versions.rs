@@ -360,7 +360,9 @@ fn a_rollback_that_removes_an_endpoint_is_reported_only_if_the_endpoint_worked()
             .filter(|it| matches!(it.1, HealthSymptom::RemovedEndpoints { .. }));
         assert_eq!(removed.count(), expected, "{status}");
         assert_eq!(
-            group.state.version_before(&FleetName::default_fleet(), 3),
+            group
+                .state
+                .version_before(&FleetName::default_fleet(), 3, group.now),
             Some(2)
         );
     }

@@ -18,6 +18,12 @@ fn blamed_versions(leader: &SimulatedLeader) -> Vec<Option<u64>> {
     incidents.map(|it| it.version).collect()
 }
 
+fn remedy_for(leader: &SimulatedLeader, version: u64) -> Option<u64> {
+    let group = &leader.group;
+    let fleet = FleetName::default_fleet();
+    group.state.version_before(&fleet, version, group.now)
+}
+
 #[test]
 fn a_version_is_blamed_only_if_it_came_right_before_the_outage_at_any_second_of_a_minute() {
     for second in (0..60).step_by(10) {
@@ -82,7 +88,7 @@ fn a_rollback_keeps_the_good_versions_that_were_published_during_an_unrelated_ou
     }
     assert_eq!(blamed_versions(&leader), [None, None, Some(5)]);
     let fleet = FleetName::default_fleet();
-    assert_eq!(leader.group.state.version_before(&fleet, 5), Some(4));
+    assert_eq!(remedy_for(&leader, 5), Some(4));
     assert_eq!(leader.health().rollback_targets[&fleet], 4);
 }
 
@@ -131,20 +137,38 @@ fn an_outage_soon_after_a_fix_is_another_incident_without_a_version() {
 }
 
 #[test]
-fn a_remedy_skips_a_version_whose_problem_a_later_one_has_ended() {
+fn a_remedy_never_returns_to_a_version_that_served_during_a_problem_that_is_fixed() {
+    for (is_blamed, unrelated_versions) in [(true, 0), (true, 2), (false, 0)] {
+        let mut leader = healthy_until(0);
+        if is_blamed {
+            leader.publish();
+        }
+        leader.serve(2 * MINUTE_MS, traffic(ONLY_A_FAILS));
+        for _ in 0..unrelated_versions {
+            leader.publish();
+            leader.serve(MINUTE_MS, traffic(ONLY_A_FAILS));
+        }
+        leader.publish();
+        let fix = 2 + u64::from(is_blamed) + unrelated_versions;
+        for step in 0..30 {
+            leader.serve(STEP_MS, traffic(&[("/a", 100, 0), ("/b", 0, 100)]));
+            // Until an outage without a version has ended, nothing suggests that this version fixed it.
+            if is_blamed || step == 29 {
+                assert_eq!(remedy_for(&leader, fix), None, "v{fix}, step {step}");
+            }
+        }
+        assert_eq!(leader.incidents("endpoint-failing")[1].version, Some(fix));
+    }
+}
+
+#[test]
+fn a_remedy_returns_to_the_fix_of_an_earlier_problem() {
     let mut leader = healthy_until(0);
-    leader.publish();
-    leader.serve(2 * MINUTE_MS, traffic(ONLY_A_FAILS));
-    leader.publish();
-    leader.serve(4 * MINUTE_MS, traffic(&[("/a", 100, 0), ("/b", 0, 100)]));
-    assert_eq!(leader.incidents("endpoint-failing")[1].version, Some(3));
-    assert_eq!(
-        leader
-            .group
-            .state
-            .version_before(&FleetName::default_fleet(), 3),
-        Some(1)
-    );
+    for endpoints in [ONLY_A_FAILS, BOTH_HEALTHY, BOTH_FAIL] {
+        leader.publish();
+        leader.serve(2 * MINUTE_MS, traffic(endpoints));
+    }
+    assert_eq!(remedy_for(&leader, 4), Some(3));
 }
 
 #[test]

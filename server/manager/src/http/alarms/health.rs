@@ -81,7 +81,7 @@ fn with_snapshot<T>(api: &ApiContext, state: &ClusterState, select: fn(&HealthSn
                     state,
                     it,
                     it.version
-                        .and_then(|number| state.version_before(&it.fleet, number)),
+                        .and_then(|number| state.version_before(&it.fleet, number, now)),
                 )
             })
             .collect();
