@@ -4,7 +4,9 @@ use krakend_api::{ChangeKind, ConfigurationDiff, RolloutPhase};
 
 use super::format;
 
-const MAX_LISTED_CHANGES: usize = 10;
+const MAX_LISTED_CHANGES: usize = 100;
+/// New endpoints only fill the list up to this length.
+const SHORT_LIST_LENGTH: usize = 10;
 const MAX_DETAIL_CHARS: usize = 400;
 
 /// The version that a fleet serves or is about to serve. A draft that started from another one would undo or repeat changes.
@@ -47,7 +49,7 @@ pub fn protection_lines(diff: &ConfigurationDiff) -> Vec<(String, String)> {
     lost.chain(changed).collect()
 }
 
-/// The added and changed parts, with the settings of the whole service first. Removed endpoints have a warning of their own.
+/// The added and changed parts, with the settings of the whole service first and new endpoints last. Removed endpoints have a warning of their own.
 #[must_use]
 pub fn change_lines(diff: &ConfigurationDiff) -> Vec<(String, String)> {
     let listed = diff
@@ -55,28 +57,36 @@ pub fn change_lines(diff: &ConfigurationDiff) -> Vec<(String, String)> {
         .iter()
         .filter(|it| it.kind != ChangeKind::Removed || it.endpoint.is_none());
     let (settings, endpoints): (Vec<_>, Vec<_>) = listed.partition(|it| it.endpoint.is_none());
-    let lines = settings.into_iter().chain(endpoints).map(|change| {
-        let verb = match change.kind {
-            ChangeKind::Added => "Adds",
-            ChangeKind::Changed => "Changes",
-            ChangeKind::Removed => "Removes",
-        };
-        // The font has no arrow glyph.
-        let mut details = change.details.join(", ").replace('\u{2192}', "to");
-        if let Some((end, _)) = details.char_indices().nth(MAX_DETAIL_CHARS) {
-            details.replace_range(end.., "\u{2026}");
-        }
-        (
-            format!("{verb} {}", change.subject.replace("~1", "/")),
-            details,
-        )
-    });
-    capped(lines.collect())
+    let (added, changed): (Vec<_>, Vec<_>) = endpoints
+        .into_iter()
+        .partition(|it| it.kind == ChangeKind::Added);
+    let limit = (settings.len() + changed.len()).clamp(SHORT_LIST_LENGTH, MAX_LISTED_CHANGES);
+    let lines = settings
+        .into_iter()
+        .chain(changed)
+        .chain(added)
+        .map(|change| {
+            let verb = match change.kind {
+                ChangeKind::Added => "Adds",
+                ChangeKind::Changed => "Changes",
+                ChangeKind::Removed => "Removes",
+            };
+            // The font has no arrow glyph.
+            let mut details = change.details.join(", ").replace('\u{2192}', "to");
+            if let Some((end, _)) = details.char_indices().nth(MAX_DETAIL_CHARS) {
+                details.replace_range(end.., "\u{2026}");
+            }
+            (
+                format!("{verb} {}", change.subject.replace("~1", "/")),
+                details,
+            )
+        });
+    capped(lines.collect(), limit)
 }
 
-fn capped(mut lines: Vec<(String, String)>) -> Vec<(String, String)> {
-    if let Some(more @ 1..) = lines.len().checked_sub(MAX_LISTED_CHANGES) {
-        lines.truncate(MAX_LISTED_CHANGES);
+fn capped(mut lines: Vec<(String, String)>, limit: usize) -> Vec<(String, String)> {
+    if let Some(more @ 1..) = lines.len().checked_sub(limit) {
+        lines.truncate(limit);
         lines.push((
             String::new(),
             format!("And {}.", format::count(more as u64, "other")),
@@ -107,17 +117,22 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_token_check_is_named_and_long_lists_are_cut() {
+    fn a_dropped_token_check_is_named_and_only_new_endpoints_are_cut() {
         let change = json!({"kind": "changed", "subject": "endpoint GET /a", "details": ["\u{fc}".repeat(500)]});
+        let mut changes = vec![
+            json!({"kind": "added", "subject": "endpoint GET /b", "endpoint": "GET /b", "details": []});
+            3
+        ];
+        changes.extend(vec![change; 13]);
         let diff = json!({
             "fleet": "", "from": 1, "to": 0, "endpoints_added": 0, "endpoints_changed": 9, "endpoints_removed": 0,
-            "changes": vec![change; 13], "unified": "", "lost_protections": vec!["a check"; 13],
+            "changes": changes, "unified": "", "lost_protections": vec!["a check"; 13],
         });
         let diff = serde_json::from_value(diff).expect("a diff");
         let lost: Vec<_> = protection_lines(&diff).into_iter().map(|it| it.1).collect();
         assert_eq!(lost, ["it drops a check."; 13]);
         let lines = change_lines(&diff);
         assert_eq!(lines[0].1.chars().count(), MAX_DETAIL_CHARS + 1);
-        assert_eq!(lines[MAX_LISTED_CHANGES].1, "And 3 others.");
+        assert_eq!(lines[13].1, "And 3 others.");
     }
 }

@@ -154,8 +154,7 @@ impl EditorDraft {
     pub fn confirm_discard(self, store: AppStore) {
         let start_over = move || {
             self.delete_saved(store);
-            self.loaded.set(RemoteData::default());
-            self.restore(store);
+            store.draft_revision.update(|it| *it += 1);
         };
         if self.saved(store).is_none() {
             return start_over();
