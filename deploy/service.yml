@@ -45,6 +45,9 @@ seed: 192.168.1.100:7000
 # The gossip address to advertise, if it differs from this machine's address towards the managers (NAT, containers).
 #gossip_advertise: gateway-1.example.org:7000
 
+# The rate limits that a fleet shares, UDP. Its nodes must reach each other here.
+#limits_listen: 0.0.0.0:7002
+
 # `auto` uses a real KrakenD if installed, else the embedded gateway; `krakend` and `embedded` force one.
 # Only `auto` follows when the fleet changes its engine, and then keeps that one.
 #gateway: auto

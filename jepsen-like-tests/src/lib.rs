@@ -25,6 +25,7 @@ pub mod scenario;
 pub mod scenario_cluster;
 pub mod statistics;
 pub mod steps;
+pub mod tokens;
 pub mod traffic;
 pub mod wait;
 

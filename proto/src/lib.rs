@@ -1,5 +1,6 @@
 //! The protobuf schemas between nodes and managers and among managers, and their conversions to domain types.
 
+mod access;
 mod sample;
 
 /// The gRPC service that managers offer to nodes on 7000/tcp.

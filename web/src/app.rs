@@ -95,6 +95,9 @@ fn PageRouter(store: AppStore) -> impl IntoView {
         PageRoute::Incidents(_) => view! { <pages::incidents::IncidentsPage store /> }.into_any(),
         PageRoute::Requests => view! { <pages::requests::RequestsPage store /> }.into_any(),
         PageRoute::Timeline => view! { <pages::incidents::TimelinePage store /> }.into_any(),
+        PageRoute::ApiKeys => view! { <pages::access::ApiKeysPage store /> }.into_any(),
+        PageRoute::Revocations => view! { <pages::access::RevocationsPage store /> }.into_any(),
+        PageRoute::RateLimits => view! { <pages::access::RateLimitsPage store /> }.into_any(),
         PageRoute::Notifications => {
             view! { <pages::notifications::NotificationsPage store /> }.into_any()
         }

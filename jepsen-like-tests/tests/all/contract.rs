@@ -123,8 +123,8 @@ fn remove_parameters(value: &mut Value, references: &[String]) {
 
 /// Allows the statuses with which a schema-valid request may still be rejected: 422 for the content of a configuration or
 /// licence, 410 for a resource that is gone, and 428 for the headers that the test leaves out. Some operations are exempt from
-/// this check, because a schema cannot express a list of log levels, a time range, or an index that the group has not reached.
-/// Only the first messages of the endless event stream are read.
+/// this check, because a schema cannot express a list of log levels, a time range, a cursor, or an index that the group has not
+/// reached. Only the first messages of the endless event stream are read.
 const SCHEMATHESIS_CONFIG: &str = r#"
 max-stream-events = 2
 
@@ -133,6 +133,10 @@ positive_data_acceptance.expected-statuses = ["2xx", "3xx", "401", "403", "404",
 
 [[operations]]
 include-path = ["/v1/events", "/v1/failures", "/v1/log-level", "/v1/nodes/{id}/log-level", "/v1/requests", "/v1/statistics", "/v1/timeline"]
+checks.positive_data_acceptance.enabled = false
+
+[[operations]]
+include-operation-id = ["list_api_keys", "list_revocations"]
 checks.positive_data_acceptance.enabled = false
 "#;
 

@@ -18,7 +18,7 @@ use crate::{load, page, traffic_checks};
 
 const NODES: usize = 2;
 /// The screenshot name, URL path and expected title of each page.
-const PAGES: [(&str, &str, &str); 14] = [
+const PAGES: [(&str, &str, &str); 16] = [
     ("overview", "/", "Overview"),
     ("nodes", "/nodes", "Nodes"),
     ("traffic", "/traffic", "Traffic"),
@@ -28,6 +28,8 @@ const PAGES: [(&str, &str, &str); 14] = [
     ("drift", "/configuration/drift", "Configuration"),
     ("incidents", "/incidents", "Incidents"),
     ("timeline", "/timeline", "Incidents"),
+    ("revocations", "/access/revocations", "Access"),
+    ("rate-limits", "/access/limits", "Access"),
     ("notifications", "/notifications", "Notifications"),
     ("managers", "/managers", "Managers"),
     ("licence", "/licence", "Licence"),

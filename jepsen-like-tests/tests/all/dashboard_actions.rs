@@ -319,11 +319,70 @@ async fn export_audit_trail_and_backup(page: &DashboardPage<'_>) -> Result<()> {
     Ok(())
 }
 
+async fn manage_api_keys(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
+    let path = "/v1/fleets/default/api-keys?all=true";
+    page.open("/access", "Access").await?;
+    page.click("create-key").await?;
+    page.paste("key-name", "acme").await?;
+    page.paste("key-roles", "gold, user").await?;
+    page.click("access-submit").await?;
+    page.wait_for_text("key-text", "kcmk_").await?;
+    page.click("key-done").await?;
+    page.click("rotate").await?;
+    page.click("access-submit").await?;
+    page.click("key-done").await?;
+    page.click("import-keys").await?;
+    page.paste("key-import", "legacy, an-existing-key, gold")
+        .await?;
+    page.click("access-submit").await?;
+    page.wait_for_text("api-keys", "legacy").await?;
+    page.wait_for_text("access-status", "confirmed by 3 nodes")
+        .await?;
+    page.screenshot_and_audit(dir, "api-keys").await?;
+    page.click("revoke").await?;
+    confirm_dialog(page, Some("acme"), "Revoked the previous key").await?;
+    let list = page.api(path).await?;
+    let keys = list["api_keys"].as_array().context("keys")?.iter();
+    let keys: Vec<_> = keys
+        .map(|it| format!("{} {} {}", it["name"], it["status"], it["roles"]).replace('"', ""))
+        .collect();
+    ensure!(
+        keys == [
+            "acme revoked [gold,user]",
+            "acme active [gold,user]",
+            "legacy active [gold]"
+        ],
+        "{keys:?}"
+    );
+    Ok(())
+}
+
+async fn add_and_remove_a_revocation(page: &DashboardPage<'_>) -> Result<()> {
+    let path = "/v1/fleets/default/revocations";
+    page.open("/access/revocations", "Access").await?;
+    page.click("add-revocation").await?;
+    page.paste("revocation-claim", "sub").await?;
+    page.paste("revocation-value", "<b>eve</b>").await?;
+    page.click("access-submit").await?;
+    page.wait_for_text("revocation-row", "<b>eve</b>").await?;
+    wait_for_api(page, path, |it| {
+        it["revocations"][0]["value"] == "<b>eve</b>"
+    })
+    .await?;
+    page.click("remove").await?;
+    confirm_dialog(page, None, "Revocation removed").await?;
+    wait_for_api(page, path, |it| it["revocations"][0].is_null())
+        .await
+        .map(drop)
+}
+
 async fn run_all_checks(page: &DashboardPage<'_>, dir: &Path, pool: &mut NodePool) -> Result<()> {
     page.sign_in().await?;
     drain_and_restart(page, pool).await?;
     add_a_node(page, dir, pool).await?;
     create_and_revoke_a_token(page, dir).await?;
+    manage_api_keys(page, dir).await?;
+    add_and_remove_a_revocation(page).await?;
     install_and_remove_a_license(page).await?;
     manager_lifecycle(page).await?;
     remove_a_node(page, pool).await?;

@@ -5,6 +5,7 @@
 //! feature `openapi` each type has a schema, from which the managers' tests generate `openapi.json`. The doc comments here become
 //! its descriptions.
 
+mod access;
 mod audit;
 mod clock;
 mod configuration;
@@ -34,6 +35,12 @@ mod template;
 mod timeline;
 mod token;
 
+pub use access::{
+    AccessPendingNode, AccessPendingReason, AccessRevision, AccessStatus, ApiKey,
+    ApiKeyImportRequest, ApiKeyImportResult, ApiKeyList, ApiKeyRequest, ApiKeyRotationRequest,
+    ApiKeyStatus, ImportedApiKey, LimitedClient, LimitedClientReport, NewApiKey, NewRevocation,
+    Revocation, RevocationList, RevocationRequest,
+};
 pub use audit::{AuditActor, AuditList, AuditRecord, AuditVerification};
 pub use clock::{Clock, ClockHold, ClockSet, ManagerClock};
 pub use configuration::{

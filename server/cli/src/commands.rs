@@ -4,6 +4,7 @@ use serde::Serialize;
 
 pub use super::input::read_text;
 use super::{
+    access::{api_keys::ApiKeysCommand, limits::LimitsArgs, revocations::RevocationsCommand},
     audit,
     client::ApiClient,
     clock, configuration, debug_archive, events, feature_level,
@@ -64,6 +65,14 @@ pub enum OperatorCommand {
         #[command(flatten)]
         list: IncidentListArgs,
     },
+    /// Manage the keys with which clients use a fleet's endpoints: list, create, rotate, revoke, import
+    #[command(subcommand, alias = "api-key")]
+    ApiKeys(ApiKeysCommand),
+    /// Reject tokens before they expire: list, add, remove
+    #[command(subcommand, alias = "revocation")]
+    Revocations(RevocationsCommand),
+    /// Show the clients that rate limits have rejected in the last hour
+    Limits(LimitsArgs),
     /// Manage the destinations that are notified of incidents: list, add, remove, test
     Notifications {
         #[command(subcommand)]
@@ -145,6 +154,9 @@ pub async fn run(
                 .run(&client, output)
                 .await
         }
+        OperatorCommand::ApiKeys(command) => command.run(&client, output).await,
+        OperatorCommand::Revocations(command) => command.run(&client, output).await,
+        OperatorCommand::Limits(limits) => limits.run(&client, output).await,
         OperatorCommand::Requests(requests) => requests.run(&client, output).await,
         OperatorCommand::Failures(failures) => failures.run(&client, output).await,
         OperatorCommand::Timeline(timeline) => timeline.run(&client, output).await,

@@ -3,6 +3,7 @@
 // `println!` and `eprintln!` panic on a closed pipe or a full disk. Print through `krakend_log::console` instead.
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
+mod access;
 mod api_path;
 mod audit;
 pub mod client;

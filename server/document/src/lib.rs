@@ -13,7 +13,9 @@ mod tree;
 
 pub use format::{ConfigFormat, FormatError};
 pub use migrate::{MigrateError, MigratedFile, migrate, migrate_settings};
-pub use namespaces::{ALIASES, ENTERPRISE, WITHOUT_ALIAS, is_protecting, short_namespace};
+pub use namespaces::{
+    ALIASES, ENTERPRISE, FLEET_PROTECTIONS, WITHOUT_ALIAS, is_protecting, short_namespace,
+};
 pub use protection::missing_protections;
 pub use protection_changes::ProtectionChanges;
 pub use syntax::SyntaxVersion;

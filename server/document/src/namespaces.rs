@@ -160,6 +160,14 @@ pub static ENTERPRISE: [&str; 45] = [
     "github.com/devopsfaith/krakend-websocket",
 ];
 
+/// The protections of KrakenD Enterprise that the embedded gateway enforces with its fleet.
+pub const FLEET_PROTECTIONS: [&str; 4] = [
+    "auth/api-keys",
+    "qos/ratelimit/router/redis",
+    "qos/ratelimit/service/redis",
+    "qos/ratelimit/tiered",
+];
+
 /// Prefixes of the namespaces that decide which requests get through, or how many.
 const PROTECTING_PREFIXES: [&str; 7] = [
     "auth/",

@@ -378,6 +378,7 @@ pub enum Command {
     RetryRollout(Box<RolloutRetry>),
     Incident(Box<IncidentCommand>),
     Notification(Box<NotificationCommand>),
+    Access(Box<crate::AccessCommand>),
 }
 
 impl Command {
@@ -394,6 +395,7 @@ impl Command {
             | Self::SetExternalCheck { .. }
             | Self::RetryRollout(_) => JUDGE_LEVEL,
             Self::Incident(_) | Self::Notification(_) => INCIDENT_LEVEL,
+            Self::Access(_) => crate::ACCESS_LEVEL,
             Self::AdvanceRollout { step, .. } => step.needs_level(),
             Self::PublishWith { options, .. } | Self::BeginRollout { options, .. } => {
                 options.policy.needs_level()

@@ -3,6 +3,7 @@
 //! A [`Command`] arrives through the Raft log, [`ClusterState::apply`] changes the state in the same way on every manager, and
 //! [`ClusterEvent`]s are emitted. Code that needs the time reads it from the [`LogEntry`].
 
+mod access;
 mod alarm_event;
 mod audit;
 mod backup;
@@ -36,6 +37,11 @@ mod topic;
 mod upload;
 mod version;
 
+pub use access::{
+    ACCESS_LEVEL, AccessChange, AccessCommand, AccessEntry, AccessList, AccessListMeta,
+    AccessRecord, AccessSubject, ApiKeyUsage, MAX_ACCESS_BATCH, MAX_ACCESS_ENTRIES, NewApiKey,
+    RecoveredEntries, api_key_digest, revocation_digest,
+};
 pub use alarm_event::{ALARM_EVENT_LEVEL, AlarmEventKey, AlarmEventTracker};
 pub use audit::{AuditActor, AuditAnchor, AuditChainError, AuditChannel, AuditRecord};
 pub use backup::{BackupReport, BackupStatus, FailedBackup, SavedBackup};
@@ -56,8 +62,9 @@ pub use ids::{Digest, DigestError, FleetName, FleetNameError, ManagerId, NodeId,
 pub use incident::{
     INCIDENT_LEVEL, Incident, IncidentAcknowledgement, IncidentCommand, IncidentKey,
     IncidentObservation, IncidentSeverity, IncidentSilence, IncidentStatus, IncidentSubject,
-    IncidentTracker, IncidentValue, MANAGER_UNREACHABLE_KIND, MAX_INCIDENTS, MAX_OPEN_INCIDENTS,
-    NO_LEADER_KIND, NODES_NOT_READY_KIND, NODES_UNREACHABLE_KIND,
+    IncidentTracker, IncidentValue, LIMITS_PARTITIONED_KIND, MANAGER_UNREACHABLE_KIND,
+    MAX_INCIDENTS, MAX_OPEN_INCIDENTS, NO_LEADER_KIND, NODES_NOT_READY_KIND,
+    NODES_UNREACHABLE_KIND,
 };
 pub use keyring::{GossipKeyId, GossipKeyRecord, GossipKeyring};
 pub use license::{
@@ -74,11 +81,11 @@ pub use managers::{
 };
 pub use node::{
     AppliedVersion, FormerNode, GatewayKind, GossipBlockage, NodeAddressChange, NodeRecord,
-    NodeState, SeatStatus, VersionRefusal,
+    NodeState, SeatStatus, VersionRefusal, is_enterprise_version,
 };
 pub use node_operations::{ActiveDrain, DrainOrder, FileDrift};
 pub use node_profile::{
-    EjectedHost, MAX_EJECTED_HOSTS, NodeCapability, NodeProfile, PROFILE_LEVEL,
+    EjectedHost, LimiterStatus, MAX_EJECTED_HOSTS, NodeCapability, NodeProfile, PROFILE_LEVEL,
 };
 pub use notification::{
     DeliveredState, DeliveryFailure, Destination, DestinationConfig, MAX_DESTINATIONS,

@@ -141,6 +141,11 @@ pub struct NodeRecord {
 }
 
 impl NodeRecord {
+    /// Whether the node runs KrakenD CE.
+    pub fn runs_community_edition(&self) -> bool {
+        self.gateway == GatewayKind::Krakend && !is_enterprise_version(&self.gateway_version)
+    }
+
     /// Maximum number of sample streams tracked per node. A stream is one run of the node process. A node resends older streams,
     /// oldest first, only until they are acknowledged.
     pub const MAX_STREAMS: usize = 64;
@@ -155,4 +160,11 @@ impl NodeRecord {
     pub fn refusal_of(&self, number: u64) -> Option<&VersionRefusal> {
         self.refusal.as_ref().filter(|it| it.number == number)
     }
+}
+
+/// Whether `krakend version` has printed a version of the Enterprise edition, such as `2.12.4-ee`.
+pub fn is_enterprise_version(version: &str) -> bool {
+    version
+        .split(['-', '+', ' '])
+        .any(|it| it.eq_ignore_ascii_case("ee"))
 }

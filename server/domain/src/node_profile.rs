@@ -22,6 +22,20 @@ pub struct NodeProfile {
     /// Whether the node never returns once it has stopped, as is the case for a Kubernetes pod.
     pub ephemeral: bool,
     pub ejected_hosts: Vec<EjectedHost>,
+    /// The UDP port of the node's rate limiter, on its gossip address. It is 0 if the node has none.
+    pub limiter_port: u16,
+    pub limiter_status: LimiterStatus,
+}
+
+/// Whether a node shares its rate limits with its fleet. Append variants at the end: the position is the stored format.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LimiterStatus {
+    /// The node's configuration has no shared limit.
+    #[default]
+    Unused,
+    Connected,
+    /// The node's limiter does not reach all nodes that the leader does.
+    CutOff,
 }
 
 /// A backend host that a node sends no requests to, because it fails.
@@ -52,10 +66,14 @@ pub enum NodeCapability {
     ResponseHeaders,
     /// The embedded gateway supports `krakend-node/failover`.
     Failover,
+    /// The node follows its fleet's API keys and revocations, and the embedded gateway supports `auth/api-keys`.
+    ApiKeys,
+    /// The embedded gateway supports the rate limits that a fleet shares, and tiers.
+    SharedLimits,
 }
 
 impl NodeCapability {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 10] = [
         Self::Syntax4,
         Self::Templates,
         Self::GraphQl,
@@ -64,6 +82,8 @@ impl NodeCapability {
         Self::WebSockets,
         Self::ResponseHeaders,
         Self::Failover,
+        Self::ApiKeys,
+        Self::SharedLimits,
     ];
 
     /// The stable name in sessions and in the API.
@@ -77,6 +97,8 @@ impl NodeCapability {
             Self::WebSockets => "websockets",
             Self::ResponseHeaders => "response-headers",
             Self::Failover => "failover",
+            Self::ApiKeys => "api-keys",
+            Self::SharedLimits => "shared-limits",
         }
     }
 
@@ -91,7 +113,14 @@ impl NodeCapability {
             Self::WebSockets => "WebSockets",
             Self::ResponseHeaders => "modifier/response-headers",
             Self::Failover => "krakend-node/failover",
+            Self::ApiKeys => "auth/api-keys",
+            Self::SharedLimits => "a shared or tiered rate limit",
         }
+    }
+
+    /// Whether KrakenD CE ignores the feature, and so leaves endpoints open or unlimited.
+    pub fn is_ignored_by_community_edition(self) -> bool {
+        matches!(self, Self::ApiKeys | Self::SharedLimits)
     }
 
     /// Whether the capability matters only for the embedded gateway. A real KrakenD provides such a feature without the node's

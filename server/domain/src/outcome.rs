@@ -194,6 +194,18 @@ pub enum CommandError {
     NoSuchIncident(u64),
     #[error("there is no destination {0:?}: `krakend-cluster-manager notifications` lists them")]
     NoSuchDestination(String),
+    #[error(
+        "the fleet has no valid API key {0:?}: `krakend-cluster-manager api-keys list` shows them"
+    )]
+    NoSuchApiKey(String),
+    #[error(
+        "the fleet already has an API key {0:?}: choose another name, or replace it with `krakend-cluster-manager api-keys rotate`"
+    )]
+    ApiKeyExists(String),
+    #[error(
+        "the fleet has no such revocation: `krakend-cluster-manager revocations list` shows them"
+    )]
+    NoSuchRevocation,
 }
 
 fn stale_parent(newest: Option<&(u64, Digest)>) -> String {

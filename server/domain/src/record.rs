@@ -96,6 +96,10 @@ pub enum RecordKey {
     Silences,
     /// A destination of notifications, by name, from feature level 12 on.
     Destination(String),
+    /// The revision of a fleet's API keys and revocations, from feature level 12 on.
+    AccessList(FleetName),
+    AccessEntry(FleetName, Digest),
+    ApiKeyUsage(FleetName, Digest),
 }
 
 /// A persisted record that cannot be read.

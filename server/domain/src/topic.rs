@@ -20,10 +20,12 @@ pub enum WatchTopic {
     Clock,
     Audit,
     Incidents,
+    /// API keys and revocations, without their usage.
+    Access,
 }
 
 impl WatchTopic {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Managers,
         Self::Nodes,
         Self::Fleets,
@@ -35,6 +37,7 @@ impl WatchTopic {
         Self::Clock,
         Self::Audit,
         Self::Incidents,
+        Self::Access,
     ];
 
     /// The topic that a record belongs to, or `None` for internal records that cannot be watched.
@@ -75,7 +78,9 @@ impl WatchTopic {
             RecordKey::Incident(_) | RecordKey::Silences | RecordKey::Destination(_) => {
                 Some(Self::Incidents)
             }
+            RecordKey::AccessList(_) | RecordKey::AccessEntry(..) => Some(Self::Access),
             RecordKey::Meta
+            | RecordKey::ApiKeyUsage(..)
             | RecordKey::Lineage
             | RecordKey::Backup
             | RecordKey::StagedBody(_)

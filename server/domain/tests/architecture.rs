@@ -175,7 +175,12 @@ fn dashboard_and_command_line_see_the_api_only_and_the_black_box_sees_nothing() 
 fn gossip_storage_and_gateway_know_nothing_of_the_cluster() {
     let all = dependencies();
     for folder in ["server/gossip", "server/storage", "server/gateway"] {
-        let helpers = ["krakend-document", "krakend-redact", "krakend-template"];
+        let helpers = [
+            "krakend-document",
+            "krakend-limiter",
+            "krakend-redact",
+            "krakend-template",
+        ];
         let mut names = all[folder]
             .iter()
             .filter(|name| !helpers.contains(&name.as_str()));

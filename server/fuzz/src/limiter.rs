@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use krakend_limiter::{
     Admission, BucketKey, LimiterConfig, LimiterEngine, MAX_PACKET_BYTES, MILLISECOND, Member,
-    MemberId, RateLimit,
+    MemberId, PacketAuthenticator, RateLimit,
 };
 
 use crate::FuzzTarget;
@@ -21,13 +21,24 @@ pub const PACKET: FuzzTarget = FuzzTarget {
     ],
 };
 
-/// Whatever the peer sends, each request gets exactly one decision in time.
+/// The input is no authentic packet by itself. Whatever a peer seals, each request gets exactly one decision in time.
 fn check(input: &[u8]) {
     let member = |id: u16| Member {
         id: MemberId(id.into()),
         address: SocketAddr::from((Ipv4Addr::LOCALHOST, id)),
         is_alive: true,
     };
+    let [mut receiver, mut sender] = [1, 2].map(|id| {
+        let mut authenticator = PacketAuthenticator::new(MemberId(id), id);
+        authenticator.set_keys(&[[7; 32]], b"fleet");
+        authenticator.set_members(&[member(1), member(2)]);
+        authenticator
+    });
+    assert_eq!(receiver.open(member(2).address, input), None);
+    let sealed = sender.seal(member(1).address, input).expect("a member");
+    let opened = receiver.open(member(2).address, &sealed);
+    assert_eq!(opened.map(|it| it.payload), Some(input));
+
     let limit = RateLimit::new(1_000.0, 1_000).expect("a limit");
     let mut engine = LimiterEngine::new(MemberId(1), LimiterConfig::default());
     engine.set_members(0, [member(1), member(2)].into());

@@ -17,6 +17,7 @@ pub mod schema {
 /// The maximum number of headers in a request or a response. Go has no limit; other servers allow 100.
 const MAX_HEADERS: usize = 1_024;
 
+mod access;
 mod body_buffer;
 mod client;
 mod config;
@@ -31,6 +32,7 @@ mod http1;
 mod interrupt;
 mod json;
 mod layers;
+mod limits;
 mod memory_budget;
 mod offload;
 mod open_files;
@@ -44,6 +46,9 @@ mod truncated_message;
 mod working_memory;
 mod yield_budget;
 
+pub use access::{
+    AccessStore, KeyDigest, KeyUsage, RevocationWatch, TokenRevokedError, TokenScreen,
+};
 pub use client::{ConnectionPool, HttpExchangeError, RequestBody, ResponseBody};
 pub use config::{
     AllowList, BackendConfig, BackendEncoding, CATCH_ALL, CheckStrictness, ClientIpRules,
@@ -60,6 +65,7 @@ pub use exchange::{BodyError, GatewayBody};
 pub use header_values::is_event_stream;
 pub use krakend_document::SyntaxVersion;
 pub use layers::{LOG_TARGET, RevokeError};
+pub use limits::{LimitedClient, LimitedClients, SharedLimiter};
 pub use memory_budget::{BufferLimits, buffered_bytes};
 pub use server::{
     BindError, ConnectionLimits, IncomingBody, PortSettings, RequestBodyError, RequestHandler,

@@ -1,8 +1,9 @@
 //! Token buckets that a fleet's nodes share without a central store. `README.md` has the protocol and its bounds.
 //!
-//! [`LimiterEngine`] is pure: requests, packets and time go in, and decisions and packets come out. Its caller authenticates the
-//! packets.
+//! [`LimiterEngine`] is pure: requests, packets and time go in, and decisions and packets come out. Its caller passes the packets
+//! through a [`PacketAuthenticator`].
 
+mod authentication;
 mod bucket_table;
 mod engine;
 mod key_state;
@@ -11,6 +12,7 @@ mod membership;
 mod message;
 mod outbox;
 
+pub use authentication::{MAX_SEALED_BYTES, OpenedPacket, PacketAuthenticator};
 pub use engine::{Admission, LimiterConfig, LimiterCounters, LimiterEngine, WaiterId};
 pub use limit::{Decision, RateLimit};
 pub use membership::{Connectivity, Member, MemberId};

@@ -14,7 +14,7 @@ const SLOTS: usize = 4_096;
 /// A node that has received nothing during this many rounds of pings is isolated.
 const MAX_SILENT_ROUNDS: u32 = 6;
 
-/// Identifies one run of a node. It must change with each start, so that the others know that its buckets are lost.
+/// Identifies a node across its restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MemberId(#[serde(with = "postcard::fixint::le")] pub u64);
 

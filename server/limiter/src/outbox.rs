@@ -40,6 +40,10 @@ impl Outbox {
         }
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
     pub fn drain(&mut self) -> impl Iterator<Item = Transmit> {
         let open = self
             .open

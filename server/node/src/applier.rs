@@ -1,6 +1,7 @@
 //! Applies orders one at a time, independently of the session that delivered them.
 
 pub mod download;
+mod edition;
 mod local;
 mod prepare;
 mod restart;
@@ -17,6 +18,7 @@ use krakend_proto::node::node_service_client::NodeServiceClient;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
+use crate::access::NodeAccess;
 use crate::bundles::{BundleResolver, ResolvedVersion};
 use crate::keyed_digest;
 use crate::orders::{ApplierState, DesiredVersion, NodeOrder, OrderAction, decide};
@@ -38,6 +40,7 @@ struct PendingOrder {
 pub struct OrderApplier {
     store: Arc<NodeStore>,
     runtime: Arc<dyn GatewayRuntime>,
+    access: Arc<NodeAccess>,
     state: Mutex<ApplierState>,
     pending: watch::Sender<Option<PendingOrder>>,
     acknowledgements: watch::Sender<Option<Acknowledgement>>,
@@ -87,6 +90,7 @@ impl OrderApplier {
         store: Arc<NodeStore>,
         runtime: Arc<dyn GatewayRuntime>,
         bundles: BundleResolver,
+        access: Arc<NodeAccess>,
     ) -> Result<Self, StoreError> {
         let state = ApplierState {
             newest: store.newest_order()?,
@@ -99,6 +103,7 @@ impl OrderApplier {
         Ok(Self {
             store,
             runtime,
+            access,
             state: Mutex::new(state),
             pending: watch::Sender::new(None),
             acknowledgements: watch::Sender::new(None),
@@ -129,6 +134,8 @@ impl OrderApplier {
         let published = Arc::new(document);
         let serving = async {
             let resolved = self.bundles.resolved_version(&published)?;
+            self.require_enforcement(self.runtime.kind().engine(), &resolved)
+                .await?;
             Ok::<_, ApplyError>((self.runtime.apply(resolved.document()).await?, resolved))
         };
         match serving.await {
@@ -353,6 +360,7 @@ impl OrderApplier {
         let _guard = self.change_lock.lock().await;
         let resolved = self.bundles.resolved_version(document)?;
         let engine = new_engine.unwrap_or_else(|| self.runtime.kind().engine());
+        self.require_enforcement(engine, &resolved).await?;
         self.runtime.check_files(engine, resolved.document())?;
         let applied = match new_engine {
             Some(engine) => {

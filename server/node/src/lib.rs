@@ -7,7 +7,8 @@
 // The `print!` macros panic on a closed pipe or a full disk, so use `krakend_log::console` instead.
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
-pub mod api;
+pub mod access;
+mod api;
 pub mod applier;
 pub mod bundles;
 pub mod cli;
@@ -22,6 +23,7 @@ mod ineffective;
 pub mod join_token;
 mod keyed_digest;
 pub mod lease;
+mod limiter;
 mod listen;
 pub mod local_config;
 pub mod log;

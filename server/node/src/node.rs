@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
+use crate::access::NodeAccess;
 use crate::api;
 use crate::applier::OrderApplier;
 use crate::bundles::{BundleResolver, ResolvedVersion};
@@ -24,6 +25,7 @@ use crate::comparison_service::ComparisonService;
 use crate::control::{self, ControlReceivers};
 use crate::disk;
 use crate::lease::LeaseTracker;
+use crate::limiter::LimiterService;
 use crate::listen::listen_address;
 use crate::notify::SystemdNotifier;
 use crate::operations::{self, NodeOperations};
@@ -85,7 +87,20 @@ async fn run_with_notifier(
     let runtime = start_gateway(&settings, &store, &bundles, local_document).await?;
     runtime.sampler().enable(settings.request_samples);
     let work_dir = store.path("gateway");
-    let applier = Arc::new(OrderApplier::new(store.clone(), runtime.clone(), bundles)?);
+    let access = Arc::new(NodeAccess::open(
+        store.path("access-list"),
+        runtime.access().clone(),
+    ));
+    let limiter = Arc::new(LimiterService::new(
+        store.clone(),
+        runtime.limiter().clone(),
+    ));
+    let applier = Arc::new(OrderApplier::new(
+        store.clone(),
+        runtime.clone(),
+        bundles,
+        access.clone(),
+    )?);
     let totals = Arc::new(TrafficTotals::default());
     let reporter = Arc::new(StatusReporter::new(
         settings.clone(),
@@ -171,6 +186,8 @@ async fn run_with_notifier(
         runtime: runtime.clone(),
         spool,
         applier: applier.clone(),
+        access: access.clone(),
+        limiter: limiter.clone(),
         status: reporter.clone(),
         lease: lease.clone(),
         phase: phases,
@@ -201,6 +218,11 @@ async fn run_with_notifier(
         async move { lease.run_writer().await }
     });
     tokio::spawn(async move { lease.run().await });
+    tokio::spawn(async move { access.run_writer().await });
+    if has_managers {
+        tokio::spawn(limiter.clone().follow_gossip());
+        tokio::spawn(limiter.clone().run_writer());
+    }
     let ControlReceivers {
         mut leaves,
         comparisons,
@@ -236,6 +258,7 @@ async fn run_with_notifier(
     let is_permanent = request.is_some() || settings.ephemeral;
     // Stop the gateway first, because only then are its counters final.
     runtime.shutdown(settings.shutdown_grace).await;
+    limiter.hand_over().await;
     applying.abort();
     sampling.abort();
     let last_sample = tokio::spawn(async move {

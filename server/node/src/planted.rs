@@ -1,4 +1,4 @@
-//! A deliberate bug that the fault tester must find. It is compiled only with the feature `planted-bugs`, and enabled by
+//! Deliberate bugs that the fault tester must find. They are compiled only with the feature `planted-bugs`, and enabled by
 //! `KRAKEND_PLANTED_BUG`.
 
 use krakend_domain::Millis;
@@ -9,4 +9,9 @@ pub fn believed_ms(duration_ms: Millis) -> Millis {
         Ok("licensed-too-long") => 2 * duration_ms,
         _ => duration_ms,
     }
+}
+
+/// Whether changes of the access list are confirmed without being saved.
+pub fn skips_saving_access() -> bool {
+    std::env::var("KRAKEND_PLANTED_BUG").as_deref() == Ok("revocation-not-saved")
 }

@@ -1,5 +1,6 @@
 //! The pages of the dashboard.
 
+pub mod access;
 pub mod configuration;
 pub mod events;
 pub mod fleets;

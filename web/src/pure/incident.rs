@@ -119,6 +119,7 @@ pub fn subject_url(incident: &Incident) -> String {
             ];
             route::build_url("/traffic", &query)
         }
+        (None, "access") => "/access?all=1".to_owned(),
         (None, "nodes") => "/nodes".to_owned(),
         (None, "configuration") => "/configuration".to_owned(),
         (None, "drift") => "/configuration/drift".to_owned(),

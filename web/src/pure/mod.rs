@@ -1,5 +1,6 @@
 //! Logic that needs no browser, so that it can be tested natively.
 
+pub mod access;
 pub mod activity_log;
 pub mod attention;
 pub mod backend_names;

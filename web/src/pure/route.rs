@@ -19,6 +19,9 @@ pub enum PageRoute {
     Incidents(Option<u64>),
     Timeline,
     Requests,
+    ApiKeys,
+    Revocations,
+    RateLimits,
     Notifications,
     Fleets,
     Managers,
@@ -37,6 +40,7 @@ pub enum NavSection {
     Traffic,
     Configuration,
     Incidents,
+    Access,
     Fleets,
     Managers,
     Licence,
@@ -47,12 +51,13 @@ pub enum NavSection {
 
 impl NavSection {
     /// All sections, in sidebar order.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Overview,
         Self::Nodes,
         Self::Traffic,
         Self::Configuration,
         Self::Incidents,
+        Self::Access,
         Self::Fleets,
         Self::Managers,
         Self::Licence,
@@ -74,6 +79,7 @@ impl NavSection {
             Self::Licence => "/licence",
             Self::Events => "/events",
             Self::Incidents => "/incidents",
+            Self::Access => "/access",
             Self::Notifications => "/notifications",
             Self::Tokens => "/tokens",
         }
@@ -92,6 +98,7 @@ impl NavSection {
             Self::Licence => "Licence",
             Self::Events => "Events and audit",
             Self::Incidents => "Incidents",
+            Self::Access => "Access",
             Self::Notifications => "Notifications",
             Self::Tokens => "Tokens",
         }
@@ -110,6 +117,7 @@ impl NavSection {
             Self::Licence => 'l',
             Self::Events => 'e',
             Self::Incidents => 'i',
+            Self::Access => 'a',
             Self::Notifications => 'f',
             Self::Tokens => 'k',
         }
@@ -162,6 +170,9 @@ impl PageLocation {
             PageRoute::Incidents(_) | PageRoute::Timeline | PageRoute::Requests => {
                 NavSection::Incidents
             }
+            PageRoute::ApiKeys | PageRoute::Revocations | PageRoute::RateLimits => {
+                NavSection::Access
+            }
             PageRoute::Notifications => NavSection::Notifications,
             PageRoute::Fleets => NavSection::Fleets,
             PageRoute::Managers => NavSection::Managers,
@@ -183,7 +194,11 @@ impl PageLocation {
             ) => (section.path(), &[][..]),
             _ => (path, &self.query[..]),
         };
-        with_params(path, query, &[("fleet", fleet), ("node", "")])
+        with_params(
+            path,
+            query,
+            &[("fleet", fleet), ("node", ""), ("after", "")],
+        )
     }
 }
 
@@ -210,6 +225,9 @@ fn parse_path(path: &str) -> PageRoute {
             .map_or(PageRoute::Unknown, |id| PageRoute::Incidents(Some(id))),
         ["requests"] => PageRoute::Requests,
         ["timeline"] => PageRoute::Timeline,
+        ["access"] => PageRoute::ApiKeys,
+        ["access", "revocations"] => PageRoute::Revocations,
+        ["access", "limits"] => PageRoute::RateLimits,
         ["notifications"] => PageRoute::Notifications,
         ["fleets"] => PageRoute::Fleets,
         ["managers"] => PageRoute::Managers,

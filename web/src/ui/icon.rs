@@ -18,6 +18,7 @@ pub enum IconName {
     Licence,
     List,
     Key,
+    Shield,
     Warning,
     Bell,
     Layers,
@@ -82,6 +83,10 @@ pub fn IconView(icon: IconName) -> impl IntoView {
         ),
         IconName::Key => (
             "M7.6 11a2.8 2.8 0 1 1-5.6 0 2.8 2.8 0 0 1 5.6 0zM6.8 9l6.4-6.4M10.6 5.2l2 2M8.8 7l1.2 1.2",
+            "",
+        ),
+        IconName::Shield => (
+            "M8 1.8l5.2 2v4c0 3-2 5.2-5.2 6.4C4.8 13 2.8 10.8 2.8 7.8v-4zM5.8 7.8l1.6 1.6 2.8-3",
             "",
         ),
         IconName::Warning => ("M8 2.2l6.2 11H1.8zM8 6.6v3M8 11.4v.1", ""),

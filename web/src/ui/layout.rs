@@ -85,12 +85,12 @@ pub fn HeaderTabs(
 #[component]
 fn Sidebar(store: AppStore) -> impl IntoView {
     let item = move |section: NavSection| view! { <NavItem store section /> };
-    let fleet = NavSection::ALL[..5]
+    let fleet = NavSection::ALL[..6]
         .iter()
         .copied()
         .map(item)
         .collect_view();
-    let control_plane = NavSection::ALL[5..]
+    let control_plane = NavSection::ALL[6..]
         .iter()
         .copied()
         .map(item)
@@ -160,6 +160,7 @@ fn icon_of(section: NavSection) -> IconName {
         NavSection::Licence => IconName::Licence,
         NavSection::Events => IconName::List,
         NavSection::Incidents => IconName::Warning,
+        NavSection::Access => IconName::Shield,
         NavSection::Notifications => IconName::Bell,
         NavSection::Tokens => IconName::Key,
     }

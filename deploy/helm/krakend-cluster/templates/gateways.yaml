@@ -50,6 +50,7 @@ spec:
             - {name: http, containerPort: 8080}
             - {name: metrics, containerPort: 7080}
             - {name: gossip, containerPort: 7000, protocol: UDP}
+            - {name: limits, containerPort: 7002, protocol: UDP}
           livenessProbe:
             httpGet: {path: /livez, port: metrics}
             periodSeconds: 10

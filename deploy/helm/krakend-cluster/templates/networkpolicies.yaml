@@ -41,7 +41,7 @@ spec:
       {{- with $policy.gatewayFrom }}
       from: {{- toYaml . | nindent 8 }}
       {{- end }}
-    - ports: [{port: 7000, protocol: UDP}]
+    - ports: [{port: 7000, protocol: UDP}, {port: 7002, protocol: UDP}]
       from:
         - podSelector:
             matchLabels: {{- include "krakend.releaseLabels" . | nindent 14 }}

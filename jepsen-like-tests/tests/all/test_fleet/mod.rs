@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::{
     backend::SampleBackend,
     http::HttpRequest,
-    ports,
+    ports, tokens,
     wait::{PollResult, until},
 };
 use serde_json::{Value, json};
@@ -50,8 +50,7 @@ impl TestFleet {
             group,
             queried_manager: 0,
         };
-        let keys = json!({"keys": [{"kty": "oct", "alg": "HS256", "kid": "1", "k": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY"}]});
-        std::fs::write(fleet.group.dir.path().join("keys.json"), keys.to_string())?;
+        tokens::write_key_set(fleet.group.dir.path())?;
         fleet.pool.wait_until_joined(TIMEOUT).await?;
         fleet
             .pool
@@ -62,9 +61,7 @@ impl TestFleet {
 
     /// A document with the endpoints `/users/{id}`, `/admin` (behind a JWT validator), `/large/{id}` and `POST /upload`.
     pub fn document(&self, name: &str) -> Value {
-        let validator = json!({
-            "alg": "HS256", "disable_jwk_security": true, "jwk_local_path": self.group.dir.path().join("keys.json"),
-        });
+        let validator = tokens::validator(self.group.dir.path());
         json!({
             "version": 3, "name": name, "host": [self.backend.url()], "timeout": "20s",
             "endpoints": [

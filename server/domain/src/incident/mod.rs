@@ -25,6 +25,7 @@ pub const MAX_OPEN_INCIDENTS: usize = 1_000;
 pub const MAX_INCIDENTS: usize = 3_000;
 /// The kind of incident that a manager reports by itself while it has no leader.
 pub const NO_LEADER_KIND: &str = "no-leader";
+pub const LIMITS_PARTITIONED_KIND: &str = "limits-partitioned";
 pub const MANAGER_UNREACHABLE_KIND: &str = "manager-unreachable";
 pub const REQUESTS_REFUSED_KIND: &str = "requests-refused";
 pub const NODES_UNREACHABLE_KIND: &str = "nodes-unreachable";

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use super::{
     Incident, IncidentCommand, IncidentKey, IncidentObservation, IncidentStatus, IncidentSubject,
-    MANAGER_UNREACHABLE_KIND, MAX_OPEN_INCIDENTS, NODES_NOT_READY_KIND, NODES_UNREACHABLE_KIND,
+    LIMITS_PARTITIONED_KIND, MANAGER_UNREACHABLE_KIND, MAX_OPEN_INCIDENTS, NODES_NOT_READY_KIND,
+    NODES_UNREACHABLE_KIND,
 };
 use crate::{ClusterState, MINUTE_MS, Millis};
 
@@ -14,7 +15,8 @@ const LEADER_WARM_UP_MS: u64 = 15_000;
 const RECOVERY_DELAY_MS: u64 = 4_000;
 /// These kinds open an incident only after `TRANSIENT_DELAY_MS`. An ordinary restart of a manager or a gateway causes most of them.
 /// A node seems to fail alone while the others have not delivered their statistics yet, as after a lost quorum.
-const TRANSIENT_KINDS: [&str; 6] = [
+const TRANSIENT_KINDS: [&str; 7] = [
+    LIMITS_PARTITIONED_KIND,
     MANAGER_UNREACHABLE_KIND,
     NODES_UNREACHABLE_KIND,
     NODES_NOT_READY_KIND,

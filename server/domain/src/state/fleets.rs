@@ -52,6 +52,7 @@ impl ApplyTransaction<'_> {
             self.mark_changed(RecordKey::FleetGateway(name.clone()));
         }
         self.remove_rollout_state(name);
+        self.clear_access_list(name);
         let versions = self.state.versions.remove(name).unwrap_or_default();
         // Each key occurs once, so skip the duplicate check, which is slow for thousands of keys.
         for number in versions.keys() {

@@ -164,6 +164,9 @@ impl ApplyTransaction<'_> {
                 self.fall_back_if_refused(&fleet);
             }
         }
+        if before < crate::ACCESS_LEVEL && level >= crate::ACCESS_LEVEL {
+            self.begin_access_level();
+        }
         Ok(CommandOutput::Done)
     }
 
@@ -178,6 +181,7 @@ impl ApplyTransaction<'_> {
         self.prune_files();
         self.prune_expired_tokens();
         self.prune_orphaned_totals();
+        self.prune_access_lists();
         self.report_license_state();
         self.report_expired_leases();
         Ok(CommandOutput::Done)

@@ -1,5 +1,7 @@
 //! The replicated state and how commands change it.
 
+mod access;
+mod access_summary;
 mod address_changes;
 mod alarm_events;
 mod auditing;
@@ -143,6 +145,7 @@ pub struct ClusterState {
     pub(crate) incidents: OrdMap<u64, Arc<Incident>>,
     pub(crate) silences: OrdMap<IncidentKey, IncidentSilence>,
     pub(crate) destinations: OrdMap<String, Arc<Destination>>,
+    pub(crate) access_lists: OrdMap<FleetName, crate::AccessList>,
 }
 
 /// Cluster-wide metadata of the replicated state.
@@ -387,6 +390,7 @@ impl ApplyTransaction<'_> {
             } => self.apply_set_external_check(fleet, name, check.as_deref(), by),
             Command::Incident(command) => self.apply_incident_command(command),
             Command::Notification(command) => self.apply_notification_command(command),
+            Command::Access(command) => self.apply_access_command(command),
             Command::RetryRollout(retry) => self.apply_retry_rollout(retry),
             Command::SetLabels { node_id, labels } => self.apply_set_labels(*node_id, labels),
             Command::SetNodeProfile { node_id, profile } => {

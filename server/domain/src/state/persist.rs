@@ -101,6 +101,13 @@ impl ClusterState {
             RecordKey::Incident(id) => self.incidents.get(id).map(encode),
             RecordKey::Silences => (!self.silences.is_empty()).then(|| encode(&self.silences)),
             RecordKey::Destination(name) => self.destinations.get(name).map(encode),
+            RecordKey::AccessList(fleet) => Some(encode(&self.access_lists.get(fleet)?.meta)),
+            RecordKey::AccessEntry(fleet, digest) => {
+                self.access_lists.get(fleet)?.get(digest).map(encode)
+            }
+            RecordKey::ApiKeyUsage(fleet, digest) => {
+                self.access_lists.get(fleet)?.usage.get(digest).map(encode)
+            }
             RecordKey::File(fleet, sha256) => self.file(fleet, sha256).map(encode),
             RecordKey::Bundle(fleet, number) => self.files_of(fleet, *number).as_ref().map(encode),
         }
@@ -228,6 +235,17 @@ impl ClusterState {
                     .cloned()
                     .map(RecordKey::Destination),
             )
+            .chain(self.access_lists.keys().cloned().map(RecordKey::AccessList))
+            .chain(self.access_lists.iter().flat_map(|(fleet, list)| {
+                list.records
+                    .keys()
+                    .map(|it| RecordKey::AccessEntry(fleet.clone(), *it))
+            }))
+            .chain(self.access_lists.iter().flat_map(|(fleet, list)| {
+                list.usage
+                    .keys()
+                    .map(|it| RecordKey::ApiKeyUsage(fleet.clone(), *it))
+            }))
     }
 
     /// Encodes all records, grouped by kind and sorted by key, so that equal states produce identical bytes.
@@ -385,6 +403,15 @@ impl ClusterState {
             }
             RecordKey::Incident(id) => {
                 self.incidents.insert(*id, decode(&key, value)?);
+            }
+            RecordKey::AccessList(fleet) => self.access_list_mut(fleet).meta = decode(&key, value)?,
+            RecordKey::AccessEntry(fleet, _) => {
+                self.access_list_mut(fleet).insert(decode(&key, value)?)
+            }
+            RecordKey::ApiKeyUsage(fleet, digest) => {
+                self.access_list_mut(fleet)
+                    .usage
+                    .insert(*digest, decode(&key, value)?);
             }
             RecordKey::Silences => self.silences = decode(&key, value)?,
             RecordKey::Destination(name) => {

@@ -60,6 +60,14 @@ impl ClusterState {
                 let found = other.audit.get(index).filter(|_| is_equal())?;
                 self.audit.insert(*index, found.clone());
             }
+            RecordKey::AccessEntry(fleet, digest) => {
+                let found = other
+                    .access_lists
+                    .get(fleet)?
+                    .get(digest)
+                    .filter(|_| is_equal())?;
+                self.access_list_mut(fleet).insert(found.clone());
+            }
             _ => return None,
         }
         Some(())

@@ -205,6 +205,7 @@ pub(super) fn summarize(state: &ClusterState, command: &Command) -> AuditSummary
             summary
         }
         Command::Incident(command) => state.summarize_incident_command(command),
+        Command::Access(command) => state.summarize_access_command(command),
         Command::Notification(command) => state.summarize_notification_command(command),
         command => summarize_rollout_command(state, command),
     }

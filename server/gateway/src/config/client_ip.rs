@@ -54,6 +54,20 @@ impl ClientIpRules {
         rules
     }
 
+    /// Whether `trusted_proxies` is set. Without it, any client can name its own address.
+    pub(crate) fn has_trusted_proxies(&self) -> bool {
+        self.trusted.is_some()
+    }
+
+    /// The same proxies, but they name the client in this header alone.
+    pub(crate) fn with_header(&self, header: HeaderName) -> Self {
+        Self {
+            headers: vec![header],
+            trusted: self.trusted.clone(),
+            app_engine: false,
+        }
+    }
+
     /// Returns the client's address for a request that arrived from `peer`.
     pub fn resolve(&self, headers: &HeaderMap, peer: SocketAddr) -> IpAddr {
         if self.app_engine

@@ -1,23 +1,95 @@
-//! Reports a per-client rate limit that identifies clients by a path parameter which its endpoint lacks.
+//! Reports per-client rate limits that cannot identify clients as their author expects.
+
+use serde_json::Value;
 
 use super::linter::{ConfigLinter, ConfigObject};
+use super::model::ServiceConfig;
 use super::response_filters::namespace;
+use crate::layers::ServiceAuthentication;
+use crate::layers::qos::ratelimit::{shared, tiered};
+
+/// A per-client limit's options, with their pointer.
+type ClientLimit<'v> = (String, &'v Value);
+
+/// The per-client limits in these namespaces, and in the tiers.
+fn client_limits<'v>(object: &ConfigObject<'v>, namespaces: &[&str]) -> Vec<ClientLimit<'v>> {
+    let mut limits: Vec<_> = namespaces
+        .iter()
+        .filter_map(|it| namespace(object, it))
+        .collect();
+    if let Some((pointer, options)) = namespace(object, tiered::NAMESPACE) {
+        for (index, tier) in options["tiers"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .enumerate()
+        {
+            limits.extend(
+                ["ratelimit", "ratelimit_redis"]
+                    .map(|it| (format!("{pointer}/tiers/{index}/{it}"), &tier[it])),
+            );
+        }
+    }
+    limits.retain(|it| it.1["client_max_rate"].as_f64() > Some(0.0));
+    limits
+}
+
+fn strategy(options: &Value) -> String {
+    options["strategy"]
+        .as_str()
+        .unwrap_or_default()
+        .to_lowercase()
+}
 
 pub fn check_endpoint(linter: &mut ConfigLinter, endpoint: &ConfigObject<'_>, path: &str) {
-    let Some((pointer, options)) = namespace(endpoint, "qos/ratelimit/router") else {
-        return;
-    };
-    let text = |name| options[name].as_str().unwrap_or_default();
-    let key = text("key");
-    let is_by_parameter = text("strategy").eq_ignore_ascii_case("param")
-        && options["client_max_rate"].as_f64() > Some(0.0);
-    let is_in_path = [format!("{{{key}}}"), format!(":{key}")]
-        .iter()
-        .any(|it| path.contains(it));
-    if is_by_parameter && !key.is_empty() && !is_in_path {
-        let message = format!(
-            "the path has no parameter {key:?}, so every request gets 429; name one of its parameters, without braces"
-        );
-        linter.warn_at_value("ignored-key", format!("{pointer}/key"), message);
+    for (pointer, options) in client_limits(
+        endpoint,
+        &["qos/ratelimit/router", shared::ENDPOINT_NAMESPACE],
+    ) {
+        let key = options["key"].as_str().unwrap_or_default();
+        let is_in_path = [format!("{{{key}}}"), format!(":{key}")]
+            .iter()
+            .any(|it| path.contains(it));
+        if strategy(options) == "param" && !key.is_empty() && !is_in_path {
+            let message = format!(
+                "the path has no parameter {key:?}, so every request gets 429; name one of its parameters, without braces"
+            );
+            linter.warn_at_value("ignored-key", format!("{pointer}/key"), message);
+        }
+    }
+}
+
+/// Checks the shared and tiered limits against the proxies that the service trusts, and the headers that its checks set.
+pub fn check_service(linter: &mut ConfigLinter, root: &ConfigObject<'_>, config: &ServiceConfig) {
+    let mut auth = None;
+    for object in std::iter::once(root.clone()).chain(root.objects("endpoints")) {
+        for (pointer, options) in client_limits(
+            &object,
+            &[shared::SERVICE_NAMESPACE, shared::ENDPOINT_NAMESPACE],
+        ) {
+            let message = match strategy(options).as_str() {
+                "ip" | "" if !config.router.client_ip.has_trusted_proxies() => {
+                    "no proxy is trusted, so this limit goes by the connection's address, and all clients behind a load balancer share it; list the balancers in \"trusted_proxies\" of the service's \"router\""
+                }
+                "param" if object.pointer.is_empty() => {
+                    "with the strategy \"param\", every endpoint without this parameter responds with 429; limit the endpoints that have it"
+                }
+                _ => continue,
+            };
+            linter.warn_if_embedded("option", pointer, message);
+        }
+        let Some((pointer, options)) = namespace(&object, tiered::NAMESPACE) else {
+            continue;
+        };
+        let auth = auth.get_or_insert_with(|| ServiceAuthentication::new(config).ok());
+        let header = options["tier_key"].as_str().and_then(|it| it.parse().ok());
+        if auth
+            .as_ref()
+            .zip(header)
+            .is_some_and(|(auth, header)| !auth.is_identity_header(&header))
+        {
+            let message = "no key or token check sets this header, so a client can choose its tier unless a proxy overwrites it; name it in \"propagate_role\" or \"propagate_claims\"";
+            linter.warn_if_embedded("option", format!("{pointer}/tier_key"), message);
+        }
     }
 }

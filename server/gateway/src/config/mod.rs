@@ -119,7 +119,7 @@ pub fn parse_routes(document: &[u8]) -> Option<RouteTable> {
     Some(RouteTable::new(&read_leniently(document)?))
 }
 
-fn read_leniently(document: &[u8]) -> Option<ServiceConfig> {
+pub(crate) fn read_leniently(document: &[u8]) -> Option<ServiceConfig> {
     let source = source::read(document).ok()?;
     read_source(&mut ConfigLinter::new(CheckStrictness::Lenient), &source)
 }

@@ -6,7 +6,8 @@
 use std::sync::LazyLock;
 
 use krakend_document::{
-    ALIASES, ENTERPRISE, SyntaxVersion, WITHOUT_ALIAS, is_protecting, short_namespace,
+    ALIASES, ENTERPRISE, FLEET_PROTECTIONS, SyntaxVersion, WITHOUT_ALIAS, is_protecting,
+    short_namespace,
 };
 
 use super::linter::{ConfigLinter, ConfigObject, is_comment, is_zero_value};
@@ -16,9 +17,10 @@ use crate::layers::failover::NAMESPACE as FAILOVER;
 use crate::layers::ignored_by_community_edition;
 
 /// The levels at which KrakenD reads a namespace, by name prefix. The first match wins.
-static LEVELS: [(&str, &str); 22] = [
+static LEVELS: [(&str, &str); 24] = [
     (FAILOVER, "the service or a backend"),
     ("async/", "an async agent"),
+    ("auth/api-keys", "the service or an endpoint"),
     ("auth/client-credentials", "a backend"),
     ("auth/revoker", "the service"),
     ("auth/", "an endpoint"),
@@ -32,6 +34,7 @@ static LEVELS: [(&str, &str); 22] = [
     ("proxy", "an endpoint or a backend"),
     ("qos/ratelimit/router", "an endpoint"),
     ("qos/ratelimit/service", "the service"),
+    ("qos/ratelimit/tiered", "the service or an endpoint"),
     ("qos/", "a backend"),
     ("router", "the service"),
     ("security/bot-detector", "the service or an endpoint"),
@@ -114,7 +117,10 @@ fn expected_levels(short: &str, level: &str) -> Option<&'static str> {
     let (_, levels) = LEVELS
         .iter()
         .find(|(prefix, _)| short.starts_with(prefix))?;
-    let is_listed = is_community(short) || LIMITS.contains(&short) || short == FAILOVER;
+    let is_listed = is_community(short)
+        || LIMITS.contains(&short)
+        || FLEET_PROTECTIONS.contains(&short)
+        || short == FAILOVER;
     (is_listed && !levels.contains(level)).then_some(*levels)
 }
 
@@ -177,6 +183,9 @@ pub fn check_unhandled_namespace(
     } else if short.starts_with("documentation/") {
         let message = format!("{name:?} only documents the API, and has no effect on requests");
         linter.warn_if_embedded("ignored-key", pointer, message);
+    } else if short == "redis" && !linter.is_lenient() {
+        let message = "the embedded gateway connects to no Redis: the nodes of a fleet share their rate limits directly";
+        linter.warn("ignored-key", pointer, message);
     } else if let Some(levels) = expected_levels(short, level) {
         let code = if LIMITS.contains(&short) {
             "misplaced-namespace"

@@ -82,6 +82,7 @@ pub fn read(linter: &mut ConfigLinter, value: &Value) -> Option<ServiceConfig> {
         unsupported: Vec::new(),
     };
     check_route_table(linter, &config);
+    super::client_limits::check_service(linter, &root, &config);
     exposed_routes::check_other_methods(linter, &config, &pointers);
     Some(config)
 }

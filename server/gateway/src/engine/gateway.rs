@@ -29,7 +29,8 @@ use crate::header_values;
 use crate::json::LazyJson;
 use crate::layers::qos::http_cache::SharedCaches;
 use crate::layers::{
-    self, BuildContext, GatewayLog, RetainedLayerStates, ServiceTelemetry, SkipAccessLog,
+    self, BuildContext, GatewayLog, RetainedLayerStates, ServiceAuthentication, ServiceTelemetry,
+    SkipAccessLog,
 };
 use crate::samples::BackendErrorSource;
 use crate::statistics::{EndpointSeries, GatewayStatistics, RequestRecorder};
@@ -118,7 +119,12 @@ impl Gateway {
             previous.filter(|it| !is_restart(it)).map(|it| &it.states),
         );
         let caches = SharedCaches::for_config(&config, &states);
+        let auth = ServiceAuthentication::new(&config);
+        let auth = auth.map_err(|error| ApplyError::Service(error.to_string()))?;
         let context = BuildContext {
+            auth: &auth,
+            access: &engine.access,
+            limiter: &engine.limiter,
             states: &states,
             caches: &caches,
             service: &config,

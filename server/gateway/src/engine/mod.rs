@@ -32,11 +32,13 @@ use std::time::Instant;
 use http::{Response, StatusCode};
 use serde_json::json;
 
+use crate::access::AccessStore;
 use crate::config::ServiceConfig;
 use crate::encoding::render;
 use crate::exchange::{ClientBody, ClientRequest, GatewayBody};
 use crate::json::LazyJson;
 use crate::layers::{RemoteKeySets, RevocationStore, RevokeError, TelemetryListeners};
+use crate::limits::SharedLimiter;
 use crate::samples::BackendErrorSource;
 use crate::server::IncomingBody;
 use crate::statistics::{GatewayStatistics, NO_ROUTE, RequestRecorder};
@@ -74,6 +76,8 @@ struct EngineState {
     statistics: Arc<GatewayStatistics>,
     key_sets: RemoteKeySets,
     revocations: RevocationStore,
+    access: Arc<AccessStore>,
+    limiter: Arc<SharedLimiter>,
     gateway: RwLock<Option<Arc<Gateway>>>,
     draining: Arc<AtomicBool>,
     telemetry_listeners: TelemetryListeners,
@@ -98,6 +102,8 @@ impl Engine {
             statistics,
             key_sets: RemoteKeySets::default(),
             revocations: RevocationStore::default(),
+            access: Arc::default(),
+            limiter: Arc::default(),
             gateway: RwLock::new(None),
             draining: Arc::default(),
             telemetry_listeners: TelemetryListeners::default(),
@@ -225,6 +231,16 @@ impl Engine {
     /// Whether tokens with this claim are rejected.
     pub fn is_revoked(&self, claim: &[u8]) -> bool {
         self.state.revocations.is_revoked(claim)
+    }
+
+    /// The API keys and revocations that change without a new configuration.
+    pub fn access(&self) -> &Arc<AccessStore> {
+        &self.state.access
+    }
+
+    /// The buckets of the limits that a fleet shares.
+    pub fn limiter(&self) -> &Arc<SharedLimiter> {
+        &self.state.limiter
     }
 
     /// The statistics in which this engine records its requests.

@@ -39,8 +39,8 @@ pub fn endpoint(
         &context,
     )?;
     let pipe = context.meters.wrap_pipe(endpoint, pipe);
-    let responder = EndpointResponder::layer(endpoint, context.service, context.log, pipe);
-    let responder = layers::wrap(layers::ENDPOINT, &endpoint.extra, responder, &context)?;
+    let responder = EndpointResponder::layer(endpoint, &context, pipe);
+    let responder = layers::wrap_endpoint(endpoint, responder, &context)?;
     let max_payload = proxy::ProxyOptions::for_endpoint(endpoint).max_payload;
     let responder = payload_limit::wrap(
         max_payload.unwrap_or(context.service.router.max_payload),

@@ -9,8 +9,9 @@ use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use http::{Response, StatusCode};
 
 use super::websocket::{self, WebSocketHandshake};
+use crate::access::{AccessStore, Credentials};
 use crate::client::{BackendCallError, client_message, error_message};
-use crate::config::{AllowList, EndpointConfig, OutputEncoding, ServiceConfig};
+use crate::config::{AllowList, EndpointConfig, OutputEncoding};
 use crate::encoding::render;
 use crate::exchange::headers::{self, HeaderAllowList, VersionHeaders};
 use crate::exchange::{
@@ -19,7 +20,7 @@ use crate::exchange::{
 };
 use crate::json::LazyJson;
 use crate::layers::websocket::WebSocketOptions;
-use crate::layers::{AccessLogErrors, GatewayLog, log_prefix};
+use crate::layers::{AccessLogErrors, BuildContext, GatewayLog, log_prefix};
 use crate::offload::Workers;
 
 /// A response extension that marks a decoded response as lacking some backend's data.
@@ -41,15 +42,21 @@ pub struct EndpointResponder {
     /// The prefix of this endpoint's log lines.
     log_prefix: String,
     log: Arc<GatewayLog>,
+    access: Arc<AccessStore>,
 }
 
 impl EndpointResponder {
     pub fn layer(
         endpoint: &EndpointConfig,
-        service: &ServiceConfig,
-        log: &Arc<GatewayLog>,
+        context: &BuildContext<'_>,
         pipeline: NextProxy,
     ) -> NextResponder {
+        let BuildContext {
+            service,
+            log,
+            access,
+            ..
+        } = *context;
         let max_age = endpoint.cache_ttl.as_secs();
         let cache_control = HeaderValue::from_str(&format!("public, max-age={max_age}"));
         Arc::new(EndpointResponder {
@@ -65,6 +72,7 @@ impl EndpointResponder {
             websocket: WebSocketOptions::for_endpoint(endpoint),
             log_prefix: log_prefix(endpoint),
             log: log.clone(),
+            access: access.clone(),
         })
     }
 
@@ -82,6 +90,7 @@ impl EndpointResponder {
             encoding => encoding,
         };
         let query = headers::query(client_request.parts.uri.query(), &self.input_query_strings);
+        let credentials = client_request.credentials;
         let request = Box::new(ProxyRequest {
             headers: headers::for_backends(
                 &client_request.parts.headers,
@@ -107,7 +116,7 @@ impl EndpointResponder {
         };
         if proxy_response.status == StatusCode::SWITCHING_PROTOCOLS {
             return match handshake {
-                Some(handshake) => self.switch_protocols(*handshake, proxy_response),
+                Some(handshake) => self.switch_protocols(*handshake, proxy_response, credentials),
                 None => self.error_response(&BackendCallError::BadHandshake),
             };
         }
@@ -115,10 +124,13 @@ impl EndpointResponder {
         let data = std::mem::replace(&mut proxy_response.data, LazyJson::null());
         let mut response = match encoding {
             OutputEncoding::NoOp => {
-                let body = proxy_response
+                let mut body = proxy_response
                     .body
                     .take()
                     .unwrap_or_else(|| GatewayBody::full(""));
+                if body.deadline().is_some() {
+                    body.set_revocation(credentials.watch(&self.access));
+                }
                 let mut response = Response::new(body);
                 *response.status_mut() = proxy_response.status;
                 response
@@ -149,11 +161,13 @@ impl EndpointResponder {
         &self,
         handshake: WebSocketHandshake,
         mut proxy_response: ProxyResponse,
+        credentials: Credentials,
     ) -> Response<GatewayBody> {
-        let on_upgrade = match handshake.accept(&mut proxy_response) {
-            Ok(on_upgrade) => on_upgrade,
-            Err(error) => return self.error_response(&error),
-        };
+        let on_upgrade =
+            match handshake.accept(&mut proxy_response, credentials.watch(&self.access)) {
+                Ok(on_upgrade) => on_upgrade,
+                Err(error) => return self.error_response(&error),
+            };
         let mut response = render::empty(StatusCode::SWITCHING_PROTOCOLS);
         response.extensions_mut().insert(on_upgrade);
         proxy_response.is_complete = false;

@@ -13,6 +13,7 @@ use tokio::time::Sleep;
 use super::attempt::LazyBody;
 use super::gzip::GzipBody;
 use super::payload_limit;
+use crate::access::RevocationWatch;
 use crate::body_buffer::{ReadBodyError, read_body};
 use crate::client::{BackendBody, BackendCallError};
 use crate::memory_budget;
@@ -36,6 +37,9 @@ pub enum BodyError {
         "the answer was cut off because the endpoint's timeout passed; raise the endpoint's timeout"
     )]
     Timeout,
+    /// The client's key or token is no longer valid.
+    #[error("the response was cut off because its key or token was revoked")]
+    Revoked,
 }
 
 /// The body of the engine's responses. It is boxed, because every layer moves it.
@@ -47,6 +51,7 @@ struct BodyState {
     source: BodySource,
     recorder: Option<RequestRecorder>,
     is_counted: bool,
+    revocation: Option<Box<RevocationWatch>>,
 }
 
 #[derive(Debug)]
@@ -67,6 +72,7 @@ impl GatewayBody {
             source,
             recorder: None,
             is_counted: false,
+            revocation: None,
         }))
     }
 
@@ -119,6 +125,11 @@ impl GatewayBody {
             BodySource::Stream { inner, .. } => inner.into_upgraded(),
             BodySource::Full(_) | BodySource::Gzip(_) => None,
         }
+    }
+
+    /// Cuts the body off when the request's credentials are revoked.
+    pub(crate) fn set_revocation(&mut self, watch: Option<Box<RevocationWatch>>) {
+        self.0.revocation = watch;
     }
 
     /// Attaches a recorder, which counts the request once this body has been sent.
@@ -187,6 +198,9 @@ impl hyper::body::Body for GatewayBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let this = &mut *self;
+        if this.0.revocation.as_mut().is_some_and(|it| it.is_revoked()) {
+            return Poll::Ready(Some(Err(BodyError::Revoked)));
+        }
         let polled = match &mut this.0.source {
             BodySource::Full(bytes) => {
                 Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes))))
@@ -219,6 +233,10 @@ impl hyper::body::Body for GatewayBody {
         };
         if let Poll::Ready(frame) = &polled {
             this.record_frame(frame.as_ref());
+        } else if let Some(watch) = &mut this.0.revocation {
+            return watch
+                .poll_revoked(cx)
+                .map(|()| Some(Err(BodyError::Revoked)));
         }
         polled
     }

@@ -17,6 +17,7 @@ pub use body::{BodyError, ClientBody, GatewayBody};
 use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -24,6 +25,7 @@ use http::{HeaderMap, Method, Response, StatusCode, Uri};
 use tokio::time::Instant;
 
 use self::attempt::AttemptProgress;
+use crate::access::Credentials;
 use crate::client::BackendCallError;
 use crate::json::LazyJson;
 use crate::memory_budget::MemoryReservation;
@@ -42,6 +44,11 @@ pub struct ClientRequest {
     pub destination: RouteDestination,
     /// The client's IP address, taken from the forwarding headers if those are trusted.
     pub client_ip: IpAddr,
+    pub peer: SocketAddr,
+    /// Set by the key and token checks.
+    pub credentials: Credentials,
+    /// For how long the request has waited for the fleet's rate limits.
+    pub limiter_wait: Duration,
     /// `None` if the gateway keeps no samples.
     pub trace: Option<Arc<RequestTrace>>,
 }
@@ -55,6 +62,9 @@ impl ClientRequest {
             params: Vec::new(),
             destination: RouteDestination::NotFound,
             client_ip: peer.ip(),
+            peer,
+            credentials: Credentials::default(),
+            limiter_wait: Duration::ZERO,
             trace: None,
         })
     }

@@ -201,6 +201,17 @@ impl Diagnostics {
         }
     }
 
+    /// Runs `check` on the options at `pointer`.
+    pub fn nested<T>(&mut self, pointer: &str, check: impl FnOnce(&mut Self) -> T) -> T {
+        let mut nested = Self::for_syntax(self.syntax);
+        let result = check(&mut nested);
+        for mut diagnostic in nested.entries {
+            diagnostic.pointer.insert_str(0, pointer);
+            self.entries.push(diagnostic);
+        }
+        result
+    }
+
     /// Fails with the message of the first error, if there is one. A layer cannot be built from options with errors.
     pub fn ensure_no_errors(&self) -> Result<(), LayerBuildError> {
         match self.entries.iter().find(|diagnostic| diagnostic.is_error()) {

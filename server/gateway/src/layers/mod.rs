@@ -1,8 +1,7 @@
 //! The features of `extra_config`, one module each, at the path of its namespace: `security/cors` is `security::cors`.
 //!
 //! Each module has a parser for its options, which is the only part that configuration validation calls, and a layer that wraps the
-//! next one. To add a feature, copy the smallest file and add an entry to the table for its level. The tables are in KrakenD's
-//! order.
+//! next one. To add a feature, copy the smallest file and add an entry to the table for its level in `order.rs`.
 
 mod auth;
 pub mod backend;
@@ -13,6 +12,7 @@ pub mod failover;
 mod go_names;
 pub mod modifier;
 mod option_reader;
+mod order;
 pub mod proxy;
 pub mod qos;
 mod retained;
@@ -22,6 +22,7 @@ mod url_query;
 pub mod validation;
 pub mod websocket;
 
+pub use auth::identity_headers::ServiceAuthentication;
 pub use auth::keys::{JWS_ALGORITHM_NAMES, RemoteKeySets};
 pub use auth::revoker::{RevocationStore, RevokeError};
 pub use build_error::{FeatureError, LayerBuildError};
@@ -30,6 +31,9 @@ pub use diagnostics::{
     Diagnostics, OptionNames, ReadFileFn, enterprise_only, ignored_by_community_edition,
 };
 use option_reader::OptionReader;
+pub use option_reader::lowercased;
+pub use order::{BACKEND, ENTRY, PIPE, SERVICE};
+use order::{ENDPOINT, ENDPOINT_CHECKS, SERVICE_IN_ENDPOINT};
 pub use retained::RetainedLayerStates;
 pub use telemetry::access_log::{AccessLogErrors, SkipAccessLog};
 pub use telemetry::listeners::TelemetryListeners;
@@ -43,9 +47,11 @@ use std::sync::Arc;
 use krakend_document::SyntaxVersion;
 use serde_json::Value;
 
+use crate::access::AccessStore;
 use crate::client::HttpClient;
 use crate::config::{BackendConfig, EndpointConfig, ServiceConfig};
-use crate::exchange::{NextProxy, NextResponder};
+use crate::exchange::NextResponder;
+use crate::limits::SharedLimiter;
 use crate::statistics::GatewayStatistics;
 
 /// The service, endpoint and backend that a layer is being built for, and the shared resources that it may use.
@@ -58,6 +64,9 @@ pub struct BuildContext<'p> {
     pub statistics: &'p Arc<GatewayStatistics>,
     pub key_sets: &'p RemoteKeySets,
     pub revocations: &'p RevocationStore,
+    pub auth: &'p ServiceAuthentication,
+    pub access: &'p Arc<AccessStore>,
+    pub limiter: &'p Arc<SharedLimiter>,
     /// The KrakenD-compatible log, configured by `telemetry/logging`.
     pub log: &'p Arc<GatewayLog>,
     pub meters: &'p ServiceTelemetry,
@@ -111,231 +120,12 @@ pub struct LayerFeature<W: 'static> {
 type CheckFn = fn(&Value, &mut Diagnostics);
 type WrapFn<N> = fn(&Value, N, &BuildContext<'_>) -> Result<N, LayerBuildError>;
 
-/// The layers in front of the router, innermost first.
-pub static ENTRY: &[LayerFeature<WrapFn<NextResponder>>] = &[
-    // The access log, which every service has.
-    LayerFeature {
-        namespace: "router",
-        check: telemetry::access_log::check,
-        wrap: telemetry::access_log::wrap,
-    },
-    LayerFeature {
-        namespace: telemetry::opentelemetry::NAMESPACE,
-        check: telemetry::opentelemetry::check,
-        wrap: telemetry::opentelemetry::wrap,
-    },
-    LayerFeature {
-        namespace: "security/cors",
-        check: security::cors::check,
-        wrap: security::cors::wrap,
-    },
-    LayerFeature {
-        namespace: modifier::response_headers::NAMESPACE,
-        check: modifier::response_headers::check,
-        wrap: modifier::response_headers::wrap,
-    },
-    // The remaining features add no layer here. They are listed so that their options are validated.
-    LayerFeature {
-        namespace: failover::NAMESPACE,
-        check: failover::check,
-        wrap: no_layer,
-    },
-    LayerFeature {
-        namespace: "telemetry/logging",
-        check: telemetry::logging::check,
-        wrap: telemetry::logging::wrap,
-    },
-    LayerFeature {
-        namespace: "telemetry/metrics",
-        check: telemetry::metrics::check,
-        wrap: telemetry::metrics::wrap,
-    },
-];
-
-/// The layers behind the router, innermost first. They wrap all of the service's responses except redirects and the health
-/// endpoint.
-pub static SERVICE: &[LayerFeature<WrapFn<NextResponder>>] = &[
-    // Innermost, so that bots do not consume rate limit tokens and so that its rejections get the security headers.
-    LayerFeature {
-        namespace: "qos/ratelimit/service",
-        check: qos::ratelimit::service::check,
-        wrap: qos::ratelimit::service::wrap,
-    },
-    LayerFeature {
-        namespace: "security/bot-detector",
-        check: security::bot_detector::check,
-        wrap: security::bot_detector::wrap,
-    },
-    LayerFeature {
-        namespace: "modifier/lua-endpoint",
-        check: modifier::lua::check_endpoint,
-        wrap: modifier::lua::wrap_responder,
-    },
-    LayerFeature {
-        namespace: "security/http",
-        check: security::http::check,
-        wrap: security::http::wrap,
-    },
-    LayerFeature {
-        namespace: "auth/revoker",
-        check: auth::revoker::check,
-        wrap: auth::revoker::wrap,
-    },
-    LayerFeature {
-        namespace: "auth/validator",
-        check: auth::validator::check_service,
-        wrap: auth::validator::wrap_service,
-    },
-];
-
-/// The layers around an endpoint, innermost first.
-pub static ENDPOINT: &[LayerFeature<WrapFn<NextResponder>>] = &[
-    LayerFeature {
-        namespace: websocket::NAMESPACE,
-        check: websocket::check,
-        wrap: no_layer,
-    },
-    LayerFeature {
-        namespace: telemetry::opentelemetry::NAMESPACE,
-        check: telemetry::opentelemetry::check_overrides,
-        wrap: no_layer,
-    },
-    LayerFeature {
-        namespace: "auth/signer",
-        check: auth::signer::skip_check,
-        wrap: auth::signer::wrap_responder,
-    },
-    LayerFeature {
-        namespace: "qos/ratelimit/router",
-        check: qos::ratelimit::router::check,
-        wrap: qos::ratelimit::router::wrap,
-    },
-    LayerFeature {
-        namespace: "modifier/lua-endpoint",
-        check: modifier::lua::check_endpoint,
-        wrap: modifier::lua::wrap_responder,
-    },
-    LayerFeature {
-        namespace: "auth/validator",
-        check: auth::validator::check,
-        wrap: auth::validator::wrap,
-    },
-    LayerFeature {
-        namespace: "security/bot-detector",
-        check: security::bot_detector::check,
-        wrap: security::bot_detector::wrap,
-    },
-];
-
-/// The layers around an endpoint's pipe (all of its backends together), innermost first.
-pub static PIPE: &[LayerFeature<WrapFn<NextProxy>>] = &[
-    LayerFeature {
-        namespace: proxy::NAMESPACE,
-        check: proxy::check,
-        wrap: proxy::static_response::wrap,
-    },
-    LayerFeature {
-        namespace: "validation/json-schema",
-        check: validation::json_schema::check,
-        wrap: validation::json_schema::wrap,
-    },
-    LayerFeature {
-        namespace: "validation/cel",
-        check: validation::cel::check,
-        wrap: validation::cel::wrap,
-    },
-    LayerFeature {
-        namespace: "modifier/lua-proxy",
-        check: modifier::lua::check,
-        wrap: modifier::lua::wrap_proxy,
-    },
-    LayerFeature {
-        namespace: "auth/signer",
-        check: auth::signer::check,
-        wrap: auth::signer::wrap,
-    },
-];
-
-/// The layers around a single backend, innermost first.
-pub static BACKEND: &[LayerFeature<WrapFn<NextProxy>>] = &[
-    LayerFeature {
-        namespace: "auth/client-credentials",
-        check: auth::client_credentials::check,
-        wrap: auth::client_credentials::wrap,
-    },
-    LayerFeature {
-        namespace: failover::NAMESPACE,
-        check: failover::check,
-        wrap: no_layer,
-    },
-    LayerFeature {
-        namespace: "backend/http",
-        check: backend::http::check,
-        wrap: no_layer,
-    },
-    LayerFeature {
-        namespace: "backend/http/client",
-        check: backend::http_client::check,
-        wrap: no_layer,
-    },
-    LayerFeature {
-        namespace: proxy::NAMESPACE,
-        check: proxy::check_backend,
-        wrap: no_layer,
-    },
-    LayerFeature {
-        namespace: "modifier/martian",
-        check: modifier::martian::check,
-        wrap: modifier::martian::wrap,
-    },
-    LayerFeature {
-        namespace: "validation/cel",
-        check: validation::cel::check,
-        wrap: validation::cel::wrap,
-    },
-    LayerFeature {
-        namespace: "modifier/lua-backend",
-        check: modifier::lua::check,
-        wrap: modifier::lua::wrap_proxy,
-    },
-    LayerFeature {
-        namespace: telemetry::opentelemetry::NAMESPACE,
-        check: telemetry::opentelemetry::check_overrides,
-        wrap: no_layer,
-    },
-    LayerFeature {
-        namespace: qos::http_cache::NAMESPACE,
-        check: qos::http_cache::check,
-        wrap: no_layer,
-    },
-    LayerFeature {
-        namespace: "qos/ratelimit/proxy",
-        check: qos::ratelimit::proxy::check,
-        wrap: qos::ratelimit::proxy::wrap,
-    },
-    LayerFeature {
-        namespace: "qos/circuit-breaker",
-        check: qos::circuit_breaker::check,
-        wrap: qos::circuit_breaker::wrap,
-    },
-    LayerFeature {
-        namespace: backend::graphql::NAMESPACE,
-        check: backend::graphql::check,
-        wrap: backend::graphql::wrap,
-    },
-];
-
 /// Whether `extra` configures any of these features.
 pub fn is_any_configured<W>(
     features: &[LayerFeature<W>],
     extra: &crate::config::ExtraConfig,
 ) -> bool {
     features.iter().any(|it| extra.get(it.namespace).is_some())
-}
-
-/// The `wrap` function of features that are implemented elsewhere and add no layer.
-fn no_layer<N>(_: &Value, next: N, _: &BuildContext<'_>) -> Result<N, LayerBuildError> {
-    Ok(next)
 }
 
 /// Wraps `inner` in the layer of each feature that `extra` configures.
@@ -356,6 +146,17 @@ pub fn wrap<N>(
     Ok(inner)
 }
 
+/// Wraps an endpoint in the layers that handle the client's request.
+pub fn wrap_endpoint(
+    endpoint: &EndpointConfig,
+    inner: NextResponder,
+    context: &BuildContext<'_>,
+) -> Result<NextResponder, FeatureError> {
+    let inner = wrap(ENDPOINT, &endpoint.extra, inner, context)?;
+    let inner = wrap(SERVICE_IN_ENDPOINT, &context.service.extra, inner, context)?;
+    wrap(ENDPOINT_CHECKS, &endpoint.extra, inner, context)
+}
+
 /// The namespace and the validation function of each feature at `level`.
 fn checks_at(level: ConfigLevel) -> Vec<(&'static str, CheckFn)> {
     fn checks_of<W>(features: &'static [LayerFeature<W>]) -> Vec<(&'static str, CheckFn)> {
@@ -364,7 +165,12 @@ fn checks_at(level: ConfigLevel) -> Vec<(&'static str, CheckFn)> {
     }
     match level {
         ConfigLevel::Service => [checks_of(ENTRY), checks_of(SERVICE)].concat(),
-        ConfigLevel::Endpoint => [checks_of(ENDPOINT), checks_of(PIPE)].concat(),
+        ConfigLevel::Endpoint => [
+            checks_of(ENDPOINT),
+            checks_of(ENDPOINT_CHECKS),
+            checks_of(PIPE),
+        ]
+        .concat(),
         ConfigLevel::Backend => checks_of(BACKEND),
     }
 }

@@ -10,14 +10,14 @@ use crate::config::parse_duration;
 const MAX_DURATION: Duration = Duration::from_secs(30 * 24 * 3_600);
 
 /// Reads typed options and reports invalid or unknown ones.
-pub struct OptionReader<'o> {
+pub struct OptionReader<'o, 'd> {
     options: &'o Value,
-    diagnostics: &'o mut Diagnostics,
+    diagnostics: &'d mut Diagnostics,
     known: Vec<&'static str>,
 }
 
-impl<'o> OptionReader<'o> {
-    pub fn new(options: &'o Value, diagnostics: &'o mut Diagnostics) -> Self {
+impl<'o, 'd> OptionReader<'o, 'd> {
+    pub fn new(options: &'o Value, diagnostics: &'d mut Diagnostics) -> Self {
         if !options.is_object() {
             diagnostics.ignored(
                 "",

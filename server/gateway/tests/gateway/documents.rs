@@ -31,11 +31,7 @@ const CASES: [(&str, ExpectedCheckResult, ExpectedCheckResult); 26] = [
     ("comment-hash.json", COMMENTS, COMMENTS),
     ("comment-slashes.json", COMMENTS, COMMENTS),
     ("dns-discovery.json", Accepted, Accepted),
-    (
-        "enterprise-api-keys.json",
-        Warned(EDITION),
-        Rejected(EDITION),
-    ),
+    ("enterprise-api-keys.json", Warned(EDITION), Accepted),
     ("enterprise-grpc.json", Warned(EDITION), Rejected(EDITION)),
     ("exporter-1.json", Accepted, Accepted),
     ("exporter-2.json", Accepted, Accepted),

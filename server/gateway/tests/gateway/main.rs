@@ -1,6 +1,7 @@
 //! Tests the gateway over real sockets, between mock backends and plain HTTP clients.
 
 mod aggregation;
+mod api_keys;
 mod backend_errors;
 mod certificates;
 mod client_connections;
@@ -35,6 +36,7 @@ mod router;
 mod schemas;
 mod scripts;
 mod shared_cache;
+mod shared_limits;
 mod shutdown;
 mod stale_connections;
 mod statistics;

@@ -22,7 +22,7 @@ use tokio_tungstenite::{WebSocketStream, accept_hdr_async, client_async};
 
 use crate::raw::{self, TEST_TIMEOUT, status};
 use crate::support::TestGateway;
-use crate::tokens;
+use crate::{api_keys, tokens};
 
 type TestWebSocket = WebSocketStream<TcpStream>;
 
@@ -186,6 +186,28 @@ async fn the_handshake_passes_the_token_check_and_the_limit() {
     assert_eq!(received, [Some("ada"), Some("chat"), None]);
     assert_eq!(request.uri(), "/chat?room=1");
     assert_eq!(connect(&gateway, &headers).await.err(), Some(429));
+}
+
+#[tokio::test]
+async fn revoking_a_key_or_a_token_closes_its_websocket_on_both_sides() {
+    let (mut server, key_file) = (WebSocketServer::start().await, tokens::key_file());
+    for (extra, credential, revoke) in api_keys::revocable_accesses(key_file.path()) {
+        let gateway = server.gateway(json!({}), extra);
+        gateway.set_key("acme", "k-1", "gold", u64::MAX);
+        let headers = [("authorization", credential.as_str())];
+        let mut client = connect(&gateway, &headers).await.unwrap();
+        let (_, mut backend) = server.sockets.recv().await.unwrap();
+        gateway.revoke_tokens("sub", "another");
+        client.send(Message::text("still open")).await.unwrap();
+        assert_eq!(receive(&mut backend).await, Message::text("still open"));
+
+        revoke(&gateway);
+        let codes = [
+            close_code(&mut client).await,
+            close_code(&mut backend).await,
+        ];
+        assert_eq!(codes, [1_008; 2]);
+    }
 }
 
 #[tokio::test]

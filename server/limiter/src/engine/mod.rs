@@ -191,6 +191,10 @@ impl LimiterEngine {
             .fold(self.next_maintenance, Micros::min)
     }
 
+    pub fn has_transmits(&self) -> bool {
+        !self.outbox.is_empty()
+    }
+
     pub fn transmits(&mut self) -> impl Iterator<Item = Transmit> {
         self.outbox.drain()
     }

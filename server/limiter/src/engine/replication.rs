@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use super::{LimiterEngine, MAX_SWEEP_ENTRIES, remove_idle};
 use crate::membership::mix;
 use crate::message::{BucketUpdate, Message};
-use crate::{BucketKey, MILLISECOND, Member, Micros};
+use crate::{BucketKey, MILLISECOND, Member, MemberId, Micros};
 
 /// A killed owner loses the consumption of this much time. A bucket that is full again by then is not replicated at all.
 const REPLICATION_DELAY: Micros = 100 * MILLISECOND;
@@ -19,6 +19,8 @@ pub(super) struct ReplicationState {
     /// A handover goes through the table backwards, and has this many buckets left. An eviction moves only the last bucket, so none
     /// is missed.
     handover_remaining: usize,
+    /// The members that have lost their buckets, and get them again in this handover.
+    restarted: Vec<MemberId>,
     next_step: Micros,
     idle_cursor: usize,
 }
@@ -37,6 +39,14 @@ impl LimiterEngine {
     /// Whether every bucket has been sent to its current replicas. A stopping node waits for this.
     pub fn is_replicated(&self) -> bool {
         self.replication.next_timeout().is_none()
+    }
+
+    /// Sends a member its buckets again, after a restart that was too quick for gossip to notice.
+    pub fn handle_restart(&mut self, now: Micros, member: MemberId) {
+        if !self.table.buckets.is_empty() {
+            self.replication.restarted.push(member);
+            self.start_handover(now);
+        }
     }
 
     pub(super) fn queue_for_replication(&mut self, now: Micros, key: BucketKey) {
@@ -73,6 +83,9 @@ impl LimiterEngine {
         for index in self.replication.handover_remaining..end {
             self.send_update(now, index, false);
         }
+        if self.replication.handover_remaining == 0 {
+            self.replication.restarted.clear();
+        }
     }
 
     /// Sends the bucket at `index` to its replicas if it has changed, or if they have.
@@ -87,7 +100,11 @@ impl LimiterEngine {
         let replicas = self.membership.replicas(*key);
         let previous_hash = std::mem::replace(&mut bucket.replicas_hash, hash(replicas));
         let update = bucket.take_update(now, *key);
-        if update.used > 0.0 && (has_changed || previous_hash != bucket.replicas_hash) {
+        let is_lost = replicas
+            .iter()
+            .flatten()
+            .any(|it| self.replication.restarted.contains(&it.id));
+        if update.used > 0.0 && (has_changed || is_lost || previous_hash != bucket.replicas_hash) {
             for replica in replicas.into_iter().flatten().filter(|it| it.id != self.id) {
                 self.outbox
                     .send(replica.address, Message::Replicate(update));

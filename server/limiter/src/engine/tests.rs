@@ -294,3 +294,16 @@ fn an_update_with_an_invalid_number_blocks_no_bucket() {
         assert!(fleet.request(0, key, hourly(1)).is_allowed(), "{update:?}");
     }
 }
+
+#[test]
+fn an_owner_that_restarts_unnoticed_gets_its_buckets_back() {
+    let mut fleet = TestFleet::new(3);
+    let key = fleet.key_held_by(0, 1);
+    assert_eq!(fleet.count_admitted(2, key, hourly(5), 10), 5);
+    fleet.advance(SECOND);
+    fleet.engines[0] = LimiterEngine::new(member(0).id, LimiterConfig::default());
+    fleet.set_members((0..3).map(member));
+    fleet.engines[1].handle_restart(fleet.now, member(0).id);
+    fleet.advance(SECOND);
+    assert_eq!(fleet.count_admitted(0, key, hourly(5), 10), 0);
+}

@@ -32,6 +32,7 @@ async fn dispatch(api: Weak<ApiContext>, body: &[u8]) -> RelayResponse {
         relay::CANDIDATE_CHECK => nodes::handle_candidate_check(&api.nodes, payload).await,
         relay::LIVE_STATISTICS => http::handle_live_statistics_request(&api, payload).await,
         relay::REQUEST_SEARCH => nodes::handle_request_search(&api.nodes, payload).await?,
+        relay::ACCESS_QUERY => nodes::handle_access_query(&api.nodes, payload)?,
         _ => nodes::handle_relayed(&api.nodes, &relayed).await?,
     })
 }

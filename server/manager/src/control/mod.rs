@@ -1,5 +1,6 @@
 //! The control loops. They run only on the leader, and act only by proposing commands.
 
+mod access;
 mod check_runner;
 mod clock_skew;
 mod incidents;
@@ -40,6 +41,7 @@ use node_observer::NodeObserver;
 use pruning::VersionPruner;
 use seeds::GossipSeeder;
 
+pub use access::maintain_access;
 pub use incidents::record_incidents;
 pub use left_out::{alarm as left_out_alarm, left_out_reason};
 pub use membership::change_command;

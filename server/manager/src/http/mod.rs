@@ -45,6 +45,7 @@ use crate::{
     settings::ManagerConfig, trust::CredentialStore, watch::TopicWatch,
 };
 use handlers::{
+    access::{self, api_keys, revocations},
     assets, audit, bundles, clock, configuration, cookie, difference, discovery, embedded_features,
     events, feature_level, fleets, group, incidents, join_tokens, keyring, licensing, managers,
     measurements, nodes, notifications, operations, requests, restart, rollout, secret, snapshot,
@@ -246,6 +247,35 @@ fn routes() -> Vec<ApiRoute> {
             get(licensing::show)
                 .put(licensing::install)
                 .delete(licensing::remove),
+        ),
+        (
+            "/v1/fleets/{fleet}/api-keys",
+            get(api_keys::list).post(api_keys::create),
+        ),
+        (
+            "/v1/fleets/{fleet}/api-keys/{name}",
+            delete(api_keys::revoke),
+        ),
+        (
+            "/v1/fleets/{fleet}/api-keys/{name}/rotate",
+            post(api_keys::rotate),
+        ),
+        ("/v1/fleets/{fleet}/api-key-imports", post(api_keys::import)),
+        (
+            "/v1/fleets/{fleet}/revocations",
+            get(revocations::list).post(revocations::add),
+        ),
+        (
+            "/v1/fleets/{fleet}/revocations/{revocation}",
+            delete(revocations::remove),
+        ),
+        (
+            "/v1/fleets/{fleet}/access-status",
+            get(access::status::show),
+        ),
+        (
+            "/v1/fleets/{fleet}/limited-clients",
+            get(access::status::limited_clients),
         ),
         ("/v1/license/verify", post(licensing::check)),
         ("/v1/clock", get(clock::show)),

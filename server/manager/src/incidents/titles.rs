@@ -100,6 +100,8 @@ fn label(kind: &str) -> String {
         "drift" => "changed gateway files",
         "epoch-behind" => "nodes follow a newer group",
         "foreign-nodes" => "nodes of another group",
+        "limits-partitioned" => "rate limits are not shared by all nodes",
+        "revocations-recovered" => "a restore had lost revocations",
         "left-out" => "no contact with the leader",
         "no-seat" => "nodes without a seat",
         "taking-old-place" => "rejoining under a new id",
@@ -118,6 +120,7 @@ pub(super) fn area(key: &IncidentKey) -> &'static str {
         ("endpoints-gone" | "version-refused" | "node-not-serving", _)
         | (_, IncidentSubject::Rollout(_)) => "configuration",
         ("drift", _) => "drift",
+        ("revocations-recovered", _) => "access",
         ("license-expiring" | "license-exceeded" | "license-unverified" | "no-seat", _) => {
             "license"
         }

@@ -1,5 +1,8 @@
 //! The node service on 7000/tcp: enrolment, sessions, downloads.
 
+mod access_reports;
+mod access_sender;
+mod access_status;
 mod address_change;
 mod candidates;
 mod certificates;
@@ -10,6 +13,8 @@ mod goodbye;
 mod join_secret;
 mod labels;
 mod lease;
+mod limited_clients;
+mod limiter_peers;
 mod live_statistics;
 mod operations;
 mod orders;
@@ -25,6 +30,7 @@ mod seat_queue;
 mod seat_waiters;
 mod serving;
 mod session;
+mod session_messages;
 mod session_registry;
 mod statistics;
 
@@ -54,8 +60,10 @@ use crate::{
 };
 use certificates::NodeAuthError;
 
+pub use access_reports::access_command;
+pub use access_status::{AccessQuery, handle_relayed_query as handle_access_query, query_access};
 pub use candidates::{check_with_krakend, handle_relayed_check as handle_candidate_check};
-pub use orders::{PrepareError, prepare};
+pub use orders::{PrepareError, prepare, unenforced_features};
 pub use profiles::required_capabilities;
 pub use rejections::RejectionReporter;
 pub use request_search::{
@@ -128,7 +136,7 @@ fn heartbeat(context: &NodeServiceContext) -> wire::Heartbeat {
         ready: true,
         sent_ms: 0,
         feature_level: context.group.stale().state.meta().feature_level,
-        ejected_hosts: Vec::new(),
+        ..wire::Heartbeat::default()
     }
 }
 

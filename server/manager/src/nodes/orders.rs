@@ -1,10 +1,10 @@
 //! Converts a node's order to its wire format, and checks whether the node can follow it.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use krakend_domain::{
-    ClusterState, FleetName, GatewayKind, NodeAssignment, NodeId, Rollout, RolloutChange,
-    VersionRecord,
+    ClusterState, FleetName, GatewayKind, NodeAssignment, NodeCapability, NodeId, Rollout,
+    RolloutChange, VersionRecord,
 };
 use krakend_proto::node::{self as wire, question::Question};
 use krakend_redact::without_secrets;
@@ -26,12 +26,18 @@ pub struct ResolvedOrder {
     /// version's.
     source: Option<Arc<VersionRecord>>,
     is_bundle: bool,
+    /// Whether the node runs KrakenD CE, and its fleet may not serve API keys or shared limits on that.
+    is_on_forbidden_edition: bool,
 }
 
 impl ResolvedOrder {
     pub fn for_node(state: &ClusterState, node_id: NodeId) -> Option<Self> {
         let node = state.node(node_id)?;
-        Some(Self::new(state, &node.fleet, state.order(node)))
+        Some(Self {
+            is_on_forbidden_edition: node.runs_community_edition()
+                && !state.allows_community_edition(&node.fleet),
+            ..Self::new(state, &node.fleet, state.order(node))
+        })
     }
 
     pub(super) fn new(state: &ClusterState, fleet: &FleetName, order: NodeAssignment) -> Self {
@@ -40,6 +46,7 @@ impl ResolvedOrder {
         Self {
             epoch: state.meta().epoch,
             is_bundle: state.files_of(fleet, order.version).is_some(),
+            is_on_forbidden_edition: false,
             order,
             source: source.cloned(),
         }
@@ -82,7 +89,8 @@ impl ResolvedOrder {
         if announced.iter().all(Option::is_some) {
             return None;
         }
-        // Embedded-only capabilities are skipped, because the embedded gateway itself refuses features that it lacks.
+        // Embedded-only capabilities are skipped, because the embedded gateway itself refuses features that it lacks. A
+        // node with the capability refuses KrakenD CE by itself.
         let documents = &context.sessions.rollouts.documents;
         let required = documents
             .get(self.source.as_ref()?)
@@ -90,7 +98,10 @@ impl ResolvedOrder {
             .ok()?
             .required_capabilities()
             .await;
-        let mut required = required.into_iter().filter(|it| !it.is_embedded_only());
+        let mut required = required.into_iter().filter(|it| {
+            !it.is_embedded_only()
+                || (self.is_on_forbidden_edition && it.is_ignored_by_community_edition())
+        });
         let missing = required.find(|it| !announced.contains(&Some(*it)))?;
         Some(format!(
             "the version uses {}, and {UPGRADE_ADVICE}",
@@ -123,6 +134,19 @@ impl ResolvedOrder {
         }
         Ok(desired)
     }
+}
+
+/// The features of a version that KrakenD CE ignores.
+pub async fn unenforced_features(
+    context: &NodeServiceContext,
+    version: &VersionRecord,
+) -> BTreeSet<NodeCapability> {
+    let Ok(document) = context.sessions.rollouts.documents.get(version).await else {
+        return BTreeSet::new();
+    };
+    let mut features = document.required_capabilities().await;
+    features.retain(|it| it.is_ignored_by_community_edition());
+    features
 }
 
 /// A transient failure to prepare a node for a rollout.

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use krakend_bundle::MANIFEST_KEY;
-use krakend_document::{SyntaxVersion, for_each_namespace};
+use krakend_document::{FLEET_PROTECTIONS, SyntaxVersion, for_each_namespace};
 use krakend_domain::{
-    Command, EjectedHost, MAX_EJECTED_HOSTS, NodeCapability, NodeId, NodeProfile, PROFILE_LEVEL,
+    Command, EjectedHost, LimiterStatus, MAX_EJECTED_HOSTS, NodeCapability, NodeId, NodeProfile,
+    PROFILE_LEVEL,
 };
-use krakend_proto::node::{Heartbeat, Hello};
+use krakend_proto::node::{self as wire, Heartbeat, Hello};
 use serde_json::Value;
 
 use super::{NodeServiceContext, session::sanitize};
@@ -32,6 +33,8 @@ pub fn from_hello(hello: &Hello) -> NodeProfile {
     NodeProfile {
         ephemeral: hello.ephemeral,
         ejected_hosts: Vec::new(),
+        limiter_port: hello.limiter_port.try_into().unwrap_or(0),
+        limiter_status: limiter_status(hello.limiter_status()),
         capabilities: capabilities
             .map(|it| sanitize(it, MAX_NAME_CHARS))
             .collect(),
@@ -39,14 +42,23 @@ pub fn from_hello(hello: &Hello) -> NodeProfile {
     }
 }
 
-pub fn ejected_hosts(heartbeat: &Heartbeat) -> Vec<EjectedHost> {
+fn limiter_status(status: wire::LimiterStatus) -> LimiterStatus {
+    match status {
+        wire::LimiterStatus::Unused => LimiterStatus::Unused,
+        wire::LimiterStatus::Connected => LimiterStatus::Connected,
+        wire::LimiterStatus::CutOff => LimiterStatus::CutOff,
+    }
+}
+
+pub fn update(profile: &mut NodeProfile, heartbeat: &Heartbeat) {
     let hosts = heartbeat.ejected_hosts.iter().take(MAX_EJECTED_HOSTS);
     let hosts = hosts.map(|it| EjectedHost {
         host: sanitize(&it.host, MAX_VALUE_CHARS),
         reason: sanitize(&it.reason, MAX_VALUE_CHARS),
         since_ms: it.since_ms,
     });
-    hosts.collect()
+    profile.ejected_hosts = hosts.collect();
+    profile.limiter_status = limiter_status(heartbeat.limiter_status());
 }
 
 /// Proposes the profile unless it is stored. Called with each heartbeat, because the feature level may be raised meanwhile.
@@ -86,6 +98,10 @@ pub fn required_capabilities(document: &[u8]) -> BTreeSet<NodeCapability> {
         }
         "modifier/response-headers" => drop(required.insert(NodeCapability::ResponseHeaders)),
         "krakend-node/failover" => drop(required.insert(NodeCapability::Failover)),
+        "auth/api-keys" => drop(required.insert(NodeCapability::ApiKeys)),
+        _ if FLEET_PROTECTIONS.contains(&name) => {
+            required.insert(NodeCapability::SharedLimits);
+        }
         _ => {}
     });
     let endpoints = document["endpoints"].as_array().into_iter().flatten();
@@ -118,6 +134,8 @@ mod tests {
             "websocket": {"enable_direct_communication": true},
             "modifier/response-headers": {},
             "krakend-node/failover": {},
+            "auth/api-keys": {},
+            "qos/ratelimit/tiered": {},
         });
         let all = json!({"version": "4", MANIFEST_KEY: {"render": {}}, "endpoints": [{"endpoint": "/a/*", "backend": [{"extra_config": extra}]}]});
         assert_eq!(

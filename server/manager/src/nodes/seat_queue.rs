@@ -15,7 +15,7 @@ use krakend_proto::{
 use tonic::{Status, Streaming};
 
 use super::{
-    NodeServiceContext,
+    NodeServiceContext, access_reports,
     certificates::{AuthenticatedNode, trust_message},
     enroll::manager_addresses,
     serving::ServingVersionSender,
@@ -129,6 +129,7 @@ pub(super) async fn wait_for_seat(
     let mut nodes = context.watch.receiver(WatchTopic::Nodes);
     let mut license = context.watch.receiver(WatchTopic::License);
     let mut versions = context.watch.receiver(WatchTopic::Versions);
+    let mut access = context.watch.receiver(WatchTopic::Access);
     let mut leader = context.group.leadership();
     // Heartbeats keep the node from timing out. They also trigger a recheck, because a reserved seat expires without any state
     // change.
@@ -148,6 +149,7 @@ pub(super) async fn wait_for_seat(
         tokio::select! {
             _ = leader.changed() => {}
             _ = versions.changed() => {}
+            _ = access.changed() => {}
             _ = nodes.changed() => {}
             _ = license.changed() => {}
             // Like any node, a waiting node needs the current CAs and a current certificate to follow a rollback.
@@ -167,6 +169,8 @@ pub(super) async fn wait_for_seat(
                 match message?.ok_or_else(|| Status::cancelled("the node hung up"))?.message {
                     Some(IncomingMessage::CertificateKept(_)) => return Ok(SeatWaitOutcome::Reconnect),
                     Some(IncomingMessage::Acknowledgement(it)) if !it.refusal.is_empty() => offer.record_refusal(),
+                    Some(IncomingMessage::AccessConfirmed(cursor)) => access_reports::confirm(context, node_id, cursor),
+                    Some(IncomingMessage::AccessReport(report)) => access_reports::receive(context, node_id, &identity.fleet, report).await,
                     _ => {}
                 }
             }

@@ -109,6 +109,16 @@ impl SessionRegistry {
         waiters
     }
 
+    /// The id and name of each of the fleet's nodes that has waited for a seat lately.
+    pub(super) fn waiters_of(&self, fleet: &FleetName) -> Vec<(NodeId, String)> {
+        let seatless = self.seatless();
+        let waiters = seatless.iter().filter(|(_, it)| {
+            it.last_request.elapsed() < WAITER_TTL
+                && it.serving_version.as_ref().is_some_and(|it| it.0 == *fleet)
+        });
+        waiters.map(|(id, it)| (*id, it.name.clone())).collect()
+    }
+
     /// The names of the nodes that wait for a seat.
     pub fn waiter_names(&self) -> Vec<String> {
         self.seat_waiters().into_iter().map(|it| it.name).collect()

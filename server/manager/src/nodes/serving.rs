@@ -7,6 +7,7 @@ use tonic::Status;
 
 use super::{
     NodeServiceContext,
+    access_sender::AccessSender,
     orders::ResolvedOrder,
     session::{SessionSender, send_message},
 };
@@ -15,6 +16,8 @@ use super::{
 pub(super) struct ServingVersionSender {
     node_id: NodeId,
     fleet: FleetName,
+    /// It outlasts the wait for a seat, if the node gets one.
+    pub access: AccessSender,
     is_supported: bool,
     /// The version that the node serves, or was sent in this session.
     version: Option<(u64, Digest)>,
@@ -30,6 +33,7 @@ impl ServingVersionSender {
     pub fn new(node_id: NodeId, fleet: FleetName, hello: &wire::Hello) -> Self {
         let applied = hello.applied.as_ref();
         Self {
+            access: AccessSender::new(fleet.clone(), hello),
             node_id,
             fleet,
             is_supported: hello.takes_serving,
@@ -51,12 +55,13 @@ impl ServingVersionSender {
         self.has_refused = true;
     }
 
-    /// Sends a node without a seat its first version, and later any rollbacks and restarts.
+    /// Sends a node without a seat its first version, and later any rollbacks, restarts, API keys and revocations.
     pub async fn update_waiter(
         &mut self,
         context: &NodeServiceContext,
         out: &SessionSender,
     ) -> Result<(), Status> {
+        self.access.send_changes(context, out).await?;
         self.send(context, out).await?;
         let accepted = self.version.filter(|_| !self.has_refused);
         let number = accepted.map_or(0, |it| it.0);
@@ -73,6 +78,7 @@ impl ServingVersionSender {
         context: &NodeServiceContext,
         out: &SessionSender,
     ) -> Result<(), Status> {
+        self.access.send_changes(context, out).await?;
         self.knows_fleet_is_empty = true;
         let is_newer = context.group.inspect(|state| {
             let order = self.due_order(state);

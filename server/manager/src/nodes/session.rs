@@ -8,16 +8,13 @@ use std::{
 
 use futures::Stream;
 use krakend_domain::{
-    Command, Digest, NodeCapability, NodeCertificateInfo, NodeId, NodeLabels, NodeProfile,
-    WatchTopic,
+    NodeCapability, NodeCertificateInfo, NodeId, NodeLabels, NodeProfile, WatchTopic,
 };
 use krakend_proto::{
-    digest_from, node as wire,
+    node as wire,
     node::{manager_message::Message as OutgoingMessage, node_message::Message as IncomingMessage},
     uuid_from,
 };
-use krakend_raft::ProposeError;
-use krakend_redact::without_secrets;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -25,6 +22,7 @@ use tonic::{Status, Streaming};
 
 use super::{
     NodeServiceContext,
+    access_sender::AccessSender,
     certificates::{
         AuthenticatedNode, is_renewal_due, record as record_certificate, trust_message,
     },
@@ -32,6 +30,7 @@ use super::{
     enroll::{gossip_keys, manager_addresses},
     goodbye, labels,
     lease::LeaseRenewer,
+    limiter_peers::LimiterPeerSender,
     operations,
     orders::ResolvedOrder,
     profiles,
@@ -39,10 +38,10 @@ use super::{
     request_queue::NodeRequestQueue,
     seat_queue::{self, SeatWaitOutcome},
     serving::ServingVersionSender,
+    session_messages::{acknowledge, handle_message},
     session_registry::{NodeAddresses, ReportedNodeStatus, SessionGuard},
     statistics::StatisticsReceiver,
 };
-use crate::propose::propose;
 
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
@@ -171,6 +170,7 @@ async fn run_session(
         certificate: identity.certificate,
         labels,
         profile,
+        access: offer.access,
     };
     let leases = LeaseRenewer::new(node_id, until_ms);
     let message_loop = message_loop(context, node, messages, out, &guard, requests, leases);
@@ -210,6 +210,7 @@ struct SessionNode {
     certificate: NodeCertificateInfo,
     labels: NodeLabels,
     profile: NodeProfile,
+    access: AccessSender,
 }
 
 /// The session's main loop after the welcome: sends orders as they change, and handles the node's messages.
@@ -227,12 +228,15 @@ async fn message_loop(
         certificate,
         labels,
         mut profile,
+        mut access,
     } = node;
     // With thousands of nodes, waking every session for every log entry is too costly. Other inputs of an order, above all the
     // node's fleet, are checked at the next heartbeat.
     let mut fleets = context.watch.receiver(WatchTopic::Fleets);
     let mut versions = context.watch.receiver(WatchTopic::Versions);
     let mut license = context.watch.receiver(WatchTopic::License);
+    let mut access_changes = context.watch.receiver(WatchTopic::Access);
+    let mut limiter_peers = LimiterPeerSender::default();
     let mut drains = context.watch.drains();
     let mut leader = context.group.leadership();
     let mut heartbeat = tokio::time::interval(HEARTBEAT_INTERVAL);
@@ -274,6 +278,14 @@ async fn message_loop(
             sent_drain = Some(drain);
             send_message(out, OutgoingMessage::Drain(drain)).await?;
         }
+        access.send_changes(context, out).await?;
+        let cache = &context.sessions.limiter_peers;
+        let peers = context
+            .group
+            .inspect(|state| limiter_peers.next(cache, state, access.fleet()));
+        if let Some(peers) = peers.filter(|_| profile.limiter_port != 0) {
+            send_message(out, OutgoingMessage::LimiterPeers(peers)).await?;
+        }
         let order = context
             .group
             .inspect(|state| ResolvedOrder::for_node(state, node_id));
@@ -302,6 +314,7 @@ async fn message_loop(
             _ = versions.changed() => {}
             _ = license.changed() => {}
             _ = drains.changed() => {}
+            _ = access_changes.changed() => {}
             _ = ring.changed() => ring.mark_changed(),
             request = requests.next() => send_message(out, OutgoingMessage::Question(request)).await?,
             _ = heartbeat.tick() => {
@@ -344,9 +357,9 @@ async fn message_loop(
                     return send_message(out, OutgoingMessage::Farewell(wire::Farewell {})).await;
                 }
                 if let IncomingMessage::Heartbeat(beat) = &incoming {
-                    profile.ejected_hosts = profiles::ejected_hosts(beat);
+                    profiles::update(&mut profile, beat);
                 }
-                handle_message(context, node_id, guard, incoming).await?;
+                handle_message(context, node_id, access.fleet(), guard, incoming).await?;
             }
         }
     }
@@ -387,70 +400,4 @@ pub(super) fn sanitize(text: &str, limit: usize) -> String {
         .filter(|c| !c.is_control())
         .take(limit)
         .collect()
-}
-
-async fn handle_message(
-    context: &NodeServiceContext,
-    node_id: NodeId,
-    guard: &SessionGuard<'_>,
-    incoming: IncomingMessage,
-) -> Result<(), Status> {
-    match incoming {
-        IncomingMessage::Heartbeat(heartbeat) => {
-            guard.record_activity(Some(heartbeat.ready));
-            guard.set_node_clock(heartbeat.sent_ms);
-            Ok(())
-        }
-        IncomingMessage::Acknowledgement(acknowledgement) => {
-            guard.record_activity(None);
-            acknowledge(context, node_id, acknowledgement).await
-        }
-        IncomingMessage::FileState(file) => {
-            guard.record_activity(None);
-            operations::record_drift(context, node_id, &file).await
-        }
-        IncomingMessage::KeyringHeld(keyring) => {
-            guard.record_activity(None);
-            operations::record_keyring_revision(context, node_id, keyring.revision).await
-        }
-        // `message_loop` handles all remaining message types, so this is a second hello.
-        _ => Err(Status::invalid_argument("a session has one Hello")),
-    }
-}
-
-async fn acknowledge(
-    context: &NodeServiceContext,
-    node_id: NodeId,
-    ack: wire::Acknowledgement,
-) -> Result<(), Status> {
-    let digest = |field, bytes: &[u8]| -> Result<Digest, Status> {
-        digest_from(field, bytes).map_err(|error| Status::invalid_argument(error.to_string()))
-    };
-    if ack.number == 0 {
-        return Ok(());
-    }
-    let refused = !ack.refusal.is_empty();
-    let command = Command::AcknowledgeVersion {
-        node_id,
-        epoch: ack.epoch,
-        generation: ack.generation,
-        number: ack.number,
-        digest: digest("digest", &ack.digest)?,
-        rendered: if refused {
-            Digest([0; 32])
-        } else {
-            digest("rendered_digest", &ack.rendered_digest)?
-        },
-        // Redact the gateway's message: it may quote a URL with a password, and every user can read it.
-        refusal: refused.then(|| {
-            let text = without_secrets(&ack.refusal);
-            text.chars().take(MAX_REFUSAL_CHARS).collect()
-        }),
-    };
-    match propose(&context.group, command).await {
-        Ok(_) => Ok(()),
-        // The acknowledgement of an outdated order is rejected, and can be ignored.
-        Err(ProposeError::Rejected { .. }) => Ok(()),
-        Err(error) => Err(Status::unavailable(error.to_string())),
-    }
 }

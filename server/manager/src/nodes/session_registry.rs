@@ -17,8 +17,10 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::{
+    access_reports::AccessReports,
     candidates::CandidateDocuments,
     duplicate_id::SESSION_TIME_SLICE,
+    limiter_peers::LimiterPeerCache,
     live_statistics::LiveStatistics,
     request_queue::{NodeRequestQueue, QueuedNodeRequest},
     rollouts::SharedRolloutState,
@@ -51,6 +53,8 @@ pub struct SessionRegistry {
     /// The statistics that the nodes have reported in the last few minutes.
     pub live_statistics: LiveStatistics,
     pub rollouts: SharedRolloutState,
+    pub access: AccessReports,
+    pub(super) limiter_peers: LimiterPeerCache,
 }
 
 /// Limits the statistics that are proposed concurrently, in units of [`BYTES_PER_PERMIT`].

@@ -14,7 +14,9 @@ use krakend_gateway::{
 };
 use tokio::task::spawn_blocking;
 
-use super::{AdmissionContext, AdmissionError, PublishError, validate_document};
+use super::{
+    AdmissionContext, AdmissionError, PublishError, edition::require_enforcement, validate_document,
+};
 use crate::{
     document::{parse_manifest, raw_document},
     nodes::required_capabilities,
@@ -34,6 +36,7 @@ pub async fn admit<C: AdmissionContext>(
 ) -> Result<(ConfigReport, Digest), PublishError<C::Error>> {
     // Check capabilities first, because an outdated node would reject the document with a misleading message.
     Box::pin(require_capabilities(context, fleet, body)).await?;
+    Box::pin(require_enforcement(context, fleet, body)).await?;
     let (mut report, digest) = validate_document(context, fleet, body).await?;
     require_unedited_preview(body).await?;
     if !allow_warnings && report.warnings().any(|it| it.drops_protection) {
@@ -104,7 +107,10 @@ fn missing_capability_error(
 ) -> Option<AdmissionError> {
     required.iter().find_map(|&capability| {
         let (feature, level) = (capability.description(), state.meta().feature_level);
-        if level < PROFILE_LEVEL && !capability.is_embedded_only() {
+        // Below that level, nodes are not introduced to each other.
+        let needs_peers = capability == NodeCapability::SharedLimits
+            && running_nodes(state, fleet).any(|it| it.gateway == GatewayKind::Embedded);
+        if level < PROFILE_LEVEL && (needs_peers || !capability.is_embedded_only()) {
             return Some(AdmissionError::FeatureLevel { feature, level });
         }
         let needs = |node: &&NodeRecord| {
@@ -113,18 +119,22 @@ fn missing_capability_error(
         let lacking = running_nodes(state, fleet)
             .filter(needs)
             .filter(|it| !state.has_capability(it, capability));
-        let mut names: Vec<&str> = lacking.map(|node| node.name.as_str()).collect();
-        names.sort_unstable();
-        let more = match names.len().saturating_sub(MAX_LISTED_NODES) {
-            0 => String::new(),
-            more => format!(" and {more} more"),
-        };
-        names.truncate(MAX_LISTED_NODES);
+        let names: Vec<&str> = lacking.map(|node| node.name.as_str()).collect();
         (!names.is_empty()).then(|| AdmissionError::MissingCapability {
             feature,
-            nodes: names.join(", ") + &more,
+            nodes: list_names(names),
         })
     })
+}
+
+pub(super) fn list_names(mut names: Vec<&str>) -> String {
+    names.sort_unstable();
+    let more = match names.len().saturating_sub(MAX_LISTED_NODES) {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    names.truncate(MAX_LISTED_NODES);
+    names.join(", ") + &more
 }
 
 /// Rejects a document that is an edited preview of a template. Nodes render the template's sources, so the edit would have no

@@ -47,6 +47,13 @@ pub enum AdmissionError {
         nodes: String,
     },
     #[error(
+        "the version uses {feature}, which KrakenD CE on {nodes} ignores, so endpoints would be open or unlimited: change the engine first with `fleets gateway embedded`"
+    )]
+    CommunityEdition {
+        feature: &'static str,
+        nodes: String,
+    },
+    #[error(
         "this document is only the preview of a template that each node renders, so an edit here would have no effect: edit the template (`config export --dir DIR`), and publish that"
     )]
     EditedPreview,

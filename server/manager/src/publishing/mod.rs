@@ -5,6 +5,7 @@
 
 mod admission;
 mod context;
+mod edition;
 mod error;
 mod unchanged;
 mod validation;

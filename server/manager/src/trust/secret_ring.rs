@@ -42,6 +42,13 @@ impl DerivedSecretKeys {
         format!("kcm_{}", krakend_domain::Digest(*bytes))
     }
 
+    /// Derives an API key like [`Self::token_text`]. The state has the nonce only as long as it remembers the request. With 192 bits
+    /// the key fits into one block of SHA-256, which gateways compute for each request.
+    pub fn api_key_text(&self, nonce: Uuid) -> String {
+        let bytes = self.secret.derive("api-key", nonce.as_bytes());
+        format!("kcmk_{:.48}", krakend_domain::Digest(*bytes).to_string())
+    }
+
     /// The text of the first admin token. It derives from secret and group, so that every manager of the group can
     /// write it into its data directory without sending it anywhere.
     pub fn first_token_text(&self, group_id: Uuid) -> String {

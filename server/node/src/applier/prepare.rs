@@ -65,6 +65,7 @@ impl OrderApplier {
         let dry_run = async {
             let resolved = self.bundles.resolved_version(&document)?;
             resolved.require_protection(self.served_document().as_ref())?;
+            self.require_enforcement(engine, &resolved).await?;
             let specs = self.bundles.specs(&document)?;
             self.runtime.dry_run(engine, resolved.document()).await?;
             self.runtime

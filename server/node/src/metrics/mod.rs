@@ -51,6 +51,35 @@ pub fn render(reporter: &StatusReporter) -> String {
         "WebSockets that the embedded gateway relays.",
         krakend_gateway::open_websockets(),
     );
+    let limiter = reporter.runtime.limiter();
+    page.family(
+        "limited_requests_total",
+        MetricType::Counter,
+        "Requests over a shared limit, a tier's or an API key's. In shadow mode they were served.",
+        [("enforced", false), ("shadow", true)]
+            .map(|(mode, is_shadow)| ([("mode", mode)], limiter.limited.total(is_shadow))),
+    );
+    let (connectivity, counters) = limiter.inspect(|it| (it.connectivity(), it.counters()));
+    page.gauge(
+        "limiter_members",
+        "Nodes that share rate limits with this one, including itself.",
+        connectivity.members as u64,
+    );
+    page.gauge(
+        "limiter_reachable_members",
+        "Those of them that respond.",
+        connectivity.reachable as u64,
+    );
+    page.gauge(
+        "limiter_buckets",
+        "Token buckets that this node holds for its fleet.",
+        counters.buckets as u64,
+    );
+    page.counter(
+        "limiter_fallbacks_total",
+        "Decisions that this node took alone, because a bucket's nodes did not respond.",
+        counters.fallbacks,
+    );
     let ejected = reporter.runtime.ejected_hosts().into_iter();
     let ejected = ejected.map(|it| ([("host", it.host)], 1));
     page.family(

@@ -4,12 +4,13 @@ mod change;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use krakend_bundle::TestSpec;
 use krakend_gateway::samples::RequestSampler;
-use krakend_gateway::{RequestHandler as _, StatisticsSnapshot};
+use krakend_gateway::{AccessStore, RequestHandler as _, SharedLimiter, StatisticsSnapshot};
 use tokio::sync::{Mutex, OnceCell, mpsc};
 
 use super::embedded::EmbeddedGateway;
@@ -193,6 +194,27 @@ impl GatewayRuntime for EngineHost {
             Some(krakend) => krakend.run_specs(document, specs).await,
             None => EmbeddedGateway::run_specs(document, specs).await,
         }
+    }
+
+    fn access(&self) -> &Arc<AccessStore> {
+        self.switch.engine.access()
+    }
+
+    fn limiter(&self) -> &Arc<SharedLimiter> {
+        self.switch.engine.limiter()
+    }
+
+    async fn krakend_version(&self) -> Result<String, ConfigRefusedError> {
+        let Some(krakend) = self.resolve_engine(EngineKind::Krakend).await? else {
+            return Ok(String::new());
+        };
+        // The file may have been replaced since the serving process started.
+        let installed = KrakendBinary::open(krakend.binary_path()).await;
+        installed
+            .map(|it| it.version)
+            .map_err(|error| ConfigRefusedError {
+                text: error.to_string(),
+            })
     }
 
     fn krakend_binary(&self) -> Option<PathBuf> {

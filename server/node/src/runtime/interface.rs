@@ -3,12 +3,13 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use krakend_bundle::TestSpec;
 use krakend_gateway::samples::RequestSampler;
-use krakend_gateway::{EjectedHost, StatisticsSnapshot};
+use krakend_gateway::{AccessStore, EjectedHost, SharedLimiter, StatisticsSnapshot};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::sync::mpsc;
@@ -172,6 +173,18 @@ pub trait GatewayRuntime: Send + Sync {
 
     /// The backend hosts that the embedded gateway has ejected.
     fn ejected_hosts(&self) -> Vec<EjectedHost>;
+
+    /// The API keys and revocations that both engines enforce.
+    fn access(&self) -> &Arc<AccessStore>;
+
+    /// The embedded gateway's buckets for the limits that a fleet shares.
+    fn limiter(&self) -> &Arc<SharedLimiter>;
+
+    /// Returns the version of the KrakenD that this node runs or would run.
+    ///
+    /// # Errors
+    /// Fails like [`GatewayRuntime::check_engine`].
+    async fn krakend_version(&self) -> Result<String, ConfigRefusedError>;
 
     /// Returns the path of the `krakend` binary, if KrakenD is the active engine.
     fn krakend_binary(&self) -> Option<PathBuf>;

@@ -28,9 +28,10 @@ impl EngineSwitch {
     /// Creates both engines, which record into the same statistics.
     pub(super) fn new(active: EngineKind) -> Self {
         let statistics = GatewayStatistics::new();
+        let engine = Engine::new(statistics.clone());
         Self {
-            engine: Engine::new(statistics.clone()),
-            front_proxy: FrontProxy::new(statistics),
+            front_proxy: FrontProxy::new(statistics, engine.access().clone()),
+            engine,
             active: Arc::new(RwLock::new(Arc::new(active))),
         }
     }

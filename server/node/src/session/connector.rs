@@ -10,11 +10,13 @@ use uuid::Uuid;
 
 use super::manager_session::ManagerSession;
 use super::{LogThrottle, SessionEndReason};
+use crate::access::NodeAccess;
 use crate::applier::OrderApplier;
 use crate::cluster::{GossipMembership, ManagerSelector, RetryBackoff};
 use crate::enroll::enroll;
 use crate::join_token;
 use crate::lease::LeaseTracker;
+use crate::limiter::LimiterService;
 use crate::operations::NodeOperations;
 use crate::runtime::GatewayRuntime;
 use crate::settings::NodeSettings;
@@ -60,6 +62,8 @@ pub struct LeaderConnector {
     pub runtime: Arc<dyn GatewayRuntime>,
     pub spool: Arc<SampleSpool>,
     pub applier: Arc<OrderApplier>,
+    pub access: Arc<NodeAccess>,
+    pub limiter: Arc<LimiterService>,
     pub status: Arc<StatusReporter>,
     pub lease: Arc<LeaseTracker>,
     pub phase: watch::Receiver<NodePhase>,

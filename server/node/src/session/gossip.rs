@@ -46,6 +46,8 @@ impl LeaderConnector {
         let id = enrollment.node_id.0;
         match GossipMembership::start(&self.settings, &self.store, id, &keys, managers).await {
             Ok(membership) => {
+                self.limiter.set_keys(&keys);
+                self.limiter.join(&self.settings, membership.gossip());
                 self.status
                     .update(|s| s.gossip = Some(membership.gossip().clone()));
                 Some(membership)
@@ -98,6 +100,7 @@ impl LeaderConnector {
     pub(super) async fn withdraw_from_gossip(&self, membership: Option<GossipMembership>) {
         let Some(membership) = membership else { return };
         self.status.update(|status| status.gossip = None);
+        self.limiter.withdraw();
         self.applier.clear_pending_order();
         membership
             .gossip()

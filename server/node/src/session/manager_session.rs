@@ -1,5 +1,6 @@
 //! The message loop of one session with a manager.
 
+mod access;
 mod credentials;
 
 use std::sync::LazyLock;
@@ -79,6 +80,7 @@ impl ManagerSession<'_> {
         let mut phase = node.phase.clone();
         let mut hint = node.hint(self.membership);
         let mut file = node.operations.file_state();
+        let mut saved_access = node.access.saved();
         loop {
             state.tick(node.lease.boot_ms());
             tokio::select! {
@@ -96,6 +98,7 @@ impl ManagerSession<'_> {
                 Ok(()) = phase.changed() => {}
                 Ok(()) = reconnect.changed() => return Err(SessionEndReason::Reconnect),
                 Ok(()) = file.changed() => {}
+                Ok(()) = saved_access.changed() => {}
                 () = state.replied.notified() => {}
                 Ok(()) = acks.changed() => {
                     let ack = acks.borrow_and_update().clone();
@@ -119,6 +122,10 @@ impl ManagerSession<'_> {
             if gateway() != registered && state.out.strong_count() == 1 {
                 close_gracefully(state, incoming).await;
                 return Err(SessionEndReason::Reconnect);
+            }
+            if (state.term.is_some() || state.awaits_seat) && state.goodbye_at.is_none() {
+                let saved = saved_access.borrow_and_update().clone();
+                self.send_access_state(&saved, &mut state)?;
             }
             if state.term.is_some() {
                 self.send_file_state(&file.borrow_and_update(), &mut state)?;
@@ -187,6 +194,9 @@ impl ManagerSession<'_> {
             takes_serving: true,
             capabilities: NodeCapability::ALL.map(|it| it.name().to_owned()).into(),
             overrides: overrides.into_iter().collect(),
+            access: Some(node.access.cursor()),
+            limiter_port: node.limiter.port().into(),
+            limiter_status: node.limiter.status().into(),
         }
     }
 
@@ -240,6 +250,8 @@ impl ManagerSession<'_> {
             Inbound::Heartbeat(_) => state.awaits_seat = state.term.is_none(),
             Inbound::Drain(drain) => self.node.operations.apply_drain(&drain),
             Inbound::Question(request) => self.reply(request, state),
+            Inbound::AccessChanges(changes) => self.on_access_changes(changes, state),
+            Inbound::LimiterPeers(peers) => self.node.limiter.update_peers(&peers),
             Inbound::Farewell(_) => return Err(SessionEndReason::Left),
         }
         Ok(())
@@ -284,7 +296,7 @@ impl ManagerSession<'_> {
     }
 
     fn handle_welcome(&mut self, welcome: &wire::Welcome, state: &mut SessionState) {
-        state.term = Some(welcome.term);
+        (state.term, state.confirmed_access) = (Some(welcome.term), None);
         self.selector.on_welcome();
         self.node.store.clear_copied_flag();
         self.selector.update_managers(&welcome.managers);
@@ -351,6 +363,7 @@ impl ManagerSession<'_> {
                     ready,
                     sent_ms,
                     ejected_hosts: ejected_hosts(self.node.runtime.ejected_hosts()),
+                    limiter_status: self.node.limiter.status().into(),
                     ..Default::default()
                 };
                 state.send(Outbound::Heartbeat(heartbeat))
@@ -393,6 +406,7 @@ impl ManagerSession<'_> {
         let since = *state.leaving_since.get_or_insert_with(Instant::now);
         let done = *self.node.spool.pending().borrow() == 0;
         if done || since.elapsed() > STATISTICS_TIMEOUT {
+            self.send_access_report(self.take_usage(), state)?;
             state.goodbye_at = Some(Instant::now());
             self.node.sent_goodbye.store(true, Ordering::Relaxed);
             let request_samples = request_samples::archive(self.node.runtime.sampler()).into();

@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use super::SessionEndReason;
 use super::manager_session::HEARTBEAT_TIMEOUT;
+use crate::access::AccessUpdate;
 
 /// The session loop runs at least once per heartbeat, so a gap longer than this means that the process was stalled.
 const STALL_THRESHOLD_MS: u64 = 2_000;
@@ -35,6 +36,10 @@ pub(super) struct SessionState {
     pub(super) goodbye_at: Option<Instant>,
     /// The drift state of the gateway's file that was last sent to the manager.
     pub(super) sent_file_state: Option<wire::FileState>,
+    /// The part of an update of the access list that has arrived so far.
+    pub(super) access_update: AccessUpdate,
+    pub(super) confirmed_access: Option<wire::AccessCursor>,
+    pub(super) access_reported: Instant,
 }
 
 /// A period on the boot clock during which this process did not run.
@@ -60,6 +65,9 @@ impl SessionState {
             leaving_since: None,
             goodbye_at: None,
             sent_file_state: None,
+            access_update: AccessUpdate::default(),
+            confirmed_access: None,
+            access_reported: Instant::now(),
         }
     }
 

@@ -27,7 +27,7 @@ const SOURCES: SettingsSources = SettingsSources {
 };
 const JOIN_TOKEN: &str = "KRAKEND_NODE_JOIN_TOKEN";
 const JOIN_SECRET: &str = "KRAKEND_NODE_JOIN_SECRET";
-const GOSSIP_PORT: u16 = 7000;
+pub const GOSSIP_PORT: u16 = 7000;
 
 impl NodeSettings {
     /// Reads and merges the settings. A file that the user named must exist; the default one may be missing.
@@ -85,6 +85,7 @@ impl PartialSettings {
             ),
             secrets_dir: self.secrets_dir.or(other.secrets_dir),
             gossip_listen: self.gossip_listen.or(other.gossip_listen),
+            limits_listen: self.limits_listen.or(other.limits_listen),
             gossip_advertise: self.gossip_advertise.or(other.gossip_advertise),
             gateway: self.gateway.or(other.gateway),
             krakend_bin: self.krakend_bin.or(other.krakend_bin),
@@ -154,6 +155,7 @@ impl PartialSettings {
             gossip_listen: (self.gossip_listen)
                 .unwrap_or(SocketAddr::from((Ipv4Addr::UNSPECIFIED, GOSSIP_PORT))),
             gossip_advertise,
+            limits_listen: self.limits_listen,
             gateway: self.gateway.unwrap_or(GatewayChoice::Auto),
             krakend_bin: self.krakend_bin,
             listen: self.listen,

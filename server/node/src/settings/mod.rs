@@ -7,6 +7,8 @@ mod load;
 mod tests;
 mod variables;
 
+pub(crate) use load::GOSSIP_PORT;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::num::{NonZeroU32, NonZeroUsize};
@@ -137,6 +139,10 @@ pub struct PartialSettings {
     /// Gossip address (host:port) to advertise to other members [default: the local address that is used to reach the managers]
     #[arg(long, value_name = "HOST:PORT")]
     pub gossip_advertise: Option<String>,
+    /// Listen address for the rate limits that a fleet shares (UDP) [default: gossip's IP address with port 7002, or with a free port if gossip's is not 7000]
+    #[arg(long, value_name = "IP:PORT", value_parser = bind_address)]
+    #[serde(deserialize_with = "socket_address")]
+    pub limits_listen: Option<SocketAddr>,
     /// Gateway engine to run [default: auto]
     #[arg(long, ignore_case = true)]
     #[serde(deserialize_with = "choice")]
@@ -231,6 +237,7 @@ pub struct NodeSettings {
     pub variables: BTreeMap<String, String>,
     pub secrets_dir: Option<PathBuf>,
     pub gossip_listen: SocketAddr,
+    pub limits_listen: Option<SocketAddr>,
     pub gossip_advertise: Option<String>,
     pub gateway: GatewayChoice,
     pub krakend_bin: Option<PathBuf>,

@@ -142,6 +142,11 @@ impl GossipKeys {
             })
     }
 
+    /// The keys, of which the first one is in use.
+    pub fn secrets(&self) -> &[[u8; 32]] {
+        &self.keys
+    }
+
     pub fn ring(&self) -> Option<KeyRing> {
         let keys = self.keys.iter().enumerate();
         let keys = keys.map(|(index, key)| match self.encrypting & 1 << index {

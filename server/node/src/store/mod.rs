@@ -25,7 +25,8 @@ pub use machine::MachineFingerprint;
 pub use orders::{DrainCommand, LastGoodVersion, OrderId};
 
 /// The name patterns of the files and directories that the node creates in its data directory.
-const OWNED_FILES: [&str; 20] = [
+const OWNED_FILES: [&str; 22] = [
+    "access-list*",
     "control.sock",
     "drain.json*",
     "enrolment-nonce*",
@@ -35,6 +36,7 @@ const OWNED_FILES: [&str; 20] = [
     "last_good.json*",
     "leave",
     "lease.json*",
+    "limiter.json*",
     "lock",
     "lost_members.json*",
     "members.json*",
@@ -109,7 +111,10 @@ impl NodeStore {
         self.directory.join(name)
     }
 
-    fn read_json<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, StoreError> {
+    pub(crate) fn read_json<T: DeserializeOwned>(
+        &self,
+        name: &str,
+    ) -> Result<Option<T>, StoreError> {
         let path = self.path(name);
         let Some(bytes) = disk::read(&path)? else {
             return Ok(None);
@@ -121,7 +126,7 @@ impl NodeStore {
         Ok(Some(value))
     }
 
-    fn write_json<T: Serialize>(&self, name: &str, value: &T) -> Result<(), StoreError> {
+    pub(crate) fn write_json<T: Serialize>(&self, name: &str, value: &T) -> Result<(), StoreError> {
         let path = self.path(name);
         let bytes = serde_json::to_vec_pretty(value).map_err(|error| StoreError::Malformed {
             path: path.display().to_string(),

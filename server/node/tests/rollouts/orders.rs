@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
+use krakend_node::access::NodeAccess;
 use krakend_node::applier::OrderApplier;
 use krakend_node::orders::NodeOrder;
 use krakend_node::runtime::EngineKind::{self, Embedded, Krakend};
@@ -35,7 +36,13 @@ impl TestNode {
     async fn start(running: TestRuntime) -> Self {
         let store = NodeStore::open(&running.directory.path().join("data"));
         let store = Arc::new(store.expect("opened"));
-        let applier = OrderApplier::new(store.clone(), running.runtime.clone(), Default::default());
+        let access = NodeAccess::open(running.directory.path().join("access-list"), Arc::default());
+        let applier = OrderApplier::new(
+            store.clone(),
+            running.runtime.clone(),
+            Default::default(),
+            access.into(),
+        );
         let applier = Arc::new(applier.expect("read"));
         tokio::spawn({
             let applier = applier.clone();

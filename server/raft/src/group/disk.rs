@@ -11,6 +11,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use krakend_domain::AccessChange;
 use krakend_domain::Command;
 use krakend_storage::{DiskSpace, ReserveFile, SnapshotFiles};
 
@@ -269,6 +270,15 @@ fn is_manager_upkeep(command: &Command) -> bool {
 }
 
 fn is_node_upkeep(command: &Command) -> bool {
+    // A leaked key or token cannot wait for disk space.
+    if let Command::Access(access) = command {
+        return matches!(
+            access.change,
+            AccessChange::RevokeKey { .. }
+                | AccessChange::AddRevocation { .. }
+                | AccessChange::Recover(_)
+        );
+    }
     matches!(
         command,
         Command::EnrollNode { .. }

@@ -209,6 +209,9 @@ fn kind_label(key: &RecordKey) -> &'static str {
         RecordKey::Event(..) | RecordKey::Troubles => "events",
         RecordKey::Incident(_) | RecordKey::Silences => "incidents",
         RecordKey::Destination(_) => "destinations",
+        RecordKey::AccessList(_) | RecordKey::AccessEntry(..) | RecordKey::ApiKeyUsage(..) => {
+            "API keys and revocations"
+        }
         RecordKey::Policy(_)
         | RecordKey::Freeze(_)
         | RecordKey::Orders(_)

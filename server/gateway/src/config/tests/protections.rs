@@ -188,7 +188,7 @@ fn a_check_that_cannot_be_read_at_all_is_still_refused() {
             "endpoint",
             json!({"security/bot-detector": {"patterns": ["("]}}),
         ),
-        extra("endpoint", json!({"auth/api-keys": {}})),
+        extra("endpoint", json!({"auth/api-keys": {"roles": "admin"}})),
         extra("service", json!({"plugin/http-server": {}})),
     ] {
         let text = with_members(&levels);

@@ -9,6 +9,7 @@ use http::header::{self, HeaderMap, HeaderValue};
 use http::{Response, StatusCode, Version};
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 
+use crate::access::RevocationWatch;
 use crate::client::BackendCallError;
 use crate::encoding::render;
 use crate::exchange::{ClientRequest, GatewayBody, ProxyResponse};
@@ -83,7 +84,11 @@ impl WebSocketHandshake {
     }
 
     /// Takes the connection out of a backend's 101, and returns the task that relays it once the client has the response.
-    pub fn accept(self, response: &mut ProxyResponse) -> Result<OnUpgrade, BackendCallError> {
+    pub fn accept(
+        self,
+        response: &mut ProxyResponse,
+        revocation: Option<Box<RevocationWatch>>,
+    ) -> Result<OnUpgrade, BackendCallError> {
         let is_accepted = response
             .headers
             .get(header::SEC_WEBSOCKET_ACCEPT)
@@ -97,7 +102,7 @@ impl WebSocketHandshake {
         Ok(OnUpgrade::new(move |client, shutdown| {
             let relaying = async move {
                 let _open = open;
-                relay::run(client, backend, &self.options, shutdown).await;
+                relay::run(client, backend, &self.options, shutdown, revocation).await;
             };
             relaying.boxed()
         }))

@@ -7,6 +7,7 @@ use std::future::poll_fn;
 use std::io::{self, Cursor};
 use std::pin::pin;
 use std::sync::{Mutex, OnceLock, PoisonError};
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
@@ -17,6 +18,7 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Control
 use tokio_tungstenite::tungstenite::protocol::frame::{CloseFrame, Frame, FrameHeader};
 use tokio_util::sync::CancellationToken;
 
+use crate::access::RevocationWatch;
 use crate::http1;
 use crate::layers::websocket::WebSocketOptions;
 use crate::server::{UpgradedConnection, UpgradedStream};
@@ -37,6 +39,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Clone, Copy, Debug)]
 enum CloseReason {
     Shutdown,
+    Revoked,
     ClientLost,
     BackendLost,
     InvalidFrame,
@@ -76,7 +79,13 @@ pub async fn run(
     backend: UpgradedConnection,
     options: &WebSocketOptions,
     shutdown: CancellationToken,
+    mut revocation: Option<Box<RevocationWatch>>,
 ) {
+    let revoked = poll_fn(|cx| {
+        revocation
+            .as_mut()
+            .map_or(Poll::Pending, |it| it.poll_revoked(cx))
+    });
     let close = CloseSignal::default();
     let (client_reader, client_writer) = tokio::io::split(client.stream);
     let (backend_reader, backend_writer) = tokio::io::split(backend.stream);
@@ -113,6 +122,7 @@ pub async fn run(
             tokio::select! {
                 () = one_ended.cancelled() => {}
                 () = shutdown.cancelled() => close.request(CloseReason::Shutdown),
+                () = revoked => close.request(CloseReason::Revoked),
             }
             close.linger(&shutdown, CLOSE_TIMEOUT).await;
         };
@@ -131,6 +141,7 @@ impl CloseReason {
     fn frame(self) -> Frame {
         let (code, reason) = match self {
             Self::Shutdown => (CloseCode::Away, "the gateway is shutting down"),
+            Self::Revoked => (CloseCode::Policy, "the key or token is no longer valid"),
             Self::ClientLost => (CloseCode::Away, "the client's connection was lost"),
             Self::BackendLost => (CloseCode::Error, "the backend's connection was lost"),
             Self::InvalidFrame => (CloseCode::Protocol, "a frame is invalid"),
@@ -150,10 +161,13 @@ impl CloseSignal {
         self.token.cancel();
     }
 
-    /// Waits for [`LINGER_TIMEOUT`], but only for `short_timeout` once the gateway shuts down, or if the client is lost.
+    /// Waits for [`LINGER_TIMEOUT`], but only for `short_timeout` once the gateway shuts down, or if the client is lost or revoked.
     async fn linger(&self, shutdown: &CancellationToken, short_timeout: Duration) {
         let cut_short = async {
-            if !matches!(self.reason.get(), Some(CloseReason::ClientLost)) {
+            if !matches!(
+                self.reason.get(),
+                Some(CloseReason::ClientLost | CloseReason::Revoked)
+            ) {
                 shutdown.cancelled().await;
             }
             tokio::time::sleep(short_timeout).await;
@@ -400,7 +414,7 @@ mod tests {
                 write_timeout: hour,
             };
             let relay =
-                async move { run(client, backend, &options, CancellationToken::new()).await };
+                async move { run(client, backend, &options, CancellationToken::new(), None).await };
             let relay = tokio::spawn(relay);
             let mut relayed = vec![0; flood.len()];
             let first_read = peer.read(&mut relayed).await.unwrap();

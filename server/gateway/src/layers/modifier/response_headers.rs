@@ -97,7 +97,7 @@ impl HeaderChanges {
     }
 }
 
-fn parse_name(options: &mut OptionReader<'_>, key: &str, text: &str) -> Option<HeaderName> {
+fn parse_name(options: &mut OptionReader<'_, '_>, key: &str, text: &str) -> Option<HeaderName> {
     let problem = match HeaderName::from_bytes(text.trim().as_bytes()) {
         Ok(name) if !FRAMING_HEADERS.contains(&name) => return Some(name),
         Ok(_) => "describes how a response is transferred, and cannot be changed",
@@ -108,7 +108,11 @@ fn parse_name(options: &mut OptionReader<'_>, key: &str, text: &str) -> Option<H
 }
 
 /// Parses an object that maps header names to lists of values. A single string counts as a list of one.
-fn parse_values(options: &mut OptionReader<'_>, key: &'static str, raw: &Value) -> HeaderValues {
+fn parse_values(
+    options: &mut OptionReader<'_, '_>,
+    key: &'static str,
+    raw: &Value,
+) -> HeaderValues {
     options.mark_known(key);
     if !raw.is_object() && !raw.is_null() {
         options.error(

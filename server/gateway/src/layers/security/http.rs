@@ -134,7 +134,7 @@ impl HttpSecurityRules {
         rules
     }
 
-    fn parse_headers(&mut self, options: &mut OptionReader<'_>, is_development: bool) {
+    fn parse_headers(&mut self, options: &mut OptionReader<'_, '_>, is_development: bool) {
         let seconds = options.integer("sts_seconds");
         let subdomains = if options.flag("sts_include_subdomains") {
             "; includeSubDomains"

@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use http::{Method, Response, Uri};
+use http::{Method, Response};
 use jiff::Zoned;
 use serde_json::Value;
 
 use super::logging::LOG_TARGET;
 use crate::exchange::escape::decode;
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
+use crate::layers::auth::api_keys::QueryRedactor;
 use crate::layers::{BuildContext, Diagnostics, LayerBuildError};
 use crate::truncated_message::TruncatedMessage;
 
@@ -42,6 +43,7 @@ pub struct SkipAccessLog;
 
 struct AccessLogLayer {
     skipped_paths: Vec<String>,
+    key_redactor: QueryRedactor,
     next: NextResponder,
 }
 
@@ -64,6 +66,7 @@ pub fn wrap(
     let skipped_paths = skipped_paths.map(str::to_owned).collect();
     Ok(Arc::new(AccessLogLayer {
         skipped_paths,
+        key_redactor: context.auth.key_redactor.clone(),
         next,
     }))
 }
@@ -78,7 +81,7 @@ impl AccessLogLayer {
             path: decode(uri.path()).unwrap_or_default(),
             latency: started.elapsed(),
             status: response.status().as_u16(),
-            uri: &uri,
+            query: self.key_redactor.redact(uri.query().unwrap_or_default()),
             method,
             client,
         };
@@ -108,7 +111,7 @@ impl Responder for AccessLogLayer {
 /// An access log line in the format of gin, KrakenD's router.
 struct AccessLogLine<'l> {
     path: std::borrow::Cow<'l, str>,
-    uri: &'l Uri,
+    query: std::borrow::Cow<'l, str>,
     method: Method,
     client: IpAddr,
     status: u16,
@@ -125,7 +128,7 @@ impl Display for AccessLogLine<'_> {
             f,
             "[GIN] {time} | {status:>3} | {latency:>8} | {client:>15} | {method:<7}  "
         )?;
-        match self.uri.query().filter(|query| !query.is_empty()) {
+        match Some(&self.query).filter(|query| !query.is_empty()) {
             Some(query) => write!(f, "{:?}", format_args!("{}?{query}", self.path).to_string()),
             None => write!(f, "{:?}", self.path),
         }
@@ -161,10 +164,10 @@ mod tests {
 
     #[test]
     fn a_line_looks_as_gin_writes_it() {
-        let uri: Uri = "/a%20b?x=%22&b=1".parse().expect("an address");
+        let uri: http::Uri = "/a%20b?x=%22&b=1".parse().expect("an address");
         let line = AccessLogLine {
             path: decode(uri.path()).expect("a path"),
-            uri: &uri,
+            query: uri.query().unwrap_or_default().into(),
             method: Method::GET,
             client: [127, 0, 0, 1].into(),
             status: 500,

@@ -82,9 +82,13 @@ impl ServiceTelemetry {
         self.open_telemetry.as_ref().map(|it| it.flush())
     }
 
-    pub fn wrap_router(&self, next: NextResponder) -> NextResponder {
+    pub fn wrap_router(
+        &self,
+        next: NextResponder,
+        auth: &crate::layers::ServiceAuthentication,
+    ) -> NextResponder {
         match &self.open_telemetry {
-            Some(open_telemetry) => open_telemetry.wrap_router(next),
+            Some(open_telemetry) => open_telemetry.wrap_router(next, auth),
             None => next,
         }
     }

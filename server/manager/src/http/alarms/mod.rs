@@ -1,5 +1,6 @@
 //! Alarm rules. This module collects all alarms, and has the rules about managers and nodes.
 
+mod access;
 pub mod clock_problems;
 mod conditions;
 pub mod duplicate_ids;
@@ -65,6 +66,7 @@ pub fn all_alarms(api: &ApiContext, view: &StateView) -> Vec<ActiveAlarm> {
     alarms.extend(gossip_blocked_alarm(&view.state));
     alarms.extend(drift_alarm(&view.state));
     alarms.extend(ejected_hosts::alarms(&view.state));
+    alarms.extend(access::alarms(state, clock::group_time_ms(state)));
     alarms.extend(not_serving_alarms(&view.state, |id| {
         api.nodes.sessions.info(id).is_some_and(|it| !it.ready)
     }));

@@ -271,6 +271,7 @@ impl ApiCaller {
         };
         let fleet = match command.without_judge_options() {
             Command::RetryRollout(retry) => Some(&retry.fleet),
+            Command::Access(command) => Some(&command.fleet),
             Command::Incident(command) => {
                 let incident = command
                     .operator_target()

@@ -1,5 +1,6 @@
 //! Request handlers, one module for each API resource. The route table is in the parent module.
 
+pub mod access;
 mod apply_steps;
 pub mod assets;
 pub mod audit;

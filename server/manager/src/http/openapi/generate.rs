@@ -6,10 +6,10 @@ use utoipa::OpenApi;
 use super::{rules, schemas};
 use crate::http::{
     handlers::{
-        audit, bundles, clock, configuration, cookie, difference, discovery, embedded_features,
-        events, feature_level, fleets, format, group, incidents, join_tokens, keyring, licensing,
-        managers, measurements, nodes, notifications, operations, requests, restart, rollout,
-        secret, snapshot, staged, statistics, timeline, tokens,
+        access, audit, bundles, clock, configuration, cookie, difference, discovery,
+        embedded_features, events, feature_level, fleets, format, group, incidents, join_tokens,
+        keyring, licensing, managers, measurements, nodes, notifications, operations, requests,
+        restart, rollout, secret, snapshot, staged, statistics, timeline, tokens,
     },
     metrics, openapi,
 };
@@ -19,6 +19,16 @@ use crate::http::{
 #[openapi(
     components(schemas(krakend_api::Problem)),
     paths(
+        access::api_keys::create,
+        access::api_keys::import,
+        access::api_keys::list,
+        access::api_keys::revoke,
+        access::api_keys::rotate,
+        access::revocations::add,
+        access::revocations::list,
+        access::revocations::remove,
+        access::status::limited_clients,
+        access::status::show,
         audit::export,
         audit::list,
         audit::verify,

@@ -11,6 +11,7 @@ use http::{Request, Response, StatusCode, Uri};
 use http_body_util::{Either, Empty};
 use krakend_gateway::{
     ClientIpRules, ConnectionPool, HttpExchangeError, IncomingBody, ResponseBody, RouteTable,
+    TokenScreen,
 };
 use tokio::sync::Notify;
 
@@ -41,6 +42,7 @@ pub(crate) struct KrakendInstance {
     /// The content of `file` as it was written.
     pub(crate) rendered: Vec<u8>,
     pub(crate) routes: Option<RouteTable>,
+    pub(crate) token_screen: Option<TokenScreen>,
     pub(crate) client_ip_rules: ClientIpRules,
     /// Whether KrakenD needs `X-Forwarded-Proto` to know that the front proxy terminated TLS.
     pub(crate) needs_forwarded_proto: bool,
@@ -71,6 +73,7 @@ pub(crate) struct KrakendInstanceParts {
     /// The content of `file` as it was written.
     pub(crate) rendered: Vec<u8>,
     pub(crate) routes: Option<RouteTable>,
+    pub(crate) token_screen: Option<TokenScreen>,
     pub(crate) client_ip_rules: ClientIpRules,
     pub(crate) needs_forwarded_proto: bool,
     pub(crate) health_path: Option<String>,
@@ -91,6 +94,7 @@ impl KrakendInstance {
             version: parts.version,
             rendered: parts.rendered,
             routes: parts.routes,
+            token_screen: parts.token_screen,
             client_ip_rules: parts.client_ip_rules,
             needs_forwarded_proto: parts.needs_forwarded_proto,
             health_path: parts.health_path,

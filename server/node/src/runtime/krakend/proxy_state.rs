@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
-use krakend_gateway::GatewayStatistics;
+use krakend_gateway::{AccessStore, GatewayStatistics};
 
 use super::compare::ShadowComparison;
 use super::instance::{InFlightGuard, KrakendInstance};
@@ -12,6 +12,7 @@ use super::instance::{InFlightGuard, KrakendInstance};
 pub(crate) struct FrontProxyState {
     current: RwLock<Option<Arc<KrakendInstance>>>,
     pub(crate) statistics: Arc<GatewayStatistics>,
+    pub(crate) access: Arc<AccessStore>,
     configured: AtomicBool,
     draining: AtomicBool,
     /// Lets requests skip the `comparison` lock in the usual case that no comparison is running.
@@ -20,10 +21,11 @@ pub(crate) struct FrontProxyState {
 }
 
 impl FrontProxyState {
-    pub(crate) fn new(statistics: Arc<GatewayStatistics>) -> Self {
+    pub(crate) fn new(statistics: Arc<GatewayStatistics>, access: Arc<AccessStore>) -> Self {
         Self {
             current: RwLock::new(None),
             statistics,
+            access,
             configured: AtomicBool::new(false),
             draining: AtomicBool::new(false),
             is_comparing: AtomicBool::new(false),

@@ -76,6 +76,7 @@ impl ManagerSession<'_> {
         if let (Some(membership), Some(ring)) = (self.membership, keys.ring()) {
             membership.gossip().set_keys(ring);
         }
+        self.node.limiter.set_keys(&keys);
         if let Err(error) = self.node.store.set_gossip_keys(&keys) {
             tracing::error!("cannot save the gossip keys: {error}");
             return Ok(());

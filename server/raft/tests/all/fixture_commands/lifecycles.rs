@@ -1,9 +1,10 @@
 //! Fixture steps that create and remove versions, fleets and nodes.
 
 use krakend_domain::{
-    Command, DestinationConfig, Digest, FleetName, GatewayKind, IncidentCommand, IncidentKey,
-    IncidentObservation, IncidentSeverity, IncidentSubject, IncidentValue, JoinTokenRecord, NodeId,
-    NotificationCommand, NotificationFormat, SecretText, VersionPublication,
+    AccessChange, AccessCommand, ApiKeyUsage, Command, DestinationConfig, Digest, FleetName,
+    GatewayKind, IncidentCommand, IncidentKey, IncidentObservation, IncidentSeverity,
+    IncidentSubject, IncidentValue, JoinTokenRecord, NewApiKey, NodeId, NotificationCommand,
+    NotificationFormat, SecretText, VersionPublication,
 };
 use uuid::Uuid;
 
@@ -188,6 +189,8 @@ pub fn level_12_steps() -> Vec<FixtureStep> {
         capabilities: ["syntax-4".into()].into(),
         overrides: [("KRAKEND_PORT".into(), "9000".into())].into(),
         ephemeral: false,
+        limiter_port: 7002,
+        limiter_status: krakend_domain::LimiterStatus::CutOff,
         ejected_hosts: vec![krakend_domain::EjectedHost {
             host: "http://10.0.0.1:8000".into(),
             reason: "no connection".into(),
@@ -224,7 +227,35 @@ pub fn level_12_steps() -> Vec<FixtureStep> {
                 by: "admin".into(),
             }),
         }),
+        access_step(AccessChange::ImportKeys(vec![NewApiKey {
+            name: "acme".into(),
+            digest: Digest([7; 32]),
+            suffix: "9f3a".into(),
+            roles: vec!["gold".into()],
+            expires_ms: None,
+        }])),
+        access_step(AccessChange::RecordUsage(vec![(
+            Digest([7; 32]),
+            ApiKeyUsage {
+                requests: 3,
+                errors: 1,
+                last_used_ms: 1,
+            },
+        )])),
+        access_step(AccessChange::AddRevocation {
+            claim: "sub".into(),
+            value: "mallory".into(),
+            expires_ms: None,
+        }),
     ]
+}
+
+fn access_step(change: AccessChange) -> FixtureStep {
+    fixed_step(Command::Access(Box::new(AccessCommand {
+        fleet: FleetName::default_fleet(),
+        change,
+        by: "admin".into(),
+    })))
 }
 
 /// Returns a command that is rejected, so that an error is stored under its idempotency key.

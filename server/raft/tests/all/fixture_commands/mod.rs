@@ -84,6 +84,9 @@ pub fn record_kind(key: &RecordKey) -> &'static str {
         RecordKey::Incident(_) => "incident",
         RecordKey::Silences => "silences",
         RecordKey::Destination(_) => "destination",
+        RecordKey::AccessList(_) => "access list",
+        RecordKey::AccessEntry(..) => "access entry",
+        RecordKey::ApiKeyUsage(..) => "usage of a key",
     }
 }
 
@@ -143,6 +146,9 @@ pub fn kinds_at_level(level: u32) -> Vec<&'static str> {
             "incident",
             "silences",
             "destination",
+            "access list",
+            "access entry",
+            "usage of a key",
         ]);
     }
     kinds

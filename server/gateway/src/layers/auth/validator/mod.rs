@@ -17,8 +17,10 @@ use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
 use serde_json::Value;
 
+use super::identity_headers::remove_in_any_spelling;
 use super::keys::KeySource;
 use super::revoker::RevocationChecker;
+use crate::access::AccessStore;
 use crate::config::{EndpointConfig, UrlPattern};
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, PathParams, Responder};
 use crate::layers::validation::cel::CelTokenRules;
@@ -35,6 +37,7 @@ struct JwtValidator {
     settings: ValidatorSettings,
     keys: KeySource,
     revoker: Option<RevocationChecker>,
+    access: Arc<AccessStore>,
     /// The `validation/cel` expressions that refer to the token.
     expressions: Option<CelTokenRules>,
     /// The claims that the backends' URL patterns use, each with its parameter name.
@@ -67,6 +70,7 @@ pub fn wrap(
         .and_then(|it| it.extra.get("validation/cel"));
     Ok(Arc::new(JwtValidator {
         revoker: RevocationChecker::for_service(context),
+        access: context.access.clone(),
         log: context.layer_log("JWTValidator"),
         expressions: expressions
             .map(|it| CelTokenRules::from_options(it, context.layer_log("CEL")))
@@ -100,35 +104,26 @@ pub fn wrap_service(
     Ok(next)
 }
 
-/// The headers in which an endpoint's token, or its claims, can reach a backend.
-pub fn token_headers(endpoint: &EndpointConfig) -> Vec<HeaderName> {
-    let options = endpoint.extra.get("auth/validator");
-    let Some(settings) =
-        options.and_then(|it| ValidatorSettings::parse(it, &mut Diagnostics::default()))
-    else {
-        return Vec::new();
-    };
-    let propagated = settings
-        .propagated_claims
-        .into_iter()
-        .map(|(_, header)| header);
-    propagated.chain([settings.header]).collect()
+fn settings_of(endpoint: &EndpointConfig) -> Option<ValidatorSettings> {
+    ValidatorSettings::parse(
+        endpoint.extra.get("auth/validator")?,
+        &mut Diagnostics::default(),
+    )
 }
 
-/// Removes a header whether it is spelled with hyphens or underscores, because CGI, PHP and WSGI backends read `X_Role` as
-/// `X-Role`.
-fn remove_in_any_spelling(headers: &mut HeaderMap, name: &HeaderName) {
-    fn normalized(name: &HeaderName) -> impl Iterator<Item = u8> {
-        name.as_str()
-            .bytes()
-            .map(|it| if it == b'_' { b'-' } else { it })
-    }
-    let spellings = headers
-        .keys()
-        .filter(|it| normalized(it).eq(normalized(name)));
-    for spelling in spellings.cloned().collect::<Vec<_>>() {
-        headers.remove(spelling);
-    }
+/// The headers that an endpoint fills from its token's claims.
+pub fn claim_headers(endpoint: &EndpointConfig) -> Vec<HeaderName> {
+    let claims = settings_of(endpoint)
+        .into_iter()
+        .flat_map(|it| it.propagated_claims);
+    claims.map(|(_, header)| header).collect()
+}
+
+/// The headers in which an endpoint's token, or its claims, can reach a backend.
+pub fn token_headers(endpoint: &EndpointConfig) -> Vec<HeaderName> {
+    let mut headers = claim_headers(endpoint);
+    headers.extend(settings_of(endpoint).map(|it| it.header));
+    headers
 }
 
 fn claim_params(endpoint: &EndpointConfig) -> Vec<(ClaimPath, String)> {
@@ -161,10 +156,11 @@ impl JwtValidator {
         let claims = token.claims()?;
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         settings.expected.check(&claims, now)?;
-        if self
-            .revoker
-            .as_ref()
-            .is_some_and(|it| it.is_revoked(&claims))
+        if self.access.is_token_revoked(&claims)
+            || self
+                .revoker
+                .as_ref()
+                .is_some_and(|it| it.is_revoked(&claims))
         {
             return Err(TokenError::Revoked);
         }
@@ -229,10 +225,13 @@ impl JwtValidator {
     }
 
     async fn handle(&self, mut request: Box<ClientRequest>) -> Response<GatewayBody> {
+        let generation = self.access.generation();
         let result = match self.authorize(&request.parts.headers).await {
             Ok(claims) => {
                 self.propagate_to_params(&claims, &mut request.params);
-                self.propagate_to_headers(&claims, &mut request.parts.headers)
+                let propagated = self.propagate_to_headers(&claims, &mut request.parts.headers);
+                request.credentials.set_claims(claims, generation);
+                propagated
             }
             Err(error) => Err(error),
         };

@@ -4,3 +4,5 @@ mod bucket;
 pub mod proxy;
 pub mod router;
 pub mod service;
+pub mod shared;
+pub mod tiered;

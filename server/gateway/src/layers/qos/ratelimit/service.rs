@@ -51,16 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn redis_is_refused_for_the_embedded_gateway_only_and_a_bad_option_is_a_warning() {
-        let redis = r#""qos/ratelimit/service/redis": {"max_rate": 5}"#;
-        let code = "enterprise-namespace";
-        assert!(
-            finding_codes(redis, CheckStrictness::Strict).contains(&(FindingSeverity::Error, code))
-        );
-        assert!(
-            finding_codes(redis, CheckStrictness::Lenient)
-                .contains(&(FindingSeverity::Warning, code))
-        );
+    fn a_bad_option_is_a_warning() {
         let text = r#""qos/ratelimit/service": {"max_rate": "5"}"#;
         assert!(
             finding_codes(text, CheckStrictness::Strict)

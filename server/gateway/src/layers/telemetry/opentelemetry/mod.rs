@@ -40,7 +40,9 @@ use super::measure::gin_route;
 use crate::config::{BackendConfig, EndpointConfig, ServiceConfig};
 use crate::exchange::headers::gateway_version;
 use crate::exchange::{NextProxy, NextResponder};
-use crate::layers::{BuildContext, Diagnostics, GatewayLog, LayerBuildError};
+use crate::layers::{
+    BuildContext, Diagnostics, GatewayLog, LayerBuildError, ServiceAuthentication,
+};
 
 pub const NAMESPACE: &str = "telemetry/opentelemetry";
 
@@ -68,7 +70,7 @@ pub fn wrap(
     next: NextResponder,
     context: &BuildContext<'_>,
 ) -> Result<NextResponder, LayerBuildError> {
-    Ok(context.meters.wrap_router(next))
+    Ok(context.meters.wrap_router(next, context.auth))
 }
 
 impl OpenTelemetry {
@@ -141,7 +143,7 @@ impl OpenTelemetry {
     }
 
     /// Wraps the router in the layer that records server metrics and spans.
-    pub fn wrap_router(&self, next: NextResponder) -> NextResponder {
+    pub fn wrap_router(&self, next: NextResponder, auth: &ServiceAuthentication) -> NextResponder {
         let global = &self.options.layers.global;
         let instruments = self.instruments.clone();
         let instruments = instruments.filter(|_| !global.disable_metrics);
@@ -155,6 +157,8 @@ impl OpenTelemetry {
             instruments,
             tracing,
             unrouted: RouteTag::new(None, None),
+            key_headers: auth.key_headers.iter().map(ToString::to_string).collect(),
+            key_redactor: auth.key_redactor.clone(),
             next,
         })
     }

@@ -19,6 +19,7 @@ use super::trace::RequestTracer;
 use crate::exchange::escape::decode;
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
 use crate::header_values;
+use crate::layers::auth::api_keys::QueryRedactor;
 
 /// A response extension that identifies the endpoint which produced the response.
 #[derive(Clone)]
@@ -89,6 +90,9 @@ pub struct ServerTelemetryLayer {
     pub tracing: Option<Arc<RequestTracer>>,
     /// The tag for responses that came from no endpoint.
     pub unrouted: RouteTag,
+    /// The headers and query parameters with API keys, which no span reports.
+    pub key_headers: Vec<String>,
+    pub key_redactor: QueryRedactor,
     pub next: NextResponder,
 }
 
@@ -104,7 +108,7 @@ impl ServerTelemetryLayer {
         if options.disable_traces {
             return Some(parent);
         }
-        let attributes = || request_attributes(request, options);
+        let attributes = || request_attributes(request, self);
         let name = path.to_owned();
         Some(tracing.start(name, SpanKind::Server, &parent, attributes))
     }
@@ -204,10 +208,16 @@ impl Responder for ServerTelemetryLayer {
     }
 }
 
-fn request_attributes(request: &ClientRequest, options: &OtelStageOptions) -> Vec<KeyValue> {
-    let parts = &request.parts;
+fn request_attributes(request: &ClientRequest, layer: &ServerTelemetryLayer) -> Vec<KeyValue> {
+    let (parts, options) = (&request.parts, &layer.options.layers.global);
     let size = hyper::body::Body::size_hint(&request.body).exact();
-    let url = parts.uri.path_and_query().map(ToString::to_string);
+    let url = parts
+        .uri
+        .path_and_query()
+        .map(|target| match target.query() {
+            Some(query) => format!("{}?{}", target.path(), layer.key_redactor.redact(query)),
+            None => target.to_string(),
+        });
     let mut all = common_attributes(&parts.method, url.unwrap_or_default(), &parts.headers, size);
     let host = parts.headers.get(HOST).and_then(|host| host.to_str().ok());
     let host = host.or_else(|| parts.uri.authority().map(|it| it.as_str()));
@@ -222,7 +232,7 @@ fn request_attributes(request: &ClientRequest, options: &OtelStageOptions) -> Ve
     all.push(KeyValue::new(STAGE, "global"));
     all.extend(attributes::from_config(&options.traces_static_attributes));
     if options.report_headers {
-        let skipped = &options.skip_headers;
+        let skipped = &[&options.skip_headers[..], &layer.key_headers].concat();
         all.extend(attributes::headers("request", &parts.headers, skipped));
     }
     all

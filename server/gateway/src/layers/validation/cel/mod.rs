@@ -4,6 +4,7 @@
 //! evaluated rejects the request.
 
 mod rule;
+mod text_rule;
 mod variables;
 
 use std::sync::{Arc, LazyLock};
@@ -20,7 +21,8 @@ use krakend_template::translate_regex;
 use serde_json::Value as JsonValue;
 use tokio::time::{Instant, timeout_at};
 
-use self::rule::{CelRule, VariableBindings};
+use self::rule::{CelRule, VariableBindings, compile};
+pub use self::text_rule::CelTextRule;
 use self::variables::{
     RESPONSE_DATA, json_to_cel, now, request_variable, response_data_to_cel, response_variable,
 };
@@ -146,7 +148,7 @@ pub fn check(options: &JsonValue, diagnostics: &mut Diagnostics) {
             );
             continue;
         };
-        match compile(source) {
+        match compile(source, &VARIABLES) {
             Ok(program) => check_references(source, &program, pointer, diagnostics),
             Err(reason) => diagnostics.error(pointer, reason),
         }
@@ -200,7 +202,7 @@ pub fn is_token_rule(source: &str) -> bool {
 
 /// Whether an expression accepts a successful response whose body was not decoded. `None` if it does not read `resp_data`.
 pub fn passes_without_data(source: &str) -> Option<bool> {
-    let program = compile(source).ok()?;
+    let program = compile(source, &VARIABLES).ok()?;
     if !program.references().has_variable("resp_data") {
         return None;
     }
@@ -211,7 +213,7 @@ pub fn passes_without_data(source: &str) -> Option<bool> {
     let mut bindings = bind(|name| response_variable(name, &response, &now));
     bindings.push((RESPONSE_DATA, response_data_to_cel(b"{}")));
     Some(matches!(
-        CelRule::new(&program).evaluate(&bindings),
+        CelRule::new(&program, &VARIABLES).evaluate(&bindings),
         Ok(Value::Bool(true))
     ))
 }
@@ -221,28 +223,6 @@ fn bind(value: impl Fn(&str) -> Option<Value>) -> VariableBindings {
     names
         .filter_map(|name| Some((name, value(name)?)))
         .collect()
-}
-
-fn compile(source: &str) -> Result<Program, String> {
-    let program = CEL_ENV.compile(source);
-    let program = program.map_err(|errors| format!("the expression cannot be read: {errors}"))?;
-    // A variable that a macro binds is one of the macro's leading arguments: `roles.exists(r, r == "a")`.
-    let compact: String = source.split_whitespace().collect();
-    let is_bound = |name: &str| {
-        let binds = [format!("({name},"), format!(",{name},")];
-        binds.iter().any(|it| compact.contains(it))
-    };
-    let references = program.references();
-    let mut unknown = references.variables().into_iter();
-    let unknown = unknown
-        .find(|name| !VARIABLES.contains(name) && !TYPE_NAMES.contains(name) && !is_bound(name));
-    match unknown {
-        Some(name) => Err(format!(
-            "{name:?} is not a known variable; use one of {}",
-            VARIABLES.join(", ")
-        )),
-        None => Ok(program),
-    }
 }
 
 /// The rules of one stage: token, request or response.
@@ -262,7 +242,8 @@ impl CelRuleSet {
         let sources = options.as_array().into_iter().flatten();
         let sources = sources.filter_map(|entry| entry.get("check_expr")?.as_str());
         let sources = sources.filter(|source| source.contains(stage));
-        let rules = sources.map(|source| Ok(CelRule::new(&compile(source)?)));
+        let rules =
+            sources.map(|source| Ok(CelRule::new(&compile(source, &VARIABLES)?, &VARIABLES)));
         let rules = rules
             .collect::<Result<Vec<_>, String>>()
             .map_err(LayerBuildError::InvalidRule)?;

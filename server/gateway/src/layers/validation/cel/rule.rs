@@ -8,7 +8,7 @@ use cel::common::value::CowVal;
 use cel::context::VariableResolver;
 use cel::{Context, Program, ResolveResult, Value};
 
-use super::{CEL_ENV, VARIABLES};
+use super::{CEL_ENV, TYPE_NAMES};
 use crate::interrupt;
 
 /// A variable that is always true, and that no source text can name.
@@ -22,10 +22,33 @@ pub(super) struct CelRule {
     variables: Vec<&'static str>,
 }
 
+/// Fails if the expression cannot be read, or names a variable other than these.
+pub(super) fn compile(source: &str, variables: &[&str]) -> Result<Program, String> {
+    let program = CEL_ENV.compile(source);
+    let program = program.map_err(|errors| format!("the expression cannot be read: {errors}"))?;
+    // A variable that a macro binds is one of the macro's leading arguments: `roles.exists(r, r == "a")`.
+    let compact: String = source.split_whitespace().collect();
+    let is_bound = |name: &str| {
+        let binds = [format!("({name},"), format!(",{name},")];
+        binds.iter().any(|it| compact.contains(it))
+    };
+    let references = program.references();
+    let mut unknown = references.variables().into_iter();
+    let unknown = unknown
+        .find(|name| !variables.contains(name) && !TYPE_NAMES.contains(name) && !is_bound(name));
+    match unknown {
+        Some(name) => Err(format!(
+            "{name:?} is not a known variable; use one of {}",
+            variables.join(", ")
+        )),
+        None => Ok(program),
+    }
+}
+
 impl CelRule {
-    pub fn new(program: &Program) -> Self {
+    pub fn new(program: &Program, variables: &[&'static str]) -> Self {
         let references = program.references();
-        let variables = VARIABLES.into_iter();
+        let variables = variables.iter().copied();
         let mut expression = program.expression().clone();
         add_checkpoints(&mut expression);
         Self {
@@ -143,7 +166,7 @@ mod tests {
             "JWT.filter(x, x < 2).size() == 2",
             "[JWT].all(l, {'a': [l.all(x, x < 200)]}.a[0])",
         ] {
-            let rule = CelRule::new(&CEL_ENV.compile(source).unwrap());
+            let rule = CelRule::new(&CEL_ENV.compile(source).unwrap(), &["JWT"]);
             assert_eq!(rule.evaluate(&bindings), Ok(true.into()), "{source}");
             let overdue = InterruptTrigger::Deadline(Instant::now());
             assert_eq!(

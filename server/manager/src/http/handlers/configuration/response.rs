@@ -47,7 +47,8 @@ impl From<PublishError<Self>> for ApiError {
             PublishError::Admission(error) => {
                 let (status, kind) = match error {
                     AdmissionError::FeatureLevel { .. } => (StatusCode::CONFLICT, "feature-level"),
-                    AdmissionError::MissingCapability { .. } => {
+                    AdmissionError::MissingCapability { .. }
+                    | AdmissionError::CommunityEdition { .. } => {
                         (StatusCode::CONFLICT, "not-supported")
                     }
                     AdmissionError::EditedPreview => {

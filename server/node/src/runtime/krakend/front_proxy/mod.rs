@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use http::{Request, Response};
-use krakend_gateway::{GatewayStatistics, IncomingBody};
+use krakend_gateway::{AccessStore, GatewayStatistics, IncomingBody};
 
 use super::proxy_state::FrontProxyState;
 pub(crate) use request_tracker::FrontProxyBody;
@@ -22,8 +22,8 @@ pub(crate) use request_tracker::FrontProxyBody;
 pub(crate) struct FrontProxy(pub(super) Arc<FrontProxyState>);
 
 impl FrontProxy {
-    pub(crate) fn new(statistics: Arc<GatewayStatistics>) -> Self {
-        Self(Arc::new(FrontProxyState::new(statistics)))
+    pub(crate) fn new(statistics: Arc<GatewayStatistics>, access: Arc<AccessStore>) -> Self {
+        Self(Arc::new(FrontProxyState::new(statistics, access)))
     }
 
     pub(crate) async fn handle(

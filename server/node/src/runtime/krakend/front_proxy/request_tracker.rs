@@ -12,7 +12,8 @@ use http_body_util::{Either, Full};
 use hyper::body::{Body, Frame, SizeHint};
 use krakend_gateway::samples::BackendErrorSource;
 use krakend_gateway::{
-    GatewayStatistics, NO_ROUTE, RequestRecorder, ResponseBody, is_event_stream,
+    BodyError, GatewayStatistics, NO_ROUTE, RequestRecorder, ResponseBody, RevocationWatch,
+    is_event_stream,
 };
 
 use crate::runtime::krakend::compare::ResponseCapture;
@@ -30,6 +31,8 @@ pub(super) struct RequestTracker {
     method: Method,
     /// KrakenD cuts a `no-op` response off after this time.
     stream_timeout: Option<Duration>,
+    /// Cuts the response off when the request's token is revoked.
+    pub(super) revocation: Option<Box<RevocationWatch>>,
 }
 
 impl RequestTracker {
@@ -61,6 +64,7 @@ impl RequestTracker {
             recorder: (health_path != Some(path)).then(begin),
             method: method.clone(),
             stream_timeout: routes.and_then(|it| it.stream_timeout(name, path)),
+            revocation: None,
         }
     }
 
@@ -159,6 +163,17 @@ impl Body for TrackedBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         let polled = Pin::new(&mut self.inner).poll_frame(cx);
+        let is_revoked = self
+            .tracker
+            .revocation
+            .as_mut()
+            .is_some_and(|it| match polled {
+                Poll::Pending => it.poll_revoked(cx).is_ready(),
+                Poll::Ready(_) => it.is_revoked(),
+            });
+        if is_revoked {
+            return Poll::Ready(Some(Err(io::Error::other(BodyError::Revoked))));
+        }
         let has_waited = std::mem::replace(&mut self.was_pending, polled.is_pending());
         if matches!(polled, Poll::Ready(Some(Err(_)))) {
             self.tracker.set_status(StatusCode::BAD_GATEWAY);

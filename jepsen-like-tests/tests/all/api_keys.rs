@@ -1,0 +1,252 @@
+//! Tests API keys and revoked tokens on real nodes: through the command line, without managers, after a restore, and before a real
+//! KrakenD.
+
+use std::net::Ipv4Addr;
+
+use anyhow::{Context, Result, ensure};
+use jepsen_like_tests::backend::SampleBackend;
+use jepsen_like_tests::http::HttpRequest;
+use jepsen_like_tests::options::find_krakend;
+use jepsen_like_tests::wait::{PollResult, until};
+use jepsen_like_tests::{ports, tokens};
+use serde_json::{Value, json};
+
+use crate::common;
+use crate::group::{ManagerGroup, TIMEOUT};
+use crate::operator::{cli, cli_stdout};
+use crate::pool::NodePool;
+use crate::test_fleet::{NODES, TestFleet};
+
+/// A path, and the key or token for it.
+type Access<'a> = (&'a str, &'a str);
+
+async fn status(pool: &NodePool, node: usize, (path, secret): Access<'_>) -> Result<u16> {
+    let request = HttpRequest::get(path).header("authorization", format!("Bearer {secret}"));
+    Ok(request
+        .send(pool.public(node), TIMEOUT)
+        .await?
+        .status
+        .as_u16())
+}
+
+async fn assert_all_respond(pool: &NodePool, access: Access<'_>, expected: u16) -> Result<()> {
+    for node in 0..NODES {
+        let found = status(pool, node, access).await?;
+        ensure!(found == expected, "node {node}, {}: {found}", access.0);
+    }
+    Ok(())
+}
+
+async fn wait_for_status(
+    pool: &NodePool,
+    node: usize,
+    access: Access<'_>,
+    expected: u16,
+) -> Result<()> {
+    until(
+        &format!("node {node} responds with {expected}"),
+        TIMEOUT,
+        || async {
+            Ok(match status(pool, node, access).await? {
+                found if found == expected => PollResult::Ready(()),
+                found => PollResult::Pending(found.to_string()),
+            })
+        },
+    )
+    .await
+}
+
+fn cli_line(group: &ManagerGroup, line: &str) -> Result<String> {
+    cli_stdout(group, &Vec::from_iter(line.split(' ')))
+}
+
+/// Runs `api-keys create` or `rotate`, and returns the new key.
+fn new_key(group: &ManagerGroup, arguments: &str) -> Result<String> {
+    let output = cli_line(group, &format!("api-keys {arguments} --wait --output json"))?;
+    let created: Value = serde_json::from_str(&output)?;
+    Ok(created["key"].as_str().context("a key")?.to_owned())
+}
+
+async fn wait_for_output(fleet: &TestFleet, line: &str, expected: &str) -> Result<String> {
+    until(&format!("`{line}` shows {expected}"), TIMEOUT, || async {
+        let output = fleet.run(line, 0).await?;
+        Ok(match output.contains(expected) {
+            true => PollResult::Ready(output),
+            false => PollResult::Pending(output),
+        })
+    })
+    .await
+}
+
+/// The fleet's `/users/1` needs a key with the role `gold`, and its `/admin` a token.
+async fn start_fleet() -> Result<TestFleet> {
+    let fleet = TestFleet::start(1).await?;
+    let mut document = fleet.document("keys");
+    document["endpoints"][0]["extra_config"] = json!({"auth/api-keys": {"roles": ["gold"]}});
+    fleet.publish(&document, "--wait", 0).await?;
+    Ok(fleet)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_reaches_every_node_and_holds_without_managers() -> Result<()> {
+    let mut fleet = start_fleet().await?;
+    let first = new_key(&fleet.group, "create acme --roles gold --ttl 90d")?;
+    assert_all_respond(&fleet.pool, ("/users/1", &first), 200).await?;
+    let second = new_key(&fleet.group, "rotate acme --overlap 1h")?;
+    for key in [&first, &second] {
+        assert_all_respond(&fleet.pool, ("/users/1", key), 200).await?;
+    }
+    let file = fleet.group.dir.path().join("keys.yml");
+    std::fs::write(
+        &file,
+        "- {name: legacy, key: an-existing-key, roles: [gold]}",
+    )?;
+    fleet
+        .run(&format!("api-keys import {} --wait", file.display()), 0)
+        .await?;
+    let token = tokens::sign(&json!({"sub": "eve"}))?;
+    assert_all_respond(&fleet.pool, ("/admin", &token), 200).await?;
+    fleet.run("revocations add sub eve --wait", 0).await?;
+    assert_all_respond(&fleet.pool, ("/admin", &token), 401).await?;
+    wait_for_output(&fleet, "api-keys list --output json", "\"requests\": 6").await?;
+
+    fleet.pool.kill(2).await?;
+    let output = fleet
+        .run("api-keys revoke acme --wait --timeout 1s", 1)
+        .await?;
+    ensure!(
+        output.contains("1 of 3") && output.contains("node-3"),
+        "{output}"
+    );
+    fleet.pool.restart(2).await?;
+    wait_for_status(&fleet.pool, 2, ("/users/1", &second), 401).await?;
+    let audit = fleet.run("audit", 0).await?;
+    ensure!(
+        audit.contains("rotate-api-key") && !audit.contains("eve"),
+        "{audit}"
+    );
+
+    fleet.group.kill(0).await?;
+    fleet.pool.kill(0).await?;
+    fleet.pool.restart(0).await?;
+    wait_for_status(&fleet.pool, 0, ("/users/1", "an-existing-key"), 200).await?;
+    for access in [
+        ("/users/1", &*first),
+        ("/users/1", &second),
+        ("/admin", &token),
+    ] {
+        assert_all_respond(&fleet.pool, access, 401).await?;
+    }
+    let search = std::process::Command::new("grep")
+        .args(["-rlF", "-e", &first, "-e", &second])
+        .arg(fleet.group.dir.path())
+        .output()?;
+    ensure!(
+        search.status.code() == Some(1),
+        "a key is stored: {search:?}"
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_revives_neither_a_key_nor_a_token_and_an_incident_says_so() -> Result<()> {
+    let mut fleet = start_fleet().await?;
+    let leaked = new_key(&fleet.group, "create leaked --roles gold")?;
+    let valid = new_key(&fleet.group, "create valid --roles gold")?;
+    let token = tokens::sign(&json!({"jti": 7}))?;
+    let backup = fleet.group.dir.path().join("backup");
+    fleet
+        .run(&format!("snapshot save {}", backup.display()), 0)
+        .await?;
+    fleet.run("api-keys revoke leaked --wait", 0).await?;
+    fleet.run("revocations add jti 7 --wait", 0).await?;
+
+    fleet.group.kill(0).await?;
+    let manager = &fleet.group.managers[0];
+    std::fs::remove_dir_all(manager.data_dir())?;
+    let settings = manager.settings_path();
+    let restore = format!(
+        "snapshot restore {} --settings {}",
+        backup.display(),
+        settings.display()
+    );
+    fleet.run(&restore, 0).await?;
+    fleet.group.restart(0)?;
+    wait_for_output(
+        &fleet,
+        "incidents --output json",
+        "1 API key (leaked) and lifted 1 revocation",
+    )
+    .await?;
+    let keys = fleet.get("/v1/fleets/default/api-keys?all=true").await?;
+    let statuses = [0, 1].map(|it| &keys["api_keys"][it]["status"]);
+    ensure!(statuses == ["revoked", "active"], "{keys}");
+    // Every node has the restored group's list once it has confirmed a change.
+    new_key(&fleet.group, "create later --timeout 60s")?;
+    assert_all_respond(&fleet.pool, ("/users/1", &leaked), 401).await?;
+    assert_all_respond(&fleet.pool, ("/admin", &token), 401).await?;
+    assert_all_respond(&fleet.pool, ("/users/1", &valid), 200).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_a_seat_gets_changes_too() -> Result<()> {
+    let group = ManagerGroup::start(1).await?;
+    let mut pool = NodePool::start_on(
+        &group,
+        NODES + 1,
+        |_| Ipv4Addr::LOCALHOST,
+        |_| String::new(),
+        NODES,
+    )
+    .await?;
+    let backend = SampleBackend::start(ports::reserve_many(1)?[0]).await?;
+    let endpoint = json!({"endpoint": "/a", "backend": [{"host": [backend.url()], "url_pattern": "/users/1"}], "extra_config": {"auth/api-keys": {}}});
+    pool.publish_document(&group, &json!({"version": 3, "endpoints": [endpoint]}))
+        .await?;
+    let key = new_key(&group, "create acme")?;
+    pool.restart(NODES).await?;
+    wait_for_status(&pool, NODES, ("/a", &key), 200).await?;
+    let node = pool.status(NODES).await?;
+    ensure!(node["state"] != "joined", "it has a seat: {node}");
+    cli_line(&group, "api-keys revoke acme --wait")?;
+    ensure!(status(&pool, NODES, ("/a", &key)).await? == 401);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn krakend_ce_gets_revocations_from_its_front_door_and_never_api_keys() -> Result<()> {
+    let Some(krakend) = find_krakend() else {
+        common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
+        return Ok(());
+    };
+    let group = ManagerGroup::start(1).await?;
+    let pool = NodePool::start_krakend(&group, 1, &krakend).await?;
+    pool.wait_until_joined(TIMEOUT).await?;
+    let backend = SampleBackend::start(ports::reserve_many(1)?[0]).await?;
+    let dir = group.dir.path();
+    tokens::write_key_set(dir)?;
+    let mut document = json!({"version": 3, "host": [backend.url()], "endpoints": [
+        {"endpoint": "/a", "backend": [{"url_pattern": "/users/1"}], "extra_config": {"auth/validator": tokens::validator(dir)}},
+    ]});
+    pool.publish_document(&group, &document).await?;
+    let [eve, ada] = ["eve", "ada"].map(|it| tokens::sign(&json!({"sub": it})));
+    let (eve, ada) = (eve?, ada?);
+    wait_for_status(&pool, 0, ("/a", &eve), 200).await?;
+    cli_line(&group, "revocations add sub eve --wait")?;
+    ensure!(status(&pool, 0, ("/a", &eve)).await? == 401);
+    ensure!(status(&pool, 0, ("/a", &ada)).await? == 200);
+    cli_line(&group, "revocations remove sub eve --wait")?;
+    ensure!(status(&pool, 0, ("/a", &eve)).await? == 200);
+
+    document["endpoints"][0]["extra_config"] = json!({"auth/api-keys": {}});
+    let file = dir.join("krakend.json");
+    std::fs::write(&file, document.to_string())?;
+    let file = file.to_str().context("a path")?;
+    let output = cli(&group, &["config", "publish", file, "--allow-warnings"])?;
+    let error = String::from_utf8_lossy(&output.stderr);
+    ensure!(
+        !output.status.success() && error.contains("KrakenD CE") && error.contains("node-1"),
+        "{error}"
+    );
+    Ok(())
+}

@@ -1,0 +1,65 @@
+//! Tests that three real nodes enforce one rate limit together. `krakend-limiter` tests its accuracy in virtual time.
+
+use anyhow::{Result, ensure};
+use jepsen_like_tests::http::HttpRequest;
+use jepsen_like_tests::wait::{PollResult, until};
+use serde_json::json;
+
+use crate::group::TIMEOUT;
+use crate::test_fleet::{NODES, TestFleet};
+
+const LIMIT: usize = 5;
+
+/// Sends the same number of requests to each node, and returns how many were admitted.
+async fn admitted(fleet: &TestFleet, nodes: usize, tenant: &str) -> Result<usize> {
+    let mut admitted = 0;
+    for node in (0..nodes).cycle().take(nodes * LIMIT) {
+        let request = HttpRequest::get("/users/1").header("x-tenant", tenant);
+        let status = request.send(fleet.pool.public(node), TIMEOUT).await?.status;
+        ensure!(status == 200 || status == 429, "{status}");
+        admitted += usize::from(status == 200);
+    }
+    Ok(admitted)
+}
+
+/// A busy machine may stall a node, which the others then treat as failed. So each attempt takes a new client, whose name is
+/// returned.
+async fn wait_until_exact(fleet: &TestFleet, nodes: usize) -> Result<String> {
+    until("the nodes admit exactly the limit", TIMEOUT, || async {
+        let tenant = format!("tenant-{}", rand::random::<u32>());
+        Ok(match admitted(fleet, nodes, &tenant).await? {
+            LIMIT => PollResult::Ready(tenant),
+            other => PollResult::Pending(format!("{other} admitted")),
+        })
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_share_a_limit_across_versions_and_without_managers() -> Result<()> {
+    let mut fleet = TestFleet::start(1).await?;
+    let mut document = fleet.document("limited");
+    let limit = json!({"client_max_rate": LIMIT, "client_capacity": LIMIT, "every": "24h", "strategy": "header", "key": "X-Tenant"});
+    document["endpoints"][0]["extra_config"] = json!({"qos/ratelimit/router/redis": limit});
+    fleet.publish(&document, "--wait", 0).await?;
+    let tenant = wait_until_exact(&fleet, NODES).await?;
+    document["name"] = "limited again".into();
+    fleet.publish(&document, "--wait", 0).await?;
+    ensure!(admitted(&fleet, NODES, &tenant).await? == 0);
+    until("the client is listed", TIMEOUT, || async {
+        let output = fleet.run("limits", 0).await?;
+        Ok(
+            match output.contains(&tenant) && output.contains("GET /users/{id}") {
+                true => PollResult::Ready(()),
+                false => PollResult::Pending(output),
+            },
+        )
+    })
+    .await?;
+
+    fleet.group.kill(0).await?;
+    fleet.pool.kill(2).await?;
+    wait_until_exact(&fleet, NODES - 1).await?;
+    fleet.pool.restart(2).await?;
+    wait_until_exact(&fleet, NODES).await.map(drop)
+}

@@ -1,0 +1,220 @@
+//! `api-keys import`: reads existing keys, and sends only their hashes. No message quotes the file.
+
+use std::collections::HashMap;
+use std::path::Path;
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use krakend_api as api;
+use serde_json::Value;
+use sha2::{Digest as _, Sha256};
+
+use super::ChangeArgs;
+use crate::{client::ApiClient, input::read_file, output::OutputFormat, tables::plural};
+
+/// The API's limit for one request.
+const BATCH_SIZE: usize = 1_000;
+
+pub(super) async fn run(
+    client: &ApiClient,
+    output: OutputFormat,
+    file: &Path,
+    ttl_s: Option<u64>,
+    change: &ChangeArgs,
+) -> anyhow::Result<()> {
+    let text = krakend_settings::decode(&read_file(file)?).map_err(anyhow::Error::from);
+    let keys = text
+        .and_then(|it| parse(&it, ttl_s))
+        .with_context(|| format!("reading {}", file.display()))?;
+    let mut total = api::ApiKeyImportResult::default();
+    for (index, batch) in keys.chunks(BATCH_SIZE).enumerate() {
+        let request = api::ApiKeyImportRequest {
+            keys: batch.to_vec(),
+        };
+        let result = change.post(client, "/api-key-imports", &request).await;
+        let result: api::ApiKeyImportResult = match index * BATCH_SIZE {
+            0 => result?,
+            done => result.with_context(|| format!("the first {done} keys are imported, and a second import skips them; counting from there"))?,
+        };
+        total.imported += result.imported;
+        total.skipped += result.skipped;
+        total.ended.extend(result.ended);
+        total.revision = result.revision;
+    }
+    let mut text = format!(
+        "imported {} into fleet {}",
+        plural(total.imported, "API key"),
+        change.fleet
+    );
+    if total.skipped > 0 {
+        text += &format!(", and skipped {} that it has already", total.skipped);
+    }
+    if !total.ended.is_empty() {
+        text += &format!(
+            "\nthese stay revoked or expired: {}",
+            total.ended.join(", ")
+        );
+    }
+    change
+        .finish((client, output), &total, total.revision, text)
+        .await
+}
+
+fn parse(text: &str, ttl_s: Option<u64>) -> anyhow::Result<Vec<api::ImportedApiKey>> {
+    let root: Value = serde_json::from_str(text)
+        .or_else(|_| serde_yaml_ng::from_str(text))
+        .map_err(|error| {
+            anyhow!(
+                "it is neither JSON nor YAML, from line {}",
+                error.location().map_or(1, |it| it.line())
+            )
+        })?;
+    let section = root
+        .pointer("/extra_config/auth~1api-keys")
+        .or(root.get("auth/api-keys"))
+        .unwrap_or(&root);
+    let Some(entries) = section
+        .as_array()
+        .or(section["keys"].as_array())
+        .filter(|it| !it.is_empty())
+    else {
+        bail!(
+            "it has no keys: expected a configuration with auth/api-keys, or a list of {{name, key, roles}}"
+        );
+    };
+    let is_hashed = match (
+        section["hash"].as_str().unwrap_or("plain"),
+        section["salt"].as_str().unwrap_or_default(),
+    ) {
+        ("plain" | "", _) => false,
+        ("sha256", "") => true,
+        _ => bail!(
+            "its keys are salted, or hashed with another function than sha256, and cannot be converted; they keep working in the configuration"
+        ),
+    };
+    let (mut keys, mut digests_by_name) = (Vec::new(), HashMap::new());
+    for (index, entry) in entries.iter().enumerate() {
+        let mut key = parse_key(entry, is_hashed).with_context(|| format!("key {}", index + 1))?;
+        let first = digests_by_name
+            .entry(key.name.clone())
+            .or_insert(key.sha256.clone());
+        ensure!(
+            *first == key.sha256,
+            "key {}: an earlier key has the same name",
+            index + 1
+        );
+        key.ttl_s = entry["ttl_s"].as_u64().or(ttl_s);
+        keys.push(key);
+    }
+    Ok(keys)
+}
+
+/// A key without a name gets one from its description and its hash, which is the same in every import.
+fn parse_key(entry: &Value, is_hashed: bool) -> anyhow::Result<api::ImportedApiKey> {
+    let text = |name: &str| {
+        entry[name]
+            .as_str()
+            .map(str::trim)
+            .filter(|it| !it.is_empty())
+    };
+    let sha256 = match (text("key"), text("sha256")) {
+        (Some(key), None)
+            if key.contains("${") || key.contains("{{") || krakend_redact::is_placeholder(key) =>
+        {
+            bail!("it is a placeholder; import the file with its values filled in")
+        }
+        (Some(key), None) if !is_hashed => hex(&Sha256::digest(key)),
+        (Some(digest), None) | (None, Some(digest)) => digest.to_lowercase(),
+        _ => bail!("it needs either \"key\" or \"sha256\", as a string"),
+    };
+    let roles = match &entry["roles"] {
+        Value::Null => Vec::new(),
+        roles => serde_json::from_value(roles.clone())
+            .ok()
+            .context("\"roles\" must be a list of strings")?,
+    };
+    let description = text("@description")
+        .or(text("@comment"))
+        .unwrap_or_default();
+    let words = description
+        .split(|it: char| !it.is_ascii_alphanumeric())
+        .filter(|it| !it.is_empty());
+    let label = Some(words.collect::<Vec<_>>().join("-")).filter(|it| !it.is_empty());
+    let generated = || {
+        format!(
+            "{:.40}-{}",
+            label.as_deref().unwrap_or("imported"),
+            hex(&Sha256::digest(&sha256)[..6])
+        )
+    };
+    Ok(api::ImportedApiKey {
+        name: text("name").map_or_else(generated, Into::into),
+        sha256: Some(sha256),
+        roles,
+        ..Default::default()
+    })
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|it| format!("{it:02x}")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ABC: &str = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
+
+    #[test]
+    fn a_configuration_and_a_list_give_the_same_hash_and_never_the_key() {
+        let hashed = format!(
+            r#"{{"hash": "sha256", "keys": [{{"key": "{}", "roles": ["a"], "name": "n"}}]}}"#,
+            ABC.to_uppercase()
+        );
+        for (text, name) in [
+            (
+                r#"{"extra_config": {"auth/api-keys": {"keys": [{"key": "abc", "roles": ["a"], "@description": "ACME Inc."}]}}}"#,
+                "ACME-Inc-",
+            ),
+            ("- key: abc\r\n  roles: [a]\r\n", "imported-"),
+            (&hashed, "n"),
+        ] {
+            let key = parse(text, Some(9)).expect("keys").remove(0);
+            assert!(
+                key.name.starts_with(name) && key.key.is_none(),
+                "{}",
+                key.name
+            );
+            assert_eq!(
+                (key.sha256.as_deref(), key.roles, key.ttl_s),
+                (Some(ABC), vec!["a".into()], Some(9))
+            );
+        }
+    }
+
+    #[test]
+    fn an_unusable_file_is_explained_without_quoting_a_key() {
+        for (text, cause) in [
+            (
+                r#"{"hash": "sha256", "salt": "s", "keys": [{"key": "s3cret"}]}"#,
+                "salted",
+            ),
+            (
+                r#"[{"key": "s3cret", "roles": "s3cret"}]"#,
+                "key 1: \"roles\"",
+            ),
+            (
+                r#"[{"key": "a", "name": "n"}, {"key": "s3cret", "name": "n"}]"#,
+                "key 2: an earlier key",
+            ),
+            (r#"[{"key": "${secret:s3cret}"}]"#, "placeholder"),
+            ("[{\"key\": \"s3cret\"", "neither JSON nor YAML"),
+            ("s3cret", "no keys"),
+        ] {
+            let error = format!("{:#}", parse(text, None).err().expect("an error"));
+            assert!(
+                error.contains(cause) && !error.contains("s3cret"),
+                "{error}"
+            );
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! The entries of one fleet, with their indexes.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Serialize};
+
+use super::{AccessRecord, ApiKeyUsage};
+use crate::{Digest, Millis};
+
+/// Cloning is cheap.
+#[derive(Clone, Debug, Default)]
+pub struct AccessList {
+    pub(crate) meta: AccessListMeta,
+    pub(crate) records: OrdMap<Digest, Arc<AccessRecord>>,
+    pub(crate) usage: OrdMap<Digest, ApiKeyUsage>,
+    by_revision: OrdMap<u64, Arc<AccessRecord>>,
+    keys_by_name: OrdMap<(Arc<str>, u64), Arc<AccessRecord>>,
+    revocations_by_id: OrdMap<u64, Arc<AccessRecord>>,
+    /// The keys and the revocations that have an end, by [`AccessEntry::prune_ms`](super::AccessEntry::prune_ms).
+    by_prune_time: [OrdSet<(Millis, Digest)>; 2],
+}
+
+/// It outlives its fleet, so that a new fleet with the same name repeats no revision.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccessListMeta {
+    pub revision: u64,
+    /// A node with an earlier revision may have missed a change of an entry that is pruned, and needs the whole list.
+    pub pruned_through: u64,
+    pub recovered: Option<RecoveredEntries>,
+    /// Whether KrakenD CE may serve API keys and shared limits, which it ignores. That holds only for a fleet that has had them in
+    /// every version since a release that accepted this.
+    pub allows_community_edition: bool,
+}
+
+/// The restrictions that nodes have brought back since the last restore.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecoveredEntries {
+    pub epoch: u64,
+    pub last_ms: Millis,
+    pub keys: u64,
+    pub revocations: u64,
+    /// The names of the first few keys.
+    pub key_names: Vec<String>,
+}
+
+impl AccessList {
+    pub fn meta(&self) -> &AccessListMeta {
+        &self.meta
+    }
+
+    pub fn get(&self, digest: &Digest) -> Option<&Arc<AccessRecord>> {
+        self.records.get(digest)
+    }
+
+    pub fn usage(&self, digest: &Digest) -> ApiKeyUsage {
+        self.usage.get(digest).copied().unwrap_or_default()
+    }
+
+    /// Whether [`Self::changes_after`] brings a node with this revision up to date.
+    pub fn has_changes_after(&self, revision: u64) -> bool {
+        (self.meta.pruned_through..=self.meta.revision).contains(&revision)
+    }
+
+    pub fn changes_after(&self, revision: u64) -> impl Iterator<Item = &Arc<AccessRecord>> {
+        let later = (Bound::Excluded(revision), Bound::Unbounded);
+        self.by_revision.range(later).map(|it| it.1)
+    }
+
+    /// The keys from this name and id on, sorted by both.
+    pub fn keys_from(&self, name: &str, id: u64) -> impl Iterator<Item = &Arc<AccessRecord>> {
+        self.keys_by_name.range((name.into(), id)..).map(|it| it.1)
+    }
+
+    /// The keys with this name, oldest first.
+    pub fn keys_named(&self, name: &str) -> impl Iterator<Item = &Arc<AccessRecord>> {
+        let keys = self.keys_from(name, 0);
+        keys.take_while(move |it| it.entry.key_name() == Some(name))
+    }
+
+    /// The revocations before this id, newest first.
+    pub fn revocations_before(&self, id: u64) -> impl Iterator<Item = &Arc<AccessRecord>> {
+        self.revocations_by_id.range(..id).rev().map(|it| it.1)
+    }
+
+    /// The revocations and then the keys that have an end, each kind by that time.
+    pub(crate) fn by_end(&self) -> [impl Iterator<Item = &Arc<AccessRecord>>; 2] {
+        let indexes = self.by_prune_time.each_ref();
+        indexes.map(|index| index.iter().filter_map(|it| self.records.get(&it.1)))
+    }
+
+    pub(crate) fn insert(&mut self, record: Arc<AccessRecord>) {
+        let (entry, id) = (&record.entry, record.id);
+        self.remove(&entry.digest);
+        match entry.key_name() {
+            Some(name) => self.keys_by_name.insert((name.into(), id), record.clone()),
+            None => self.revocations_by_id.insert(id, record.clone()),
+        };
+        let index = &mut self.by_prune_time[usize::from(entry.key_name().is_some())];
+        index.extend(entry.prune_ms().map(|at| (at, entry.digest)));
+        self.by_revision.insert(record.revision, record.clone());
+        self.records.insert(entry.digest, record);
+    }
+
+    /// Leaves the entry's usage.
+    pub(crate) fn remove(&mut self, digest: &Digest) -> Option<Arc<AccessRecord>> {
+        let record = self.records.remove(digest)?;
+        let name = record.entry.key_name();
+        match name {
+            Some(name) => self.keys_by_name.remove(&(name.into(), record.id)),
+            None => self.revocations_by_id.remove(&record.id),
+        };
+        if let Some(at) = record.entry.prune_ms() {
+            self.by_prune_time[usize::from(name.is_some())].remove(&(at, *digest));
+        }
+        self.by_revision.remove(&record.revision);
+        Some(record)
+    }
+}

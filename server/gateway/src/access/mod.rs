@@ -1,0 +1,233 @@
+//! The API keys and revoked tokens that change without a new configuration. The node fills the store, and requests only read it.
+
+mod token_screen;
+mod watch;
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
+
+use rustc_hash::FxHashMap;
+use serde_json::{Map, Value};
+use tokio::sync::Notify;
+
+use crate::samples::wall_clock_ms;
+pub use token_screen::{TokenRevokedError, TokenScreen};
+pub(crate) use watch::Credentials;
+pub use watch::RevocationWatch;
+
+/// The SHA-256 of an API key.
+pub type KeyDigest = [u8; 32];
+
+/// An accepted API key, from the store or from the configuration.
+#[derive(Debug, Default)]
+pub(crate) struct ApiKey {
+    pub name: String,
+    pub roles: Vec<String>,
+    /// Unix milliseconds. It is 0 once the key is revoked.
+    end_ms: AtomicU64,
+    requests: AtomicU64,
+    errors: AtomicU64,
+    last_used_ms: AtomicU64,
+}
+
+/// The requests with one key since they were last taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeyUsage {
+    pub digest: KeyDigest,
+    pub requests: u64,
+    pub errors: u64,
+    pub last_used_ms: u64,
+}
+
+/// Both engines of a node share one store. Times are Unix milliseconds, by this machine's clock.
+#[derive(Debug, Default)]
+pub struct AccessStore {
+    keys: RwLock<FxHashMap<KeyDigest, Arc<ApiKey>>>,
+    /// The end of each revocation, by claim and value.
+    revocations: RwLock<HashMap<String, HashMap<String, u64>>>,
+    has_revocations: AtomicBool,
+    /// Increases with each [`Self::notify_streams`].
+    generation: AtomicU64,
+    changed: Notify,
+}
+
+impl ApiKey {
+    pub fn new(name: String, roles: Vec<String>, end_ms: u64) -> Arc<Self> {
+        Arc::new(Self {
+            name,
+            roles,
+            end_ms: end_ms.into(),
+            ..Self::default()
+        })
+    }
+
+    pub fn end_ms(&self) -> u64 {
+        self.end_ms.load(Ordering::SeqCst)
+    }
+
+    pub fn record_request(&self, now_ms: u64, is_error: bool) {
+        self.last_used_ms.store(now_ms, Ordering::Relaxed);
+        self.requests.fetch_add(1, Ordering::Relaxed);
+        if is_error {
+            self.errors.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
+impl AccessStore {
+    /// Accepts a key until `end_ms`.
+    pub fn set_key(&self, digest: KeyDigest, name: &str, roles: &[String], end_ms: u64) {
+        let mut keys = self.keys.write().unwrap_or_else(PoisonError::into_inner);
+        match keys.get(&digest) {
+            Some(key) if key.name == name && key.roles == roles => {
+                key.end_ms.store(end_ms, Ordering::SeqCst)
+            }
+            _ => end(keys.insert(digest, ApiKey::new(name.into(), roles.into(), end_ms))),
+        }
+    }
+
+    pub fn remove_key(&self, digest: &KeyDigest) {
+        let mut keys = self.keys.write().unwrap_or_else(PoisonError::into_inner);
+        end(keys.remove(digest));
+    }
+
+    /// Rejects the tokens whose claim has this value until `end_ms`, or accepts them again (`None`).
+    pub fn set_revocation(&self, claim: &str, value: &str, end_ms: Option<u64>) {
+        let mut claims = self
+            .revocations
+            .write()
+            .unwrap_or_else(PoisonError::into_inner);
+        let values = claims.entry(claim.into()).or_default();
+        match end_ms {
+            Some(end_ms) => values.insert(value.into(), end_ms),
+            None => values.remove(value),
+        };
+        if values.is_empty() {
+            claims.remove(claim);
+        }
+        self.has_revocations
+            .store(!claims.is_empty(), Ordering::SeqCst);
+    }
+
+    /// Makes open streams and WebSockets check their credentials. Call it after a batch of changes.
+    pub fn notify_streams(&self) {
+        self.generation.fetch_add(1, Ordering::SeqCst);
+        self.changed.notify_waiters();
+    }
+
+    /// Takes the usage of at most `limit` keys. The others retain theirs for a later call.
+    pub fn take_usage(&self, limit: usize) -> Vec<KeyUsage> {
+        let keys = self.keys.read().unwrap_or_else(PoisonError::into_inner);
+        let used = keys
+            .iter()
+            .filter(|it| it.1.requests.load(Ordering::Relaxed) > 0);
+        // A random start keeps the same busy keys from filling each batch.
+        let start = rand::random_range(0..used.clone().count().max(1));
+        let rotated = used.clone().skip(start).chain(used.take(start));
+        let usage = rotated.take(limit).map(|(digest, key)| KeyUsage {
+            digest: *digest,
+            requests: key.requests.swap(0, Ordering::Relaxed),
+            errors: key.errors.swap(0, Ordering::Relaxed),
+            last_used_ms: key.last_used_ms.load(Ordering::Relaxed),
+        });
+        usage.collect()
+    }
+
+    /// The key with this digest, even if it has ended.
+    pub(crate) fn key(&self, digest: &KeyDigest) -> Option<Arc<ApiKey>> {
+        let keys = self.keys.read().unwrap_or_else(PoisonError::into_inner);
+        keys.get(digest).cloned()
+    }
+
+    /// Read it before checking a token, so that a revocation in between is not missed.
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.load(Ordering::SeqCst)
+    }
+
+    fn has_revocations(&self) -> bool {
+        self.has_revocations.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn is_token_revoked(&self, token: &Map<String, Value>) -> bool {
+        if !self.has_revocations() {
+            return false;
+        }
+        let claims = self
+            .revocations
+            .read()
+            .unwrap_or_else(PoisonError::into_inner);
+        claims.iter().any(|(claim, revoked)| {
+            let is_revoked =
+                |text: &str| revoked.get(text).is_some_and(|end| wall_clock_ms() < *end);
+            find_claim(token, claim).is_some_and(|value| has_text(value, &is_revoked))
+        })
+    }
+}
+
+fn end(key: Option<Arc<ApiKey>>) {
+    if let Some(key) = key {
+        key.end_ms.store(0, Ordering::SeqCst);
+    }
+}
+
+/// A name with dots is a claim of its own, as in `https://example.org/tenant`, or else a path.
+fn find_claim<'t>(token: &'t Map<String, Value>, name: &str) -> Option<&'t Value> {
+    token.get(name).or_else(|| {
+        let mut splits = name.match_indices('.').map(|it| it.0);
+        splits.find_map(|dot| find_claim(token.get(&name[..dot])?.as_object()?, &name[dot + 1..]))
+    })
+}
+
+fn has_text(value: &Value, matches: &dyn Fn(&str) -> bool) -> bool {
+    match value {
+        Value::String(text) => matches(text),
+        Value::Number(_) | Value::Bool(_) => matches(&value.to_string()),
+        Value::Array(items) => items.iter().any(|it| has_text(it, matches)),
+        Value::Null | Value::Object(_) => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_revocation_matches_texts_numbers_list_items_and_nested_claims_until_its_end() {
+        let token = json!({"sub": "eve", "uid": 7, "aud": ["a", "b"], "org": {"id": "x"}, "https://a.b/c": {"d": "y"}});
+        let token = token.as_object().expect("an object");
+        for (claim, value, end_ms, is_revoked) in [
+            ("sub", "eve", u64::MAX, true),
+            ("sub", "Eve", u64::MAX, false),
+            ("jti", "eve", u64::MAX, false),
+            ("sub", "eve", 1, false),
+            ("uid", "7", u64::MAX, true),
+            ("aud", "b", u64::MAX, true),
+            ("org.id", "x", u64::MAX, true),
+            ("https://a.b/c.d", "y", u64::MAX, true),
+        ] {
+            let store = AccessStore::default();
+            store.set_revocation(claim, value, Some(end_ms));
+            assert_eq!(store.is_token_revoked(token), is_revoked, "{claim} {value}");
+            store.set_revocation(claim, value, None);
+            assert!(!store.is_token_revoked(token) && !store.has_revocations());
+        }
+    }
+
+    #[test]
+    fn usage_is_taken_once_and_in_batches() {
+        let store = AccessStore::default();
+        for byte in 0..5 {
+            store.set_key([byte; 32], "name", &[], u64::MAX);
+            store
+                .key(&[byte; 32])
+                .expect("a key")
+                .record_request(9, byte == 0);
+        }
+        let batches = [3, 3, 3].map(|limit| store.take_usage(limit));
+        assert_eq!(batches.each_ref().map(Vec::len), [3, 2, 0]);
+        assert_eq!(batches.iter().flatten().map(|it| it.errors).sum::<u64>(), 1);
+    }
+}

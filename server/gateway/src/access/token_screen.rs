@@ -1,0 +1,152 @@
+//! Rejects revoked tokens in front of a real KrakenD.
+//!
+//! The signature is not verified: a forged token with a revoked claim deserves its 401 too. But every spelling of a token that
+//! KrakenD accepts must be recognized. Its library drops white space, ignores the spare bits of Base64, and also reads the JSON
+//! serialization.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::alphabet::URL_SAFE;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
+use http::HeaderName;
+use http::header::{AUTHORIZATION, COOKIE};
+use http::request::Parts;
+
+use super::{AccessStore, Credentials, RevocationWatch};
+use crate::config::read_leniently;
+use crate::engine::RouteTable;
+use crate::header_values;
+use crate::layers::lowercased;
+
+const LENIENT_BASE64: GeneralPurpose =
+    GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
+
+/// A request has a revoked token.
+#[derive(Debug, PartialEq, Eq)]
+pub struct TokenRevokedError;
+
+/// The places from which a configuration's endpoints take tokens.
+#[derive(Debug, Default)]
+pub struct TokenScreen {
+    headers: HashSet<HeaderName>,
+    cookies: HashSet<String>,
+    /// The method and path of each endpoint with `auth/validator`.
+    protected: HashSet<String>,
+}
+
+impl TokenScreen {
+    /// Returns `None` if no endpoint checks tokens.
+    pub fn for_document(document: &[u8]) -> Option<Self> {
+        let mut screen = Self::default();
+        for endpoint in &read_leniently(document)?.endpoints {
+            let Some(options) = endpoint.extra.get("auth/validator").map(lowercased) else {
+                continue;
+            };
+            let text = |name: &str| options[name].as_str().filter(|it| !it.is_empty());
+            screen.headers.insert(AUTHORIZATION);
+            screen
+                .headers
+                .extend(text("auth_header_name").and_then(|it| it.parse::<HeaderName>().ok()));
+            screen
+                .cookies
+                .insert(text("cookie_key").unwrap_or("access_token").into());
+            screen
+                .protected
+                .insert(format!("{} {}", endpoint.method, endpoint.endpoint));
+        }
+        (!screen.protected.is_empty()).then_some(screen)
+    }
+
+    /// Returns a watch for the response if the request has a token. An endpoint without a token check stays open to a revoked
+    /// token, so that its holder can sign in again.
+    ///
+    /// # Errors
+    /// The request must get 401.
+    pub fn check(
+        &self,
+        store: &Arc<AccessStore>,
+        routes: Option<&RouteTable>,
+        head: &Parts,
+    ) -> Result<Option<Box<RevocationWatch>>, TokenRevokedError> {
+        let headers = self.headers.iter().flat_map(|it| head.headers.get_all(it));
+        let cookies = header_values::items(&head.headers, COOKIE, b';').filter_map(|pair| {
+            let (name, value) = pair.split_at(pair.iter().position(|it| *it == b'=')?);
+            self.cookies
+                .contains(str::from_utf8(name).ok()?.trim())
+                .then_some(value)
+        });
+        let texts = headers.map(|it| it.as_bytes()).chain(cookies);
+        let texts: Vec<_> = texts.map(<[u8]>::to_vec).collect();
+        let method = head.method.as_str();
+        let is_open = || {
+            let endpoint = routes.and_then(|it| it.endpoint_of(method, head.uri.path()));
+            endpoint.is_some_and(|it| !self.protected.contains(&format!("{method} {it}")))
+        };
+        if texts.is_empty() || is_open() {
+            return Ok(None);
+        }
+        let generation = store.generation();
+        if is_any_revoked(store, &texts) {
+            return Err(TokenRevokedError);
+        }
+        Ok(Credentials::unverified(texts, generation).watch(store))
+    }
+}
+
+/// No client sends the JSON serialization, so it counts as revoked instead of being parsed.
+pub(super) fn is_any_revoked(store: &AccessStore, texts: &[Vec<u8>]) -> bool {
+    let is_revoked = |text: &Vec<u8>| {
+        let payload = text
+            .split(|it| *it == b'.')
+            .nth(1)
+            .unwrap_or_default()
+            .iter()
+            .copied();
+        let payload = payload.filter(|it| it.is_ascii_alphanumeric() || b"-_".contains(it));
+        let payload = LENIENT_BASE64
+            .decode(payload.collect::<Vec<_>>())
+            .unwrap_or_default();
+        let claims = serde_json::from_str(&String::from_utf8_lossy(&payload));
+        text.contains(&b'{') || claims.is_ok_and(|it| store.is_token_revoked(&it))
+    };
+    store.has_revocations() && texts.iter().any(is_revoked)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::parse_routes;
+
+    #[test]
+    fn every_spelling_of_a_revoked_token_is_rejected_where_tokens_are_checked() {
+        let document = br#"{"version": 3, "host": ["http://b"], "endpoints": [
+            {"endpoint": "/login", "backend": [{"url_pattern": "/"}]},
+            {"endpoint": "/a/{id}", "backend": [{"url_pattern": "/"}], "extra_config": {"auth/validator":
+                {"alg": "HS256", "jwk_url": "https://k", "cookie_key": "session", "auth_header_name": "X-Token"}}}]}"#;
+        let screen = TokenScreen::for_document(document).expect("a token check");
+        let (routes, store) = (parse_routes(document), Arc::<AccessStore>::default());
+        store.set_revocation("sub", "eve", Some(u64::MAX));
+        let is_rejected = |path: &str, name: &str, value: &str| {
+            let request = http::Request::get(path)
+                .header(name, value.as_bytes())
+                .body(());
+            let head = request.expect("a request").into_parts().0;
+            screen.check(&store, routes.as_ref(), &head).is_err()
+        };
+        // The payload is {"sub":"eve"}.
+        for (name, value) in [
+            ("authorization", "Bearer h.eyJzdWIiOiJldmUifQ.s"),
+            ("x-token", "h.eyJzdWIiOiJldmUifQ==.s"),
+            ("x-token", "h.eyJzdW IiOiJl\u{a0}dmUifR.s"),
+            ("x-token", r#"Bearer {"payload":"eyJzdWIiOiJldmUifQ"}"#),
+            ("cookie", "a=b.c; session=\"h.eyJzdWIiOiJldmUifQ.s\""),
+        ] {
+            assert!(is_rejected("/a/1", name, value), "{value}");
+            assert!(is_rejected("/unknown", name, value), "{value}");
+            assert!(!is_rejected("/login", name, value), "{value}");
+        }
+        assert!(!is_rejected("/a/1", "x-token", "h.eyJzdWIiOiJib2IifQ.s"));
+    }
+}

@@ -1,0 +1,127 @@
+//! Notices when the credentials of an open stream or WebSocket are revoked.
+
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use serde_json::{Map, Value};
+
+use super::{AccessStore, ApiKey, token_screen};
+use crate::samples::wall_clock_ms;
+
+/// A timer does not follow a change of the wall clock, so a key's expiry is checked at least this often.
+const MAX_EXPIRY_WAIT: Duration = Duration::from_secs(60);
+
+/// The credentials with which a request was admitted.
+#[derive(Debug, Default)]
+pub struct Credentials {
+    pub(crate) api_key: Option<Arc<ApiKey>>,
+    /// The token, and the store's generation before it was checked.
+    token: Option<(AdmittedToken, u64)>,
+}
+
+#[derive(Debug)]
+enum AdmittedToken {
+    Verified(Map<String, Value>),
+    /// The texts that KrakenD may have taken its token from. They are parsed only while something is revoked.
+    Unverified(Vec<Vec<u8>>),
+}
+
+impl Credentials {
+    pub(crate) fn set_claims(&mut self, claims: Map<String, Value>, generation: u64) {
+        self.token = Some((AdmittedToken::Verified(claims), generation));
+    }
+
+    pub(super) fn unverified(texts: Vec<Vec<u8>>, generation: u64) -> Self {
+        Self {
+            api_key: None,
+            token: Some((AdmittedToken::Unverified(texts), generation)),
+        }
+    }
+
+    /// Returns `None` if there are no credentials.
+    pub(crate) fn watch(self, store: &Arc<AccessStore>) -> Option<Box<RevocationWatch>> {
+        (self.api_key.is_some() || self.token.is_some()).then(|| {
+            Box::new(RevocationWatch {
+                store: store.clone(),
+                credentials: self,
+                wakeup: None,
+            })
+        })
+    }
+}
+
+/// Watches the credentials of one response.
+pub struct RevocationWatch {
+    store: Arc<AccessStore>,
+    credentials: Credentials,
+    /// Created when the response first has to wait, which most never do.
+    wakeup: Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
+}
+
+impl RevocationWatch {
+    /// Whether the key has ended or the token is revoked. It is cheap while the store is unchanged.
+    pub fn is_revoked(&mut self) -> bool {
+        let end_ms = self.key_end_ms();
+        if end_ms != u64::MAX && wall_clock_ms() >= end_ms {
+            return true;
+        }
+        let generation = self.store.generation();
+        let Some((token, checked)) = self
+            .credentials
+            .token
+            .as_mut()
+            .filter(|it| it.1 != generation)
+        else {
+            return false;
+        };
+        let is_revoked = match token {
+            AdmittedToken::Verified(claims) => self.store.is_token_revoked(claims),
+            AdmittedToken::Unverified(texts) => token_screen::is_any_revoked(&self.store, texts),
+        };
+        if !is_revoked {
+            *checked = generation;
+        }
+        is_revoked
+    }
+
+    /// Is ready once [`Self::is_revoked`] holds.
+    pub fn poll_revoked(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        loop {
+            let generation = self.store.generation();
+            if self.is_revoked() {
+                return Poll::Ready(());
+            }
+            let end_ms = self.key_end_ms();
+            let wait = || Box::pin(wait_for_change(self.store.clone(), generation, end_ms)) as _;
+            ready!(self.wakeup.get_or_insert_with(wait).as_mut().poll(cx));
+            self.wakeup = None;
+        }
+    }
+
+    fn key_end_ms(&self) -> u64 {
+        let key = self.credentials.api_key.as_ref();
+        key.map_or(u64::MAX, |it| it.end_ms())
+    }
+}
+
+async fn wait_for_change(store: Arc<AccessStore>, generation: u64, end_ms: u64) {
+    let mut changed = pin!(store.changed.notified());
+    changed.as_mut().enable();
+    if store.generation() != generation {
+        return;
+    }
+    if end_ms == u64::MAX {
+        return changed.await;
+    }
+    let remaining = Duration::from_millis(end_ms.saturating_sub(wall_clock_ms()));
+    // The caller checks the credentials again after either outcome.
+    let _ = tokio::time::timeout(remaining.min(MAX_EXPIRY_WAIT), changed).await;
+}
+
+impl std::fmt::Debug for RevocationWatch {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RevocationWatch").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,169 @@
+//! `auth/api-keys`: only requests with a key from the configuration or from the node's store reach the backends.
+//!
+//! Only KrakenD's Enterprise edition has this feature, so the implementation follows its documentation.
+
+mod options;
+mod source;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, ready};
+use http::{HeaderName, HeaderValue, Response, StatusCode};
+use serde_json::Value;
+use sha2::{Digest as _, Sha256};
+
+use super::identity_headers::remove_in_any_spelling;
+use crate::access::{AccessStore, ApiKey};
+use crate::config::{EndpointConfig, ServiceConfig};
+use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
+use crate::layers::qos::ratelimit::shared;
+use crate::layers::{BuildContext, Diagnostics, LayerBuildError};
+use crate::samples::wall_clock_ms;
+pub use options::ServiceOptions as ApiKeyOptions;
+use options::{EndpointOptions, ServiceOptions};
+use source::{KeyLocation, KeySource};
+pub use source::{QueryRedactor, key_in_header};
+
+pub const NAMESPACE: &str = "auth/api-keys";
+/// The propagated role on an endpoint that requires none.
+const ANY_ROLE: HeaderValue = HeaderValue::from_static("ANY");
+
+struct ApiKeyLayer {
+    source: KeySource,
+    service: Arc<ServiceOptions>,
+    store: Arc<AccessStore>,
+    /// The accepted roles, each with its value for the role header. If there are none, every key is accepted.
+    roles: Vec<(String, HeaderValue)>,
+    next: NextResponder,
+}
+
+/// Removes a client's own role header on every endpoint, because a backend cannot tell which ones check keys.
+struct RoleHeaderFilter {
+    header: HeaderName,
+    next: NextResponder,
+}
+
+pub fn check_service(options: &Value, diagnostics: &mut Diagnostics) {
+    ServiceOptions::parse(options, diagnostics);
+}
+
+pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
+    EndpointOptions::parse(options, diagnostics);
+}
+
+pub fn wrap_service(
+    _: &Value,
+    next: NextResponder,
+    context: &BuildContext<'_>,
+) -> Result<NextResponder, LayerBuildError> {
+    Ok(match context.auth.api_keys.role_header.clone() {
+        Some(header) => Arc::new(RoleHeaderFilter { header, next }),
+        None => next,
+    })
+}
+
+pub fn wrap(
+    options: &Value,
+    next: NextResponder,
+    context: &BuildContext<'_>,
+) -> Result<NextResponder, LayerBuildError> {
+    let mut diagnostics = Diagnostics::default();
+    let options = EndpointOptions::parse(options, &mut diagnostics);
+    let service = context.auth.api_keys.clone();
+    let source = KeySource::resolve(&service.location, &options.location, &mut diagnostics);
+    diagnostics.ensure_no_errors()?;
+    let every = Duration::from_secs(1);
+    Ok(Arc::new(ApiKeyLayer {
+        source,
+        service,
+        store: context.access.clone(),
+        roles: options.roles,
+        next: shared::limit_each_api_key(options.client_max_rate, every, next, context),
+    }))
+}
+
+/// Where an endpoint takes its key from, if it checks keys.
+fn source_of(service: &KeyLocation, endpoint: &EndpointConfig) -> Option<KeySource> {
+    let mut diagnostics = Diagnostics::default();
+    let options = EndpointOptions::parse(endpoint.extra.get(NAMESPACE)?, &mut diagnostics);
+    Some(KeySource::resolve(
+        service,
+        &options.location,
+        &mut diagnostics,
+    ))
+}
+
+impl ServiceOptions {
+    /// The headers that carry a key to any endpoint, and the redactor for the query parameters that do.
+    pub fn sources(&self, service: &ServiceConfig) -> (Vec<HeaderName>, QueryRedactor) {
+        let (mut headers, mut redactor) = (Vec::new(), QueryRedactor::default());
+        for source in service
+            .endpoints
+            .iter()
+            .filter_map(|it| source_of(&self.location, it))
+        {
+            match source {
+                KeySource::Header(name) if !headers.contains(&name) => headers.push(name),
+                KeySource::Header(_) => {}
+                KeySource::Query(name) => redactor.add(name),
+            }
+        }
+        (headers, redactor)
+    }
+}
+
+impl ApiKeyLayer {
+    /// The store comes first, so that revoking an imported key also ends its copy in the configuration.
+    fn find_key(&self, request: &mut ClientRequest, now_ms: u64) -> Option<Arc<ApiKey>> {
+        let text = self.source.take_key(&mut request.parts)?;
+        let stored = self.store.key(&Sha256::digest(&text).into());
+        let key = stored.or_else(|| self.service.find_key(&text))?;
+        (now_ms < key.end_ms()).then_some(key)
+    }
+
+    /// The key's first role that the endpoint accepts.
+    fn matching_role(&self, key: &ApiKey) -> Option<HeaderValue> {
+        if self.roles.is_empty() {
+            return Some(ANY_ROLE);
+        }
+        let accepted = |role: &String| self.roles.iter().find(|it| it.0 == *role);
+        key.roles.iter().find_map(accepted).map(|it| it.1.clone())
+    }
+}
+
+impl Responder for ApiKeyLayer {
+    fn respond(&self, mut request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
+        let now_ms = wall_clock_ms();
+        let Some(key) = self.find_key(&mut request, now_ms) else {
+            return unauthorized();
+        };
+        let Some(role) = self.matching_role(&key) else {
+            key.record_request(now_ms, true);
+            return unauthorized();
+        };
+        if let Some(header) = &self.service.role_header {
+            request.parts.headers.insert(header, role);
+        }
+        request.credentials.api_key = Some(key.clone());
+        let counted = self.next.respond(request).inspect(move |response| {
+            key.record_request(now_ms, response.status().as_u16() >= 400);
+        });
+        counted.boxed()
+    }
+}
+
+/// A missing key, an unknown one and a wrong role get the same response, as in KrakenD.
+fn unauthorized() -> BoxFuture<'static, Response<GatewayBody>> {
+    let mut response = Response::new(GatewayBody::full(""));
+    *response.status_mut() = StatusCode::UNAUTHORIZED;
+    ready(response).boxed()
+}
+
+impl Responder for RoleHeaderFilter {
+    fn respond(&self, mut request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
+        remove_in_any_spelling(&mut request.parts.headers, &self.header);
+        self.next.respond(request)
+    }
+}

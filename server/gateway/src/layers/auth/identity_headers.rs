@@ -1,0 +1,78 @@
+//! The headers that say who a client is. A rate limit may rely on one only where a key or token check has set it.
+
+use std::sync::Arc;
+
+use http::{HeaderMap, HeaderName};
+
+use super::api_keys::{self, ApiKeyOptions, QueryRedactor};
+use super::validator;
+use crate::config::{EndpointConfig, ServiceConfig};
+use crate::layers::{Diagnostics, FeatureError};
+
+/// The authentication of a whole configuration.
+pub struct ServiceAuthentication {
+    pub api_keys: Arc<ApiKeyOptions>,
+    /// The headers in which clients send API keys.
+    pub key_headers: Vec<HeaderName>,
+    pub key_redactor: QueryRedactor,
+    /// The headers that the check of any endpoint sets.
+    identity_headers: Vec<HeaderName>,
+}
+
+impl ServiceAuthentication {
+    pub fn new(service: &ServiceConfig) -> Result<Self, FeatureError> {
+        let mut diagnostics = Diagnostics::default();
+        let options = service.extra.get(api_keys::NAMESPACE);
+        let options = options.map(|it| ApiKeyOptions::parse(it, &mut diagnostics));
+        diagnostics
+            .ensure_no_errors()
+            .map_err(|reason| FeatureError {
+                namespace: api_keys::NAMESPACE,
+                reason,
+            })?;
+        let api_keys = Arc::new(options.unwrap_or_default());
+        let (key_headers, key_redactor) = api_keys.sources(service);
+        let claims = service.endpoints.iter().flat_map(validator::claim_headers);
+        let mut identity_headers: Vec<_> = claims.chain(api_keys.role_header.clone()).collect();
+        identity_headers.sort_unstable_by(|a, b| a.as_str().cmp(b.as_str()));
+        identity_headers.dedup();
+        Ok(Self {
+            api_keys,
+            key_headers,
+            key_redactor,
+            identity_headers,
+        })
+    }
+
+    pub fn is_identity_header(&self, name: &HeaderName) -> bool {
+        self.identity_headers.contains(name)
+    }
+
+    /// Whether other endpoints set this header and `endpoint` does not, so that there it comes from the client.
+    pub fn is_forgeable(&self, name: &HeaderName, endpoint: Option<&EndpointConfig>) -> bool {
+        let sets_header = |it: &EndpointConfig| {
+            let sets_role = self.api_keys.role_header.as_ref() == Some(name)
+                && it.extra.get(api_keys::NAMESPACE).is_some();
+            sets_role || validator::claim_headers(it).contains(name)
+        };
+        self.is_identity_header(name) && !endpoint.is_some_and(sets_header)
+    }
+}
+
+/// Removes a header whether it is spelled with hyphens or underscores, because CGI, PHP and WSGI backends read `X_Role` as
+/// `X-Role`.
+pub fn remove_in_any_spelling(headers: &mut HeaderMap, name: &HeaderName) {
+    let normalized = |byte: u8| if byte == b'_' { b'-' } else { byte };
+    let name = name.as_str();
+    let spellings = headers.keys().filter(|it| {
+        let other = it.as_str();
+        other.len() == name.len()
+            && other
+                .bytes()
+                .map(normalized)
+                .eq(name.bytes().map(normalized))
+    });
+    for spelling in spellings.cloned().collect::<Vec<_>>() {
+        headers.remove(spelling);
+    }
+}

@@ -1,0 +1,166 @@
+//! Identifies a request's client for a limit, so that the client can neither change its identity nor take another's.
+
+use std::borrow::Cow;
+use std::net::{IpAddr, Ipv6Addr};
+
+use http::HeaderName;
+use http::header::{AUTHORIZATION, COOKIE};
+use krakend_redact::{is_secret_name, may_name_secret};
+use sha2::{Digest as _, Sha256};
+
+use crate::config::ClientIpRules;
+use crate::exchange::ClientRequest;
+use crate::layers::BuildContext;
+use crate::layers::auth::api_keys::key_in_header;
+use crate::layers::qos::ratelimit::bucket::RateLimitOptionReader;
+
+const MAX_LABEL_CHARS: usize = 100;
+
+/// The options `strategy` and `key`.
+pub(super) enum ClientStrategy {
+    /// The header in which a trusted proxy names the client, if it is not the router's.
+    Address(Option<HeaderName>),
+    Header(HeaderName),
+    Param(String),
+    ApiKey,
+}
+
+/// A strategy, resolved against the rest of the configuration.
+pub(super) enum ClientIdentifier {
+    /// No proxy is trusted.
+    Peer,
+    /// The address that the router has resolved.
+    Client,
+    Forwarded(ClientIpRules),
+    Header {
+        name: HeaderName,
+        is_secret: bool,
+    },
+    /// The API key's name if it has been checked, and otherwise the key or token in this header.
+    Credential(HeaderName),
+    Param(String),
+}
+
+pub(super) enum ClientId<'r> {
+    /// An IPv6 address stands for its /64 network, because one client usually has a whole one.
+    Address(IpAddr),
+    Text(&'r [u8]),
+    Secret(Cow<'r, [u8]>),
+    ApiKey(&'r str),
+}
+
+impl ClientStrategy {
+    pub fn parse(reader: &mut RateLimitOptionReader<'_>) -> Option<Self> {
+        let (strategy, key) = (reader.text("strategy").to_lowercase(), reader.text("key"));
+        let (pointer, message) = match (strategy.as_str(), key.parse::<HeaderName>()) {
+            ("ip" | "", _) if key.is_empty() => return Some(Self::Address(None)),
+            ("ip", Ok(name)) => return Some(Self::Address(Some(name))),
+            ("header", Ok(name)) => return Some(Self::Header(name)),
+            ("param", _) if !key.is_empty() => return Some(Self::Param(key)),
+            ("ip" | "header", _) => ("/key", "key must name the header that identifies clients"),
+            ("param", _) => (
+                "/key",
+                "key must name the parameter that identifies clients",
+            ),
+            _ => ("/strategy", r#"strategy must be "ip", "header" or "param""#),
+        };
+        reader.diagnostics.error(pointer, message);
+        None
+    }
+
+    pub fn resolve(self, context: &BuildContext<'_>) -> ClientIdentifier {
+        let (rules, auth) = (&context.service.router.client_ip, context.auth);
+        match self {
+            Self::Address(_) if !rules.has_trusted_proxies() => ClientIdentifier::Peer,
+            Self::Address(None) => ClientIdentifier::Client,
+            Self::Address(Some(name)) => ClientIdentifier::Forwarded(rules.with_header(name)),
+            Self::Header(name) if auth.is_forgeable(&name, context.endpoint) => {
+                Self::Address(None).resolve(context)
+            }
+            Self::Header(name) if name == AUTHORIZATION || auth.key_headers.contains(&name) => {
+                ClientIdentifier::Credential(name)
+            }
+            Self::Header(name) => ClientIdentifier::Header {
+                is_secret: may_name_secret(name.as_str())
+                    || is_secret_name(name.as_str())
+                    || name == COOKIE,
+                name,
+            },
+            Self::Param(name) => ClientIdentifier::Param(name),
+            Self::ApiKey => ClientIdentifier::Credential(AUTHORIZATION),
+        }
+    }
+}
+
+impl ClientIdentifier {
+    /// Returns `None` if the request lacks the header or parameter.
+    pub fn identify<'r>(&self, request: &'r ClientRequest) -> Option<ClientId<'r>> {
+        let headers = &request.parts.headers;
+        let header =
+            |name: &HeaderName| Some(headers.get(name)?.as_bytes()).filter(|it| !it.is_empty());
+        Some(match self {
+            Self::Peer => ClientId::address(request.peer.ip()),
+            Self::Client => ClientId::address(request.client_ip),
+            Self::Forwarded(rules) => ClientId::address(rules.resolve(headers, request.peer)),
+            Self::Header {
+                name,
+                is_secret: true,
+            } => ClientId::Secret(header(name)?.into()),
+            Self::Header { name, .. } => ClientId::Text(header(name)?),
+            Self::Credential(name) => match &request.credentials.api_key {
+                Some(key) => ClientId::ApiKey(&key.name),
+                None => ClientId::Secret(key_in_header(header(name)?)?),
+            },
+            Self::Param(name) => {
+                let found = request
+                    .params
+                    .iter()
+                    .find(|it| it.0 == *name && !it.1.is_empty());
+                ClientId::Text(found?.1.as_bytes())
+            }
+        })
+    }
+}
+
+impl ClientId<'_> {
+    fn address(address: IpAddr) -> Self {
+        Self::Address(match address.to_canonical() {
+            IpAddr::V6(it) => Ipv6Addr::from_bits(it.to_bits() >> 64 << 64).into(),
+            address => address,
+        })
+    }
+
+    /// Each kind has its own first byte, so that a header's text cannot name the bucket of a key or an address.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        match self {
+            Self::Address(IpAddr::V4(it)) => [&b"a"[..], &it.octets()].concat(),
+            Self::Address(IpAddr::V6(it)) => [&b"a"[..], &it.octets()].concat(),
+            Self::Text(text) => [b"t", *text].concat(),
+            Self::Secret(text) => [b"t", &**text].concat(),
+            Self::ApiKey(name) => [b"k", name.as_bytes()].concat(),
+        }
+    }
+
+    /// Names the client for operators. A credential is named by the start of its SHA-256.
+    pub fn label(&self) -> String {
+        match self {
+            Self::Address(IpAddr::V6(network)) => format!("{network}/64"),
+            Self::Address(address) => address.to_string(),
+            Self::Text(text) => {
+                let text = String::from_utf8_lossy(text);
+                text.chars()
+                    .filter(|it| !it.is_control())
+                    .take(MAX_LABEL_CHARS)
+                    .collect()
+            }
+            Self::Secret(text) => {
+                let digest = Sha256::digest(text);
+                format!(
+                    "sha256:{:08x}",
+                    u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]])
+                )
+            }
+            Self::ApiKey(name) => format!("API key {name}"),
+        }
+    }
+}

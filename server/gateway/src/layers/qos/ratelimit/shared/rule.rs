@@ -1,0 +1,153 @@
+//! Applies limits to one request.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use http::{Response, StatusCode};
+use krakend_limiter::Decision;
+
+use super::client::{ClientId, ClientIdentifier};
+use super::options::LimitOptions;
+use super::quota::Quota;
+use crate::exchange::{ClientRequest, GatewayBody, Responder};
+use crate::layers::qos::ratelimit::bucket::RATE_LIMIT_MESSAGE;
+use crate::layers::{AccessLogErrors, BuildContext};
+use crate::limits::{LimitScope, LimitedClient, SharedLimiter};
+
+/// A limit for each client, one for all of them, or both.
+pub struct LimitRule {
+    name: String,
+    scope: LimitScope,
+    is_shadow: bool,
+    overall: Option<Quota>,
+    per_client: Option<(Quota, ClientIdentifier)>,
+    limiter: Arc<SharedLimiter>,
+}
+
+impl LimitRule {
+    pub fn new(options: LimitOptions, name: String, context: &BuildContext<'_>) -> Self {
+        let is_for_fleet = usize::from(options.scope == LimitScope::Fleet);
+        context
+            .limiter
+            .fleet_limits
+            .fetch_add(is_for_fleet, Ordering::Relaxed);
+        Self {
+            name,
+            scope: options.scope,
+            is_shadow: options.is_shadow,
+            overall: options.overall,
+            per_client: options
+                .per_client
+                .map(|(quota, strategy)| (quota, strategy.resolve(context))),
+            limiter: context.limiter.clone(),
+        }
+    }
+
+    /// Takes a token from the bucket of a client, or from the one for all clients.
+    async fn take(
+        &self,
+        quota: &Quota,
+        identifier: Option<&ClientIdentifier>,
+        request: &mut ClientRequest,
+    ) -> Option<Decision> {
+        let bytes = match identifier.map(|it| it.identify(request)) {
+            None => Some(Vec::new()),
+            Some(client) => client.map(|it| it.to_bytes()),
+        };
+        let key = self
+            .limiter
+            .bucket_key(&self.name, bytes.as_deref().unwrap_or(b"?"));
+        let decision = match bytes {
+            Some(_) => Some(
+                self.limiter
+                    .take(self.scope, key, quota.limit, &mut request.limiter_wait)
+                    .await,
+            ),
+            None => None,
+        };
+        if !decision.is_some_and(Decision::is_allowed) {
+            self.limiter
+                .limited
+                .record(key, self.is_shadow, || self.describe(identifier, request));
+        }
+        decision
+    }
+
+    fn describe(
+        &self,
+        identifier: Option<&ClientIdentifier>,
+        request: &ClientRequest,
+    ) -> LimitedClient {
+        let client = identifier.map(|it| it.identify(request));
+        LimitedClient {
+            limit: self.name.clone(),
+            is_personal: matches!(client, Some(Some(ClientId::Address(_) | ClientId::Text(_)))),
+            client: match client {
+                None => String::new(),
+                Some(None) => "(not identified)".into(),
+                Some(Some(client)) => client.label(),
+            },
+            is_shadow: self.is_shadow,
+            requests: 0,
+        }
+    }
+}
+
+impl Drop for LimitRule {
+    fn drop(&mut self) {
+        let is_for_fleet = usize::from(self.scope == LimitScope::Fleet);
+        self.limiter
+            .fleet_limits
+            .fetch_sub(is_for_fleet, Ordering::Relaxed);
+    }
+}
+
+/// Passes the request on if all rules admit it. As in KrakenD, a client over its limit or without an identity gets 429, and a
+/// request over the limit for all clients gets 503.
+pub async fn respond_within(
+    rules: &[LimitRule],
+    mut request: Box<ClientRequest>,
+    next: &dyn Responder,
+) -> Response<GatewayBody> {
+    let mut tightest: Option<(&Quota, u64)> = None;
+    for rule in rules {
+        let per_client = rule.per_client.as_ref().map(|it| (&it.0, Some(&it.1)));
+        let overall = rule.overall.as_ref().map(|it| (it, None));
+        for (quota, identifier) in [per_client, overall].into_iter().flatten() {
+            match rule.take(quota, identifier, &mut request).await {
+                Some(Decision::Allow { .. }) if rule.is_shadow => {}
+                _ if rule.is_shadow => break,
+                Some(Decision::Allow { remaining }) => {
+                    tightest = tightest
+                        .filter(|it| it.1 <= remaining)
+                        .or(Some((quota, remaining)));
+                }
+                decision => return rejection(quota, decision, identifier.is_some()),
+            }
+        }
+    }
+    let mut response = next.respond(request).await;
+    if let Some((quota, remaining)) = tightest {
+        quota.add_headers(Decision::Allow { remaining }, response.headers_mut());
+    }
+    response
+}
+
+fn rejection(
+    quota: &Quota,
+    decision: Option<Decision>,
+    is_per_client: bool,
+) -> Response<GatewayBody> {
+    let mut response = Response::new(GatewayBody::full(""));
+    *response.status_mut() = if is_per_client {
+        StatusCode::TOO_MANY_REQUESTS
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
+    };
+    // Waiting does not help a request that lacks an identity.
+    if let Some(decision) = decision {
+        quota.add_headers(decision, response.headers_mut());
+    }
+    AccessLogErrors::new([RATE_LIMIT_MESSAGE]).attach_to(&mut response);
+    response
+}

@@ -1,0 +1,343 @@
+//! Handlers for the API keys that the group manages.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use axum::{
+    Json,
+    body::Bytes,
+    extract::{Path, Query, State},
+    http::{HeaderMap, StatusCode},
+    response::{IntoResponse, Response},
+};
+use krakend_api as api;
+use krakend_domain::{
+    AccessChange, AccessList, AccessRecord, AccessSubject, Digest, MAX_ACCESS_BATCH, Millis,
+    NewApiKey, WatchTopic, api_key_digest,
+};
+use serde::Deserialize;
+use utoipa::IntoParams;
+use uuid::Uuid;
+
+use super::{AccessListQuery, AccessWrite, bad_cursor, validation};
+use crate::{
+    clock::{group_time_ms, rfc3339},
+    http::{
+        ApiContext,
+        auth::access::{RequireOperator, RequireViewer},
+        handlers::{
+            configuration::parse_fleet_name,
+            tokens::{created_token, parse_json_object},
+        },
+        openapi::common,
+        problem::ApiError,
+        read::{ReadOptions, json_response, read_state},
+        write::CommittedWrite,
+    },
+    publishing::require_fleet,
+};
+
+const DEFAULT_OVERLAP_S: u64 = 86_400;
+const SUFFIX_CHARS: usize = 4;
+
+fn now_ms(api: &ApiContext) -> Millis {
+    api.group.inspect(group_time_ms)
+}
+
+fn roles_of(record: &AccessRecord) -> &[String] {
+    match &record.entry.subject {
+        AccessSubject::ApiKey { roles, .. } => roles,
+        AccessSubject::Revocation { .. } => &[],
+    }
+}
+
+fn to_api(list: &AccessList, record: &AccessRecord, now: Millis) -> api::ApiKey {
+    let (entry, usage) = (&record.entry, list.usage(&record.entry.digest));
+    let name = entry.key_name().unwrap_or_default();
+    let mut later = list
+        .keys_from(name, record.id + 1)
+        .take_while(|it| it.entry.key_name() == Some(name));
+    api::ApiKey {
+        id: record.id,
+        name: name.into(),
+        roles: roles_of(record).to_vec(),
+        status: match entry.cancelled_ms {
+            Some(_) => api::ApiKeyStatus::Revoked,
+            None if !entry.is_active(now) => api::ApiKeyStatus::Expired,
+            None if later.next().is_some() => api::ApiKeyStatus::Replaced,
+            None => api::ApiKeyStatus::Active,
+        },
+        suffix: Some(record.suffix.clone()).filter(|it| !it.is_empty()),
+        created_by: record.created_by.clone(),
+        created_at: rfc3339(record.created_ms),
+        expires_at: entry.expires_ms.map(rfc3339),
+        revoked_at: entry.cancelled_ms.map(rfc3339),
+        recovered: record.is_recovered,
+        requests: usage.requests,
+        errors: usage.errors,
+        last_used_at: (usage.requests > 0).then(|| rfc3339(usage.last_used_ms)),
+    }
+}
+
+/// List a fleet's API keys
+///
+/// The keys in the fleet's configuration are not listed. A change of their usage alone does not end a blocking read.
+#[utoipa::path(
+    get,
+    path = "/v1/fleets/{fleet}/api-keys",
+    operation_id = "list_api_keys",
+    params(common::Fleet, AccessListQuery, common::LongLimit, common::Read),
+    responses((status = 200, body = api::ApiKeyList)),
+    security(("bearer" = ["viewer"])),
+)]
+pub async fn list(
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(caller): RequireViewer,
+    Path(fleet): Path<String>,
+    Query(query): Query<AccessListQuery>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    caller.authorize_personal_data(&fleet)?;
+    let (name, after) = match &query.cursor {
+        Some(cursor) => {
+            let (name, id) = cursor.split_once('/').ok_or_else(bad_cursor)?;
+            (name, id.parse::<u64>().map_err(|_| bad_cursor())?)
+        }
+        None => ("", 0),
+    };
+    let view = read_state(&api, &read, &[WatchTopic::Access]).await?;
+    require_fleet(&view.state, &fleet)?;
+    let (list, now) = (view.state.access_list(&fleet), group_time_ms(&view.state));
+    let matching = list.keys_from(name, after.saturating_add(1)).filter(|it| {
+        let AccessSubject::ApiKey { name, roles } = &it.entry.subject else {
+            return false;
+        };
+        query.matches(
+            it.entry.is_active(now),
+            [name, &it.suffix].into_iter().chain(roles),
+        )
+    });
+    let (page, next_cursor) = query.page(matching, |it| {
+        format!("{}/{}", it.entry.key_name().unwrap_or_default(), it.id)
+    });
+    let api_keys = page.into_iter().map(|it| to_api(&list, it, now)).collect();
+    Ok(json_response(
+        &view,
+        api::ApiKeyList {
+            api_keys,
+            next_cursor,
+        },
+    ))
+}
+
+/// Returns the nonce of a new key, its digest and its suffix.
+fn generate(api: &ApiContext) -> (Uuid, Digest, String) {
+    let nonce = Uuid::new_v4();
+    let text = api.trust.ring().in_use().api_key_text(nonce);
+    (
+        nonce,
+        api_key_digest(text.as_bytes()),
+        text[text.len() - SUFFIX_CHARS..].into(),
+    )
+}
+
+/// Derives the key from the nonce in the output, which for a repeated request is that of the first attempt.
+fn new_key_response(
+    api: &ApiContext,
+    written: &CommittedWrite,
+    list: &AccessList,
+) -> Result<Response, ApiError> {
+    let ((nonce, _), ring) = (created_token(written)?, api.trust.ring());
+    let mut texts = ring.all().map(|it| it.api_key_text(nonce));
+    let found = texts.find_map(|text| Some((list.get(&api_key_digest(text.as_bytes()))?, text)));
+    let (record, key) = found.ok_or_else(|| {
+        let detail = "this request already created a key, which cannot be shown again because its group secret was removed; rotate it with a new Idempotency-Key";
+        ApiError::new(StatusCode::CONFLICT, "token-text-gone", detail)
+    })?;
+    let body = api::NewApiKey {
+        key,
+        api_key: to_api(list, record, now_ms(api)),
+        revision: list.meta().revision,
+    };
+    Ok(written.with_headers((StatusCode::CREATED, Json(body)).into_response()))
+}
+
+/// Create an API key
+///
+/// The key is in this response only; the group stores its hash. Needs feature level 12.
+#[utoipa::path(
+    post,
+    path = "/v1/fleets/{fleet}/api-keys",
+    operation_id = "create_api_key",
+    params(common::Fleet, common::Write),
+    request_body(content = api::ApiKeyRequest),
+    responses((status = 201, body = api::NewApiKey)),
+    security(("bearer" = ["operator"])),
+)]
+pub async fn create(
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
+    Path(fleet): Path<String>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, ApiError> {
+    let write = AccessWrite::new(&api, &caller, &headers, &fleet)?;
+    let request: api::ApiKeyRequest =
+        parse_json_object(&body, "{\"name\", \"roles\"?, \"ttl_s\"?}")?;
+    let (nonce, digest, suffix) = generate(&api);
+    let key = NewApiKey {
+        name: validation::key_name(&request.name)?,
+        digest,
+        suffix,
+        roles: validation::roles(&request.roles)?,
+        expires_ms: validation::expiry(request.ttl_s, now_ms(&api))?,
+    };
+    let (written, list) = write
+        .commit(
+            AccessChange::CreateKey { key, nonce },
+            [b"create key", b"", &body],
+        )
+        .await?;
+    new_key_response(&api, &written, &list)
+}
+
+/// Rotate an API key
+///
+/// Creates a key with the same name and roles. The previous one stays valid during the overlap.
+#[utoipa::path(
+    post,
+    path = "/v1/fleets/{fleet}/api-keys/{name}/rotate",
+    operation_id = "rotate_api_key",
+    params(common::Fleet, ("name" = String, Path, example = "acme"), common::Write),
+    request_body(content = api::ApiKeyRotationRequest),
+    responses((status = 201, body = api::NewApiKey)),
+    security(("bearer" = ["operator"])),
+)]
+pub async fn rotate(
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
+    Path((fleet, name)): Path<(String, String)>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, ApiError> {
+    let write = AccessWrite::new(&api, &caller, &headers, &fleet)?;
+    let request: api::ApiKeyRotationRequest =
+        parse_json_object(&body, "{\"overlap_s\"?, \"ttl_s\"?}")?;
+    let (nonce, digest, suffix) = generate(&api);
+    let change = AccessChange::RotateKey {
+        name: validation::key_name(&name)?,
+        digest,
+        suffix,
+        expires_ms: validation::expiry(request.ttl_s, now_ms(&api))?,
+        overlap_ms: validation::duration_ms(
+            "overlap_s",
+            request.overlap_s.unwrap_or(DEFAULT_OVERLAP_S),
+            0,
+        )?,
+        nonce,
+    };
+    let (written, list) = write
+        .commit(change, [b"rotate key", name.as_bytes(), &body])
+        .await?;
+    new_key_response(&api, &written, &list)
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct RevokeKeyQuery {
+    /// Revoke only the key with this id, such as the previous one of a rotation
+    id: Option<u64>,
+}
+
+/// Revoke an API key
+///
+/// Revokes all keys with this name for good, and closes their WebSockets and streams.
+#[utoipa::path(
+    delete,
+    path = "/v1/fleets/{fleet}/api-keys/{name}",
+    operation_id = "revoke_api_key",
+    params(common::Fleet, ("name" = String, Path, example = "acme"), RevokeKeyQuery, common::Write),
+    responses((status = 200, body = api::AccessRevision)),
+    security(("bearer" = ["operator"])),
+)]
+pub async fn revoke(
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
+    Path((fleet, name)): Path<(String, String)>,
+    Query(RevokeKeyQuery { id }): Query<RevokeKeyQuery>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let write = AccessWrite::new(&api, &caller, &headers, &fleet)?;
+    let change = AccessChange::RevokeKey {
+        name: validation::key_name(&name)?,
+        id,
+    };
+    let request: [&[u8]; 3] = [
+        b"revoke key",
+        name.as_bytes(),
+        &id.unwrap_or(0).to_be_bytes(),
+    ];
+    let (written, list) = write.commit(change, request).await?;
+    let revision = list.meta().revision;
+    Ok(written.with_headers(Json(api::AccessRevision { revision }).into_response()))
+}
+
+/// Import API keys
+///
+/// Imports up to 1,000 keys, all or none. A key that the fleet has already is skipped, so a revoked one stays revoked.
+#[utoipa::path(
+    post,
+    path = "/v1/fleets/{fleet}/api-key-imports",
+    operation_id = "import_api_keys",
+    params(common::Fleet, common::Write),
+    request_body(content = api::ApiKeyImportRequest),
+    responses((status = 200, body = api::ApiKeyImportResult)),
+    security(("bearer" = ["operator"])),
+)]
+pub async fn import(
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
+    Path(fleet): Path<String>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, ApiError> {
+    let write = AccessWrite::new(&api, &caller, &headers, &fleet)?;
+    // The parser's message may quote a key.
+    let request: api::ApiKeyImportRequest = parse_json_object(&body, "").map_err(|_| {
+        let shape = "the body must be {\"keys\": [{\"name\", \"key\" or \"sha256\", \"roles\"?, \"ttl_s\"?}]}";
+        ApiError::bad_request("malformed", shape)
+    })?;
+    if request.keys.len() > MAX_ACCESS_BATCH {
+        return Err(validation::bad_key(format!(
+            "import at most {MAX_ACCESS_BATCH} keys with one request"
+        )));
+    }
+    let now = now_ms(&api);
+    let keys = request.keys.iter().enumerate().map(|(index, key)| {
+        validation::imported_key(key, now).map_err(|mut error| {
+            error.0.detail = format!("keys[{index}]: {}", error.0.detail);
+            error
+        })
+    });
+    let keys = keys.collect::<Result<Vec<_>, _>>()?;
+    let digests: BTreeSet<_> = keys.iter().map(|it| it.digest).collect();
+    let known_through = api
+        .group
+        .inspect(|state| state.access_list(&write.fleet).meta().revision);
+    let (written, list) = write
+        .commit(AccessChange::ImportKeys(keys), [b"import keys", b"", &body])
+        .await?;
+    let records = || digests.iter().filter_map(|it| list.get(it));
+    let imported = records().filter(|it| it.id > known_through).count();
+    let ended = records().filter(|it| it.id <= known_through && !it.entry.is_active(now));
+    let body = api::ApiKeyImportResult {
+        imported: imported as u32,
+        skipped: (request.keys.len() - imported) as u32,
+        ended: ended
+            .filter_map(|it| it.entry.key_name())
+            .map(Into::into)
+            .collect(),
+        revision: list.meta().revision,
+    };
+    Ok(written.with_headers(Json(body).into_response()))
+}

@@ -1,0 +1,114 @@
+//! Handlers for a fleet's API keys and revocations, and for what its nodes report about them.
+
+pub mod api_keys;
+pub mod revocations;
+pub mod status;
+mod validation;
+
+use axum::http::HeaderMap;
+use krakend_domain::{AccessChange, AccessList, FleetName};
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use super::configuration::parse_fleet_name;
+use crate::{
+    http::{
+        ApiContext,
+        auth::access::ApiCaller,
+        middleware::deadline::request_deadline,
+        problem::ApiError,
+        read::linearizable,
+        write::{self, CommittedWrite},
+    },
+    nodes::access_command,
+};
+
+const MAX_PAGE_SIZE: usize = 1_000;
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct AccessListQuery {
+    /// `next_cursor` of the page before
+    cursor: Option<String>,
+    /// Only return entries that contain this text: in a key's name, roles or last characters, or in a claim or its value
+    search: Option<String>,
+    /// Also return the entries that have ended and are still retained
+    all: Option<bool>,
+    #[param(ignore)]
+    limit: Option<usize>,
+}
+
+impl AccessListQuery {
+    fn matches<'t>(&self, is_active: bool, mut texts: impl Iterator<Item = &'t String>) -> bool {
+        let search = self.search.as_deref().unwrap_or_default().trim();
+        (is_active || self.all == Some(true)) && texts.any(|it| it.contains(search))
+    }
+
+    /// Returns one page, and the cursor of the next.
+    fn page<R>(
+        &self,
+        records: impl Iterator<Item = R>,
+        cursor: impl Fn(&R) -> String,
+    ) -> (Vec<R>, Option<String>) {
+        let limit = self.limit.unwrap_or(MAX_PAGE_SIZE).clamp(1, MAX_PAGE_SIZE);
+        let mut page: Vec<_> = records.take(limit + 1).collect();
+        let has_more = page.len() > limit;
+        page.truncate(limit);
+        let next = page.last().filter(|_| has_more).map(cursor);
+        (page, next)
+    }
+}
+
+fn bad_cursor() -> ApiError {
+    ApiError::bad_request(
+        "bad-cursor",
+        "cursor must be the `next_cursor` of the page before",
+    )
+}
+
+/// A request that changes a fleet's access list.
+struct AccessWrite<'r> {
+    api: &'r ApiContext,
+    caller: &'r ApiCaller,
+    headers: &'r HeaderMap,
+    fleet: FleetName,
+}
+
+impl<'r> AccessWrite<'r> {
+    fn new(
+        api: &'r ApiContext,
+        caller: &'r ApiCaller,
+        headers: &'r HeaderMap,
+        fleet: &str,
+    ) -> Result<Self, ApiError> {
+        Ok(Self {
+            api,
+            caller,
+            headers,
+            fleet: parse_fleet_name(fleet)?,
+        })
+    }
+
+    /// Returns the list with the change. `request` identifies the request within the fleet.
+    async fn commit(
+        &self,
+        change: AccessChange,
+        request: [&[u8]; 3],
+    ) -> Result<(CommittedWrite, AccessList), ApiError> {
+        let command = access_command(&self.fleet, change, self.caller.name.clone());
+        let fingerprint = [&request[..], &[self.fleet.as_str().as_bytes()]].concat();
+        let written =
+            write::propose(self.api, self.caller, self.headers, &fingerprint, command).await?;
+        let mut applied = self.api.group.applied();
+        let deadline = request_deadline(self.headers)?;
+        // Waiting for this manager's own state needs no quorum, so a change that is committed is not reported as failed.
+        let has_applied =
+            tokio::time::timeout_at(deadline.into(), applied.wait_for(|it| *it >= written.index));
+        let view = if has_applied.await.is_ok_and(|it| it.is_ok()) {
+            self.api.group.stale()
+        } else {
+            linearizable(self.api, request_deadline(self.headers)?).await?
+        };
+        Ok((written, view.state.access_list(&self.fleet)))
+    }
+}

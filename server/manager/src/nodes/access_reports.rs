@@ -1,0 +1,174 @@
+//! What nodes report to the leader about keys, revocations and limits. It changes too fast for the log, and is kept in memory.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use krakend_domain::{
+    AccessChange, AccessCommand, AccessList, ApiKeyUsage, ClusterState, Command, Digest, FleetName,
+    MAX_ACCESS_BATCH, Millis, NodeId,
+};
+use krakend_proto::{digest_from, node as wire};
+
+use super::{NodeServiceContext, limited_clients::LimitedClientTable, session::sanitize};
+use crate::{clock, propose::propose};
+
+/// Beyond this number, the confirmations of nodes that are gone are dropped.
+const MAX_CONFIRMATIONS: usize = 20_000;
+const MAX_RECOVERED_TEXT_BYTES: usize = 2_048;
+
+#[derive(Default)]
+pub struct AccessReports {
+    confirmed: Mutex<HashMap<NodeId, wire::AccessCursor>>,
+    fleets: Mutex<BTreeMap<FleetName, FleetReports>>,
+    /// All nodes report the same lost restrictions, and only the first report needs a log entry.
+    recovering: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+pub(super) struct FleetReports {
+    /// The usage that is not stored yet, only of keys that the fleet has.
+    usage: BTreeMap<Digest, ApiKeyUsage>,
+    /// The key at which the next batch of usage begins.
+    usage_cursor: Digest,
+    pub limited: LimitedClientTable,
+}
+
+impl AccessReports {
+    /// The revision of the fleet's list that a node has saved.
+    pub(super) fn confirmed_revision(
+        &self,
+        state: &ClusterState,
+        node: NodeId,
+        fleet: &FleetName,
+    ) -> Option<u64> {
+        let (confirmed, group_id) = (lock(&self.confirmed), state.meta().group_id?);
+        let cursor = confirmed.get(&node)?;
+        (cursor.group_id == group_id.as_bytes()[..] && cursor.fleet == fleet.as_str())
+            .then_some(cursor.revision)
+    }
+
+    pub(super) fn fleets(&self) -> MutexGuard<'_, BTreeMap<FleetName, FleetReports>> {
+        lock(&self.fleets)
+    }
+
+    /// Takes one batch of usage of each fleet, which bounds the rate of the log. The other keys follow in turn.
+    pub fn take_usage(&self, state: &ClusterState, now: Millis) -> Vec<Command> {
+        let mut fleets = self.fleets();
+        fleets.retain(|name, _| state.fleet(name).is_some());
+        let commands = fleets.iter_mut().filter_map(|(fleet, reports)| {
+            reports.limited.expire(now);
+            let (usage, cursor) = (&mut reports.usage, reports.usage_cursor);
+            let in_turn = usage.range(cursor..).chain(usage.range(..cursor));
+            let batch: Vec<_> = in_turn
+                .take(MAX_ACCESS_BATCH)
+                .map(|(digest, it)| (*digest, *it))
+                .collect();
+            reports.usage_cursor = batch.last()?.0;
+            for (digest, _) in &batch {
+                usage.remove(digest);
+            }
+            Some(access_command(
+                fleet,
+                AccessChange::RecordUsage(batch),
+                String::new(),
+            ))
+        });
+        commands.collect()
+    }
+}
+
+impl FleetReports {
+    fn add(&mut self, list: &AccessList, report: &wire::AccessReport, now: Millis) {
+        for usage in &report.usage {
+            let digest = digest_from("digest", &usage.digest).ok();
+            if let Some(digest) = digest.filter(|it| list.get(it).is_some()) {
+                self.usage.entry(digest).or_default().add(ApiKeyUsage {
+                    requests: usage.requests,
+                    errors: usage.errors,
+                    last_used_ms: usage.last_used_ms,
+                });
+            }
+        }
+        self.limited.add(&report.limited, now);
+    }
+}
+
+pub fn access_command(fleet: &FleetName, change: AccessChange, by: String) -> Command {
+    let fleet = fleet.clone();
+    Command::Access(Box::new(AccessCommand { fleet, change, by }))
+}
+
+pub(super) fn confirm(context: &NodeServiceContext, node: NodeId, cursor: wire::AccessCursor) {
+    let mut confirmed = lock(&context.sessions.access.confirmed);
+    if confirmed.len() >= MAX_CONFIRMATIONS {
+        let (state, waiters) = (context.group.stale().state, context.sessions.seatless());
+        confirmed.retain(|id, _| state.node(*id).is_some() || waiters.contains_key(id));
+    }
+    // A copy does not retain the buffer of the session.
+    let cursor = wire::AccessCursor {
+        group_id: cursor.group_id.iter().take(16).copied().collect(),
+        fleet: sanitize(&cursor.fleet, 64),
+        ..cursor
+    };
+    confirmed.insert(node, cursor);
+}
+
+/// A node repeats its lost restrictions until the group has them, so a failed proposal needs no retry here.
+pub(super) async fn receive(
+    context: &NodeServiceContext,
+    node: NodeId,
+    fleet: &FleetName,
+    report: wire::AccessReport,
+) {
+    let reports = &context.sessions.access;
+    let list = || {
+        context
+            .group
+            .inspect(|state| (state.access_list(fleet), clock::group_time_ms(state)))
+    };
+    let (current, now) = list();
+    reports
+        .fleets()
+        .entry(fleet.clone())
+        .or_default()
+        .add(&current, &report, now);
+    if report.retained.is_empty() {
+        return;
+    }
+    let Ok(_recovering) = reports.recovering.try_lock() else {
+        return;
+    };
+    let (current, now) = list();
+    let retained = report.retained.into_iter().take(MAX_ACCESS_BATCH);
+    let retained = retained
+        .filter(|it| prost::Message::encoded_len(it) <= MAX_RECOVERED_TEXT_BYTES || is_key(it));
+    let lost = retained.filter_map(wire::AccessEntry::into_entry);
+    let lost: Vec<_> = lost
+        .filter(|it| it.is_lost_restriction(current.get(&it.digest).map(|it| &it.entry), now))
+        .collect();
+    if lost.is_empty() {
+        return;
+    }
+    let name = context
+        .group
+        .inspect(|state| state.node_name(node).map(str::to_owned));
+    let by = name.unwrap_or_else(|| node.to_prefixed_string());
+    if let Err(error) = propose(
+        &context.group,
+        access_command(fleet, AccessChange::Recover(lost), by),
+    )
+    .await
+    {
+        tracing::debug!("cannot adopt a node's revocations: {error}");
+    }
+}
+
+fn is_key(entry: &wire::AccessEntry) -> bool {
+    matches!(entry.subject, Some(wire::access_entry::Subject::ApiKey(_)))
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

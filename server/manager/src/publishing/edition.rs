@@ -1,0 +1,55 @@
+//! Keeps API keys and shared limits away from KrakenD CE, which ignores them and would leave endpoints open.
+
+use bytes::Bytes;
+use krakend_domain::{ACCESS_LEVEL, ClusterState, FleetName, NodeRecord, NodeState};
+use tokio::task::spawn_blocking;
+
+use super::{AdmissionContext, AdmissionError, PublishError, admission::list_names};
+use crate::nodes::{required_capabilities, unenforced_features};
+
+fn community_nodes<'s>(
+    state: &'s ClusterState,
+    fleet: &'s FleetName,
+) -> impl Iterator<Item = &'s NodeRecord> {
+    let is_checked = state.meta().feature_level >= ACCESS_LEVEL;
+    let running = state
+        .nodes_of(fleet)
+        .filter(|it| matches!(it.state, NodeState::Active | NodeState::Unreachable));
+    running.filter(move |it| is_checked && it.runs_community_edition())
+}
+
+/// A fleet that has served such a feature on KrakenD CE since an earlier release may keep it.
+pub(super) async fn require_enforcement<C: AdmissionContext>(
+    context: &C,
+    fleet: &FleetName,
+    body: &Bytes,
+) -> Result<(), PublishError<C::Error>> {
+    if context
+        .group()
+        .inspect(|state| community_nodes(state, fleet).next().is_none())
+    {
+        return Ok(());
+    }
+    let body = body.clone();
+    let mut features = spawn_blocking(move || required_capabilities(&body)).await?;
+    features.retain(|it| it.is_ignored_by_community_edition());
+    if features.is_empty() {
+        return Ok(());
+    }
+    let state = context.latest_view().await?.state;
+    let serving = state.version(fleet, state.serving_version(fleet));
+    if let Some(serving) = serving.filter(|_| state.allows_community_edition(fleet)) {
+        features = &features - &unenforced_features(context.nodes(), serving).await;
+    }
+    let nodes: Vec<_> = community_nodes(&state, fleet)
+        .map(|it| it.name.as_str())
+        .collect();
+    match features.first().filter(|_| !nodes.is_empty()) {
+        Some(feature) => Err(AdmissionError::CommunityEdition {
+            feature: feature.description(),
+            nodes: list_names(nodes),
+        }
+        .into()),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,139 @@
+//! Moves the limiter's packets. It has a socket and a thread of its own, so that neither gossip nor other nodes' requests wait
+//! behind this node's traffic.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use krakend_gateway::SharedLimiter;
+use krakend_limiter::{
+    MAX_SEALED_BYTES, MILLISECOND, Member, MemberId, Micros, PacketAuthenticator, Transmit,
+};
+use tokio::net::UdpSocket;
+use tokio::sync::watch;
+
+/// Requests wait for the engine's lock while it handles this many packets.
+const MAX_BATCH: usize = 64;
+/// A flood of packets delays the timers by at most this long.
+const MAX_TIMER_DELAY: Micros = 20 * MILLISECOND;
+/// Holds a burst of requests from a large fleet. The kernel may grant less.
+const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
+
+/// The fleet as the driver needs to know it.
+#[derive(Clone, Default, PartialEq)]
+pub struct FleetView {
+    /// This node's id and the fleet's seed, once both are known.
+    pub identity: Option<(MemberId, [u8; 16])>,
+    pub secrets: Vec<[u8; 32]>,
+    pub members: Arc<[Member]>,
+}
+
+struct LimiterDriver {
+    socket: UdpSocket,
+    limiter: Arc<SharedLimiter>,
+    identity: Option<(MemberId, [u8; 16])>,
+    authenticator: PacketAuthenticator,
+}
+
+/// The thread ends when the sender of `view` is dropped.
+pub fn spawn(
+    socket: std::net::UdpSocket,
+    limiter: Arc<SharedLimiter>,
+    view: watch::Receiver<FleetView>,
+) -> io::Result<()> {
+    socket.set_nonblocking(true)?;
+    rustix::net::sockopt::set_socket_recv_buffer_size(&socket, RECEIVE_BUFFER_BYTES)?;
+    let running = move || {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        runtime.block_on(async {
+            let driver = LimiterDriver {
+                socket: UdpSocket::from_std(socket)?,
+                limiter,
+                identity: None,
+                authenticator: PacketAuthenticator::new(MemberId(0), 0),
+            };
+            driver.run(view).await;
+            io::Result::Ok(())
+        })
+    };
+    let logging = move || {
+        running().inspect_err(|error| tracing::error!("this node limits by itself: {error}"))
+    };
+    std::thread::Builder::new()
+        .name("limiter".into())
+        .spawn(logging)
+        .map(drop)
+}
+
+impl LimiterDriver {
+    async fn run(mut self, mut view: watch::Receiver<FleetView>) {
+        view.mark_changed();
+        loop {
+            let packets = self.receive();
+            // Timers wait for a backlog, or a stall of this process would look like a failure of its peers.
+            let is_drained = packets.len() < MAX_BATCH;
+            let mut transmits = Vec::new();
+            let opened = packets
+                .iter()
+                .filter_map(|(from, it)| Some((*from, self.authenticator.open(*from, it)?)));
+            let opened: Vec<_> = opened.collect();
+            let delay = self.limiter.drive(|engine, now| {
+                for (from, packet) in opened {
+                    if let Some(sender) = packet.restarted {
+                        engine.handle_restart(now, sender);
+                    }
+                    engine.handle_packet(now, from, packet.payload);
+                }
+                if is_drained || now > engine.next_timeout() + MAX_TIMER_DELAY {
+                    engine.handle_timeout(now);
+                }
+                transmits.extend(engine.transmits());
+            });
+            transmits.into_iter().for_each(|it| self.send(&it));
+            tokio::select! {
+                changed = view.changed() => match changed {
+                    Ok(()) => self.set_view(&view.borrow_and_update()),
+                    Err(_) => return,
+                },
+                _ = self.socket.readable() => {}
+                () = self.limiter.wait_for_work() => {}
+                () = tokio::time::sleep(delay) => {}
+            }
+        }
+    }
+
+    fn set_view(&mut self, view: &FleetView) {
+        let Some((id, seed)) = view.identity else {
+            return;
+        };
+        if self.identity.replace((id, seed)) != view.identity {
+            self.limiter.join(id, seed);
+            self.authenticator = PacketAuthenticator::new(id, rand::random());
+        }
+        self.authenticator.set_keys(&view.secrets, &seed);
+        self.authenticator.set_members(&view.members);
+        self.limiter
+            .drive(|engine, now| engine.set_members(now, view.members.clone()));
+    }
+
+    fn receive(&self) -> Vec<(SocketAddr, Vec<u8>)> {
+        let mut buffer = [0; MAX_SEALED_BYTES];
+        let packets = std::iter::from_fn(|| {
+            let (length, from) = self.socket.try_recv_from(&mut buffer).ok()?;
+            let from = SocketAddr::new(from.ip().to_canonical(), from.port());
+            Some((from, buffer[..length].to_vec()))
+        });
+        packets.take(MAX_BATCH).collect()
+    }
+
+    /// A packet that cannot be sent counts as lost.
+    fn send(&mut self, transmit: &Transmit) {
+        if let Some(packet) = self.authenticator.seal(transmit.to, &transmit.packet)
+            && let Err(error) = self.socket.try_send_to(&packet, transmit.to)
+        {
+            tracing::trace!("cannot send to the limiter at {}: {error}", transmit.to);
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! Joins the gateway's limiter to those of the fleet's other nodes, for as long as the node is a member of gossip.
+
+mod driver;
+mod peers;
+
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use krakend_gateway::SharedLimiter;
+use krakend_gossip::GossipHandle;
+use krakend_proto::node::{self as wire, LimiterStatus};
+use tokio::sync::watch;
+
+use crate::settings::{GOSSIP_PORT, NodeSettings};
+use crate::store::{GossipKeys, NodeStore};
+use driver::FleetView;
+use peers::LimiterPeers;
+
+const PEERS_FILE: &str = "limiter.json";
+const DEFAULT_PORT: u16 = 7002;
+const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
+/// A node that joins takes its tokens from the others for this long, while they learn of it and hand its buckets over.
+const OWNERSHIP_DELAY: Duration = Duration::from_millis(1_500);
+/// Longer than the leader needs to notice a dead node.
+const CUT_OFF_DELAY: Duration = Duration::from_secs(15);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
+const HANDOVER_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The node's part in its fleet's rate limits.
+pub struct LimiterService {
+    limiter: Arc<SharedLimiter>,
+    store: Arc<NodeStore>,
+    state: Mutex<ServiceState>,
+    view: watch::Sender<FleetView>,
+}
+
+#[derive(Default)]
+struct ServiceState {
+    peers: LimiterPeers,
+    secrets: Vec<[u8; 32]>,
+    /// The node's membership in gossip, and its start.
+    gossip: Option<(GossipHandle, Instant)>,
+    is_listening: bool,
+    is_leaving: bool,
+    /// Since when the limiter has not reached all nodes that the leader does.
+    incomplete_since: Option<Instant>,
+}
+
+impl LimiterService {
+    pub fn new(store: Arc<NodeStore>, limiter: Arc<SharedLimiter>) -> Self {
+        // The leader sends the list again, so an unreadable file must not prevent a start.
+        let peers = store
+            .read_json(PEERS_FILE)
+            .ok()
+            .flatten()
+            .unwrap_or_default();
+        Self {
+            limiter,
+            store,
+            state: Mutex::new(ServiceState {
+                peers,
+                ..ServiceState::default()
+            }),
+            view: watch::Sender::default(),
+        }
+    }
+
+    /// If the socket cannot be opened, the node limits by itself, and reports that it is cut off.
+    pub fn join(&self, settings: &NodeSettings, gossip: &GossipHandle) {
+        let mut state = self.lock();
+        state.gossip = Some((gossip.clone(), Instant::now()));
+        if !state.is_listening {
+            let opened = open_socket(settings, gossip.identity().addr, state.peers.port).and_then(
+                |socket| {
+                    let port = socket.local_addr()?.port();
+                    driver::spawn(socket, self.limiter.clone(), self.view.subscribe())
+                        .map(|()| port)
+                },
+            );
+            match opened {
+                Ok(port) => (state.is_listening, state.peers.port) = (true, port),
+                Err(error) => tracing::error!(
+                    "cannot listen for the fleet's rate limits, so this node limits by itself: {error}; set `limits_listen`"
+                ),
+            }
+        }
+        self.refresh(&mut state);
+    }
+
+    pub fn withdraw(&self) {
+        self.change(|it| it.gossip = None);
+    }
+
+    pub fn set_keys(&self, keys: &GossipKeys) {
+        self.change(|it| it.secrets = keys.secrets().to_vec());
+    }
+
+    pub fn update_peers(&self, changes: &wire::LimiterPeers) {
+        self.change(|it| it.peers.update(changes));
+    }
+
+    /// The UDP port, or 0.
+    pub fn port(&self) -> u16 {
+        let state = self.lock();
+        if state.is_listening {
+            state.peers.port
+        } else {
+            0
+        }
+    }
+
+    pub fn status(&self) -> LimiterStatus {
+        match self.lock().incomplete_since {
+            _ if !self.limiter.has_fleet_limits() => LimiterStatus::Unused,
+            Some(since) if since.elapsed() >= CUT_OFF_DELAY => LimiterStatus::CutOff,
+            _ => LimiterStatus::Connected,
+        }
+    }
+
+    /// Follows gossip, for as long as the node runs.
+    pub async fn follow_gossip(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(REFRESH_INTERVAL).await;
+            self.refresh(&mut self.lock());
+        }
+    }
+
+    /// Saves the peers for the next start, for as long as the node runs.
+    pub async fn run_writer(self: Arc<Self>) {
+        let (mut saved, mut view) = (self.lock().peers.clone(), self.view.subscribe());
+        while view.changed().await.is_ok() {
+            let peers = self.lock().peers.clone();
+            if peers != saved {
+                match self.store.write_json(PEERS_FILE, &peers) {
+                    Ok(()) => saved = peers,
+                    Err(error) => {
+                        tracing::warn!("cannot save the nodes that share the rate limits: {error}")
+                    }
+                }
+            }
+            tokio::time::sleep(4 * REFRESH_INTERVAL).await;
+        }
+    }
+
+    /// Sends this node's buckets to their next owners.
+    pub async fn hand_over(&self) {
+        self.change(|it| it.is_leaving = true);
+        if self.view.borrow().members.is_empty()
+            || self.limiter.inspect(|it| it.counters().buckets) == 0
+        {
+            return;
+        }
+        let deadline = Instant::now() + HANDOVER_TIMEOUT;
+        let members = self.view.borrow().members.clone();
+        self.limiter
+            .drive(|engine, now| engine.set_members(now, members));
+        while Instant::now() < deadline {
+            let is_replicated = self.limiter.inspect(|it| it.is_replicated());
+            // The driver needs a moment to send the last packets.
+            tokio::time::sleep(HANDOVER_POLL_INTERVAL).await;
+            if is_replicated {
+                return;
+            }
+        }
+    }
+
+    fn change(&self, change: impl FnOnce(&mut ServiceState)) {
+        let mut state = self.lock();
+        change(&mut state);
+        self.refresh(&mut state);
+    }
+
+    fn refresh(&self, state: &mut ServiceState) {
+        let mut view = FleetView {
+            identity: self.view.borrow().identity,
+            secrets: state.secrets.clone(),
+            members: Arc::default(),
+        };
+        let mut expected = 1;
+        if let Some((gossip, since)) = &state.gossip {
+            let own = gossip.identity().id;
+            view.identity = state.peers.seed.map(|seed| (peers::member_id(own), seed));
+            expected = state.peers.expected(own);
+            let is_left_out = state.is_leaving || since.elapsed() < OWNERSHIP_DELAY;
+            view.members = state
+                .peers
+                .members(&gossip.members(), is_left_out.then_some(own))
+                .into();
+        }
+        let is_incomplete = self.limiter.inspect(|it| it.connectivity().reachable) < expected;
+        state.incomplete_since =
+            is_incomplete.then(|| state.incomplete_since.unwrap_or_else(Instant::now));
+        self.view
+            .send_if_modified(|it| std::mem::replace(it, view) != *it);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, ServiceState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Without `limits_listen`, the limiter listens on gossip's IP address. A node whose gossip has another port than the default
+/// shares its machine, and takes any free port.
+fn open_socket(
+    settings: &NodeSettings,
+    gossip: SocketAddr,
+    previous_port: u16,
+) -> io::Result<UdpSocket> {
+    if let Some(listen) = settings.limits_listen {
+        return UdpSocket::bind(listen);
+    }
+    let ip = match settings.gossip_listen.ip() {
+        ip if ip == Ipv4Addr::UNSPECIFIED && gossip.is_ipv6() => Ipv6Addr::UNSPECIFIED.into(),
+        ip => ip,
+    };
+    let port = if settings.gossip_listen.port() == GOSSIP_PORT {
+        DEFAULT_PORT
+    } else {
+        previous_port
+    };
+    UdpSocket::bind((ip, port)).or_else(|_| UdpSocket::bind((ip, 0)))
+}

@@ -1,0 +1,135 @@
+//! The page that lists a fleet's API keys with their usage.
+
+use super::key_dialogs::{KeyDialog, KeyTask};
+use super::{list_footer, list_url, recovered_tag, relative_time, tabs, toolbar};
+use crate::data::store::{AppStore, ConfirmPrompt};
+use crate::data::{api, resource};
+use crate::pure::{access, format, route};
+use crate::ui::button::{ActionButton, confirm};
+use crate::ui::cell;
+use crate::ui::layout::PageHeader;
+use gloo_net::http::Method;
+use krakend_api::{ApiKey, ApiKeyList, ApiKeyStatus, Role};
+use leptos::prelude::*;
+
+const EMPTY_TEXT: &str = "No API keys. A key that you create here works within a second on the endpoints that have auth/api-keys, beside the keys in the configuration.";
+
+#[component]
+pub fn ApiKeysPage(store: AppStore) -> impl IntoView {
+    let list = resource::polled::<ApiKeyList>(store, move || list_url(store, "api-keys"));
+    let keys = Memo::new(move |_| {
+        list.with(|it| it.value.as_ref().map(|it| it.api_keys.clone()))
+            .unwrap_or_default()
+    });
+    let footer = move || {
+        list.with(|list| match &list.value {
+            None => cell::placeholder(list.failure.as_ref()),
+            Some(it) => list_footer(
+                store,
+                it.api_keys.is_empty(),
+                it.next_cursor.clone(),
+                EMPTY_TEXT,
+            ),
+        })
+    };
+    let dialog = KeyDialog::new(store);
+    let actions = view! {
+        <ActionButton store label="Import" required_role=Role::Operator class="hide-phone" testid="import-keys" run=move || dialog.start(KeyTask::Import) />
+        <ActionButton store label="Create key" required_role=Role::Operator class="primary" testid="create-key" run=move || dialog.start(KeyTask::Create) />
+    }
+    .into_any();
+    view! {
+        <PageHeader store title="Access" middle=tabs(0) actions />
+        {toolbar(store, "Filter by name or role")}
+        <table class="table access-table" data-testid="api-keys">
+            <thead><tr>
+                <th scope="col">"Name"</th>
+                <th class="hide-phone" scope="col">"Key"</th>
+                <th class="hide-phone" scope="col">"Roles"</th>
+                <th scope="col">"Status"</th>
+                <th class="number hide-phone" scope="col">"Requests"</th>
+                <th class="number hide-phone" scope="col">"Errors"</th>
+                <th class="hide-phone" scope="col">"Last used"</th>
+                <th class="hide-phone" scope="col">"Ends"</th>
+                <th><span class="reader">"Actions"</span></th>
+            </tr></thead>
+            <tbody><For each=move || keys.get() key={|it| (it.id, it.status as u8)} let(key)>{row(store, dialog, keys, key)}</For></tbody>
+        </table>
+        <div class="cell more-rows">{footer}</div>
+        {dialog.view()}
+    }
+}
+
+/// A row's elements stay while its usage changes, so that its buttons keep the focus.
+fn row(store: AppStore, dialog: KeyDialog, keys: Memo<Vec<ApiKey>>, key: ApiKey) -> AnyView {
+    let id = key.id;
+    let changing = move |render: fn(AppStore, &ApiKey) -> AnyView| {
+        move || {
+            keys.with(|all| {
+                all.iter()
+                    .find(|it| it.id == id)
+                    .map(|it| render(store, it))
+            })
+        }
+    };
+    let (status, status_class) = access::status_tag(key.status);
+    let name = StoredValue::new(key.name.clone());
+    let replaced_id = (key.status == ApiKeyStatus::Replaced).then_some(id);
+    let rotate = (key.status == ApiKeyStatus::Active).then(|| view! {
+        <ActionButton store label="Rotate" required_role=Role::Operator class="small" testid="rotate" run=move || dialog.start(KeyTask::Rotate(name.get_value())) />
+    });
+    let revoke = matches!(key.status, ApiKeyStatus::Active | ApiKeyStatus::Replaced).then(|| view! {
+        <ActionButton store label="Revoke" required_role=Role::Operator class="danger small" testid="revoke" run=move || confirm_revocation(store, &name.get_value(), replaced_id) />
+    });
+    let roles = key.roles.join(", ");
+    view! {
+        <tr data-testid="key-row" data-name=key.name.clone()>
+            <td class="wide"><strong title=format!("{}, created by {}", key.name, key.created_by)>{key.name.clone()}</strong></td>
+            <td class="hide-phone">{key.suffix.map_or_else(|| "imported".into_any(), |it| view! { <code>"\u{2026}" {it}</code> }.into_any())}</td>
+            <td class="hide-phone access-text" title=roles.clone()>{roles.clone()}</td>
+            <td><span class=status_class>{status}</span> {recovered_tag(key.recovered)}</td>
+            <td class="number hide-phone">{changing(|_, it| format::integer(it.requests).into_any())}</td>
+            <td class="number hide-phone">{changing(|_, it| format::integer(it.errors).into_any())}</td>
+            <td class="hide-phone">{changing(|store, it| relative_time(store, it.last_used_at.as_deref()))}</td>
+            <td class="hide-phone">{changing(|store, it| relative_time(store, it.revoked_at.as_deref().or(it.expires_at.as_deref())))}</td>
+            <td class="c-menu">{rotate} {revoke}</td>
+        </tr>
+    }
+    .into_any()
+}
+
+/// With `replaced_id`, it ends only the overlap of a rotation.
+fn confirm_revocation(store: AppStore, name: &str, replaced_id: Option<u64>) {
+    let path = untrack(|| store.fleet_path(&format!("api-keys/{}", route::encode(name))));
+    let id = replaced_id.map(|it| it.to_string()).unwrap_or_default();
+    let path = route::build_url(&path, &[("id", &id)]);
+    let (subject, effect, advice) = match replaced_id {
+        Some(_) => (
+            format!("the previous key of {name}"),
+            "Only this key stops working.",
+            "The new key stays valid.",
+        ),
+        None => (
+            name.to_owned(),
+            "Every key of this name stops working.",
+            "To replace the key without an outage, rotate it.",
+        ),
+    };
+    let consequences = vec![
+        (
+            effect.to_owned(),
+            "Its open WebSockets and streams are closed.".to_owned(),
+        ),
+        ("This cannot be undone.".to_owned(), advice.to_owned()),
+    ];
+    let prompt = ConfirmPrompt {
+        title: format!("Revoke {subject}?"),
+        consequences,
+        required_input: Some(name.to_owned()),
+        cancel_label: "Keep the key".to_owned(),
+        confirm_label: "Revoke the key".to_owned(),
+        dangerous: true,
+        run: api::write_action(Method::DELETE, path, None, format!("Revoked {subject}.")),
+    };
+    confirm(store, prompt);
+}
