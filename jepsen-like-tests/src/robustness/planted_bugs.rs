@@ -11,7 +11,7 @@ use super::{FaultRunOptions, FaultRunOutcome, run};
 
 /// The bugs that can be enabled in binaries built with `planted-bugs`. `none` is the control: the same binary must pass without a
 /// bug, or a detection would mean nothing.
-pub const BUGS: [&str; 12] = [
+pub const BUGS: [&str; 13] = [
     "none",
     "read-without-read-index",
     "apply-twice",
@@ -22,6 +22,7 @@ pub const BUGS: [&str; 12] = [
     "seats-miscounted",
     "down-forgotten",
     "licensed-too-long",
+    "revocation-not-saved",
     "votes-not-asked",
     "heartbeats-believed",
 ];
@@ -150,7 +151,9 @@ fn nemeses_for(bug: &str) -> Vec<FaultKind> {
             FaultKind::Partition,
         ],
         "ack-before-fsync" => vec![FaultKind::Power],
-        "licensed-too-long" => vec![FaultKind::Blackout, FaultKind::Leader],
+        "licensed-too-long" | "revocation-not-saved" => {
+            vec![FaultKind::Blackout, FaultKind::Leader]
+        }
         "votes-not-asked" => vec![FaultKind::Isolate],
         "heartbeats-believed" => vec![FaultKind::Partition, FaultKind::Pause, FaultKind::Isolate],
         _ => vec![
@@ -168,6 +171,7 @@ fn workloads_for(bug: &str) -> Option<Vec<WorkloadKind>> {
         "seats-miscounted" => Some(vec![WorkloadKind::Seats]),
         "down-forgotten" => Some(vec![WorkloadKind::Lifecycle]),
         "licensed-too-long" => Some(vec![WorkloadKind::Lease]),
+        "revocation-not-saved" => Some(vec![WorkloadKind::Access]),
         "votes-not-asked" | "heartbeats-believed" => Some(vec![WorkloadKind::Readers]),
         _ => None,
     }

@@ -1,5 +1,5 @@
-//! Runs ten nodes under faults, once competing for five seats and once with enough seats and staged rollouts. Managers and nodes
-//! are killed, paused and partitioned, clocks jump, and packets are dropped and forged.
+//! Runs ten nodes under faults, once competing for five seats and once with enough seats, staged rollouts and revocations.
+//! Managers and nodes are killed, paused and partitioned, clocks jump, and packets are dropped and forged.
 
 use std::time::Duration;
 
@@ -27,5 +27,13 @@ async fn run_under_faults(workloads: &[WorkloadKind], duration_s: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_seat_is_duplicated_or_lost_and_node_states_converge() {
     run_under_faults(&[WorkloadKind::Seats], 35).await;
-    run_under_faults(&[WorkloadKind::Lifecycle, WorkloadKind::Rollout], 25).await;
+    run_under_faults(
+        &[
+            WorkloadKind::Lifecycle,
+            WorkloadKind::Rollout,
+            WorkloadKind::Access,
+        ],
+        25,
+    )
+    .await;
 }

@@ -1,5 +1,6 @@
 //! Checks invariants using only the recorded histories. Every check returns a named [`CheckResult`].
 
+mod access;
 mod agreement;
 mod availability;
 mod blocking_reads;
@@ -18,6 +19,7 @@ mod stops;
 mod tests;
 mod watch;
 
+pub use access::{AccessProbe, RevocationStatus, check_revocations};
 pub use agreement::check_agreement;
 pub use availability::longest_unavailable_ms;
 pub use blocking_reads::check_blocking_reads;

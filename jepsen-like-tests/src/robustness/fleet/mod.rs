@@ -1,15 +1,17 @@
-//! Runs real `krakend-node` processes on separate hosts for the workloads `seats`, `lifecycle`, `lease` and `rollout`. Injects
-//! faults into them, and checks that the managers' view of them converges to their actual state.
+//! Runs real `krakend-node` processes on separate hosts for the workloads `seats`, `lifecycle`, `lease`, `rollout` and `access`.
+//! Injects faults into them, and checks that the managers' view of them converges to their actual state.
 
+mod access;
 mod converge;
 mod leases;
 mod machine;
 mod plan;
 mod rollouts;
 mod setup;
+mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -20,11 +22,12 @@ use super::FaultRunOptions;
 use super::checker::{LeaseObservations, SeatCountSample};
 use super::history::RunClock;
 use super::host::{LabNetwork, LinkCut, NetworkLab};
-use super::workload::{ClientContext, SendOutcome, WorkloadKind, seeded_rng};
+use super::workload::{ClientContext, SendOutcome, WorkloadKind, create_fleet, seeded_rng};
 use crate::http::HttpRequest;
 use crate::managers::write_private;
 use plan::{NodeFault, NodePlanScope, ScheduledNodeFault, plan, plan_packet_loss};
 
+pub use access::AccessWorkload;
 pub use machine::{NodeMachine, NodeMachineOptions};
 pub use plan::has_early_clock_jump;
 pub use rollouts::RolloutWorkload;
@@ -42,12 +45,15 @@ const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const DAY_S: i64 = 86_400;
+/// The fleet whose nodes serve versions. The other workloads use the versions of `default` as a register.
+const GATEWAY_FLEET: &str = "gateways";
 
 /// All nodes of a run. Clones share them.
 #[derive(Clone, Debug)]
 pub struct TestFleet {
     nodes: Arc<tokio::sync::Mutex<Vec<NodeMachine>>>,
     network: LabNetwork,
+    dir: PathBuf,
     /// The number of manager hosts. Node hosts are numbered after them.
     managers: usize,
     clients: ClientContext,
@@ -77,12 +83,18 @@ pub fn host_count(workloads: &[WorkloadKind]) -> usize {
         WorkloadKind::Lifecycle,
         WorkloadKind::Lease,
         WorkloadKind::Rollout,
+        WorkloadKind::Access,
     ];
     if workloads.iter().any(|it| node_workloads.contains(it)) {
         NODE_COUNT
     } else {
         0
     }
+}
+
+/// Whether the nodes serve versions in these workloads.
+pub fn serves_versions(workloads: &[WorkloadKind]) -> bool {
+    workloads.contains(&WorkloadKind::Rollout) || workloads.contains(&WorkloadKind::Access)
 }
 
 impl TestFleet {
@@ -106,8 +118,9 @@ impl TestFleet {
         };
         install_license(options, clients, secret, seat_limit).await?;
         let dir = std::fs::canonicalize(&options.dir)?;
-        let fleet = if options.workloads.contains(&WorkloadKind::Rollout) {
-            rollouts::create_rollout_fleet(clients).await?
+        let fleet = if serves_versions(&options.workloads) {
+            create_fleet(&clients.new_client(), GATEWAY_FLEET, SETUP_TIMEOUT).await?;
+            GATEWAY_FLEET
         } else {
             "default"
         };
@@ -137,6 +150,7 @@ impl TestFleet {
         Ok(Self {
             nodes: Arc::new(tokio::sync::Mutex::new(nodes)),
             network,
+            dir,
             managers,
             clients: clients.clone(),
             seat_limit,

@@ -10,25 +10,15 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    ClientContext, NODE_COUNT, POLL_INTERVAL, REQUEST_TIMEOUT, TestFleet, node_rng,
+    GATEWAY_FLEET, NODE_COUNT, POLL_INTERVAL, REQUEST_TIMEOUT, TestFleet, node_rng,
     setup::send_until_accepted,
 };
 use crate::http::HttpRequest;
 use crate::robustness::checker::{AppliedOrder, CheckResult};
-use crate::robustness::workload::create_fleet;
 use crate::wait;
 
 /// Long enough for every deadline of a rollout to expire in sequence.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(120);
-
-/// A separate fleet, because the other workloads use the versions of `default` as a register.
-const FLEET: &str = "gateways";
-
-/// Creates the fleet that the nodes join.
-pub async fn create_rollout_fleet(clients: &ClientContext) -> Result<&'static str> {
-    create_fleet(&clients.new_client(), FLEET, super::SETUP_TIMEOUT).await?;
-    Ok(FLEET)
-}
 
 /// Drives staged rollouts, and records the orders that the nodes apply.
 #[derive(Clone, Debug)]
@@ -37,17 +27,11 @@ pub struct RolloutWorkload {
     samples: Arc<Mutex<Vec<AppliedOrder>>>,
 }
 
-fn publish_request(number: u64, parent: Option<&str>) -> HttpRequest {
-    let document = json!({"version": 3, "name": format!("number {number}"), "endpoints": []});
-    let request = HttpRequest::json("POST", format!("/v1/fleets/{FLEET}/versions"), &document);
-    match parent {
-        Some(digest) => request.header("if-match", format!("\"{digest}\"")),
-        None => request.header("if-none-match", "*"),
-    }
-}
-
 fn control_request(rollout: &Value, action: &str) -> HttpRequest {
-    let path = format!("/v1/fleets/{FLEET}/rollouts/{}/{action}", rollout["id"]);
+    let path = format!(
+        "/v1/fleets/{GATEWAY_FLEET}/rollouts/{}/{action}",
+        rollout["id"]
+    );
     HttpRequest {
         method: "POST",
         ..HttpRequest::get(path)
@@ -62,20 +46,15 @@ fn is_finished(rollout: &Value) -> bool {
 }
 
 impl RolloutWorkload {
-    /// Sets a rollout policy and publishes the first version. The policy skips verification, because there is no traffic.
+    /// Sets a rollout policy. It skips verification, because there is no traffic.
     ///
     /// # Errors
-    /// The group does not accept the policy or the version.
+    /// The group does not accept the policy.
     pub async fn prepare(fleet: &TestFleet) -> Result<Self> {
         let policy = json!({"canary": "1", "batches": "each:3", "max_unavailable": "2", "verify_s": 0, "node_deadline_s": 5});
-        let request = HttpRequest::json("PUT", format!("/v1/fleets/{FLEET}/policy"), &policy);
+        let request =
+            HttpRequest::json("PUT", format!("/v1/fleets/{GATEWAY_FLEET}/policy"), &policy);
         send_until_accepted(&fleet.clients, request, "the policy is set").await?;
-        send_until_accepted(
-            &fleet.clients,
-            publish_request(0, None).header("idempotency-key", "the first version"),
-            "a version is published",
-        )
-        .await?;
         Ok(Self {
             fleet: fleet.clone(),
             samples: Arc::default(),
@@ -100,7 +79,7 @@ impl RolloutWorkload {
             .await;
         let list = reply.json()?;
         let mut fleets = list["fleets"].as_array()?.iter();
-        fleets.find(|it| it["name"] == FLEET).cloned()
+        fleets.find(|it| it["name"] == GATEWAY_FLEET).cloned()
     }
 
     async fn publish(self, stop: CancellationToken) {
@@ -120,7 +99,7 @@ impl RolloutWorkload {
             let rollout = &fleet["rollout"];
             let request = match rng.random_range(0..40) {
                 roll if roll == 0 || is_finished(rollout) => {
-                    publish_request(number, fleet["digest"].as_str())
+                    self.fleet.publish_request(number, fleet["digest"].as_str())
                 }
                 1 => control_request(rollout, "abort"),
                 2 => control_request(rollout, "pause"),

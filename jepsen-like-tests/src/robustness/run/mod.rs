@@ -192,6 +192,12 @@ async fn run_under_faults(
         Some(fleet) => Some(RolloutWorkload::prepare(fleet).await?),
         None => None,
     };
+    if let Some(fleet) = fleet.filter(|_| fleet::serves_versions(&options.workloads)) {
+        fleet.publish_first_version().await?;
+    }
+    let access = fleet.filter(|_| options.workloads.contains(&WorkloadKind::Access));
+    let access = access.map(fleet::AccessWorkload::new);
+    let _access_tasks = access.as_ref().map(|it| it.start(&clients_stop, &all_stop));
     let _rollout_tasks = rollouts
         .as_ref()
         .map(|it| it.start(&clients_stop, &all_stop));
@@ -248,6 +254,10 @@ async fn run_under_faults(
         fleet.heal().await?;
         if let Some(rollouts) = &rollouts {
             node_results.push(rollouts.check_completion().await);
+        }
+        if let Some(access) = &access {
+            node_results.push(access.check_catch_up().await);
+            node_results.push(access.check_history(&options.dir)?);
         }
         node_results.push(fleet.check_convergence().await?);
         if fleet.lease_observations().is_some() {

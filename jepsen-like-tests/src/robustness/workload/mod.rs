@@ -42,6 +42,9 @@ pub enum WorkloadKind {
     /// Staged rollouts over ten nodes: none obeys an older order, no step is taken twice, and the last rollout ends. Only when it is
     /// named, and not with `seats`.
     Rollout,
+    /// API keys and tokens that are revoked while ten nodes are tried: none accepts one after it has confirmed. Only when it is
+    /// named, and not with `seats`.
+    Access,
 }
 
 const REGISTER_CLIENTS: usize = 5;
