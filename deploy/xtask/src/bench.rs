@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use crate::debian::{HAPROXY, NGINX, WRK};
+use crate::debian::{HAPROXY, NGINX, REDIS, WRK};
 use crate::{build, golang, krakend, run};
 
 /// What `cargo xtask bench` was asked for.
@@ -16,7 +16,7 @@ pub struct BenchArgs {
     /// Passed on: group [--quick] [--json] [--seconds-each N] [--kills N] [--nodes N] [--to leader|each] [--dir DIR], nodes [--nodes N]
     /// [--kept-h N] [--rest-s N] [--no-gossip] [--json] [--dir DIR], gossip [--quick] [--hour-of N] [--json] [--seed N], statistics [--nodes N] [--endpoints N] [--days N]
     /// [--json], gateway [--quick] [--json] [--row NAME] [--server NAME] [--connections N] [--other-node FILE], soak [--seconds N], judge [--seed N] [--rollouts N] [--json],
-    /// limits [--quick] [--seed N] [--json], --help
+    /// limits [--quick] [--seed N] [--json], limiter (only its simulation), --help
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<String>,
 }
@@ -29,14 +29,14 @@ pub fn run(args: &BenchArgs) -> Result<()> {
     let benchmark = args.arguments.first().map_or("", String::as_str);
     match benchmark {
         "judge" => return exec_simulation("krakend-judge-bench", &args.arguments[1..]),
-        "limits" => return exec_simulation("krakend-limiter-bench", &args.arguments[1..]),
+        "limiter" => return exec_simulation("krakend-limiter-bench", &args.arguments[1..]),
         _ => {}
     }
     if args.arguments.iter().any(|it| it == "--help" || it == "-h") {
         return exec_help(&args.arguments);
     }
     let peer = match benchmark {
-        "nodes" | "statistics" | "gateway" | "soak" => None,
+        "nodes" | "statistics" | "gateway" | "soak" | "limits" => None,
         "gossip" => Some(ensure_peer(
             "memberlist",
             "memberlist to compare with",
@@ -57,9 +57,15 @@ pub fn run(args: &BenchArgs) -> Result<()> {
     let program = release.join("krakend-bench");
     let mut bench = Command::new(&program);
     bench.args(&args.arguments);
-    if matches!(benchmark, "group" | "nodes") {
+    if matches!(benchmark, "group" | "nodes" | "limits") {
         if let Some(etcd) = peer {
             bench.arg("--etcd").arg(etcd);
+        }
+        if benchmark == "limits" {
+            bench.arg("--node").arg(release.join("krakend-node"));
+            bench
+                .arg("--redis")
+                .arg(REDIS.require()?.join(REDIS.program));
         }
         bench
             .arg("--manager")

@@ -61,6 +61,20 @@ pub const WRK: DebianTool = DebianTool {
     companions: &[],
 };
 
+/// The peer in the benchmark of rate limits.
+pub const REDIS: DebianTool = DebianTool {
+    name: "redis-server",
+    packages: &[
+        "redis-server",
+        "redis-tools",
+        "libjemalloc2",
+        "liblzf1",
+        "libatomic1",
+    ],
+    program: "usr/bin/redis-server",
+    companions: &[],
+};
+
 impl DebianTool {
     /// Returns the binary from the `PATH`, or else from the unpacked packages. Returns `None` if it cannot be fetched.
     ///

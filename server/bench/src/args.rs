@@ -36,6 +36,11 @@ pub enum BenchCommand {
     Gateway(GatewayArguments),
     /// The embedded gateway under slow, stalled and vanishing clients and backends: memory, open files and health
     Soak(crate::soak::SoakArguments),
+    /// The fleet's rate limits: simulated against an ideal bucket, and on three nodes beside Redis
+    Limits(crate::limits::LimitsArguments),
+    /// Passes requests on if a token bucket in Redis admits them
+    #[command(hide = true)]
+    RedisProxy(crate::limits::redis_proxy::RedisProxyArguments),
     /// Passes requests on, and nothing else
     #[command(hide = true)]
     BareProxy(BareProxyArguments),

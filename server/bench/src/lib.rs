@@ -27,6 +27,7 @@ pub mod gateway;
 pub mod gossip;
 pub mod group;
 pub mod http;
+pub mod limits;
 pub mod load;
 pub mod managers;
 pub mod nodes;

@@ -16,6 +16,10 @@ async fn main() -> ExitCode {
         BenchCommand::Gateway(arguments) => krakend_bench::gateway::run(&arguments).await,
         BenchCommand::Soak(arguments) => krakend_bench::soak::run(&arguments).await,
         BenchCommand::BareProxy(arguments) => krakend_bench::gateway::serve(&arguments).await,
+        BenchCommand::Limits(arguments) => krakend_bench::limits::run(&arguments).await,
+        BenchCommand::RedisProxy(arguments) => {
+            krakend_bench::limits::redis_proxy::serve(&arguments).await
+        }
         BenchCommand::Gossip(arguments) => krakend_bench::gossip::run(&arguments).await,
     };
     match result {

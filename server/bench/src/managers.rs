@@ -193,7 +193,7 @@ impl ManagerGroup {
         request.await.is_ok_and(|response| response.ok().is_ok())
     }
 
-    fn connection(&self, member: usize) -> Result<ApiConnection> {
+    pub(crate) fn connection(&self, member: usize) -> Result<ApiConnection> {
         let token = std::fs::read_to_string(&self.admin_token)
             .with_context(|| format!("read {}", self.admin_token.display()))?;
         ApiConnection::new(self.api[member], token.trim())
@@ -336,11 +336,16 @@ fn write_secret(file: &Path) -> Result<()> {
     let mut bytes = [0_u8; 32];
     rand::rng().fill_bytes(&mut bytes);
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    write_private(file, &hex)
+}
+
+/// Creates a file that only its owner can read.
+pub(crate) fn write_private(file: &Path, line: &str) -> Result<()> {
     let open = std::fs::OpenOptions::new()
         .write(true)
         .create_new(true)
         .mode(0o600)
         .open(file);
-    let written = open.and_then(|mut open| writeln!(open, "{hex}"));
+    let written = open.and_then(|mut open| writeln!(open, "{line}"));
     written.with_context(|| format!("write {}", file.display()))
 }

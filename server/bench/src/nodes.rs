@@ -2,6 +2,7 @@
 //! certificate), TLS session and gossip socket, and sends heartbeats and statistics as `krakend-node` does. There is no gateway.
 
 mod gossip_pool;
+mod key_changes;
 mod publishing;
 mod simulated_node;
 
@@ -58,6 +59,7 @@ pub struct NodesReport {
     pub cpu_percent: Vec<f64>,
     pub rest_s: f64,
     pub publishing: PublishingReport,
+    pub key_changes: key_changes::KeyChangeReport,
     /// The time from killing a tenth of the nodes at once until the group counts only the survivors as active.
     pub gone_s: f64,
     /// The time from restarting the killed nodes until all nodes are active.
@@ -162,6 +164,7 @@ async fn measure(arguments: &NodesArguments, dir: &Path) -> Result<NodesReport> 
     let (gone_s, back_s) = fleet.kill_and_restart_tenth(&mut managers).await?;
     let memory_mb = managers.members().memory_mb()?;
     let publishing = publishing::measure(&managers, arguments.nodes).await?;
+    let key_changes = key_changes::measure(&managers, arguments.nodes).await?;
     let (restarted_s, restarted_mb) = restart_follower(&mut managers).await?;
     Ok(NodesReport {
         nodes: arguments.nodes,
@@ -174,6 +177,7 @@ async fn measure(arguments: &NodesArguments, dir: &Path) -> Result<NodesReport> 
         cpu_percent: cpu_percent.collect(),
         rest_s,
         publishing,
+        key_changes,
         gone_s,
         back_s,
         restarted_s,
@@ -293,7 +297,7 @@ async fn install_license(managers: &ManagerGroup, program: &Path, nodes: usize) 
         .map(drop)
 }
 
-async fn create_join_token(managers: &ManagerGroup, uses: usize) -> Result<String> {
+pub(crate) async fn create_join_token(managers: &ManagerGroup, uses: usize) -> Result<String> {
     let body = serde_json::json!({"fleet": "default", "ttl_s": 86_400, "max_uses": uses});
     let body = Bytes::from(body.to_string());
     let response = managers
@@ -432,7 +436,7 @@ impl NodesReport {
             None => "none".into(),
         };
         format!(
-            "{} simulated nodes, three managers{build}\nenrolled     {:.0} a second\nall active   {:.1} s after all began to join ({:.0} a second)\ngossip       {gossip}\na tenth dies {:.1} s until it is gone, {:.1} s from its return until all are active\nmemory       {} MiB\nprocessor    {} % of one, over {:.0} s at rest\nrestart      ready after {:.1} s, with {:.0} MiB\npublication  on all nodes after {} ms (median of {}; slowest {} ms)",
+            "{} simulated nodes, three managers{build}\nenrolled     {:.0} a second\nall active   {:.1} s after all began to join ({:.0} a second)\ngossip       {gossip}\na tenth dies {:.1} s until it is gone, {:.1} s from its return until all are active\nmemory       {} MiB\nprocessor    {} % of one, over {:.0} s at rest\nrestart      ready after {:.1} s, with {:.0} MiB\npublication  on all nodes after {} ms (median of {}; slowest {} ms)\nkey change   on all nodes after {} ms (median of {}; p99 {} ms)",
             self.nodes,
             self.enrolled_per_s,
             self.all_active_s,
@@ -447,6 +451,9 @@ impl NodesReport {
             self.publishing.median_ms,
             self.publishing.publications,
             self.publishing.slowest_ms,
+            self.key_changes.median_ms,
+            self.key_changes.changes,
+            self.key_changes.p99_ms,
         )
     }
 }

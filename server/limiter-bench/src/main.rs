@@ -1,4 +1,4 @@
-//! The binary behind `cargo xtask bench limits`.
+//! The binary behind `cargo xtask bench limiter`.
 
 use std::process::ExitCode;
 

@@ -9,6 +9,8 @@ mod report;
 mod servers;
 
 pub use bare_proxy::{BareProxyArguments, serve};
+pub(crate) use load::wait_for_port;
+pub(crate) use servers::process_spec;
 
 use std::path::PathBuf;
 

@@ -269,7 +269,12 @@ pub fn library_path(program: &Path) -> String {
     format!("LD_LIBRARY_PATH={}", library_path.display())
 }
 
-fn process_spec(name: &str, program: &Path, arguments: Vec<String>, log: PathBuf) -> ProcessSpec {
+pub fn process_spec(
+    name: &str,
+    program: &Path,
+    arguments: Vec<String>,
+    log: PathBuf,
+) -> ProcessSpec {
     let env_arguments = [library_path(program), program.display().to_string()];
     ProcessSpec {
         name: name.to_owned(),

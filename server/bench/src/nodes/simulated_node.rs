@@ -93,6 +93,7 @@ pub fn hello(number: usize, identity: &NodeIdentity, gossip_address: &str) -> Ou
         gateway_version: "0".into(),
         version: env!("CARGO_PKG_VERSION").into(),
         applied: None,
+        access: Some(wire::AccessCursor::default()),
         ready: true,
         ..wire::Hello::default()
     })
@@ -160,6 +161,9 @@ impl SimulatedNode {
                         }
                         Some(InboundMessage::Desired(order)) if order.number > 0 => {
                             send(download_and_acknowledge(&mut connection, order).await?)?;
+                        }
+                        Some(InboundMessage::AccessChanges(wire::AccessChanges { cursor: Some(cursor), .. })) => {
+                            send(OutboundMessage::AccessConfirmed(cursor))?;
                         }
                         Some(InboundMessage::GossipKeys(ring)) => {
                             if let Some(membership) = &mut membership {
