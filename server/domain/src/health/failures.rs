@@ -205,6 +205,9 @@ impl FleetHealthCheck<'_> {
             );
         }
         let open = incident.filter(|it| it.is_open());
+        if open.is_some_and(|it| self.is_only_incident_of_endpoint(it)) {
+            minutes.include_other_outages();
+        }
         if self.has_ended_with_version(&minutes, open) {
             return None;
         }
@@ -239,6 +242,17 @@ impl FleetHealthCheck<'_> {
                 .filter(|it| self.state.silence(it, self.now).is_none())
                 .map(|it| it.opened_ms),
         })
+    }
+
+    /// An endpoint that goes from failing to hanging, or back, has not recovered. Its incident stays until the next one is open.
+    fn is_only_incident_of_endpoint(&self, incident: &Incident) -> bool {
+        let key = &incident.key;
+        let is_successor = |it: &Incident| {
+            (&it.key.subject, &it.key.fleet) == (&key.subject, &key.fleet)
+                && it.opened_ms > incident.opened_ms
+        };
+        matches!(key.subject, IncidentSubject::Endpoint { .. })
+            && !self.state.open_incidents().any(|it| is_successor(it))
     }
 
     /// Whether an endpoint is known to have had no requests while the fleet was free of errors, which then says nothing about it.

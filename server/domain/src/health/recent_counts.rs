@@ -22,7 +22,7 @@ pub(super) struct RequestCounts {
     pub rejected: u64,
     /// The rejected requests that got 401.
     pub unauthorized: u64,
-    /// Requests whose client left before the response.
+    /// Requests whose client left before the response. After [`Self::measured_by`], all that were unserved in another way.
     pub abandoned: u64,
     pub failed: u64,
 }
@@ -57,17 +57,21 @@ impl RequestCounts {
 
     /// The counts in which the requests of this class are the failures.
     pub fn measured_by(self, class: FailureClass) -> Self {
-        let others = self.failed + self.rejected + self.abandoned;
-        let failed = match class {
+        let (failed, abandoned, rejected) = match class {
             FailureClass::ServerError => return self,
-            FailureClass::Abandoned => self.abandoned,
-            FailureClass::Unauthorized => self.unauthorized,
+            FailureClass::Abandoned => (self.abandoned, self.failed, self.rejected),
+            FailureClass::Unauthorized => (
+                self.unauthorized,
+                self.failed + self.abandoned,
+                self.rejected - self.unauthorized,
+            ),
         };
         Self {
             total: self.total,
             failed,
-            rejected: others - failed,
-            ..Self::default()
+            abandoned,
+            rejected,
+            unauthorized: 0,
         }
     }
 
@@ -134,6 +138,13 @@ impl MinuteCounts {
             .iter_mut()
             .skip((max_age_ms / MINUTE_MS) as usize + 1);
         older.for_each(|it| *it = RequestCounts::default());
+    }
+
+    /// Counts the requests that were unserved in another way as failed, in the minutes in which they are the majority.
+    pub fn include_other_outages(&mut self) {
+        for minute in self.0.iter_mut().filter(|it| 2 * it.abandoned >= it.total) {
+            minute.failed += std::mem::take(&mut minute.abandoned);
+        }
     }
 
     /// Sums the current and the previous minute.

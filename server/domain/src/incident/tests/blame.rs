@@ -223,3 +223,29 @@ fn a_bad_version_soon_after_a_fix_is_named() {
         assert_eq!(latest.and_then(|it| it.version), Some(4), "{second}");
     }
 }
+
+#[test]
+fn an_endpoint_that_goes_from_one_kind_of_outage_to_another_always_has_an_incident() {
+    const QUIET: &[(&str, u64, u64)] = &[("/a", 0, 2), ("/b", 1_000, 0)];
+    let failing_with = |status| Traffic {
+        status: Some(status),
+        ..traffic(QUIET)
+    };
+    for (first, second, successor) in [
+        (500, 499, "endpoint-hanging"),
+        (499, 500, "endpoint-failing"),
+    ] {
+        let mut leader = healthy_until(0);
+        leader.serve(9 * MINUTE_MS, failing_with(first));
+        let open_kinds = |leader: &SimulatedLeader| {
+            let open = leader.group.state.open_incidents();
+            let own = open.filter(|it| matches!(it.key.subject, IncidentSubject::Endpoint { .. }));
+            Vec::from_iter(own.map(|it| it.key.kind.clone()))
+        };
+        for step in 0..60 {
+            leader.serve(STEP_MS, failing_with(second));
+            assert!(!open_kinds(&leader).is_empty(), "{first}, step {step}");
+        }
+        assert_eq!(open_kinds(&leader), [successor]);
+    }
+}
