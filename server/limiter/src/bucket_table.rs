@@ -38,7 +38,9 @@ impl Bucket {
         self.used(now) == 0.0 && !self.is_queued_for_replication
     }
 
+    /// A raised limit counts for the whole idle time, because the time of the change is unknown.
     fn refill(&mut self, now: Micros, refill_per_second: f64) {
+        self.refill_per_second = self.refill_per_second.max(refill_per_second);
         self.used = self.used(now);
         self.has_rejected &= self.used > 0.0;
         (self.updated, self.refill_per_second) = (now, refill_per_second);

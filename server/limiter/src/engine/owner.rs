@@ -55,12 +55,46 @@ impl LimiterEngine {
 
     /// Serves the acquire even if this node does not consider itself the key's owner: the requester may know better.
     pub(super) fn grant(&mut self, now: Micros, acquire: &Acquire) -> Grant {
-        let limit = acquire.limit.for_share(self.connectivity().share());
-        let grant = self.take_tokens(now, acquire.key, limit, acquire);
+        let share = self.connectivity().share();
+        let grant = if share < 1.0 {
+            self.grant_in_minority(now, acquire, share)
+        } else {
+            self.take_tokens(now, acquire.key, acquire.limit, acquire)
+        };
         if grant.tokens > 0 {
             self.queue_for_replication(now, acquire.key);
         }
         grant
+    }
+
+    /// A minority's share has a bucket of its own. The shared bucket is charged too, and only its level leaves this node: other
+    /// nodes would take an empty share for an empty limit.
+    fn grant_in_minority(&mut self, now: Micros, acquire: &Acquire, share: f64) -> Grant {
+        let shared_level = self
+            .table
+            .buckets
+            .get(&acquire.key)
+            .map_or(0.0, |it| it.used(now));
+        let seeded = Acquire {
+            known_used: acquire.known_used.max(shared_level as f32),
+            ..*acquire
+        };
+        let grant = self.take_tokens(
+            now,
+            minority_key(acquire.key),
+            acquire.limit.for_share(share),
+            &seeded,
+        );
+        let charge = Acquire {
+            tokens: grant.tokens,
+            ..*acquire
+        };
+        Grant {
+            used: self
+                .take_tokens(now, acquire.key, acquire.limit, &charge)
+                .used,
+            ..grant
+        }
     }
 
     /// Decides without the key's replicas. Every node may be doing so, so each takes only its own share of the limit. That needs a
@@ -95,10 +129,22 @@ impl LimiterEngine {
     }
 
     pub(super) fn handle_release(&mut self, now: Micros, release: &Release) {
-        let limit = release.limit.for_share(self.connectivity().share());
+        let share = self.connectivity().share();
+        if let Some(bucket) = self
+            .table
+            .buckets
+            .get_mut(&minority_key(release.key))
+            .filter(|_| share < 1.0)
+        {
+            bucket.release(now, release.limit.for_share(share), release.tokens);
+        }
         if let Some(bucket) = self.table.buckets.get_mut(&release.key) {
-            bucket.release(now, limit, release.tokens);
+            bucket.release(now, release.limit, release.tokens);
             self.queue_for_replication(now, release.key);
         }
     }
+}
+
+fn minority_key(key: BucketKey) -> BucketKey {
+    BucketKey(mix(!key.0))
 }

@@ -307,3 +307,34 @@ fn an_owner_that_restarts_unnoticed_gets_its_buckets_back() {
     fleet.advance(SECOND);
     assert_eq!(fleet.count_admitted(0, key, hourly(5), 10), 0);
 }
+
+#[test]
+fn a_node_that_receives_nothing_does_not_empty_the_buckets_of_the_others() {
+    for (owner, deputy) in [(0, 2), (2, 0)] {
+        let mut fleet = TestFleet::new(3);
+        let key = fleet.key_held_by(owner, deputy);
+        for _ in 0..3_000 {
+            fleet.stalled = vec![2];
+            fleet.advance(MILLISECOND);
+            fleet.queued.retain(|it| it.1.to.port() != 2);
+            fleet.engines[2].handle_timeout(fleet.now);
+        }
+        assert_eq!(fleet.count_admitted(2, key, hourly(30), 30), 10);
+        fleet.advance(200 * MILLISECOND);
+        fleet.engines[2].handle_timeout(fleet.now);
+        fleet.advance(MILLISECOND);
+        assert_eq!(fleet.count_admitted(1, key, hourly(30), 30), 20);
+    }
+}
+
+#[test]
+fn an_idle_client_refills_at_the_rate_of_a_raised_limit() {
+    let mut fleet = TestFleet::new(3);
+    let key = fleet.key_held_by(0, 1);
+    assert_eq!(fleet.count_admitted(2, key, hourly(5), 10), 5);
+    fleet.advance(2 * SECOND);
+    assert_eq!(
+        fleet.count_admitted(2, key, RateLimit::new(8.0, 8).unwrap(), 10),
+        8
+    );
+}
