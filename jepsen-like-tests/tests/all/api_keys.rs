@@ -120,6 +120,12 @@ async fn a_change_reaches_every_node_and_holds_without_managers() -> Result<()> 
     );
     fleet.pool.restart(2).await?;
     wait_for_status(&fleet.pool, 2, ("/users/1", &second), 401).await?;
+    fleet.pool.terminate(1).await?;
+    let output = fleet.run("revocations add sub mallory --wait", 0).await?;
+    ensure!(output.contains("node-2 has stopped"), "{output}");
+    fleet.pool.restart(1).await?;
+    wait_for_status(&fleet.pool, 1, ("/users/1", "an-existing-key"), 200).await?;
+    fleet.run(&format!("api-keys revoke {first}"), 1).await?;
     let audit = fleet.run("audit", 0).await?;
     ensure!(
         audit.contains("rotate-api-key") && !audit.contains("eve"),
@@ -158,6 +164,14 @@ async fn a_restore_revives_neither_a_key_nor_a_token_and_an_incident_says_so() -
     fleet
         .run(&format!("snapshot save {}", backup.display()), 0)
         .await?;
+    let file = fleet.group.dir.path().join("keys.yml");
+    std::fs::write(
+        &file,
+        "- {name: younger, key: an-existing-key, roles: [gold]}",
+    )?;
+    let import = format!("api-keys import {} --wait", file.display());
+    fleet.run(&import, 0).await?;
+    fleet.run("api-keys revoke younger", 0).await?;
     fleet.run("api-keys revoke leaked --wait", 0).await?;
     fleet.run("revocations add jti 7 --wait", 0).await?;
 
@@ -172,17 +186,14 @@ async fn a_restore_revives_neither_a_key_nor_a_token_and_an_incident_says_so() -
     );
     fleet.run(&restore, 0).await?;
     fleet.group.restart(0)?;
-    wait_for_output(
-        &fleet,
-        "incidents --output json",
-        "1 API key (leaked) and lifted 1 revocation",
-    )
-    .await?;
+    wait_for_output(&fleet, "incidents --output json", "revived 2 API keys").await?;
     let keys = fleet.get("/v1/fleets/default/api-keys?all=true").await?;
     let statuses = [0, 1].map(|it| &keys["api_keys"][it]["status"]);
     ensure!(statuses == ["revoked", "active"], "{keys}");
     // Every node has the restored group's list once it has confirmed a change.
     new_key(&fleet.group, "create later --timeout 60s")?;
+    fleet.run(&import, 0).await?;
+    assert_all_respond(&fleet.pool, ("/users/1", "an-existing-key"), 401).await?;
     assert_all_respond(&fleet.pool, ("/users/1", &leaked), 401).await?;
     assert_all_respond(&fleet.pool, ("/admin", &token), 401).await?;
     assert_all_respond(&fleet.pool, ("/users/1", &valid), 200).await
@@ -248,5 +259,39 @@ async fn krakend_ce_gets_revocations_from_its_front_door_and_never_api_keys() ->
         !output.status.success() && error.contains("KrakenD CE") && error.contains("node-1"),
         "{error}"
     );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_node_does_not_serve_its_own_file_without_its_protections() -> Result<()> {
+    let Some(krakend) = find_krakend() else {
+        common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
+        return Ok(());
+    };
+    let group = ManagerGroup::start(1).await?;
+    let dir = group.dir.path();
+    tokens::write_key_set(dir)?;
+    let backend = json!([{"host": [format!("http://127.0.0.1:{}", ports::reserve_many(1)?[0])], "url_pattern": "/"}]);
+    let document = json!({"version": 3, "endpoints": [
+        {"endpoint": "/key", "backend": backend, "extra_config": {"auth/api-keys": {}}},
+        {"endpoint": "/token", "backend": backend, "extra_config": {"auth/validator": tokens::validator(dir)}},
+    ]});
+    let file = dir.join("local.json");
+    std::fs::write(&file, document.to_string())?;
+    cli_line(&group, "revocations add sub eve")?;
+    let settings = |index: usize| {
+        let (gateway, file) = (["embedded", "krakend"][index], file.display());
+        format!(
+            "gateway: {gateway}\nkrakend_bin: {}\nconfig: {file}\n",
+            krakend.display()
+        )
+    };
+    let pool = NodePool::start_with_each_settings(&group, 2, settings).await?;
+    pool.wait_for_log(0, "no version yet: serving the local")
+        .await?;
+    let token = tokens::sign(&json!({"sub": "eve"}))?;
+    wait_for_status(&pool, 0, ("/token", &token), 401).await?;
+    pool.wait_for_log(1, "would leave endpoints open").await?;
+    ensure!(status(&pool, 1, ("/key", "none")).await? == 503);
     Ok(())
 }

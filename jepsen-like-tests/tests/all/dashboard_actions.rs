@@ -332,7 +332,7 @@ async fn manage_api_keys(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
     page.click("access-submit").await?;
     page.click("key-done").await?;
     page.click("import-keys").await?;
-    page.paste("key-import", "legacy, an-existing-key, gold")
+    page.paste("key-import", "legacy, an-existing-long-key, gold")
         .await?;
     page.click("access-submit").await?;
     page.wait_for_text("api-keys", "legacy").await?;

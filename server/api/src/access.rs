@@ -195,6 +195,8 @@ pub enum AccessPendingReason {
     Down,
     /// Its release has neither keys nor revocations.
     Outdated,
+    /// It has stopped, or the managers have lost contact with it and removed it.
+    Gone,
 }
 
 impl AccessPendingReason {
@@ -207,6 +209,7 @@ impl AccessPendingReason {
             Self::Unreachable => "is unreachable",
             Self::Down => "is down",
             Self::Outdated => "must be upgraded",
+            Self::Gone => "has stopped or was removed",
         }
     }
 }
@@ -228,6 +231,8 @@ pub struct AccessStatus {
     /// The number of nodes that have confirmed it.
     pub confirmed: u32,
     pub pending: Vec<AccessPendingNode>,
+    /// The nodes that left lately without it. One that still runs, or starts again, has its previous list until it reaches a manager.
+    pub departed: Vec<AccessPendingNode>,
 }
 
 /// The requests of one client that one limit has rejected in the last hour.

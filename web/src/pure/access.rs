@@ -6,6 +6,8 @@ use serde_json::Value;
 use super::format;
 
 const MAX_NAMED_NODES: usize = 5;
+/// A shorter cell is probably a header or a part of a name, and would be a guessable key.
+const MIN_PASTED_KEY_CHARS: usize = 16;
 
 /// Splits roles that are separated by commas or spaces.
 #[must_use]
@@ -30,10 +32,13 @@ pub fn parse_import(text: &str) -> Result<Vec<ImportedApiKey>, String> {
     let rows = lines.map(|(index, line)| (index + 1, split_row(line)));
     rows.filter(|(_, cells)| !cells.is_empty() && !is_header(cells))
         .map(|(number, cells)| match &cells[..] {
+            [_, key, ..] if key.len() < MIN_PASTED_KEY_CHARS || key.contains(' ') => Err(format!(
+                "The second column of line {number} is no key: it needs {MIN_PASTED_KEY_CHARS} characters without spaces. Remove a header line, or paste shorter keys as JSON."
+            )),
             [name, key, roles @ ..] => Ok(ImportedApiKey {
                 name: name.clone(),
                 key: Some(key.clone()),
-                roles: roles.to_vec(),
+                roles: parse_roles(&roles.join(",")),
                 ..ImportedApiKey::default()
             }),
             _ => Err(format!("Line {number} needs a name and a key.")),
@@ -41,8 +46,15 @@ pub fn parse_import(text: &str) -> Result<Vec<ImportedApiKey>, String> {
         .collect()
 }
 
+/// Spaces separate columns only in a line without another separator.
 fn split_row(line: &str) -> Vec<String> {
-    parse_roles(&line.replace([';', '"'], " "))
+    let separator = ['\t', ';', ','].into_iter().find(|it| line.contains(*it));
+    let cells = line
+        .split(separator.unwrap_or(' '))
+        .map(|it| it.trim().trim_matches('"'));
+    let cells =
+        cells.filter(|it| !it.is_empty() || (separator.is_some() && !line.trim().is_empty()));
+    cells.map(Into::into).collect()
 }
 
 fn is_header(cells: &[String]) -> bool {
@@ -94,23 +106,24 @@ pub fn status_tag(status: ApiKeyStatus) -> (&'static str, &'static str) {
 /// Says which nodes have the fleet's newest change.
 #[must_use]
 pub fn describe_confirmations(status: &AccessStatus) -> String {
-    let total = status.confirmed + status.pending.len() as u32;
+    let missing = [&status.pending[..], &status.departed].concat();
+    let total = status.confirmed + missing.len() as u32;
     if total == 0 {
         return "This fleet has no nodes yet.".into();
     }
-    if status.pending.is_empty() {
+    if missing.is_empty() {
         return format!("Every change is confirmed by {}.", format::nodes(total));
     }
-    let named = status.pending.iter().take(MAX_NAMED_NODES);
+    let named = missing.iter().take(MAX_NAMED_NODES);
     let mut reasons: Vec<_> = named
         .map(|it| format!("{} {}", it.node_name, it.reason.description()))
         .collect();
-    if let Some(more @ 1..) = status.pending.len().checked_sub(MAX_NAMED_NODES) {
+    if let Some(more @ 1..) = missing.len().checked_sub(MAX_NAMED_NODES) {
         reasons.push(format!("and {more} more"));
     }
     format!(
         "{} of {} did not confirm the last change: {}.",
-        status.pending.len(),
+        missing.len(),
         format::nodes(total),
         reasons.join(", ")
     )
@@ -125,17 +138,17 @@ mod tests {
     #[test]
     fn pasted_keys_are_read_as_people_save_them() {
         for text in [
-            "acme s3cret gold user",
-            "\u{feff}Name,Key,Roles\r\n\"acme\",\"s3cret\",\"gold,user\"\r\n\r\n",
-            "acme;s3cret;gold user",
-            "acme\ts3cret\tgold, user",
-            r#"[{"name": "acme", "key": "s3cret", "roles": ["gold", "user"]}]"#,
+            "acme a-long-s3cret-key gold user",
+            "\u{feff}Name,Key,Roles\r\n\"acme\",\"a-long-s3cret-key\",\"gold,user\"\r\n\r\n",
+            "acme;a-long-s3cret-key;gold user",
+            "acme\ta-long-s3cret-key\tgold, user",
+            r#"[{"name": "acme", "key": "a-long-s3cret-key", "roles": ["gold", "user"]}]"#,
         ] {
             let keys = parse_import(text).expect(text);
             let [key] = &keys[..] else { panic!("{text}") };
             assert_eq!(
                 (&*key.name, key.key.as_deref(), key.roles.join("+")),
-                ("acme", Some("s3cret"), "gold+user".into()),
+                ("acme", Some("a-long-s3cret-key"), "gold+user".into()),
                 "{text}"
             );
         }
@@ -144,15 +157,20 @@ mod tests {
     #[test]
     fn an_unreadable_import_is_explained_without_quoting_a_key() {
         for (text, cause) in [
-            ("a b\n\ns3cret", "Line 3"),
-            (r#"[{"name": "a", "roles": "s3cret"}]"#, "Entry 1"),
-            (r#"{"keys": "s3cret"}"#, "Paste a list"),
-            ("[\"s3cret", "not valid JSON"),
+            ("a a-long-s3cret-key\n\na-long-s3cret-key", "Line 3"),
+            ("Globex Inc a-long-s3cret-key gold", "line 1 is no key"),
+            ("client,secret,plan", "line 1 is no key"),
+            (
+                r#"[{"name": "a", "roles": "a-long-s3cret-key"}]"#,
+                "Entry 1",
+            ),
+            (r#"{"keys": "a-long-s3cret-key"}"#, "Paste a list"),
+            ("[\"a-long-s3cret-key", "not valid JSON"),
             (" ", "at least one"),
         ] {
             let error = parse_import(text).err().expect(text);
             assert!(
-                error.contains(cause) && !error.contains("s3cret"),
+                error.contains(cause) && !error.contains("a-long-s3cret-key"),
                 "{error}"
             );
         }
@@ -164,6 +182,7 @@ mod tests {
             revision: 4,
             confirmed: 2,
             pending: Vec::new(),
+            departed: Vec::new(),
         };
         assert_eq!(
             describe_confirmations(&status),

@@ -162,7 +162,10 @@ impl AccessWorkload {
         let path = fleet_path(&format!("access-status?revision={revision}"));
         for _ in 0..MAX_STATUS_READS {
             let status = self.send_until_accepted(HttpRequest::get(&path)).await;
-            let named = status["pending"].as_array().context("pending")?.iter();
+            let named = ["pending", "departed"]
+                .into_iter()
+                .filter_map(|it| status[it].as_array())
+                .flatten();
             let index = |node: &Value| {
                 let number = node["node_name"].as_str()?.strip_prefix("node-")?;
                 number.parse::<usize>().ok()?.checked_sub(1)

@@ -70,6 +70,12 @@ pub enum ApiKeysCommand {
     },
 }
 
+/// The last characters of a generated key, which are all that a manager knows of its text.
+fn suffix_of_key(text: &str) -> Option<&str> {
+    let secret = text.trim().strip_prefix("kcmk_")?;
+    secret.get(secret.len().checked_sub(4)?..)
+}
+
 fn parse_overlap(text: &str) -> Result<u64, String> {
     match text.trim() {
         "0" | "0s" | "0m" | "0h" | "0d" => Ok(0),
@@ -79,8 +85,18 @@ fn parse_overlap(text: &str) -> Result<u64, String> {
 
 impl ApiKeysCommand {
     pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
+        if let Self::Revoke { name, .. } | Self::Rotate { name, .. } = &self
+            && let Some(suffix) = suffix_of_key(name)
+        {
+            anyhow::bail!(
+                "this is the key itself, not its name: find the name with `api-keys list --search {suffix}`"
+            );
+        }
         let (new, change): (api::NewApiKey, _) = match self {
-            Self::List(list) => {
+            Self::List(mut list) => {
+                list.search = list
+                    .search
+                    .map(|it| suffix_of_key(&it).map_or_else(|| it.clone(), Into::into));
                 let api_keys = list
                     .fetch(client, "/api-keys", |it: api::ApiKeyList| {
                         (it.api_keys, it.next_cursor)
@@ -135,6 +151,9 @@ impl ApiKeysCommand {
                 (change.post(client, &path, &request).await?, change)
             }
         };
+        if let Some(expires_at) = &new.api_key.expires_at {
+            krakend_log::print_stderr!("the key expires at {expires_at}");
+        }
         krakend_settings::restrict_stdout_permissions();
         change
             .finish((client, output), &new, new.revision, new.key.clone())

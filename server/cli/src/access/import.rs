@@ -116,7 +116,16 @@ fn parse_key(entry: &Value, is_hashed: bool) -> anyhow::Result<api::ImportedApiK
             .map(str::trim)
             .filter(|it| !it.is_empty())
     };
+    let fields = entry.as_object().into_iter().flat_map(|it| it.keys());
+    let mut fields = fields.filter(|it| !it.starts_with(['@', '$', '_', '#']));
+    ensure!(
+        fields.all(|it| ["name", "key", "sha256", "roles", "ttl_s"].contains(&it.as_str())),
+        "it has a field that would be ignored; the fields are name, key, sha256, roles and ttl_s"
+    );
     let sha256 = match (text("key"), text("sha256")) {
+        (Some(key), None) if key.to_lowercase().starts_with("bearer ") => {
+            bail!("write it without \"Bearer\"")
+        }
         (Some(key), None)
             if key.contains("${") || key.contains("{{") || krakend_redact::is_placeholder(key) =>
         {
@@ -208,6 +217,10 @@ mod tests {
             ),
             (r#"[{"key": "${secret:s3cret}"}]"#, "placeholder"),
             ("[{\"key\": \"s3cret\"", "neither JSON nor YAML"),
+            (
+                r#"[{"key": "s3cret", "enabled": false}]"#,
+                "would be ignored",
+            ),
             ("s3cret", "no keys"),
         ] {
             let error = format!("{:#}", parse(text, None).err().expect("an error"));

@@ -151,7 +151,11 @@ impl ChangeArgs {
                 Err(ExitCodeError::with_code(1, describe_pending(&status)))
             }
             Some(status) => {
-                krakend_log::print_stderr!("confirmed by {}", plural(status.confirmed, "node"));
+                let departed = describe_departed(&status);
+                krakend_log::print_stderr!(
+                    "confirmed by {}{departed}",
+                    plural(status.confirmed, "node")
+                );
                 Ok(())
             }
             None => Ok(()),
@@ -178,18 +182,32 @@ impl ChangeArgs {
     }
 }
 
-fn describe_pending(status: &api::AccessStatus) -> String {
-    let named = status.pending.iter().take(MAX_NAMED_NODES);
+fn list_nodes(nodes: &[api::AccessPendingNode]) -> String {
+    let named = nodes.iter().take(MAX_NAMED_NODES);
     let mut lines: Vec<_> = named
         .map(|it| format!("\n  {} {}", it.node_name, it.reason.description()))
         .collect();
-    if let Some(more @ 1..) = status.pending.len().checked_sub(MAX_NAMED_NODES) {
+    if let Some(more @ 1..) = nodes.len().checked_sub(MAX_NAMED_NODES) {
         lines.push(format!("\n  and {more} more, which `--output json` lists"));
     }
+    lines.concat()
+}
+
+fn describe_departed(status: &api::AccessStatus) -> String {
+    match list_nodes(&status.departed) {
+        nodes if nodes.is_empty() => nodes,
+        nodes => format!(
+            "\nwarning: these nodes left without the change. If one still runs or starts again, it lacks the change until it reaches a manager:{nodes}"
+        ),
+    }
+}
+
+fn describe_pending(status: &api::AccessStatus) -> String {
     let pending = status.pending.len() as u32;
     format!(
-        "the change is stored, but {pending} of {} did not confirm it. A node gets it as soon as it reaches a manager:{}",
+        "the change is stored, but {pending} of {} did not confirm it. A node gets it as soon as it reaches a manager:{}{}",
         plural(pending + status.confirmed, "node"),
-        lines.concat()
+        list_nodes(&status.pending),
+        describe_departed(status)
     )
 }

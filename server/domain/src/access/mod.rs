@@ -124,7 +124,10 @@ impl AccessEntry {
     /// but a revocation may have been removed on purpose since.
     pub fn is_lost_restriction(&self, restored: Option<&Self>, now: Millis) -> bool {
         match (&self.subject, restored) {
-            (AccessSubject::ApiKey { .. }, None) => false,
+            // The key may have a copy in a configuration, or be imported again.
+            (AccessSubject::ApiKey { .. }, None) => {
+                !self.is_active(now) && self.prune_ms() > Some(now)
+            }
             (AccessSubject::ApiKey { .. }, Some(restored)) => {
                 restored.is_active(now) && self.end_ms() < restored.end_ms()
             }

@@ -387,8 +387,15 @@ impl AccessPlanner<'_> {
                         self.new_record(entry.digest, entry.subject.clone(), entry.expires_ms)
                     })?
                 }
-                (AccessSubject::ApiKey { .. }, restored) => {
-                    self.changed(restored.filter(|it| it.entry.key_name().is_some())?, |it| {
+                (AccessSubject::ApiKey { .. }, None) => {
+                    let mut record =
+                        self.new_record(entry.digest, entry.subject.clone(), entry.expires_ms);
+                    record.entry.cancelled_ms = entry.cancelled_ms;
+                    record
+                }
+                (AccessSubject::ApiKey { .. }, Some(restored)) => {
+                    restored.entry.key_name()?;
+                    self.changed(restored, |it| {
                         (it.expires_ms, it.cancelled_ms) = (entry.expires_ms, entry.cancelled_ms);
                     })
                 }

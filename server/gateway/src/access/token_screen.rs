@@ -18,7 +18,7 @@ use super::{AccessStore, Credentials, RevocationWatch};
 use crate::config::read_leniently;
 use crate::engine::RouteTable;
 use crate::header_values;
-use crate::layers::lowercased;
+use crate::layers::{lowercased, parse_claims};
 
 const LENIENT_BASE64: GeneralPurpose =
     GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
@@ -95,7 +95,8 @@ impl TokenScreen {
     }
 }
 
-/// No client sends the JSON serialization, so it counts as revoked instead of being parsed.
+/// No client sends the JSON serialization, so it counts as revoked instead of being parsed. So do claims that only KrakenD
+/// may be able to read, such as deeply nested ones.
 pub(super) fn is_any_revoked(store: &AccessStore, texts: &[Vec<u8>]) -> bool {
     let is_revoked = |text: &Vec<u8>| {
         let payload = text
@@ -108,8 +109,9 @@ pub(super) fn is_any_revoked(store: &AccessStore, texts: &[Vec<u8>]) -> bool {
         let payload = LENIENT_BASE64
             .decode(payload.collect::<Vec<_>>())
             .unwrap_or_default();
-        let claims = serde_json::from_str(&String::from_utf8_lossy(&payload));
-        text.contains(&b'{') || claims.is_ok_and(|it| store.is_token_revoked(&it))
+        let is_object = payload.trim_ascii_start().starts_with(b"{");
+        let is_revoked = parse_claims(&payload).map_or(is_object, |it| store.is_token_revoked(&it));
+        is_revoked || text.contains(&b'{')
     };
     store.has_revocations() && texts.iter().any(is_revoked)
 }
@@ -147,6 +149,24 @@ mod tests {
             assert!(is_rejected("/unknown", name, value), "{value}");
             assert!(!is_rejected("/login", name, value), "{value}");
         }
-        assert!(!is_rejected("/a/1", "x-token", "h.eyJzdWIiOiJib2IifQ.s"));
+        store.set_revocation("uid", "42", Some(u64::MAX));
+        let nested = format!(
+            r#"{{"sub":"eve","d":{}{}}}"#,
+            "[".repeat(200),
+            "]".repeat(200)
+        );
+        for (claims, is_revoked) in [
+            (r#"{"sub":"bob","name":"\ud83d"}"#, false),
+            (r#"{"sub":"eve","name":"\ud83d"}"#, true),
+            (r#"{"uid":4.2e1}"#, true),
+            (&nested, true),
+        ] {
+            let token = format!("h.{}.s", LENIENT_BASE64.encode(claims));
+            assert_eq!(
+                is_rejected("/a/1", "x-token", &token),
+                is_revoked,
+                "{claims}"
+            );
+        }
     }
 }

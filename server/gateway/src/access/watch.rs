@@ -33,6 +33,14 @@ impl Credentials {
         self.token = Some((AdmittedToken::Verified(claims), generation));
     }
 
+    /// The claims of a verified token.
+    pub(crate) fn claims(&self) -> Option<&Map<String, Value>> {
+        match &self.token {
+            Some((AdmittedToken::Verified(claims), _)) => Some(claims),
+            _ => None,
+        }
+    }
+
     pub(super) fn unverified(texts: Vec<Vec<u8>>, generation: u64) -> Self {
         Self {
             api_key: None,

@@ -54,6 +54,19 @@ pub fn decode_lossy<T: DeserializeOwned>(body: &[u8]) -> serde_json::Result<T> {
     })
 }
 
+/// Replaces invalid UTF-8 and lone surrogates in strings with U+FFFD. Unlike [`decode_lossy`], it keeps duplicate keys. Returns
+/// `None` if a string is malformed.
+pub fn repair_strings(mut rest: &[u8]) -> Option<Vec<u8>> {
+    let mut repaired = Vec::new();
+    while let Some(quote) = rest.iter().position(|it| *it == b'"') {
+        repaired.extend_from_slice(&rest[..quote]);
+        let length = text::push_normalized_string(&mut repaired, &rest[quote + 1..]).ok()?;
+        rest = &rest[quote + length + 2..];
+    }
+    repaired.extend_from_slice(rest);
+    Some(repaired)
+}
+
 impl LazyJson {
     /// Parses the first value in `text` and ignores the rest, as Go's decoder does.
     ///

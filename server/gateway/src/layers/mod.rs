@@ -25,6 +25,7 @@ pub mod websocket;
 pub use auth::identity_headers::ServiceAuthentication;
 pub use auth::keys::{JWS_ALGORITHM_NAMES, RemoteKeySets};
 pub use auth::revoker::{RevocationStore, RevokeError};
+pub use auth::validator::parse_claims;
 pub use build_error::{FeatureError, LayerBuildError};
 pub(crate) use diagnostics::{Diagnostic, DiagnosticSeverity};
 pub use diagnostics::{
@@ -154,6 +155,7 @@ pub fn wrap_endpoint(
 ) -> Result<NextResponder, FeatureError> {
     let inner = wrap(ENDPOINT, &endpoint.extra, inner, context)?;
     let inner = wrap(SERVICE_IN_ENDPOINT, &context.service.extra, inner, context)?;
+    let inner = auth::api_keys::filter_query_keys(inner, context);
     wrap(ENDPOINT_CHECKS, &endpoint.extra, inner, context)
 }
 

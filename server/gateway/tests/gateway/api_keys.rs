@@ -105,7 +105,8 @@ async fn a_backend_gets_the_checked_role_and_neither_a_forged_one_nor_the_key_of
     for (request, uri, roles) in [
         ("GET /gold", "/user", &["gold"][..]),
         ("GET /query?a=1&key=in-file", "/user?a=1", &["ANY"]),
-        ("GET /open", "/user", &[]),
+        ("GET /open?key=in-file&a=1", "/user?a=1", &[]),
+        ("GET /open?key=colour", "/user?key=colour", &[]),
     ] {
         assert_eq!(status(&gateway.exchange(request, headers).await), 200);
         let received = backend.last_request();

@@ -147,3 +147,24 @@ async fn the_role_of_a_key_chooses_its_tier_and_a_client_cannot() {
     assert_eq!(limited.admitted("/open", ("x-plan", "gold")).await, 1);
     assert_eq!(limited.get("/open", ("x-plan", "gold")).await.status, 503);
 }
+
+#[tokio::test]
+async fn each_credential_has_one_bucket_however_it_is_spelled() {
+    let service = json!({"qos/ratelimit/service/redis": per_header(2, "Authorization")});
+    let limited = LimitedGateway::start(&service, &json!({"auth/api-keys": {}})).await;
+    limited.gateway.set_key("acme", "abc", "gold", u64::MAX);
+    for (value, admitted) in [
+        ("Bearer abc", 2),
+        // The same key, as the user `abc` with a password.
+        ("Basic YWJjOng=", 0),
+        // `api:1`, `api:2` and `:3`.
+        ("Basic YXBpOjE=", 2),
+        ("Basic YXBpOjI=", 2),
+        ("Basic OjM=", 2),
+        ("Bearer h.p.AA", 2),
+        ("bearer h.p.AB==", 0),
+    ] {
+        let counted = limited.admitted("/open", ("authorization", value)).await;
+        assert_eq!(counted, admitted, "{value}");
+    }
+}

@@ -10,7 +10,7 @@ use krakend_domain::{ACCESS_LEVEL, AccessChange, ClusterState, Command, FleetNam
 
 use crate::{
     clock,
-    nodes::{NodeServiceContext, access_command, unenforced_features},
+    nodes::{NodeServiceContext, access_command, expire_confirmations, unenforced_features},
     propose::PROPOSE_TIMEOUT,
 };
 
@@ -25,6 +25,7 @@ pub async fn maintain_access(context: Arc<NodeServiceContext>) -> anyhow::Result
             () = context.stop.cancelled() => return Ok(()),
         }
         let view = context.group.stale();
+        expire_confirmations(&context, &view.state, clock::group_time_ms(&view.state));
         let mut commands = context
             .sessions
             .access
@@ -70,7 +71,9 @@ async fn plan_edition_rules(
         }
         let engines = state.nodes_of(fleet).filter(|it| it.applied.is_some());
         let is_embedded = engines.map(|it| it.gateway == GatewayKind::Embedded).min() == Some(true);
-        if is_embedded || !needing.contains_key(fleet) {
+        // Without a version, the nodes serve their own files.
+        let serves_files = serving.is_none() && state.nodes_of(fleet).next().is_some();
+        if is_embedded || !(serves_files || needing.contains_key(fleet)) {
             commands.push(access_command(
                 fleet,
                 AccessChange::ForbidCommunityEdition,

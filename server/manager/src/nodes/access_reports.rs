@@ -1,13 +1,13 @@
 //! What nodes report to the leader about keys, revocations and limits. It changes too fast for the log, and is kept in memory.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, HashSet},
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
 use krakend_domain::{
     AccessChange, AccessCommand, AccessList, ApiKeyUsage, ClusterState, Command, Digest, FleetName,
-    MAX_ACCESS_BATCH, Millis, NodeId,
+    HOUR_MS, MAX_ACCESS_BATCH, Millis, NodeId, NodeState,
 };
 use krakend_proto::{digest_from, node as wire};
 
@@ -16,11 +16,20 @@ use crate::{clock, propose::propose};
 
 /// Beyond this number, the confirmations of nodes that are gone are dropped.
 const MAX_CONFIRMATIONS: usize = 20_000;
+/// A node that vanishes is remembered for this long, because it may still serve behind a partition.
+const VANISHED_RETENTION_MS: u64 = 24 * HOUR_MS;
 const MAX_RECOVERED_TEXT_BYTES: usize = 2_048;
+
+struct Confirmation {
+    cursor: wire::AccessCursor,
+    node_name: String,
+    /// When the node was last known to be a member or to wait for a seat.
+    last_known_ms: Millis,
+}
 
 #[derive(Default)]
 pub struct AccessReports {
-    confirmed: Mutex<HashMap<NodeId, wire::AccessCursor>>,
+    confirmed: Mutex<HashMap<NodeId, Confirmation>>,
     fleets: Mutex<BTreeMap<FleetName, FleetReports>>,
     /// All nodes report the same lost restrictions, and only the first report needs a log entry.
     recovering: tokio::sync::Mutex<()>,
@@ -44,9 +53,34 @@ impl AccessReports {
         fleet: &FleetName,
     ) -> Option<u64> {
         let (confirmed, group_id) = (lock(&self.confirmed), state.meta().group_id?);
-        let cursor = confirmed.get(&node)?;
+        let cursor = &confirmed.get(&node)?.cursor;
         (cursor.group_id == group_id.as_bytes()[..] && cursor.fleet == fleet.as_str())
             .then_some(cursor.revision)
+    }
+
+    /// The id and name of each node that has confirmed a list of the fleet, and has not stopped in order since.
+    pub(super) fn known_nodes(&self, fleet: &FleetName) -> Vec<(NodeId, String)> {
+        let confirmed = lock(&self.confirmed);
+        let own = confirmed
+            .iter()
+            .filter(|it| it.1.cursor.fleet == fleet.as_str());
+        own.map(|(id, it)| (*id, it.node_name.clone())).collect()
+    }
+
+    /// The fleet's limits for all clients together that have rejected requests since `since_ms`.
+    pub fn exhausted_limits(&self, fleet: &FleetName, since_ms: Millis) -> Vec<String> {
+        let fleets = self.fleets();
+        fleets
+            .get(fleet)
+            .map(|it| it.limited.exhausted_limits(since_ms))
+            .unwrap_or_default()
+    }
+
+    /// Forgets a node that has stopped in order, and whose record the state does not retain.
+    pub(super) fn forget_stopped(&self, state: &ClusterState, node: NodeId) {
+        if state.is_ephemeral(node) {
+            lock(&self.confirmed).remove(&node);
+        }
     }
 
     pub(super) fn fleets(&self) -> MutexGuard<'_, BTreeMap<FleetName, FleetReports>> {
@@ -100,7 +134,31 @@ pub fn access_command(fleet: &FleetName, change: AccessChange, by: String) -> Co
     Command::Access(Box::new(AccessCommand { fleet, change, by }))
 }
 
+/// Forgets the nodes that vanished long ago.
+pub fn expire_confirmations(context: &NodeServiceContext, state: &ClusterState, now: Millis) {
+    let waiters: HashSet<_> = context.sessions.seatless().keys().copied().collect();
+    lock(&context.sessions.access.confirmed).retain(|id, it| {
+        if waiters.contains(id)
+            || state
+                .node(*id)
+                .is_some_and(|it| it.state != NodeState::Removed)
+        {
+            it.last_known_ms = now;
+        }
+        now.abs_diff(it.last_known_ms) < VANISHED_RETENTION_MS
+    });
+}
+
 pub(super) fn confirm(context: &NodeServiceContext, node: NodeId, cursor: wire::AccessCursor) {
+    let (name, last_known_ms) = context.group.inspect(|state| {
+        (
+            state.node_name(node).map(str::to_owned),
+            clock::group_time_ms(state),
+        )
+    });
+    let node_name = name
+        .or_else(|| context.sessions.waiter_name(node))
+        .unwrap_or_else(|| node.to_prefixed_string());
     let mut confirmed = lock(&context.sessions.access.confirmed);
     if confirmed.len() >= MAX_CONFIRMATIONS {
         let (state, waiters) = (context.group.stale().state, context.sessions.seatless());
@@ -112,7 +170,14 @@ pub(super) fn confirm(context: &NodeServiceContext, node: NodeId, cursor: wire::
         fleet: sanitize(&cursor.fleet, 64),
         ..cursor
     };
-    confirmed.insert(node, cursor);
+    confirmed.insert(
+        node,
+        Confirmation {
+            cursor,
+            node_name,
+            last_known_ms,
+        },
+    );
 }
 
 /// A node repeats its lost restrictions until the group has them, so a failed proposal needs no retry here.

@@ -1,6 +1,6 @@
 //! Queries what only the leader knows about a fleet's access: which nodes have confirmed a change, and who is being limited.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use krakend_api as api;
 use krakend_domain::{ClusterState, FleetName, NodeCapability, NodeRecord, NodeState};
@@ -73,6 +73,20 @@ fn status(
         nodes.push((id, name, api::AccessPendingReason::WaitingForSeat));
     }
     let total = nodes.len();
+    // An ephemeral node that has stopped never returns.
+    let removed = state
+        .nodes_of(fleet)
+        .filter(|it| !state.is_ephemeral(it.id));
+    let mut departed: BTreeMap<_, _> = removed.map(|it| (it.id, it.name.clone())).collect();
+    departed.extend(context.sessions.access.known_nodes(fleet));
+    for (id, ..) in &nodes {
+        departed.remove(id);
+    }
+    nodes.extend(
+        departed
+            .into_iter()
+            .map(|(id, name)| (id, name, api::AccessPendingReason::Gone)),
+    );
     nodes.retain(|it| {
         context
             .sessions
@@ -88,11 +102,13 @@ fn status(
             node_name,
             reason,
         });
-    let pending: Vec<_> = pending.collect();
+    let (departed, pending): (Vec<_>, Vec<_>) =
+        pending.partition(|it| it.reason == api::AccessPendingReason::Gone);
     api::AccessStatus {
         revision,
         confirmed: (total - pending.len()) as u32,
         pending,
+        departed,
     }
 }
 

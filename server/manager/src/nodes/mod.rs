@@ -60,7 +60,7 @@ use crate::{
 };
 use certificates::NodeAuthError;
 
-pub use access_reports::access_command;
+pub use access_reports::{access_command, expire_confirmations};
 pub use access_status::{AccessQuery, handle_relayed_query as handle_access_query, query_access};
 pub use candidates::{check_with_krakend, handle_relayed_check as handle_candidate_check};
 pub use orders::{PrepareError, prepare, unenforced_features};

@@ -119,6 +119,10 @@ impl SessionRegistry {
         waiters.map(|(id, it)| (*id, it.name.clone())).collect()
     }
 
+    pub(super) fn waiter_name(&self, node_id: NodeId) -> Option<String> {
+        self.seatless().get(&node_id).map(|it| it.name.clone())
+    }
+
     /// The names of the nodes that wait for a seat.
     pub fn waiter_names(&self) -> Vec<String> {
         self.seat_waiters().into_iter().map(|it| it.name).collect()

@@ -352,6 +352,7 @@ async fn message_loop(
                     continue;
                 }
                 if let IncomingMessage::Goodbye(goodbye) = incoming {
+                    context.group.inspect(|state| context.sessions.access.forget_stopped(state, node_id));
                     goodbye::archive_samples(context, node_id, &goodbye.request_samples);
                     goodbye::leave(context, node_id, leases.until_ms(), goodbye.for_good).await?;
                     return send_message(out, OutgoingMessage::Farewell(wire::Farewell {})).await;

@@ -16,10 +16,35 @@ impl OrderApplier {
         engine: EngineKind,
         version: &ResolvedVersion,
     ) -> Result<(), ConfigRefusedError> {
-        if engine == EngineKind::Embedded || !self.access.forbids_community_edition() {
+        if !self.access.forbids_community_edition() {
             return Ok(());
         }
-        let ignored = run_blocking(|| fleet_protections(version.document()));
+        self.require_support(engine, version.document()).await
+    }
+
+    /// Like [`Self::require_enforcement`], for the local file of a node in a fleet. A node that has never enrolled cannot have
+    /// served it before.
+    pub(super) async fn require_local_enforcement(
+        &self,
+        document: &[u8],
+    ) -> Result<(), ConfigRefusedError> {
+        let is_enrolled = self.store.identity().is_ok_and(|it| it.enrolled.is_some());
+        if is_enrolled && !self.access.forbids_community_edition() {
+            return Ok(());
+        }
+        self.require_support(self.runtime.kind().engine(), document)
+            .await
+    }
+
+    async fn require_support(
+        &self,
+        engine: EngineKind,
+        document: &[u8],
+    ) -> Result<(), ConfigRefusedError> {
+        if engine == EngineKind::Embedded {
+            return Ok(());
+        }
+        let ignored = run_blocking(|| fleet_protections(document));
         if ignored.is_empty() || is_enterprise_version(&self.runtime.krakend_version().await?) {
             return Ok(());
         }

@@ -1,5 +1,9 @@
 //! Serves the node's local configuration file until its fleet has a version.
 
+use std::time::Duration;
+
+use krakend_document::for_each_namespace;
+
 use super::OrderApplier;
 use crate::runtime::ApplyError;
 
@@ -14,17 +18,40 @@ impl OrderApplier {
         self.applied().is_none() && !(has_managers && is_stored())
     }
 
+    /// Whether `document` checks tokens, and this node has never received its fleet's revocations.
+    pub fn lacks_revocations_for(&self, document: &[u8]) -> bool {
+        let mut checks_tokens = false;
+        for_each_namespace(
+            &serde_json::from_slice(document).unwrap_or_default(),
+            &mut |name, _| {
+                checks_tokens |= name == "auth/validator";
+            },
+        );
+        checks_tokens && self.access.cursor().fleet.is_empty()
+    }
+
+    /// # Errors
+    /// The gateway rejects the document, or would ignore its API keys or shared limits.
+    pub async fn serve_local_in_fleet(&self, document: &[u8]) -> Result<(), ApplyError> {
+        self.require_local_enforcement(document).await?;
+        self.runtime.apply(document).await.map(drop)
+    }
+
     /// Waits until a manager reports that the fleet has no version, then serves `document` unless a version has arrived
-    /// meanwhile.
+    /// meanwhile. After `timeout` it is served without such a report.
     ///
     /// # Errors
     /// Fails if the gateway rejects the document.
-    pub async fn serve_once_fleet_is_empty(&self, document: &[u8]) -> Result<(), ApplyError> {
-        // This cannot fail, because the sender lives as long as `self`.
-        let _ = self.fleet_is_empty.subscribe().wait_for(|it| *it).await;
+    pub async fn serve_once_fleet_is_empty(
+        &self,
+        document: &[u8],
+        timeout: Duration,
+    ) -> Result<(), ApplyError> {
+        let mut is_empty = self.fleet_is_empty.subscribe();
+        let _ = tokio::time::timeout(timeout, is_empty.wait_for(|it| *it)).await;
         let _guard = self.change_lock.lock().await;
         if self.served().is_none() {
-            self.runtime.apply(document).await?;
+            self.serve_local_in_fleet(document).await?;
             tracing::info!("the fleet has no version yet: serving the local configuration");
         }
         Ok(())

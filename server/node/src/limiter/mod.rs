@@ -220,5 +220,8 @@ fn open_socket(
     } else {
         previous_port
     };
-    UdpSocket::bind((ip, port)).or_else(|_| UdpSocket::bind((ip, 0)))
+    UdpSocket::bind((ip, port)).or_else(|error| {
+        tracing::warn!("the shared rate limits take a free UDP port instead of {port}, which a firewall may block: {error}; set `limits_listen`");
+        UdpSocket::bind((ip, 0))
+    })
 }

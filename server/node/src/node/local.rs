@@ -1,6 +1,7 @@
 //! The node's `config`: loading it, and deciding whether and when it is served.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -8,6 +9,9 @@ use crate::applier::OrderApplier;
 use crate::local_config::{ConfigLoadError, LocalConfigFile};
 use crate::runtime::GatewayRuntime;
 use crate::settings::NodeSettings;
+
+/// A new node waits this long for its fleet's revocations before it checks tokens without them.
+const REVOCATIONS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Loads the node's `config` file. A node with managers starts even if the file cannot be rendered or converted, because it may
 /// have a version to serve.
@@ -46,24 +50,35 @@ pub(super) async fn serve_local(
         }
         return Ok(());
     };
+    if settings.seeds.is_empty() {
+        // An error is fatal for a standalone node, which will never receive another configuration.
+        runtime.apply(document).await?;
+        tracing::info!("serving the local configuration");
+        return Ok(());
+    }
     // The file in a container image may be outdated. If new pods became ready with it, they would replace every pod that serves
     // the fleet's version.
-    if is_pod && !settings.config_fallback {
+    let timeout = if is_pod && !settings.config_fallback {
         tracing::info!(
             "not ready until a manager has answered; `config_fallback: true` would serve the local configuration meanwhile"
         );
+        Some(Duration::MAX)
+    } else {
+        applier
+            .lacks_revocations_for(document)
+            .then_some(REVOCATIONS_TIMEOUT)
+    };
+    if let Some(timeout) = timeout {
         let (applier, document) = (applier.clone(), document.to_vec());
         tokio::spawn(async move {
-            if let Err(error) = applier.serve_once_fleet_is_empty(&document).await {
+            if let Err(error) = applier.serve_once_fleet_is_empty(&document, timeout).await {
                 tracing::error!("cannot start the local configuration: {error}");
             }
         });
         return Ok(());
     }
-    match runtime.apply(document).await {
-        Ok(_) => tracing::info!("serving the local configuration"),
-        // This is fatal for a standalone node, which will never receive another configuration.
-        Err(error) if settings.seeds.is_empty() => return Err(error.into()),
+    match applier.serve_local_in_fleet(document).await {
+        Ok(()) => tracing::info!("serving the local configuration"),
         Err(error) => tracing::error!("cannot start the local configuration: {error}"),
     }
     Ok(())

@@ -60,7 +60,7 @@ fn toolbar(store: AppStore, placeholder: &'static str) -> AnyView {
     let status = Memo::new(move |_| status.with(|it| it.value.clone()));
     let confirmations = move || {
         status.get().map(|it| {
-            let mark = match it.pending.is_empty() {
+            let mark = match it.pending.is_empty() && it.departed.is_empty() {
                 true => StatusMark::Applied,
                 false => StatusMark::Unreachable,
             };

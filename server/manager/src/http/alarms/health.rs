@@ -18,6 +18,7 @@ use crate::{
     http::{ApiContext, endpoints::EndpointCache},
 };
 
+const RECENT_REJECTION_MS: u64 = 2 * krakend_domain::MINUTE_MS;
 /// An alarm is raised when the export of statistics lags by this much.
 const MAX_EXPORT_LAG_MS: u64 = 5 * MINUTE_MS;
 
@@ -77,12 +78,18 @@ fn with_snapshot<T>(api: &ApiContext, state: &ClusterState, select: fn(&HealthSn
         let findings = health.findings.iter();
         let mut alarms: Vec<_> = findings
             .map(|it| {
-                to_alarm(
-                    state,
-                    it,
-                    it.version
-                        .and_then(|number| state.version_before(&it.fleet, number, now)),
-                )
+                let target = it
+                    .version
+                    .and_then(|number| state.version_before(&it.fleet, number, now));
+                let mut alarm = to_alarm(state, it, target);
+                let limits = api
+                    .nodes
+                    .sessions
+                    .access
+                    .exhausted_limits(&it.fleet, now.saturating_sub(RECENT_REJECTION_MS));
+                alarm.observation.description +=
+                    &name_exhausted_limit(&it.symptom, &limits).unwrap_or_default();
+                alarm
             })
             .collect();
         if api.settings.influx.is_some() {
@@ -99,6 +106,26 @@ fn with_snapshot<T>(api: &ApiContext, state: &ClusterState, select: fn(&HealthSn
         };
     }
     select(&cached)
+}
+
+/// Statistics do not tell a limit's 503 from a backend's, so the description says that a limit is involved.
+fn name_exhausted_limit(symptom: &HealthSymptom, limits: &[String]) -> Option<String> {
+    let (HealthSymptom::Endpoint {
+        name: (path, method),
+        ..
+    }
+    | HealthSymptom::Fleet {
+        worst: Some((path, method)),
+        ..
+    }) = symptom
+    else {
+        return None;
+    };
+    let endpoint = format!("{method} {path}");
+    let limit = limits.iter().find(|it| matches!(it.split(", ").next(), Some(owner) if owner == endpoint || owner == "service"))?;
+    Some(format!(
+        "; the max_rate of {limit} is rejecting requests, and removing it would pass them to the backends"
+    ))
 }
 
 fn to_alarm(
@@ -377,5 +404,26 @@ mod tests {
             message.ends_with("config rollback 7 --fleet edge`"),
             "{message}"
         );
+    }
+
+    #[test]
+    fn only_a_limit_of_the_failing_endpoint_or_of_the_service_is_named() {
+        let symptom = HealthSymptom::Endpoint {
+            name: ("/a".into(), "GET".into()),
+            requests: 9,
+            failed: 9,
+        };
+        for (limit, is_named) in [
+            ("GET /a", true),
+            ("service, tier gold", true),
+            ("GET /ab", false),
+        ] {
+            let text = name_exhausted_limit(&symptom, &[limit.into()]);
+            assert_eq!(
+                text.is_some_and(|it| it.contains(limit)),
+                is_named,
+                "{limit}"
+            );
+        }
     }
 }

@@ -3,6 +3,7 @@
 //! Only KrakenD's Enterprise edition has this feature, so the implementation follows its documentation.
 
 mod options;
+mod query_filter;
 mod source;
 
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use crate::layers::{BuildContext, Diagnostics, LayerBuildError};
 use crate::samples::wall_clock_ms;
 pub use options::ServiceOptions as ApiKeyOptions;
 use options::{EndpointOptions, ServiceOptions};
+pub use query_filter::filter_query_keys;
 use source::{KeyLocation, KeySource};
 pub use source::{QueryRedactor, key_in_header};
 
@@ -30,10 +32,31 @@ pub const NAMESPACE: &str = "auth/api-keys";
 /// The propagated role on an endpoint that requires none.
 const ANY_ROLE: HeaderValue = HeaderValue::from_static("ANY");
 
-struct ApiKeyLayer {
-    source: KeySource,
+/// The keys of the node's store and of the configuration.
+pub struct KnownKeys {
     service: Arc<ServiceOptions>,
     store: Arc<AccessStore>,
+}
+
+impl KnownKeys {
+    pub fn new(context: &BuildContext<'_>) -> Self {
+        Self {
+            service: context.auth.api_keys.clone(),
+            store: context.access.clone(),
+        }
+    }
+
+    /// Also returns a key that has ended. The store comes first, so that revoking an imported key also ends its copy in the
+    /// configuration.
+    pub(crate) fn find(&self, text: &[u8]) -> Option<Arc<ApiKey>> {
+        let stored = self.store.key(&Sha256::digest(text).into());
+        stored.or_else(|| self.service.find_key(text))
+    }
+}
+
+struct ApiKeyLayer {
+    source: KeySource,
+    keys: KnownKeys,
     /// The accepted roles, each with its value for the role header. If there are none, every key is accepted.
     roles: Vec<(String, HeaderValue)>,
     next: NextResponder,
@@ -71,14 +94,13 @@ pub fn wrap(
 ) -> Result<NextResponder, LayerBuildError> {
     let mut diagnostics = Diagnostics::default();
     let options = EndpointOptions::parse(options, &mut diagnostics);
-    let service = context.auth.api_keys.clone();
+    let service = &context.auth.api_keys;
     let source = KeySource::resolve(&service.location, &options.location, &mut diagnostics);
     diagnostics.ensure_no_errors()?;
     let every = Duration::from_secs(1);
     Ok(Arc::new(ApiKeyLayer {
         source,
-        service,
-        store: context.access.clone(),
+        keys: KnownKeys::new(context),
         roles: options.roles,
         next: shared::limit_each_api_key(options.client_max_rate, every, next, context),
     }))
@@ -115,12 +137,9 @@ impl ServiceOptions {
 }
 
 impl ApiKeyLayer {
-    /// The store comes first, so that revoking an imported key also ends its copy in the configuration.
     fn find_key(&self, request: &mut ClientRequest, now_ms: u64) -> Option<Arc<ApiKey>> {
         let text = self.source.take_key(&mut request.parts)?;
-        let stored = self.store.key(&Sha256::digest(&text).into());
-        let key = stored.or_else(|| self.service.find_key(&text))?;
-        (now_ms < key.end_ms()).then_some(key)
+        self.keys.find(&text).filter(|it| now_ms < it.end_ms())
     }
 
     /// The key's first role that the endpoint accepts.
@@ -143,7 +162,7 @@ impl Responder for ApiKeyLayer {
             key.record_request(now_ms, true);
             return unauthorized();
         };
-        if let Some(header) = &self.service.role_header {
+        if let Some(header) = &self.keys.service.role_header {
             request.parts.headers.insert(header, role);
         }
         request.credentials.api_key = Some(key.clone());

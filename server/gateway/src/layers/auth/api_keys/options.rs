@@ -163,6 +163,13 @@ impl EndpointOptions {
                 r#"the options must be an object, such as {"roles": ["user"]}"#,
             );
         }
+        let names = options.as_object().into_iter().flat_map(|it| it.keys());
+        for name in names.filter(|it| it.ends_with("_roles") || it.contains("scope")) {
+            diagnostics.unprotected(
+                format!("/{name}"),
+                r#"only "roles" restricts the keys of an endpoint"#,
+            );
+        }
         let mut reader = OptionReader::new(options, diagnostics);
         let roles = reader.read_strictly("roles", "a list of strings", |it| {
             let with_value = |role: String| HeaderValue::try_from(&role).ok().map(|it| (role, it));

@@ -118,6 +118,15 @@ impl QueryRedactor {
         }
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn names_key(&self, pair: &str) -> bool {
+        let name = parameter_name(pair);
+        self.0.iter().any(|it| it.eq_ignore_ascii_case(&name))
+    }
+
     /// Ignores case, because a client that misspells the name has still sent its key.
     pub fn redact<'q>(&self, query: &'q str) -> Cow<'q, str> {
         if self.0.is_empty() {

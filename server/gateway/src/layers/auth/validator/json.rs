@@ -5,10 +5,14 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
+use crate::json::repair_strings;
+
 /// Parses a JSON object. Integers of up to 64 bits stay exact, because rounding them to Go's float64 could turn one user's ID
-/// into another's.
+/// into another's. Invalid UTF-8 and lone surrogates become U+FFFD, as in KrakenD.
 pub fn parse_object(text: &[u8]) -> Result<Map<String, Value>, serde_json::Error> {
-    match serde_json::from_slice(text)? {
+    let parsed = serde_json::from_slice(text)
+        .or_else(|error| serde_json::from_slice(&repair_strings(text).ok_or(error)?));
+    match parsed? {
         UniqueKeyJson(Value::Object(members)) => Ok(members),
         UniqueKeyJson(_) => Err(serde_json::Error::custom("it is not an object")),
     }

@@ -9,6 +9,8 @@ mod token;
 #[cfg(test)]
 mod tests;
 
+pub use json::parse_object as parse_claims;
+
 use std::sync::Arc;
 use std::time::SystemTime;
 

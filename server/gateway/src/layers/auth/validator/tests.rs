@@ -181,6 +181,7 @@ fn only_well_formed_tokens_with_the_right_algorithm_are_parsed() {
         UnverifiedToken::parse(text, JwsAlgorithm::Hs256).and_then(|token| token.claims())
     };
     assert!(parse(&good).is_ok());
+    assert!(parse(&good.replace(&encode("{}"), &encode(r#"{"name":"Eve \ud83d"}"#))).is_ok());
     let with_header = |header: &str| format!("{}.{}.AAAA", encode(header), encode("{}"));
     for bad in [
         String::new(),
@@ -198,6 +199,7 @@ fn only_well_formed_tokens_with_the_right_algorithm_are_parsed() {
         with_header(r#"{"alg":"HS256","crit":["exp"],"exp":1}"#),
         with_header(r#"{"alg":"HS256","b64":false}"#),
         good.replace(&encode("{}"), &encode("null")),
+        good.replace(&encode("{}"), &encode(r#"{"a":"\ud83d","b":1,"b":2}"#)),
         good.replace(&encode("{}"), &encode(r#"{"a":{"b":1,"b":2}}"#)),
     ] {
         assert!(parse(&bad).is_err(), "{bad}");

@@ -86,6 +86,14 @@ pub fn backend_cache(context: &BuildContext<'_>) -> Option<BackendCache> {
     let store = store(context)?;
     let mut identity_headers = validator::token_headers(context.endpoint?);
     identity_headers.extend(CREDENTIAL_HEADERS.map(HeaderName::from_static));
+    identity_headers.extend(
+        context
+            .auth
+            .key_headers
+            .iter()
+            .chain(&context.auth.api_keys.role_header)
+            .cloned(),
+    );
     identity_headers.sort_by(|a, b| a.as_str().cmp(b.as_str()));
     identity_headers.dedup();
     let extra = &context.backend?.extra;

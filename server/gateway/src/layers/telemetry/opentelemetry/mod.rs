@@ -48,6 +48,8 @@ pub const NAMESPACE: &str = "telemetry/opentelemetry";
 
 pub struct OpenTelemetry {
     options: Arc<OtelOptions>,
+    /// The headers with API keys, which no span reports.
+    key_headers: Vec<String>,
     instruments: Option<Arc<OtelInstruments>>,
     tracing: Option<Arc<RequestTracer>>,
     page: Option<Arc<dyn MetricsPage>>,
@@ -113,6 +115,11 @@ impl OpenTelemetry {
         });
         Some(Arc::new(OpenTelemetry {
             options: Arc::new(options),
+            key_headers: ServiceAuthentication::new(service)
+                .iter()
+                .flat_map(|it| &it.key_headers)
+                .map(ToString::to_string)
+                .collect(),
             instruments: instruments.map(Arc::new),
             tracing,
             page,
@@ -157,7 +164,7 @@ impl OpenTelemetry {
             instruments,
             tracing,
             unrouted: RouteTag::new(None, None),
-            key_headers: auth.key_headers.iter().map(ToString::to_string).collect(),
+            key_headers: self.key_headers.clone(),
             key_redactor: auth.key_redactor.clone(),
             next,
         })
@@ -191,7 +198,9 @@ impl OpenTelemetry {
             name: gin_route(&endpoint.endpoint),
             stage: "proxy",
             attributes: with_static_attributes(&attributes, &options.traces_static_attributes),
-            skipped_headers: skipped_headers(options.report_headers, &options.skip_headers),
+            skipped_headers: options
+                .report_headers
+                .then(|| [&options.skip_headers[..], &self.key_headers].concat()),
         });
         instrument_stage(durations, spans, next)
     }
@@ -220,7 +229,7 @@ impl OpenTelemetry {
             name: attributes::backend_route(backend),
             stage: "backend",
             attributes: with_static_attributes(&attributes, &traces.static_attributes),
-            skipped_headers: skipped_headers(traces.report_headers, &traces.skip_headers),
+            skipped_headers: traces.report_headers.then(|| traces.skip_headers.clone()),
         });
         instrument_stage(durations, spans, next)
     }
@@ -266,7 +275,12 @@ impl OpenTelemetry {
 
     fn backend_options(&self, backend: &BackendConfig) -> options::OtelBackendOptions {
         let overrides = options::overrides(backend.extra.get(NAMESPACE)).backend;
-        overrides.unwrap_or_else(|| self.options.layers.backend.clone())
+        let mut options = overrides.unwrap_or_else(|| self.options.layers.backend.clone());
+        options
+            .traces
+            .skip_headers
+            .extend_from_slice(&self.key_headers);
+        options
     }
 
     /// Whether `skip_paths` lists the endpoint, either in the router's syntax (`:id`) or in the endpoint's (`{id}`).
@@ -312,10 +326,6 @@ fn create_metric_store(
 fn with_static_attributes(base: &[KeyValue], configured: &[StaticAttribute]) -> Vec<KeyValue> {
     let base = base.iter().cloned();
     base.chain(attributes::from_config(configured)).collect()
-}
-
-fn skipped_headers(are_reported: bool, skipped_headers: &[String]) -> Option<Vec<String>> {
-    are_reported.then(|| skipped_headers.to_vec())
 }
 
 fn instrument_stage(

@@ -186,8 +186,14 @@ impl ServerTelemetryLayer {
         ]);
         span.set_attributes(tag.0.span_attributes.iter().cloned());
         if options.report_headers {
-            let (headers, skipped) = (response.headers(), &options.skip_headers);
-            span.set_attributes(attributes::headers("response", headers, skipped));
+            let mut skipped = options.skip_headers.clone();
+            // A redirect repeats the query, which may have a key.
+            skipped.extend((!self.key_redactor.is_empty()).then(|| "location".into()));
+            span.set_attributes(attributes::headers(
+                "response",
+                response.headers(),
+                &skipped,
+            ));
         }
         span.set_status(Status::Ok);
         span.end();

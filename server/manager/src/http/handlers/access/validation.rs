@@ -20,6 +20,11 @@ pub fn bad_key(detail: impl Into<String>) -> ApiError {
 }
 
 pub fn key_name(name: &str) -> Result<String, ApiError> {
+    if name.starts_with("kcmk_") {
+        return Err(bad_key(
+            "this is a key, not a name; its last four characters find its name",
+        ));
+    }
     let is_allowed = |it: u8| it.is_ascii_alphanumeric() || b"._@+-".contains(&it);
     if name.len() <= MAX_NAME_BYTES
         && name.starts_with(|it: char| it.is_ascii_alphanumeric())
@@ -102,6 +107,8 @@ pub fn revocation(request: &api::RevocationRequest) -> Result<(String, String), 
         format!(
             "a claim has 1 to {MAX_CLAIM_BYTES} bytes and its value 1 to {MAX_VALUE_BYTES}, without control characters"
         )
+    } else if claim.starts_with(['.', '$']) || claim.ends_with(']') {
+        "give the claim's name or path as in `sub` or `org.id`; every item of a list matches".into()
     } else if value.starts_with("eyJ") && value.matches('.').count() == 2 {
         "this is a whole token; give the value of one of its claims, such as `jti` or `sub`".into()
     } else {

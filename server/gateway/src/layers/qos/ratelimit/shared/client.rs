@@ -2,16 +2,19 @@
 
 use std::borrow::Cow;
 use std::net::{IpAddr, Ipv6Addr};
+use std::sync::Arc;
 
 use http::HeaderName;
 use http::header::{AUTHORIZATION, COOKIE};
 use krakend_redact::{is_secret_name, may_name_secret};
 use sha2::{Digest as _, Sha256};
 
+use crate::access::ApiKey;
 use crate::config::ClientIpRules;
 use crate::exchange::ClientRequest;
 use crate::layers::BuildContext;
-use crate::layers::auth::api_keys::key_in_header;
+use crate::layers::auth::api_keys::{KnownKeys, key_in_header};
+use crate::layers::auth::keys::decode;
 use crate::layers::qos::ratelimit::bucket::RateLimitOptionReader;
 
 const MAX_LABEL_CHARS: usize = 100;
@@ -36,8 +39,11 @@ pub(super) enum ClientIdentifier {
         name: HeaderName,
         is_secret: bool,
     },
-    /// The API key's name if it has been checked, and otherwise the key or token in this header.
-    Credential(HeaderName),
+    /// The key or token in this header, however it is spelled. `keys` is set if the header may have an API key.
+    Credential {
+        name: HeaderName,
+        keys: Option<KnownKeys>,
+    },
     Param(String),
 }
 
@@ -46,7 +52,7 @@ pub(super) enum ClientId<'r> {
     Address(IpAddr),
     Text(&'r [u8]),
     Secret(Cow<'r, [u8]>),
-    ApiKey(&'r str),
+    ApiKey(Arc<ApiKey>),
 }
 
 impl ClientStrategy {
@@ -78,7 +84,13 @@ impl ClientStrategy {
                 Self::Address(None).resolve(context)
             }
             Self::Header(name) if name == AUTHORIZATION || auth.key_headers.contains(&name) => {
-                ClientIdentifier::Credential(name)
+                ClientIdentifier::Credential {
+                    keys: auth
+                        .key_headers
+                        .contains(&name)
+                        .then(|| KnownKeys::new(context)),
+                    name,
+                }
             }
             Self::Header(name) => ClientIdentifier::Header {
                 is_secret: may_name_secret(name.as_str())
@@ -87,7 +99,10 @@ impl ClientStrategy {
                 name,
             },
             Self::Param(name) => ClientIdentifier::Param(name),
-            Self::ApiKey => ClientIdentifier::Credential(AUTHORIZATION),
+            Self::ApiKey => ClientIdentifier::Credential {
+                name: AUTHORIZATION,
+                keys: None,
+            },
         }
     }
 }
@@ -107,10 +122,18 @@ impl ClientIdentifier {
                 is_secret: true,
             } => ClientId::Secret(header(name)?.into()),
             Self::Header { name, .. } => ClientId::Text(header(name)?),
-            Self::Credential(name) => match &request.credentials.api_key {
-                Some(key) => ClientId::ApiKey(&key.name),
-                None => ClientId::Secret(key_in_header(header(name)?)?),
-            },
+            Self::Credential { name, keys } => {
+                let credentials = &request.credentials;
+                let find_key = || keys.as_ref()?.find(&key_in_header(header(name)?)?);
+                let claims = credentials.claims().filter(|_| name == AUTHORIZATION);
+                match (credentials.api_key.clone().or_else(find_key), claims) {
+                    (Some(key), _) => ClientId::ApiKey(key),
+                    (None, Some(claims)) => {
+                        ClientId::Secret(serde_json::to_vec(claims).ok()?.into())
+                    }
+                    (None, None) => ClientId::Secret(canonical_credential(header(name)?)),
+                }
+            }
             Self::Param(name) => {
                 let found = request
                     .params
@@ -120,6 +143,21 @@ impl ClientIdentifier {
             }
         })
     }
+}
+
+/// Drops the scheme `Bearer`, and decodes a token's signature, which has several spellings in Base64.
+fn canonical_credential(value: &[u8]) -> Cow<'_, [u8]> {
+    let text = match value.split_at_checked("bearer ".len()) {
+        Some((scheme, rest)) if scheme.eq_ignore_ascii_case(b"bearer ") => rest.trim_ascii(),
+        _ => value,
+    };
+    let token = str::from_utf8(text)
+        .ok()
+        .filter(|it| it.matches('.').count() == 2);
+    let decoded = token
+        .and_then(|it| it.rsplit_once('.'))
+        .and_then(|(signed, signature)| Some([signed.as_bytes(), &decode(signature)?].concat()));
+    decoded.map_or(text.into(), Cow::Owned)
 }
 
 impl ClientId<'_> {
@@ -137,7 +175,7 @@ impl ClientId<'_> {
             Self::Address(IpAddr::V6(it)) => [&b"a"[..], &it.octets()].concat(),
             Self::Text(text) => [b"t", *text].concat(),
             Self::Secret(text) => [b"t", &**text].concat(),
-            Self::ApiKey(name) => [b"k", name.as_bytes()].concat(),
+            Self::ApiKey(key) => [b"k", key.name.as_bytes()].concat(),
         }
     }
 
@@ -160,7 +198,7 @@ impl ClientId<'_> {
                     u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]])
                 )
             }
-            Self::ApiKey(name) => format!("API key {name}"),
+            Self::ApiKey(key) => format!("API key {}", key.name),
         }
     }
 }

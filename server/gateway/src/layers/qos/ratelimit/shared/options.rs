@@ -45,7 +45,7 @@ impl LimitOptions {
         diagnostics.unknown_options(options, &names);
         for name in ["connection_name", "connection_pool"] {
             if options.get(name).is_some() {
-                let message = "the embedded gateway uses no Redis: the nodes of a fleet enforce this limit together, and a node without managers enforces it alone";
+                let message = "the embedded gateway uses no Redis: the nodes of a fleet enforce this limit together";
                 diagnostics.warn(format!("/{name}"), message);
             }
         }
