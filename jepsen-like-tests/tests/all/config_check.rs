@@ -100,8 +100,11 @@ async fn assert_agrees_with_krakend_check(group: &ManagerGroup, krakend: &Path) 
         let mut run = Command::new(krakend);
         let theirs = run.arg("check").arg("-c").arg(&file).output()?.status;
         let ours = check(group, compared % 3, std::fs::read(&file)?).await?;
+        // KrakenD CE accepts API keys, and ignores them.
+        let has_keys = document.to_string().contains("\"auth/api-keys\"");
+        let accepted = if has_keys { 409 } else { 200 };
         ensure!(
-            theirs.success() == (ours.status == 200),
+            theirs.success() == (ours.status == accepted),
             "{}: KrakenD ends with {theirs}, the fleet says {}",
             original.display(),
             ours.excerpt()

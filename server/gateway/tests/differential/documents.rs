@@ -37,8 +37,9 @@ pub fn for_reference(mut value: Value) -> Value {
             }
         }
         Value::Object(members) => {
-            members
-                .retain(|name, _| !["modifier/martian", "validation/cel"].contains(&name.as_str()));
+            members.retain(|name, _| {
+                !["modifier/martian", "validation/cel", "auth/api-keys"].contains(&name.as_str())
+            });
             // Disable service discovery, because the host names have no DNS records.
             members.remove("sd");
             for value in members.values_mut() {

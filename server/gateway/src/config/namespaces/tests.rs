@@ -20,7 +20,10 @@ fn every_name_that_krakend_takes_is_known() {
             "{report_text}"
         );
     }
-    for name in ENTERPRISE.iter().filter(|name| !LIMITS.contains(name)) {
+    // The service's limits get another warning in an endpoint.
+    let is_checked =
+        |name: &&&str| !LIMITS.contains(name) && **name != "qos/ratelimit/service/redis";
+    for name in ENTERPRISE.iter().filter(is_checked) {
         let report_text = report_text(name, CheckStrictness::Lenient);
         assert!(
             report_text.contains("of the Enterprise edition"),
