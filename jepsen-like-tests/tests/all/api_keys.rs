@@ -115,7 +115,7 @@ async fn a_change_reaches_every_node_and_holds_without_managers() -> Result<()> 
         .run("api-keys revoke acme --wait --timeout 1s", 1)
         .await?;
     ensure!(
-        output.contains("1 of 3") && output.contains("node-3"),
+        output.contains("did not confirm") && output.contains("node-3"),
         "{output}"
     );
     fleet.pool.restart(2).await?;

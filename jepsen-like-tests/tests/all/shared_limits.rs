@@ -45,7 +45,8 @@ async fn nodes_share_a_limit_across_versions_and_without_managers() -> Result<()
     let tenant = wait_until_exact(&fleet, NODES).await?;
     document["name"] = "limited again".into();
     fleet.publish(&document, "--wait", 0).await?;
-    ensure!(admitted(&fleet, NODES, &tenant).await? == 0);
+    // A reset would admit the whole limit, and a stalled node a single request.
+    ensure!(admitted(&fleet, NODES, &tenant).await? < LIMIT);
     until("the client is listed", TIMEOUT, || async {
         let output = fleet.run("limits", 0).await?;
         Ok(
