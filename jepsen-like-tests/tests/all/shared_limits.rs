@@ -1,5 +1,7 @@
 //! Tests that three real nodes enforce one rate limit together. `krakend-limiter` tests its accuracy in virtual time.
 
+use std::ops::Range;
+
 use anyhow::{Result, ensure};
 use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::wait::{PollResult, until};
@@ -11,9 +13,9 @@ use crate::test_fleet::{NODES, TestFleet};
 const LIMIT: usize = 5;
 
 /// Sends the same number of requests to each node, and returns how many were admitted.
-async fn admitted(fleet: &TestFleet, nodes: usize, tenant: &str) -> Result<usize> {
+async fn admitted(fleet: &TestFleet, nodes: Range<usize>, tenant: &str) -> Result<usize> {
     let mut admitted = 0;
-    for node in (0..nodes).cycle().take(nodes * LIMIT) {
+    for node in nodes.clone().cycle().take(nodes.len() * LIMIT) {
         let request = HttpRequest::get("/users/1").header("x-tenant", tenant);
         let status = request.send(fleet.pool.public(node), TIMEOUT).await?.status;
         ensure!(status == 200 || status == 429, "{status}");
@@ -27,7 +29,7 @@ async fn admitted(fleet: &TestFleet, nodes: usize, tenant: &str) -> Result<usize
 async fn wait_until_exact(fleet: &TestFleet, nodes: usize) -> Result<String> {
     until("the nodes admit exactly the limit", TIMEOUT, || async {
         let tenant = format!("tenant-{}", rand::random::<u32>());
-        Ok(match admitted(fleet, nodes, &tenant).await? {
+        Ok(match admitted(fleet, 0..nodes, &tenant).await? {
             LIMIT => PollResult::Ready(tenant),
             other => PollResult::Pending(format!("{other} admitted")),
         })
@@ -46,7 +48,7 @@ async fn nodes_share_a_limit_across_versions_and_without_managers() -> Result<()
     document["name"] = "limited again".into();
     fleet.publish(&document, "--wait", 0).await?;
     // A reset would admit the whole limit, and a stalled node a single request.
-    ensure!(admitted(&fleet, NODES, &tenant).await? < LIMIT);
+    ensure!(admitted(&fleet, 0..NODES, &tenant).await? < LIMIT);
     until("the client is listed", TIMEOUT, || async {
         let output = fleet.run("limits", 0).await?;
         Ok(
@@ -60,7 +62,15 @@ async fn nodes_share_a_limit_across_versions_and_without_managers() -> Result<()
 
     fleet.group.kill(0).await?;
     fleet.pool.kill(2).await?;
-    wait_until_exact(&fleet, NODES - 1).await?;
+    let tenant = wait_until_exact(&fleet, NODES - 1).await?;
+    // This prolongs the moment in which a restarted node serves, but has not joined gossip.
+    let blocked = fleet.pool.block_gossip(2)?;
     fleet.pool.restart(2).await?;
+    until("the node serves", TIMEOUT, || async {
+        admitted(&fleet, 2..3, "other").await.map(PollResult::Ready)
+    })
+    .await?;
+    ensure!(admitted(&fleet, 2..3, &tenant).await? < LIMIT);
+    drop(blocked);
     wait_until_exact(&fleet, NODES).await.map(drop)
 }

@@ -44,6 +44,8 @@ struct SimulatedNode {
     member: Member,
     /// `None` once the node has stopped.
     engine: Option<LimiterEngine>,
+    /// Whether the node joins a running fleet, and has no list of members yet.
+    is_starting: bool,
     scheduled_timeout: Micros,
     /// The arrival times of the measured key's waiting requests.
     waiters: HashMap<WaiterId, Micros>,
@@ -120,6 +122,7 @@ impl SimulatedFleet {
                 is_alive: true,
             },
             engine: Some(LimiterEngine::new(id, self.scenario.config)),
+            is_starting: self.now > 0,
             scheduled_timeout: Micros::MAX,
             waiters: HashMap::new(),
         });
@@ -170,6 +173,9 @@ impl SimulatedFleet {
             Event::Timeout(_) => {}
             Event::Members(node, members) => {
                 self.call(node, |engine, now| engine.set_members(now, members));
+                if std::mem::take(&mut self.nodes[node].is_starting) {
+                    self.call(node, LimiterEngine::announce_start);
+                }
             }
             Event::BeginFault => self.begin_fault(),
             Event::ReplacementStep(step) => self.replace(step),

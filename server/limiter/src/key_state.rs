@@ -12,6 +12,10 @@ use crate::{
 const DEMAND_WINDOW: Micros = 250 * MILLISECOND;
 /// From this many requests a second on one node, a key leases its tokens in advance.
 const BUSY_PER_SECOND: f64 = 20.0;
+/// The time constant of a second average, which a burst barely raises.
+const SUSTAINED_WINDOW: Micros = SECOND;
+/// Demand above this multiple of the sustained demand is a burst. Steady requests fall below it after 0.6 s.
+const BURST_FACTOR: f64 = 2.0;
 /// A key's state is dropped after this long without requests.
 const IDLE_TIMEOUT: Micros = 2 * SECOND;
 
@@ -38,6 +42,7 @@ pub(crate) struct KeyState {
     pub limit: RateLimit,
     /// Requests a second, as of `last_request`.
     demand: f64,
+    sustained_demand: f64,
     last_request: Micros,
     /// Oldest first.
     pub leases: VecDeque<Lease>,
@@ -54,6 +59,7 @@ impl KeyState {
         Self {
             limit,
             demand: 0.0,
+            sustained_demand: 0.0,
             last_request: 0,
             leases: VecDeque::new(),
             requested: 0,
@@ -65,6 +71,8 @@ impl KeyState {
 
     pub fn record_request(&mut self, now: Micros, limit: RateLimit) {
         self.demand = self.demand(now) + 1.0 / seconds(DEMAND_WINDOW);
+        self.sustained_demand = self.sustained_demand * self.decay(now, SUSTAINED_WINDOW)
+            + 1.0 / seconds(SUSTAINED_WINDOW);
         self.last_request = now;
         if self.limit != limit {
             (self.limit, self.exhausted_until) = (limit, None);
@@ -72,13 +80,19 @@ impl KeyState {
     }
 
     pub fn demand(&self, now: Micros) -> f64 {
-        let age = now.saturating_sub(self.last_request);
-        self.demand * (-(age as f64) / DEMAND_WINDOW as f64).exp()
+        self.demand * self.decay(now, DEMAND_WINDOW)
     }
 
-    /// How many tokens to hold in advance. It is 0 unless the key is busy.
+    fn decay(&self, now: Micros, window: Micros) -> f64 {
+        let age = now.saturating_sub(self.last_request);
+        (-(age as f64) / window as f64).exp()
+    }
+
+    /// How many tokens to hold in advance. It is 0 unless the key is busy. A burst leases none until it has emptied the bucket,
+    /// because the tokens left over on one node would be missing on another.
     pub fn lease_target(&self) -> u32 {
-        if self.demand < BUSY_PER_SECOND {
+        let is_burst = self.demand > BURST_FACTOR * self.sustained_demand;
+        if self.demand < BUSY_PER_SECOND || (is_burst && self.exhausted_until.is_none()) {
             return 0;
         }
         let demanded = (self.demand * seconds(LEASE_SPAN)).ceil() as u32;

@@ -1,18 +1,20 @@
 //! The fleet's nodes, which of them respond, and which two hold each bucket.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::BucketKey;
+use crate::{BucketKey, MILLISECOND, Micros};
 
 /// Keys are assigned to nodes in this many slots, so that the assignment can be cached.
 const SLOTS: usize = 4_096;
 /// A node that has received nothing during this many rounds of pings is isolated.
 const MAX_SILENT_ROUNDS: u32 = 6;
+/// A node that has started only receives copies of its buckets for this long, because the others learn of it at different times.
+pub const WARM_UP_TIME: Micros = 1_500 * MILLISECOND;
 
 /// Identifies a node across its restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -47,8 +49,11 @@ impl Connectivity {
     }
 }
 
-/// A slot's owner and its deputy, as indexes of members.
-type ReplicaIndexes = [Option<u32>; 2];
+/// A slot's [`Replicas`], as indexes of members.
+type ReplicaIndexes = [Option<u32>; 4];
+/// The nodes that hold a bucket, in the order in which they decide about it: its owner and its deputy, and then the nodes that
+/// will replace them after their warm-up.
+pub(crate) type Replicas = [Option<Member>; 4];
 
 #[derive(Debug)]
 pub(crate) struct Membership {
@@ -59,6 +64,10 @@ pub(crate) struct Membership {
     replicas_by_slot: Vec<Option<ReplicaIndexes>>,
     /// Members that did not respond. They are skipped until they do, because gossip takes seconds to notice a failure.
     suspects: BTreeMap<MemberId, SocketAddr>,
+    /// The end of each started member's warm-up.
+    warming: BTreeMap<MemberId, Micros>,
+    /// Members that have restarted while gossip considers them down. They warm up once it does not.
+    returning: BTreeSet<MemberId>,
     silent_rounds: u32,
     ping_cursor: usize,
 }
@@ -71,13 +80,15 @@ impl Membership {
             alive: 0,
             replicas_by_slot: vec![None; SLOTS],
             suspects: BTreeMap::new(),
+            warming: BTreeMap::new(),
+            returning: BTreeSet::new(),
             silent_rounds: 0,
             ping_cursor: mix(own_id.0) as u16 as usize,
         }
     }
 
     /// Returns whether the list has changed.
-    pub fn set_members(&mut self, mut members: Arc<[Member]>) -> bool {
+    pub fn set_members(&mut self, now: Micros, mut members: Arc<[Member]>) -> bool {
         if !members.is_sorted_by_key(|it| it.id) {
             Arc::make_mut(&mut members).sort_by_key(|it| it.id);
         }
@@ -86,34 +97,67 @@ impl Membership {
         }
         self.alive = members.iter().filter(|it| it.is_alive).count();
         self.suspects.retain(|id, _| is_alive(&members, *id));
-        self.members = members;
+        let previous = std::mem::replace(&mut self.members, members.clone());
+        // A member that was only cut off still has its buckets, and the first list says nothing about who is new.
+        let is_new = |id| !previous.is_empty() && find(&previous, id).is_none();
+        for member in members.iter() {
+            if member.is_alive && (self.returning.remove(&member.id) || is_new(member.id)) {
+                self.warming.insert(member.id, now + WARM_UP_TIME);
+            }
+        }
+        self.returning.retain(|id| find(&members, *id).is_some());
         self.replicas_by_slot.fill(None);
         true
+    }
+
+    /// Returns whether the member is alive and was not warming up before.
+    pub fn start_warm_up(&mut self, now: Micros, id: MemberId) -> bool {
+        match find(&self.members, id) {
+            Some(member) if !member.is_alive => {
+                self.returning.insert(id);
+                false
+            }
+            Some(_) if !self.warming.contains_key(&id) => {
+                self.warming.insert(id, now + WARM_UP_TIME);
+                self.replicas_by_slot.fill(None);
+                true
+            }
+            _ => false,
+        }
+    }
+
+    pub fn end_warm_ups(&mut self, now: Micros) {
+        let before = self.warming.len();
+        self.warming.retain(|_, end| now < *end);
+        if self.warming.len() < before {
+            self.replicas_by_slot.fill(None);
+        }
+    }
+
+    pub fn alive_peers(&self) -> impl Iterator<Item = &Member> {
+        let alive = self.members.iter().filter(|it| it.is_alive);
+        alive.filter(|it| it.id != self.own_id)
     }
 
     pub fn has_peers(&self) -> bool {
         self.members.iter().any(|it| it.id != self.own_id)
     }
 
-    /// The key's owner and its deputy, by rendezvous hashing: a change of members moves only the keys that it must.
-    pub fn replicas(&mut self, key: BucketKey) -> [Option<Member>; 2] {
+    pub fn replicas(&mut self, key: BucketKey) -> Replicas {
         let (members, slot) = (&self.members, mix(key.0) as usize % SLOTS);
         let indexes = self.replicas_by_slot[slot].get_or_insert_with(|| {
-            let alive = (0..).zip(members.iter()).filter(|(_, it)| it.is_alive);
-            let mut best = [None; 2];
-            for (index, member) in alive {
-                let candidate = Some((mix(member.id.0 ^ mix(slot as u64)), index));
-                if candidate > best[1] {
-                    best[1] = candidate;
-                    best.sort_by_key(|it| Reverse(*it));
-                }
-            }
-            best.map(|it| it.map(|(_, index)| index))
+            let current = best_two(members, slot, |id| !self.warming.contains_key(&id));
+            let next = match self.warming.is_empty() {
+                true => [None; 2],
+                false => best_two(members, slot, |_| true),
+            };
+            let next = next.map(|it| it.filter(|index| !current.contains(&Some(*index))));
+            [current[0], current[1], next[0], next[1]]
         });
         indexes.map(|index| Some(members[index? as usize]))
     }
 
-    /// The node that decides about the key now. Returns `None` if neither replica responds.
+    /// The node that decides about the key now. Returns `None` if no replica responds.
     pub fn responsible_for(&mut self, key: BucketKey) -> Option<Member> {
         let mut replicas = self.replicas(key).into_iter().flatten();
         let is_isolated = self.is_isolated();
@@ -162,9 +206,30 @@ impl Membership {
     }
 }
 
+/// Ranks the alive members by rendezvous hashing, so that a change of members moves only the keys that it must.
+fn best_two(
+    members: &[Member],
+    slot: usize,
+    is_eligible: impl Fn(MemberId) -> bool,
+) -> [Option<u32>; 2] {
+    let mut best = [None; 2];
+    for (index, member) in (0..).zip(members).filter(|(_, it)| it.is_alive) {
+        let candidate = Some((mix(member.id.0 ^ mix(slot as u64)), index));
+        if candidate > best[1] && is_eligible(member.id) {
+            best[1] = candidate;
+            best.sort_by_key(|it| Reverse(*it));
+        }
+    }
+    best.map(|it| it.map(|(_, index)| index))
+}
+
+fn find(members: &[Member], id: MemberId) -> Option<&Member> {
+    let index = members.binary_search_by_key(&id, |it| it.id).ok()?;
+    Some(&members[index])
+}
+
 fn is_alive(members: &[Member], id: MemberId) -> bool {
-    let found = members.binary_search_by_key(&id, |it| it.id);
-    found.is_ok_and(|index| members[index].is_alive)
+    find(members, id).is_some_and(|it| it.is_alive)
 }
 
 /// The finalizer of SplitMix64. It is part of the protocol, because all nodes must choose the same owners.

@@ -25,6 +25,8 @@ pub(crate) enum Message {
     Replicate(BucketUpdate),
     Ping,
     Pong,
+    /// The sender has just started, and lacks its buckets.
+    Starting,
 }
 
 /// Requests up to `tokens` tokens. A retry has the same `id`, and gets the same [`Grant`].
@@ -80,7 +82,7 @@ impl Message {
                     && it.refill_per_second.is_normal()
                     && it.refill_per_second > 0.0
             }
-            Self::Ping | Self::Pong => true,
+            Self::Ping | Self::Pong | Self::Starting => true,
         }
     }
 }

@@ -115,6 +115,9 @@ async fn run_with_notifier(
     let cluster_state = loaded.as_ref().filter(|_| has_managers);
     if let Some(enrollment) = cluster_state.and_then(|it| it.identity.enrolled.as_ref()) {
         reporter.new_enrollment(enrollment);
+        if lease.check() {
+            limiter.resume(&settings, enrollment.node_id.0);
+        }
     }
     api::start(settings.api_listen, reporter.clone()).await?;
     let operations = Arc::new(NodeOperations::open(

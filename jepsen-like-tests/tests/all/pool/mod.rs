@@ -37,6 +37,7 @@ pub fn faketime_library() -> Option<&'static str> {
 struct PoolNode {
     dir: PathBuf,
     public: SocketAddr,
+    gossip: SocketAddr,
     api: SocketAddr,
     id: String,
     process: Option<ChildProcess>,
@@ -209,6 +210,7 @@ impl NodePool {
             nodes.push(PoolNode {
                 dir,
                 public,
+                gossip,
                 api,
                 id: String::new(),
                 process: None,

@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
 use super::NodePool;
 use crate::group::ManagerGroup;
@@ -44,5 +46,16 @@ impl NodePool {
         let started = self.restart(index).await;
         self.binary = original;
         started
+    }
+
+    /// Occupies a stopped node's gossip port, until the socket is dropped.
+    pub fn block_gossip(&self, index: usize) -> Result<std::net::UdpSocket> {
+        Ok(std::net::UdpSocket::bind(self.nodes[index].gossip)?)
+    }
+
+    pub fn send_sighup(&self, index: usize) -> Result<()> {
+        let process = self.nodes[index].process.as_ref();
+        let pid = process.context("the node does not run")?.pid();
+        Ok(kill(Pid::from_raw(pid), Signal::SIGHUP)?)
     }
 }

@@ -17,7 +17,7 @@ use rand::rngs::SmallRng;
 
 use crate::bucket_table::BucketTable;
 use crate::key_state::KeyState;
-use crate::membership::Membership;
+use crate::membership::{Membership, WARM_UP_TIME};
 use crate::message::{self, Message};
 use crate::outbox::Outbox;
 use crate::{BucketKey, Connectivity, Decision, MILLISECOND, Member, MemberId, Micros, Transmit};
@@ -85,6 +85,7 @@ pub struct LimiterEngine {
     random: SmallRng,
     counters: LimiterCounters,
     next_maintenance: Micros,
+    warm_up_end: Micros,
 
     keys: IndexMap<BucketKey, KeyState>,
     key_cursor: usize,
@@ -113,6 +114,7 @@ impl LimiterEngine {
             random: SmallRng::seed_from_u64(id.0),
             counters: LimiterCounters::default(),
             next_maintenance: 0,
+            warm_up_end: 0,
             keys: IndexMap::new(),
             key_cursor: 0,
             pending: HashMap::new(),
@@ -129,8 +131,19 @@ impl LimiterEngine {
 
     /// Sets the fleet's nodes, including this one. A node that is about to stop leaves itself out, and so hands its buckets over.
     pub fn set_members(&mut self, now: Micros, members: Arc<[Member]>) {
-        if self.membership.set_members(members) {
+        if self.membership.set_members(now, members) {
             self.start_handover(now);
+        }
+    }
+
+    /// Reports to all members that this node lacks its buckets, and learns which of them do too. Call it after the first
+    /// [`Self::set_members`], because a quick restart changes nobody's list.
+    pub fn announce_start(&mut self, now: Micros) {
+        self.warm_up_end = now + WARM_UP_TIME;
+        self.membership.start_warm_up(now, self.id);
+        for member in self.membership.alive_peers() {
+            self.outbox.send(member.address, Message::Starting);
+            self.outbox.send(member.address, Message::Ping);
         }
     }
 
@@ -150,7 +163,11 @@ impl LimiterEngine {
                 Message::Grant(grant) => self.handle_grant(now, sender, grant),
                 Message::Release(release) => self.handle_release(now, &release),
                 Message::Replicate(update) => self.handle_update(now, &update),
+                Message::Ping if now < self.warm_up_end => {
+                    self.outbox.send(from, Message::Starting);
+                }
                 Message::Ping => self.outbox.send(from, Message::Pong),
+                Message::Starting => self.handle_start(now, sender),
                 Message::Pong => {}
             }
         }
@@ -173,6 +190,7 @@ impl LimiterEngine {
             for address in self.membership.next_ping_round() {
                 self.outbox.send(address, Message::Ping);
             }
+            self.membership.end_warm_ups(now);
             self.recent_grants.expire(now);
             self.remove_idle_keys(now);
             self.remove_full_buckets(now);
@@ -205,7 +223,8 @@ impl LimiterEngine {
 
     /// The node that owns the key while it responds.
     pub fn owner_of(&mut self, key: BucketKey) -> Option<MemberId> {
-        self.membership.replicas(key)[0].map(|it| it.id)
+        let mut replicas = self.membership.replicas(key).into_iter().flatten();
+        replicas.next().map(|it| it.id)
     }
 
     pub fn connectivity(&self) -> Connectivity {

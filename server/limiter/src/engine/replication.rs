@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 
 use super::{LimiterEngine, MAX_SWEEP_ENTRIES, remove_idle};
-use crate::membership::mix;
+use crate::membership::{Replicas, mix};
 use crate::message::{BucketUpdate, Message};
-use crate::{BucketKey, MILLISECOND, Member, MemberId, Micros};
+use crate::{BucketKey, MILLISECOND, MemberId, Micros};
 
 /// A killed owner loses the consumption of this much time. A bucket that is full again by then is not replicated at all.
 const REPLICATION_DELAY: Micros = 100 * MILLISECOND;
@@ -43,6 +43,18 @@ impl LimiterEngine {
 
     /// Sends a member its buckets again, after a restart that was too quick for gossip to notice.
     pub fn handle_restart(&mut self, now: Micros, member: MemberId) {
+        self.membership.start_warm_up(now, member);
+        self.resend_buckets(now, member);
+    }
+
+    /// A member repeats that it is starting, so only the first report counts.
+    pub(super) fn handle_start(&mut self, now: Micros, member: MemberId) {
+        if self.membership.start_warm_up(now, member) {
+            self.resend_buckets(now, member);
+        }
+    }
+
+    fn resend_buckets(&mut self, now: Micros, member: MemberId) {
         if !self.table.buckets.is_empty() {
             self.replication.restarted.push(member);
             self.start_handover(now);
@@ -126,7 +138,7 @@ impl LimiterEngine {
 }
 
 /// Never 0, and the same if owner and deputy swap.
-fn hash(replicas: [Option<Member>; 2]) -> u32 {
+fn hash(replicas: Replicas) -> u32 {
     let ids = replicas.into_iter().flatten().map(|it| mix(it.id.0));
     ids.fold(0, |hash, id| hash ^ id) as u32 | 1
 }

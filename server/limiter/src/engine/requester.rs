@@ -155,6 +155,11 @@ impl LimiterEngine {
             pending.awaited[1] = target.filter(|it| it.id != self.id && it.id != previous.id);
         }
         let acquire = pending.acquire;
+        // A node that is warming up comes after the owner and the deputy, but its copy is better than the fallback bucket.
+        let target = target.or_else(|| {
+            let next = self.membership.responsible_for(acquire.key);
+            next.filter(|it| it.id == self.id)
+        });
         self.counters.retries += 1;
         let target = self.send_acquire(now, acquire, target);
         self.set_target(now, id, target);

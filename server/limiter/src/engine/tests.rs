@@ -50,8 +50,16 @@ impl TestFleet {
             .for_each(|it| it.set_members(self.now, members.clone()));
     }
 
+    /// Replaces a node's engine with a new one, whose first list has these other nodes.
+    fn start(&mut self, node: usize, others: std::ops::Range<usize>) {
+        let mut engine = LimiterEngine::new(member(node).id, LimiterConfig::default());
+        engine.set_members(self.now, others.map(member).collect());
+        engine.announce_start(self.now);
+        self.engines[node] = engine;
+    }
+
     fn key_held_by(&mut self, owner: usize, deputy: usize) -> BucketKey {
-        let replicas = [Some(member(owner)), Some(member(deputy))];
+        let replicas = [Some(member(owner)), Some(member(deputy)), None, None];
         (0..)
             .map(BucketKey)
             .find(|it| self.engines[0].membership.replicas(*it) == replicas)
@@ -174,14 +182,17 @@ fn unused_tokens_return_to_the_owner() {
         fleet.key_held_by(1, 2),
         RateLimit::new(1_000.0, 10_000).unwrap(),
     );
-    assert_eq!(fleet.count_admitted(0, key, limit, 1_000), 1_000);
-    while fleet.deliver_once() {}
+    for _ in 0..1_000 {
+        assert!(fleet.request(0, key, limit).is_allowed());
+        fleet.advance(MILLISECOND);
+    }
     assert!(fleet.engines[0].keys[&key].leased_tokens(fleet.now) >= 50);
+    assert_eq!(fleet.count_admitted(2, key, limit, 5_000), 5_000);
     fleet.advance(300 * MILLISECOND);
-    assert_eq!(
-        fleet.request(2, key, limit),
-        Decision::Allow { remaining: 9_299 }
-    );
+    let Decision::Allow { remaining } = fleet.request(1, key, limit) else {
+        panic!("rejected")
+    };
+    assert!(remaining >= 5_299, "{remaining}");
 }
 
 #[test]
@@ -296,16 +307,60 @@ fn an_update_with_an_invalid_number_blocks_no_bucket() {
 }
 
 #[test]
-fn an_owner_that_restarts_unnoticed_gets_its_buckets_back() {
+fn an_owner_that_restarts_unnoticed_admits_nothing_before_it_has_its_buckets_back() {
     let mut fleet = TestFleet::new(3);
     let key = fleet.key_held_by(0, 1);
-    assert_eq!(fleet.count_admitted(2, key, hourly(5), 10), 5);
+    assert_eq!(fleet.count_admitted(0, key, hourly(5), 10), 5);
     fleet.advance(SECOND);
-    fleet.engines[0] = LimiterEngine::new(member(0).id, LimiterConfig::default());
+    fleet.start(0, 1..3);
+    fleet.deliver_once();
+    assert_eq!(fleet.count_admitted(2, key, hourly(5), 10), 0);
+    fleet.advance(2 * SECOND);
     fleet.set_members((0..3).map(member));
-    fleet.engines[1].handle_restart(fleet.now, member(0).id);
-    fleet.advance(SECOND);
+    fleet.stalled = vec![1, 2];
     assert_eq!(fleet.count_admitted(0, key, hourly(5), 10), 0);
+}
+
+#[test]
+fn new_nodes_decide_nothing_until_the_previous_owner_has_learned_of_them() {
+    let mut fleet = TestFleet::new(6);
+    let keys = Vec::from_iter((0..200).map(BucketKey));
+    fleet.set_members((0..3).map(member));
+    for key in &keys {
+        assert_eq!(fleet.count_admitted(0, *key, hourly(2), 2), 2);
+    }
+    fleet.advance(SECOND);
+    let admits_any = |fleet: &mut TestFleet, node| {
+        let mut keys = keys.iter();
+        keys.any(|key| fleet.request(node, *key, hourly(2)).is_allowed())
+    };
+    fleet.start(3, 0..3);
+    fleet.start(4, 0..4);
+    fleet.start(5, 0..5);
+    fleet.engines[1].set_members(fleet.now, (0..6).map(member).collect());
+    while fleet.deliver_once() {}
+    assert!(!admits_any(&mut fleet, 1) && !admits_any(&mut fleet, 5));
+    fleet.advance(SECOND);
+    fleet.set_members((0..6).map(member));
+    fleet.advance(2 * SECOND);
+    fleet.set_members((3..6).map(member));
+    fleet.advance(100 * MILLISECOND);
+    assert!(!admits_any(&mut fleet, 4));
+}
+
+#[test]
+fn a_burst_over_several_nodes_gets_the_whole_capacity() {
+    for (nodes, pause) in [(3, 0), (3, MILLISECOND), (10, 0), (10, 3 * MILLISECOND)] {
+        let (mut fleet, limit) = (TestFleet::new(nodes), RateLimit::new(100.0, 100).unwrap());
+        for round in 0..3 {
+            for index in 0..100 {
+                let decision = fleet.request(index * nodes / 100, BucketKey(1), limit);
+                assert!(decision.is_allowed(), "{nodes} nodes: {round}, {index}");
+                fleet.advance(pause);
+            }
+            fleet.advance(1_500 * MILLISECOND);
+        }
+    }
 }
 
 #[test]

@@ -29,32 +29,31 @@ pub struct FleetView {
 }
 
 struct LimiterDriver {
-    socket: UdpSocket,
     limiter: Arc<SharedLimiter>,
     identity: Option<(MemberId, [u8; 16])>,
     authenticator: PacketAuthenticator,
 }
 
-/// The thread ends when the sender of `view` is dropped.
+/// The limiter has the current view when this returns. The thread ends when the sender of `view` is dropped.
 pub fn spawn(
     socket: std::net::UdpSocket,
     limiter: Arc<SharedLimiter>,
-    view: watch::Receiver<FleetView>,
+    mut view: watch::Receiver<FleetView>,
 ) -> io::Result<()> {
     socket.set_nonblocking(true)?;
     rustix::net::sockopt::set_socket_recv_buffer_size(&socket, RECEIVE_BUFFER_BYTES)?;
+    let mut driver = LimiterDriver {
+        limiter,
+        identity: None,
+        authenticator: PacketAuthenticator::new(MemberId(0), 0),
+    };
+    driver.set_view(&view.borrow_and_update());
     let running = move || {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
         runtime.block_on(async {
-            let driver = LimiterDriver {
-                socket: UdpSocket::from_std(socket)?,
-                limiter,
-                identity: None,
-                authenticator: PacketAuthenticator::new(MemberId(0), 0),
-            };
-            driver.run(view).await;
+            driver.run(UdpSocket::from_std(socket)?, view).await;
             io::Result::Ok(())
         })
     };
@@ -68,10 +67,9 @@ pub fn spawn(
 }
 
 impl LimiterDriver {
-    async fn run(mut self, mut view: watch::Receiver<FleetView>) {
-        view.mark_changed();
+    async fn run(mut self, socket: UdpSocket, mut view: watch::Receiver<FleetView>) {
         loop {
-            let packets = self.receive();
+            let packets = Self::receive(&socket);
             // Timers wait for a backlog, or a stall of this process would look like a failure of its peers.
             let is_drained = packets.len() < MAX_BATCH;
             let mut transmits = Vec::new();
@@ -91,13 +89,13 @@ impl LimiterDriver {
                 }
                 transmits.extend(engine.transmits());
             });
-            transmits.into_iter().for_each(|it| self.send(&it));
+            transmits.into_iter().for_each(|it| self.send(&socket, &it));
             tokio::select! {
                 changed = view.changed() => match changed {
                     Ok(()) => self.set_view(&view.borrow_and_update()),
                     Err(_) => return,
                 },
-                _ = self.socket.readable() => {}
+                _ = socket.readable() => {}
                 () = self.limiter.wait_for_work() => {}
                 () = tokio::time::sleep(delay) => {}
             }
@@ -108,20 +106,25 @@ impl LimiterDriver {
         let Some((id, seed)) = view.identity else {
             return;
         };
-        if self.identity.replace((id, seed)) != view.identity {
+        let is_new = self.identity.replace((id, seed)) != view.identity;
+        if is_new {
             self.limiter.join(id, seed);
             self.authenticator = PacketAuthenticator::new(id, rand::random());
         }
         self.authenticator.set_keys(&view.secrets, &seed);
         self.authenticator.set_members(&view.members);
-        self.limiter
-            .drive(|engine, now| engine.set_members(now, view.members.clone()));
+        self.limiter.drive(|engine, now| {
+            engine.set_members(now, view.members.clone());
+            if is_new {
+                engine.announce_start(now);
+            }
+        });
     }
 
-    fn receive(&self) -> Vec<(SocketAddr, Vec<u8>)> {
+    fn receive(socket: &UdpSocket) -> Vec<(SocketAddr, Vec<u8>)> {
         let mut buffer = [0; MAX_SEALED_BYTES];
         let packets = std::iter::from_fn(|| {
-            let (length, from) = self.socket.try_recv_from(&mut buffer).ok()?;
+            let (length, from) = socket.try_recv_from(&mut buffer).ok()?;
             let from = SocketAddr::new(from.ip().to_canonical(), from.port());
             Some((from, buffer[..length].to_vec()))
         });
@@ -129,9 +132,9 @@ impl LimiterDriver {
     }
 
     /// A packet that cannot be sent counts as lost.
-    fn send(&mut self, transmit: &Transmit) {
+    fn send(&mut self, socket: &UdpSocket, transmit: &Transmit) {
         if let Some(packet) = self.authenticator.seal(transmit.to, &transmit.packet)
-            && let Err(error) = self.socket.try_send_to(&packet, transmit.to)
+            && let Err(error) = socket.try_send_to(&packet, transmit.to)
         {
             tracing::trace!("cannot send to the limiter at {}: {error}", transmit.to);
         }

@@ -12,6 +12,7 @@ use krakend_gateway::SharedLimiter;
 use krakend_gossip::GossipHandle;
 use krakend_proto::node::{self as wire, LimiterStatus};
 use tokio::sync::watch;
+use uuid::Uuid;
 
 use crate::settings::{GOSSIP_PORT, NodeSettings};
 use crate::store::{GossipKeys, NodeStore};
@@ -21,8 +22,6 @@ use peers::LimiterPeers;
 const PEERS_FILE: &str = "limiter.json";
 const DEFAULT_PORT: u16 = 7002;
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
-/// A node that joins takes its tokens from the others for this long, while they learn of it and hand its buckets over.
-const OWNERSHIP_DELAY: Duration = Duration::from_millis(1_500);
 /// Longer than the leader needs to notice a dead node.
 const CUT_OFF_DELAY: Duration = Duration::from_secs(15);
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -40,8 +39,9 @@ pub struct LimiterService {
 struct ServiceState {
     peers: LimiterPeers,
     secrets: Vec<[u8; 32]>,
-    /// The node's membership in gossip, and its start.
-    gossip: Option<(GossipHandle, Instant)>,
+    /// The node's id, while it shares the fleet's limits.
+    node_id: Option<Uuid>,
+    gossip: Option<GossipHandle>,
     is_listening: bool,
     is_leaving: bool,
     /// Since when the limiter has not reached all nodes that the leader does.
@@ -67,30 +67,43 @@ impl LimiterService {
         }
     }
 
-    /// If the socket cannot be opened, the node limits by itself, and reports that it is cut off.
+    /// Takes tokens from the nodes that the previous run knew, so that the first requests after a restart are limited too.
+    pub fn resume(&self, settings: &NodeSettings, node_id: Uuid) {
+        let mut state = self.lock();
+        let address = state.peers.address_of(node_id);
+        if let (Some(address), Ok(Some(keys))) = (address, self.store.gossip_keys()) {
+            (state.node_id, state.secrets) = (Some(node_id), keys.secrets().to_vec());
+            self.listen(&mut state, settings, address);
+        }
+    }
+
     pub fn join(&self, settings: &NodeSettings, gossip: &GossipHandle) {
         let mut state = self.lock();
-        state.gossip = Some((gossip.clone(), Instant::now()));
-        if !state.is_listening {
-            let opened = open_socket(settings, gossip.identity().addr, state.peers.port).and_then(
-                |socket| {
-                    let port = socket.local_addr()?.port();
-                    driver::spawn(socket, self.limiter.clone(), self.view.subscribe())
-                        .map(|()| port)
-                },
-            );
-            match opened {
-                Ok(port) => (state.is_listening, state.peers.port) = (true, port),
-                Err(error) => tracing::error!(
-                    "cannot listen for the fleet's rate limits, so this node limits by itself: {error}; set `limits_listen`"
-                ),
-            }
+        state.node_id = Some(gossip.identity().id);
+        state.gossip = Some(gossip.clone());
+        self.listen(&mut state, settings, gossip.identity().addr);
+    }
+
+    /// If the socket cannot be opened, the node limits by itself, and reports that it is cut off.
+    fn listen(&self, state: &mut ServiceState, settings: &NodeSettings, address: SocketAddr) {
+        self.refresh(state);
+        if state.is_listening {
+            return;
         }
-        self.refresh(&mut state);
+        let opened = open_socket(settings, address, state.peers.port).and_then(|socket| {
+            let port = socket.local_addr()?.port();
+            driver::spawn(socket, self.limiter.clone(), self.view.subscribe()).map(|()| port)
+        });
+        match opened {
+            Ok(port) => (state.is_listening, state.peers.port) = (true, port),
+            Err(error) => tracing::error!(
+                "cannot listen for the fleet's rate limits, so this node limits by itself: {error}; set `limits_listen`"
+            ),
+        }
     }
 
     pub fn withdraw(&self) {
-        self.change(|it| it.gossip = None);
+        self.change(|it| (it.node_id, it.gossip) = (None, None));
     }
 
     pub fn set_keys(&self, keys: &GossipKeys) {
@@ -179,15 +192,16 @@ impl LimiterService {
             members: Arc::default(),
         };
         let mut expected = 1;
-        if let Some((gossip, since)) = &state.gossip {
-            let own = gossip.identity().id;
+        if let Some(own) = state.node_id {
             view.identity = state.peers.seed.map(|seed| (peers::member_id(own), seed));
             expected = state.peers.expected(own);
-            let is_left_out = state.is_leaving || since.elapsed() < OWNERSHIP_DELAY;
-            view.members = state
+            let known = state.gossip.as_ref().map(GossipHandle::members);
+            // The others send a node its buckets only while it is a member of gossip.
+            let is_left_out = state.is_leaving || known.is_none();
+            let members = state
                 .peers
-                .members(&gossip.members(), is_left_out.then_some(own))
-                .into();
+                .members(&known.unwrap_or_default(), is_left_out.then_some(own));
+            view.members = members.into();
         }
         let is_incomplete = self.limiter.inspect(|it| it.connectivity().reachable) < expected;
         state.incomplete_since =

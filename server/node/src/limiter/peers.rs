@@ -48,6 +48,10 @@ impl LimiterPeers {
         }
     }
 
+    pub fn address_of(&self, node: Uuid) -> Option<SocketAddr> {
+        self.nodes.get(&node).map(|it| it.address)
+    }
+
     /// The number of nodes that `own` should reach, including itself.
     pub fn expected(&self, own: Uuid) -> usize {
         1 + self

@@ -98,9 +98,9 @@ impl LeaderConnector {
     /// Announces the withdrawal in gossip and drops the pending order, because the free version does not take part in the
     /// cluster.
     pub(super) async fn withdraw_from_gossip(&self, membership: Option<GossipMembership>) {
+        self.limiter.withdraw();
         let Some(membership) = membership else { return };
         self.status.update(|status| status.gossip = None);
-        self.limiter.withdraw();
         self.applier.clear_pending_order();
         membership
             .gossip()
