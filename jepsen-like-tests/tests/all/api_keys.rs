@@ -292,6 +292,9 @@ async fn a_new_node_does_not_serve_its_own_file_without_its_protections() -> Res
     let token = tokens::sign(&json!({"sub": "eve"}))?;
     wait_for_status(&pool, 0, ("/token", &token), 401).await?;
     pool.wait_for_log(1, "would leave endpoints open").await?;
+    pool.send_sighup(1)?;
+    pool.wait_for_log(1, "keeping the previous configuration")
+        .await?;
     ensure!(status(&pool, 1, ("/key", "none")).await? == 503);
     Ok(())
 }

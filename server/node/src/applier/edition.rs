@@ -24,7 +24,7 @@ impl OrderApplier {
 
     /// Like [`Self::require_enforcement`], for the local file of a node in a fleet. A node that has never enrolled cannot have
     /// served it before.
-    pub(super) async fn require_local_enforcement(
+    pub async fn require_local_enforcement(
         &self,
         document: &[u8],
     ) -> Result<(), ConfigRefusedError> {

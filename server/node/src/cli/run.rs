@@ -217,7 +217,7 @@ async fn serve(
     let reloading = async {
         while hangups.recv().await.is_some() {
             tracing::info!("SIGHUP: reading {} anew", path.display());
-            file.reload(gateway.as_ref()).await;
+            file.reload(gateway.as_ref(), None).await;
         }
         std::future::pending().await
     };

@@ -6,6 +6,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use krakend_gateway::{CheckStrictness, check, dropped_protections};
 
 use super::{ConfigLoadError, LocalConfig};
+use crate::applier::OrderApplier;
 use crate::disk;
 use crate::runtime::{ApplyError, EngineKind, GatewayRuntime};
 
@@ -57,14 +58,19 @@ impl LocalConfigFile {
         }
     }
 
-    /// Reads the file again and serves it. If that fails, the gateway keeps its configuration.
-    pub(crate) async fn reload(&self, runtime: &dyn GatewayRuntime) {
+    /// Reads the file again and serves it. If that fails, the gateway keeps its configuration. A node in a fleet passes its
+    /// `applier`, which refuses protections that the gateway would ignore.
+    pub(crate) async fn reload(
+        &self,
+        runtime: &dyn GatewayRuntime,
+        applier: Option<&OrderApplier>,
+    ) {
         // Standard input can be read only once.
         if krakend_settings::is_stdio(&self.path) {
             return crate::node::reload_certificates(runtime).await;
         }
         let file = self.path.display();
-        match self.try_reload(runtime).await {
+        match self.try_reload(runtime, applier).await {
             Ok(()) => {
                 self.log_warnings(runtime);
                 tracing::info!("reloaded {file}");
@@ -78,8 +84,16 @@ impl LocalConfigFile {
         }
     }
 
-    async fn try_reload(&self, runtime: &dyn GatewayRuntime) -> Result<(), ReloadError> {
+    async fn try_reload(
+        &self,
+        runtime: &dyn GatewayRuntime,
+        applier: Option<&OrderApplier>,
+    ) -> Result<(), ReloadError> {
         let config = self.read()?;
+        if let Some(applier) = applier {
+            let required = applier.require_local_enforcement(&config.document).await;
+            required.map_err(ApplyError::from)?;
+        }
         let regressions = self.regressions(&config, runtime);
         if !regressions.is_empty() {
             return Err(ReloadError::Unsafe(regressions));

@@ -31,7 +31,8 @@ impl SighupHandler {
             match &self.local {
                 // A version published for the fleet takes precedence over the local file.
                 Some(file) if self.applier.may_serve_local(self.has_managers) => {
-                    file.reload(self.runtime.as_ref()).await
+                    let applier = self.has_managers.then_some(self.applier.as_ref());
+                    file.reload(self.runtime.as_ref(), applier).await
                 }
                 _ => reload_certificates(self.runtime.as_ref()).await,
             }
