@@ -1,5 +1,6 @@
 //! The API keys and revoked tokens that change without a new configuration. The node fills the store, and requests only read it.
 
+mod digest_cache;
 mod token_screen;
 mod watch;
 
@@ -12,6 +13,7 @@ use serde_json::{Map, Value};
 use tokio::sync::Notify;
 
 use crate::samples::wall_clock_ms;
+use digest_cache::DigestCache;
 pub use token_screen::{TokenRevokedError, TokenScreen};
 pub(crate) use watch::Credentials;
 pub use watch::RevocationWatch;
@@ -44,6 +46,7 @@ pub struct KeyUsage {
 #[derive(Debug, Default)]
 pub struct AccessStore {
     keys: RwLock<FxHashMap<KeyDigest, Arc<ApiKey>>>,
+    pub(crate) digests: DigestCache,
     /// The end of each revocation, by claim and value.
     revocations: RwLock<HashMap<String, HashMap<String, u64>>>,
     has_revocations: AtomicBool,

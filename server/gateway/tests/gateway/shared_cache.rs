@@ -100,6 +100,21 @@ async fn a_response_to_propagated_claims_is_shared_only_if_it_says_so() {
 }
 
 #[tokio::test]
+async fn a_response_to_one_api_key_does_not_reach_another() {
+    let keys = json!({"auth/api-keys": {"identifier": "X-Customer"}});
+    let gateway = caching_gateway_with(keys, |_| "Cache-Control: max-age=600").await;
+    for (key, number) in [("ada", 0), ("ada", 0), ("bob", 1)] {
+        gateway.set_key(key, key, "gold", u64::MAX);
+        let header = format!("X-Customer: {key}\r\n");
+        let response = gateway.exchange("GET /a", &header).await;
+        assert!(
+            response.contains(&format!("X-Number: {number}")),
+            "{response}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn a_decompressed_download_cannot_be_resumed_with_compressed_ranges() {
     let backend = raw::backend(|mut stream| async move {
         let is_conditional = read_head(&mut stream)

@@ -104,6 +104,39 @@ async fn a_request_is_one_trace_from_its_client_to_its_backend() {
 }
 
 #[tokio::test]
+async fn an_api_key_appears_in_no_span() {
+    let (collector, address) = OtlpCollector::over_grpc().await;
+    let backend = MockBackend::start().await;
+    let gateway = TestGateway::unconfigured();
+    let layers = r#", "layers": {"global": {"report_headers": true}, "proxy": {"report_headers": true}, "backend": {"traces": {"round_trip": true, "report_headers": true}}}"#;
+    let endpoints = [("header", "X-Customer"), ("query_string", "customer")].map(|(strategy, name)| {
+        format!(
+            r#"{{"endpoint": "/{strategy}", "input_headers": ["*"], "input_query_strings": ["*"], "backend": [{{"url_pattern": "/user"}}],
+            "extra_config": {{"auth/api-keys": {{"strategy": "{strategy}", "identifier": "{name}"}}}}}}"#
+        )
+    });
+    gateway.apply_service(
+        &backend,
+        &exporter(address, "", layers),
+        &endpoints.join(","),
+    );
+    gateway.set_key("acme", "hidden-text", "gold", u64::MAX);
+    for path in ["header", "query_string"] {
+        let request = format!("GET /{path}?customer=hidden-text");
+        let headers = "X-Customer: hidden-text\r\nX-Other: shown-text\r\n";
+        let response = gateway.exchange(&request, headers).await;
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+    }
+    gateway.apply(&backend, ENDPOINTS);
+    eventually("the spans are there", || collector.spans().len() >= 8).await;
+    let spans = format!("{:#?}", collector.spans());
+    assert!(
+        spans.contains("shown-text") && !spans.contains("hidden-text"),
+        "{spans}"
+    );
+}
+
+#[tokio::test]
 async fn a_client_s_sampling_decision_overrides_the_sample_rate() {
     let (collector, address) = OtlpCollector::over_grpc().await;
     let backend = MockBackend::start().await;

@@ -13,7 +13,6 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
 use http::{HeaderName, HeaderValue, Response, StatusCode};
 use serde_json::Value;
-use sha2::{Digest as _, Sha256};
 
 use super::identity_headers::remove_in_any_spelling;
 use crate::access::{AccessStore, ApiKey};
@@ -49,8 +48,10 @@ impl KnownKeys {
     /// Also returns a key that has ended. The store comes first, so that revoking an imported key also ends its copy in the
     /// configuration.
     pub(crate) fn find(&self, text: &[u8]) -> Option<Arc<ApiKey>> {
-        let stored = self.store.key(&Sha256::digest(text).into());
-        stored.or_else(|| self.service.find_key(text))
+        self.store.digests.find(text, |digest| {
+            let stored = self.store.key(digest);
+            stored.or_else(|| self.service.find_key(text, digest))
+        })
     }
 }
 

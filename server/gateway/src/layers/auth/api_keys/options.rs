@@ -8,7 +8,7 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
 use serde_json::Value;
 
 use super::source::KeyLocation;
-use crate::access::ApiKey;
+use crate::access::{ApiKey, KeyDigest};
 use crate::layers::{Diagnostics, OptionReader};
 
 /// How the keys in the configuration are written.
@@ -149,8 +149,11 @@ impl ServiceOptions {
         }
     }
 
-    pub(super) fn find_key(&self, text: &[u8]) -> Option<Arc<ApiKey>> {
+    pub(super) fn find_key(&self, text: &[u8], sha256: &KeyDigest) -> Option<Arc<ApiKey>> {
         let keys = Some(&self.keys).filter(|it| !it.is_empty())?;
+        if self.salt.is_empty() && matches!(self.hash, KeyHash::Plain | KeyHash::Sha256) {
+            return keys.get(sha256.as_slice()).cloned();
+        }
         keys.get(&self.hash.digest(&self.salt, text)).cloned()
     }
 }
@@ -216,8 +219,14 @@ mod tests {
                 json!({"hash": hash, "salt": "mySalt", "keys": [{"key": written, "roles": []}]});
             let options = ServiceOptions::parse(&options, &mut diagnostics);
             assert!(diagnostics.entries.is_empty(), "{diagnostics:?}");
-            assert!(options.find_key(key.as_bytes()).is_some(), "{hash}");
-            assert!(options.find_key(written.as_bytes()).is_none(), "{hash}");
+            assert!(
+                options.find_key(key.as_bytes(), &[0; 32]).is_some(),
+                "{hash}"
+            );
+            assert!(
+                options.find_key(written.as_bytes(), &[0; 32]).is_none(),
+                "{hash}"
+            );
         }
     }
 }
