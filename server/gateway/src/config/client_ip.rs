@@ -17,6 +17,8 @@ pub struct ClientIpRules {
     trusted: Option<Vec<IpNet>>,
     /// Whether `X-Appengine-Remote-Addr` takes precedence.
     app_engine: bool,
+    /// Whether an entry may have a port, as from Azure's Application Gateway. Gin takes such an entry for invalid.
+    accepts_ports: bool,
 }
 
 impl Default for ClientIpRules {
@@ -28,6 +30,7 @@ impl Default for ClientIpRules {
             ],
             trusted: None,
             app_engine: false,
+            accepts_ports: false,
         }
     }
 }
@@ -59,12 +62,14 @@ impl ClientIpRules {
         self.trusted.is_some()
     }
 
-    /// The same proxies, but they name the client in this header alone.
-    pub(crate) fn with_header(&self, header: HeaderName) -> Self {
+    /// The rules for a rate limit, where an unread entry would put all clients into their proxy's bucket. With `header`, the
+    /// proxies name the client in that header alone.
+    pub(crate) fn for_limit(&self, header: Option<HeaderName>) -> Self {
         Self {
-            headers: vec![header],
+            app_engine: self.app_engine && header.is_none(),
+            headers: header.map_or_else(|| self.headers.clone(), |it| vec![it]),
             trusted: self.trusted.clone(),
-            app_engine: false,
+            accepts_ports: true,
         }
     }
 
@@ -93,7 +98,10 @@ impl ClientIpRules {
     fn client_from_header(&self, headers: &HeaderMap, name: &HeaderName) -> Option<IpAddr> {
         let mut first = None;
         for entry in header_values::items(headers, name, b',').rev() {
-            let address: IpAddr = str::from_utf8(entry).ok()?.parse().ok()?;
+            let entry = str::from_utf8(entry).ok()?;
+            let with_port = || entry.parse().ok().filter(|_| self.accepts_ports);
+            let address = entry.parse().ok();
+            let address = address.or_else(|| with_port().as_ref().map(SocketAddr::ip))?;
             let address = address.to_canonical();
             if !self.trusts(address) {
                 return Some(address);

@@ -118,6 +118,10 @@ async fn a_forwarded_address_counts_only_from_a_trusted_proxy() {
         assert_eq!(gateway.admitted("/open", forwarded("192.0.2.1")).await, 0);
         let other = gateway.admitted("/a", forwarded("192.0.2.2")).await;
         assert_eq!(other, admitted, "{router}");
+        let with_port = gateway.admitted("/a", forwarded("192.0.2.3:1")).await;
+        let other_port = gateway.admitted("/a", forwarded("192.0.2.3:2")).await;
+        let ipv6 = gateway.admitted("/a", forwarded("[2001:db8::1]:1")).await;
+        assert_eq!([with_port, other_port, ipv6], [admitted, 0, admitted]);
     }
 }
 

@@ -148,7 +148,11 @@ impl<'o> RateLimitOptionReader<'o> {
         };
         match parsed {
             Ok(period) if !period.is_zero() => period,
-            Ok(_) => SECOND,
+            Ok(_) => {
+                self.diagnostics
+                    .warn("/every", "every is 0, so the rates apply per second");
+                SECOND
+            }
             Err(reason) => {
                 let message = format!("every: {reason}; the rates apply per second");
                 self.diagnostics.unprotected("/every", message);

@@ -32,8 +32,6 @@ pub(super) enum ClientStrategy {
 pub(super) enum ClientIdentifier {
     /// No proxy is trusted.
     Peer,
-    /// The address that the router has resolved.
-    Client,
     Forwarded(ClientIpRules),
     Header {
         name: HeaderName,
@@ -78,8 +76,7 @@ impl ClientStrategy {
         let (rules, auth) = (&context.service.router.client_ip, context.auth);
         match self {
             Self::Address(_) if !rules.has_trusted_proxies() => ClientIdentifier::Peer,
-            Self::Address(None) => ClientIdentifier::Client,
-            Self::Address(Some(name)) => ClientIdentifier::Forwarded(rules.with_header(name)),
+            Self::Address(header) => ClientIdentifier::Forwarded(rules.for_limit(header)),
             Self::Header(name) if auth.is_forgeable(&name, context.endpoint) => {
                 Self::Address(None).resolve(context)
             }
@@ -115,7 +112,6 @@ impl ClientIdentifier {
             |name: &HeaderName| Some(headers.get(name)?.as_bytes()).filter(|it| !it.is_empty());
         Some(match self {
             Self::Peer => ClientId::address(request.peer.ip()),
-            Self::Client => ClientId::address(request.client_ip),
             Self::Forwarded(rules) => ClientId::address(rules.resolve(headers, request.peer)),
             Self::Header {
                 name,

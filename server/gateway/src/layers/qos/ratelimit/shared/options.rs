@@ -54,6 +54,12 @@ impl LimitOptions {
         let [overall, per_client] = ["", "client_"].map(|prefix| {
             let rate = reader.number(&format!("{prefix}max_rate"));
             let capacity = reader.number(&format!("{prefix}capacity"));
+            if rate == 0.0 && capacity > 0.0 {
+                let message = format!(
+                    "{prefix}capacity has no effect without {prefix}max_rate: max_rate goes with capacity, and client_max_rate with client_capacity"
+                );
+                reader.diagnostics.warn(format!("/{prefix}capacity"), message);
+            }
             Quota::new(rate, every, capacity as u64, allows_on_failure)
         });
         if overall.is_none() && per_client.is_none() {
@@ -77,4 +83,25 @@ fn flag(reader: &mut RateLimitOptionReader<'_>, name: &str) -> bool {
         );
     }
     value.and_then(Value::as_bool).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_option_that_has_no_effect_gets_a_warning() {
+        for (options, warnings) in [
+            (json!({"client_max_rate": 5, "client_capacity": 5}), 0),
+            (json!({"client_max_rate": 5, "capacity": 5}), 1),
+            (json!({"max_rate": 5, "client_capacity": 5}), 1),
+            (json!({"max_rate": 5, "every": "0s"}), 1),
+        ] {
+            let mut diagnostics = Diagnostics::default();
+            LimitOptions::parse(&options, LimitScope::Fleet, &mut diagnostics);
+            assert_eq!(diagnostics.entries.len(), warnings, "{options}");
+        }
+    }
 }
