@@ -320,6 +320,7 @@ async fn export_audit_trail_and_backup(page: &DashboardPage<'_>) -> Result<()> {
 }
 
 async fn manage_api_keys(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
+    const ESCAPE_KEY: &str = "\u{e00c}";
     let path = "/v1/fleets/default/api-keys?all=true";
     page.open("/access", "Access").await?;
     page.click("create-key").await?;
@@ -327,6 +328,7 @@ async fn manage_api_keys(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
     page.paste("key-roles", "gold, user").await?;
     page.click("access-submit").await?;
     page.wait_for_text("key-text", "kcmk_").await?;
+    page.browser.press_keys(ESCAPE_KEY).await?;
     page.click("key-done").await?;
     page.click("rotate").await?;
     page.click("access-submit").await?;

@@ -14,6 +14,9 @@ pub fn ModalDialog(
     open: RwSignal<bool>,
     #[prop(into)] title: Signal<String>,
     #[prop(optional)] wide: bool,
+    /// While true, Esc does not close the dialog, because its content cannot be shown again.
+    #[prop(optional, into)]
+    ignores_escape: Signal<bool>,
     children: ChildrenFn,
 ) -> impl IntoView {
     let node = NodeRef::<html::Dialog>::new();
@@ -28,7 +31,8 @@ pub fn ModalDialog(
         }
     });
     view! {
-        <dialog class="dialog" class:wide=wide node_ref=node aria-label=title on:close=move |_| open.set(false)>
+        <dialog class="dialog" class:wide=wide node_ref=node aria-label=title on:close=move |_| open.set(false)
+            on:cancel=move |event: web_sys::Event| if ignores_escape.get_untracked() { event.prevent_default() }>
             {move || open.get().then(|| view! { <div class="dialog-body"><h2 tabindex="-1">{title}</h2> {children()}</div> })}
         </dialog>
     }

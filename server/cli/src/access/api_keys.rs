@@ -30,7 +30,7 @@ pub enum ApiKeysCommand {
         )]
         roles: Vec<String>,
         /// How long the key is valid, for example 90d [default: until revoked]
-        #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+        #[arg(long, value_name = "TIME", value_parser = super::parse_ttl)]
         ttl: Option<u64>,
         #[command(flatten)]
         change: ChangeArgs,
@@ -43,7 +43,7 @@ pub enum ApiKeysCommand {
         #[arg(long, value_name = "TIME", default_value = "24h", value_parser = parse_overlap)]
         overlap: u64,
         /// How long the new key is valid [default: as long as the previous one was]
-        #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+        #[arg(long, value_name = "TIME", value_parser = super::parse_ttl)]
         ttl: Option<u64>,
         #[command(flatten)]
         change: ChangeArgs,
@@ -63,7 +63,7 @@ pub enum ApiKeysCommand {
         /// A KrakenD configuration with auth/api-keys, or a list of {name, key or sha256, roles}, as JSON or YAML; - for standard input
         file: PathBuf,
         /// How long the keys are valid [default: until revoked]
-        #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+        #[arg(long, value_name = "TIME", value_parser = super::parse_ttl)]
         ttl: Option<u64>,
         #[command(flatten)]
         change: ChangeArgs,

@@ -211,3 +211,22 @@ fn describe_pending(status: &api::AccessStatus) -> String {
         describe_departed(status)
     )
 }
+
+/// Refuses `3M`, which may mean months: a key or revocation would then end after three minutes.
+fn parse_ttl(text: &str) -> Result<u64, String> {
+    if text.contains('M') && !text.contains(['h', 'H', 's', 'S']) {
+        return Err("M may mean minutes or months: write for example 15m or 90d".into());
+    }
+    parse_duration(text).map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ttl_that_may_mean_months_is_refused() {
+        assert!(parse_ttl("3M").is_err());
+        assert_eq!(["3m", "1H30M"].map(parse_ttl), [Ok(180), Ok(5_400)]);
+    }
+}

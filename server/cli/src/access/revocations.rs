@@ -2,7 +2,6 @@
 
 use anyhow::Context as _;
 use krakend_api as api;
-use krakend_settings::parse_duration;
 
 use super::{ChangeArgs, ListArgs};
 use crate::{
@@ -20,7 +19,7 @@ pub enum RevocationsCommand {
         #[command(flatten)]
         tokens: ClaimArgs,
         /// How long to reject them, which should be at least their lifetime [default: until removed]
-        #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+        #[arg(long, value_name = "TIME", value_parser = super::parse_ttl)]
         ttl: Option<u64>,
         #[command(flatten)]
         change: ChangeArgs,

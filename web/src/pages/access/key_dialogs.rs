@@ -69,7 +69,9 @@ impl KeyDialog {
             (None, KeyTask::Rotate(name)) => self.rotate_form(name),
             (None, KeyTask::Import) => self.import_form(),
         };
-        view! { <ModalDialog open=self.open title wide=true>{content}</ModalDialog> }.into_any()
+        let ignores_escape = Signal::derive(move || self.created.with(Option::is_some));
+        view! { <ModalDialog open=self.open title wide=true ignores_escape>{content}</ModalDialog> }
+            .into_any()
     }
 
     /// Opens the dialog again if it was closed during the request, because the key is shown only once.
