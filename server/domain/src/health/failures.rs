@@ -122,9 +122,13 @@ impl FleetHealthCheck<'_> {
         let newest_blamed = out[first_finding..]
             .iter()
             .filter_map(|it| it.version)
+            .filter(|it| !self.state.is_repaired(self.fleet, *it))
             .max();
         for finding in &mut out[first_finding..] {
-            let is_undone = |it| !self.state.version_status(self.fleet, it).is_accepted();
+            let is_undone = |it| {
+                !self.state.version_status(self.fleet, it).is_accepted()
+                    || self.state.is_repaired(self.fleet, it)
+            };
             if matches!(finding.symptom, HealthSymptom::Fleet { .. })
                 && finding.version.is_some_and(is_undone)
             {

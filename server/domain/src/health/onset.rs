@@ -2,11 +2,11 @@
 
 use super::live_onset::LiveOnset;
 use super::recent_counts::{CountedSeries, ENOUGH_REQUESTS, RequestCounts};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{FleetHealthCheck, HealthSymptom};
 use crate::series::{MINUTE_MS, SeriesKind, SeriesName, TieredWindowKey, WindowTier, align_down};
-use crate::{Millis, NodeState, VersionRecord};
+use crate::{EventKind, Millis, NodeState, VersionRecord};
 
 /// How many minutes to look back for the start of failures, and for the traffic before a version.
 const MAX_LOOKBACK_MINUTES: u64 = 60;
@@ -154,15 +154,34 @@ impl FleetHealthCheck<'_> {
 
     /// Whether all nodes had served the series well with this version before the failures began.
     fn served_well_at_first(&self, onset: &FailureOnset<'_>, version: &VersionRecord) -> bool {
-        let nodes = self.state.nodes_of(self.fleet);
-        let active = nodes.filter(|it| it.state == NodeState::Active);
-        let switches = active.filter_map(|it| it.applied.as_ref());
-        let switches = switches.map(|it| (it.number == version.number).then_some(it.at_ms));
-        let switches: Option<Vec<_>> = switches.collect();
-        let switched_ms = switches.and_then(|it| it.into_iter().max());
+        let switched_ms = self.last_switch_to(version);
         let live = self.live_onset(onset, version);
         live.zip(switched_ms)
             .is_some_and(|(live, at_ms)| live.succeeded_after(at_ms))
+    }
+
+    /// When the last node switched to the version, or `None` if one never did. A node's record has only its newest version.
+    fn last_switch_to(&self, version: &VersionRecord) -> Option<Millis> {
+        let events = self.state.events();
+        let applied = events
+            .take_while(|it| it.time_ms >= version.published_ms)
+            .filter(|it| {
+                it.kind == EventKind::VersionApplied && it.version == Some(version.number)
+            });
+        let earlier: BTreeMap<_, _> = applied.map(|it| (it.subject_id, it.time_ms)).collect();
+        let mut last_ms = None;
+        let nodes = self.state.nodes_of(self.fleet);
+        for node in nodes.filter(|it| it.state == NodeState::Active) {
+            match (&node.applied, earlier.get(&Some(node.id.0))) {
+                (Some(it), _) if it.number == version.number => {
+                    last_ms = last_ms.max(Some(it.at_ms))
+                }
+                (_, Some(at_ms)) => last_ms = last_ms.max(Some(*at_ms)),
+                (Some(_), None) if node.joined_ms < version.published_ms => return None,
+                _ => {}
+            }
+        }
+        last_ms
     }
 
     /// The version with which the failures of an open incident came back after a pause.

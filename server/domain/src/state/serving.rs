@@ -106,8 +106,8 @@ impl ClusterState {
     }
 
     /// The version to roll back to in order to undo version `number`, together with all later ones: the one that it replaced. Returns
-    /// `None` if the fleet serves that content already, or if it would bring back another problem. An older version is no
-    /// substitute, because it may lack endpoints that clients use.
+    /// `None` if the fleet serves that content already, if the version's failures are over, or if it would bring back another
+    /// problem. An older version is no substitute, because it may lack endpoints that clients use.
     pub fn version_before(&self, fleet: &FleetName, number: u64, now: Millis) -> Option<u64> {
         let serving = self.version(fleet, self.serving_version(fleet))?;
         let named = self
@@ -120,8 +120,22 @@ impl ClusterState {
         let is_fit = replaced.number < number
             && replaced.digest != serving.digest
             && replaced.has_document()
+            && !self.is_repaired(fleet, number)
             && !incidents.any(|it| may_have_ended(named, it, now));
         is_fit.then_some(replaced.number)
+    }
+
+    /// Whether the endpoints and backends that began to fail with this version have all recovered. If the fleet's requests still
+    /// fail, that has another cause.
+    pub(crate) fn is_repaired(&self, fleet: &FleetName, number: u64) -> bool {
+        let own = self.incidents().filter(|it| {
+            it.version == Some(number)
+                && it.key.fleet.as_ref() == Some(fleet)
+                && it.key.kind != "requests-failing"
+        });
+        let own: Vec<_> = own.collect();
+        own.iter().any(|it| it.key.kind == "endpoint-failing")
+            && own.iter().all(|it| it.status != IncidentStatus::Active)
     }
 
     /// Whether at least half of the responding nodes refused the version, going by each node's last response in the retained

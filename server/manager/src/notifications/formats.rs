@@ -246,6 +246,9 @@ impl NotificationBuilder<'_> {
         if let Some(fleet) = &incident.fleet {
             alert["labels"]["fleet"] = fleet.as_str().into();
         }
+        if let Some(version) = incident.version {
+            alert["annotations"]["began_with_version"] = version.to_string().into();
+        }
         if let Some(url) = &notification.url {
             alert["generatorURL"] = url.as_str().into();
         }

@@ -249,3 +249,34 @@ fn an_endpoint_that_goes_from_one_kind_of_outage_to_another_always_has_an_incide
         assert_eq!(open_kinds(&leader), [successor]);
     }
 }
+
+#[test]
+fn a_version_that_served_well_stays_cleared_when_another_follows_the_outage() {
+    for second in (0..60).step_by(10) {
+        let mut leader = healthy_until(second);
+        leader.publish();
+        leader.serve(4 * STEP_MS, traffic(BOTH_HEALTHY));
+        leader.serve(STEP_MS, traffic(ONLY_A_FAILS));
+        leader.publish();
+        leader.serve(3 * MINUTE_MS, traffic(ONLY_A_FAILS));
+        assert_eq!(blamed_versions(&leader), [None; 2], "{second}");
+    }
+}
+
+#[test]
+fn no_rollback_is_offered_once_only_an_unrelated_endpoint_fails() {
+    for is_fixed_by_version in [true, false] {
+        let mut leader = healthy_until(0);
+        leader.publish();
+        leader.serve(3 * MINUTE_MS, traffic(ONLY_A_FAILS));
+        leader.serve(2 * MINUTE_MS, traffic(BOTH_FAIL));
+        assert_eq!(remedy_for(&leader, 2), Some(1));
+        if is_fixed_by_version {
+            leader.publish();
+        }
+        leader.serve(2 * MINUTE_MS, traffic(&[("/a", 100, 0), ("/b", 0, 100)]));
+        let findings = leader.health().findings;
+        let named = Vec::from_iter(findings.iter().map(|it| it.version));
+        assert_eq!((named, remedy_for(&leader, 2)), (vec![None; 2], None));
+    }
+}
