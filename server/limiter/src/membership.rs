@@ -1,7 +1,7 @@
 //! The fleet's nodes, which of them respond, and which two hold each bucket.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -58,7 +58,12 @@ pub(crate) type Replicas = [Option<Member>; 4];
 #[derive(Debug)]
 pub(crate) struct Membership {
     own_id: MemberId,
-    /// Sorted by id.
+    /// The caller's list, sorted by id.
+    listed: Arc<[Member]>,
+    /// Started nodes that the list lacks or has as down. They are members during their warm-up, so that a node which stops right
+    /// after them can hand over to them.
+    unlisted: BTreeMap<MemberId, Member>,
+    /// Both of these, sorted by id.
     members: Arc<[Member]>,
     alive: usize,
     replicas_by_slot: Vec<Option<ReplicaIndexes>>,
@@ -66,8 +71,6 @@ pub(crate) struct Membership {
     suspects: BTreeMap<MemberId, SocketAddr>,
     /// The end of each started member's warm-up.
     warming: BTreeMap<MemberId, Micros>,
-    /// Members that have restarted while gossip considers them down. They warm up once it does not.
-    returning: BTreeSet<MemberId>,
     silent_rounds: u32,
     ping_cursor: usize,
 }
@@ -76,12 +79,13 @@ impl Membership {
     pub fn new(own_id: MemberId) -> Self {
         Self {
             own_id,
+            listed: Arc::new([]),
+            unlisted: BTreeMap::new(),
             members: Arc::new([]),
             alive: 0,
             replicas_by_slot: vec![None; SLOTS],
             suspects: BTreeMap::new(),
             warming: BTreeMap::new(),
-            returning: BTreeSet::new(),
             silent_rounds: 0,
             ping_cursor: mix(own_id.0) as u16 as usize,
         }
@@ -92,45 +96,66 @@ impl Membership {
         if !members.is_sorted_by_key(|it| it.id) {
             Arc::make_mut(&mut members).sort_by_key(|it| it.id);
         }
-        if members == self.members {
+        if members == self.listed {
             return false;
         }
-        self.alive = members.iter().filter(|it| it.is_alive).count();
-        self.suspects.retain(|id, _| is_alive(&members, *id));
-        let previous = std::mem::replace(&mut self.members, members.clone());
         // A member that was only cut off still has its buckets, and the first list says nothing about who is new.
-        let is_new = |id| !previous.is_empty() && find(&previous, id).is_none();
-        for member in members.iter() {
-            if member.is_alive && (self.returning.remove(&member.id) || is_new(member.id)) {
+        for member in members.iter().filter(|it| it.is_alive) {
+            if !self.members.is_empty() && find(&self.members, member.id).is_none() {
                 self.warming.insert(member.id, now + WARM_UP_TIME);
             }
+            self.unlisted.remove(&member.id);
         }
-        self.returning.retain(|id| find(&members, *id).is_some());
-        self.replicas_by_slot.fill(None);
+        self.listed = members;
+        self.rebuild();
         true
+    }
+
+    fn rebuild(&mut self) {
+        self.members = self.listed.clone();
+        if !self.unlisted.is_empty() {
+            let mut all: BTreeMap<_, _> = self.listed.iter().map(|it| (it.id, *it)).collect();
+            all.extend(&self.unlisted);
+            self.members = all.into_values().collect();
+        }
+        self.alive = self.members.iter().filter(|it| it.is_alive).count();
+        self.suspects.retain(|id, _| is_alive(&self.members, *id));
+        self.replicas_by_slot.fill(None);
+    }
+
+    /// Makes a started node a member, unless this node limits by itself. Its warm-up must follow.
+    pub fn add_started(&mut self, id: MemberId, address: SocketAddr) {
+        if !self.listed.is_empty() && !is_alive(&self.members, id) {
+            let is_alive = true;
+            self.unlisted.insert(
+                id,
+                Member {
+                    id,
+                    address,
+                    is_alive,
+                },
+            );
+            self.warming.remove(&id);
+            self.rebuild();
+        }
     }
 
     /// Returns whether the member is alive and was not warming up before.
     pub fn start_warm_up(&mut self, now: Micros, id: MemberId) -> bool {
-        match find(&self.members, id) {
-            Some(member) if !member.is_alive => {
-                self.returning.insert(id);
-                false
-            }
-            Some(_) if !self.warming.contains_key(&id) => {
-                self.warming.insert(id, now + WARM_UP_TIME);
-                self.replicas_by_slot.fill(None);
-                true
-            }
-            _ => false,
+        let begins = is_alive(&self.members, id) && !self.warming.contains_key(&id);
+        if begins {
+            self.warming.insert(id, now + WARM_UP_TIME);
+            self.replicas_by_slot.fill(None);
         }
+        begins
     }
 
     pub fn end_warm_ups(&mut self, now: Micros) {
         let before = self.warming.len();
         self.warming.retain(|_, end| now < *end);
         if self.warming.len() < before {
-            self.replicas_by_slot.fill(None);
+            self.unlisted.retain(|id, _| self.warming.contains_key(id));
+            self.rebuild();
         }
     }
 

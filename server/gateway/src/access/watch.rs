@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 
-use super::{AccessStore, ApiKey, token_screen};
+use super::{AccessStore, ApiKey, KeyDigest, token_screen};
 use crate::samples::wall_clock_ms;
 
 /// A timer does not follow a change of the wall clock, so a key's expiry is checked at least this often.
@@ -17,6 +17,8 @@ const MAX_EXPIRY_WAIT: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub struct Credentials {
     pub(crate) api_key: Option<Arc<ApiKey>>,
+    /// The digest of a key from the configuration, which an import may replace while the response is open.
+    pub(crate) configured_key: Option<KeyDigest>,
     /// The token, and the store's generation before it was checked.
     token: Option<(AdmittedToken, u64)>,
 }
@@ -43,8 +45,8 @@ impl Credentials {
 
     pub(super) fn unverified(texts: Vec<Vec<u8>>, generation: u64) -> Self {
         Self {
-            api_key: None,
             token: Some((AdmittedToken::Unverified(texts), generation)),
+            ..Self::default()
         }
     }
 
@@ -71,6 +73,14 @@ pub struct RevocationWatch {
 impl RevocationWatch {
     /// Whether the key has ended or the token is revoked. It is cheap while the store is unchanged.
     pub fn is_revoked(&mut self) -> bool {
+        if let Some(imported) = self
+            .credentials
+            .configured_key
+            .and_then(|it| self.store.key(&it))
+        {
+            self.credentials.api_key = Some(imported);
+            self.credentials.configured_key = None;
+        }
         let end_ms = self.key_end_ms();
         if end_ms != u64::MAX && wall_clock_ms() >= end_ms {
             return true;

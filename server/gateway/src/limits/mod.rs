@@ -29,6 +29,13 @@ pub(crate) enum LimitScope {
     Node,
 }
 
+/// The bucket that has decided about a request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TokenOrigin {
+    scope: LimitScope,
+    key: BucketKey,
+}
+
 /// A node's token buckets, which outlive its configurations.
 pub struct SharedLimiter {
     shared: Mutex<SharedEngine>,
@@ -137,27 +144,39 @@ impl SharedLimiter {
         key: BucketKey,
         limit: RateLimit,
         waited: &mut Duration,
-    ) -> Decision {
+    ) -> (Decision, TokenOrigin) {
+        let origin = |scope| TokenOrigin { scope, key };
         if scope == LimitScope::Fleet {
             let pending = match self.admit(key, limit) {
-                Ok(decision) => return decision,
+                Ok(decision) => return (decision, origin(scope)),
                 Err(pending) => pending,
             };
             let started = Instant::now();
             let decided = tokio::time::timeout(MAX_WAIT.saturating_sub(*waited), pending).await;
             *waited += started.elapsed();
             if let Ok(Ok(decision)) = decided {
-                return decision;
+                return (decision, origin(scope));
             }
         }
         let mut engine = lock(&self.local);
         let now = self.now();
         run_due_timers(&mut engine, now);
-        match engine.admit(now, key, limit) {
+        let decision = match engine.admit(now, key, limit) {
             Admission::Decided(decision) => decision,
             // An engine without peers has nobody to wait for.
             Admission::Pending(_) => Decision::Allow { remaining: 0 },
+        };
+        (decision, origin(LimitScope::Node))
+    }
+
+    /// Returns a token that [`Self::take`] has granted.
+    pub(crate) fn refund(&self, token: TokenOrigin) {
+        if token.scope == LimitScope::Node {
+            return lock(&self.local).refund(self.now(), token.key);
         }
+        let mut shared = lock(&self.shared);
+        shared.engine.refund(self.now(), token.key);
+        self.wake_driver_if_needed(shared);
     }
 
     fn admit(
@@ -179,12 +198,16 @@ impl SharedLimiter {
             }
         };
         shared.deliver_decisions();
+        self.wake_driver_if_needed(shared);
+        admission
+    }
+
+    fn wake_driver_if_needed(&self, shared: MutexGuard<'_, SharedEngine>) {
         let is_earlier = Some(shared.engine.next_timeout()) < shared.driver_deadline;
         if is_earlier || shared.engine.has_transmits() {
             drop(shared);
             self.driver_wakeup.notify_one();
         }
-        admission
     }
 
     fn now(&self) -> Micros {
@@ -231,6 +254,7 @@ mod tests {
                 limiter
                     .take(LimitScope::Fleet, key, limit, &mut waited)
                     .await
+                    .0
                     .is_allowed(),
             );
             assert!(waited >= MAX_WAIT);

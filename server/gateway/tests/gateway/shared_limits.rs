@@ -165,10 +165,47 @@ async fn each_credential_has_one_bucket_however_it_is_spelled() {
         ("Basic YXBpOjE=", 2),
         ("Basic YXBpOjI=", 2),
         ("Basic OjM=", 2),
+        ("bASIC   OjN", 0),
+        ("Token t", 2),
+        ("TOKEN \t t", 0),
         ("Bearer h.p.AA", 2),
         ("bearer h.p.AB==", 0),
     ] {
         let counted = limited.admitted("/open", ("authorization", value)).await;
         assert_eq!(counted, admitted, "{value}");
+    }
+}
+
+#[tokio::test]
+async fn a_credential_in_another_header_has_one_bucket_and_is_not_listed() {
+    for (header, values) in [
+        ("X-Session-Id", ["abc", "abc"]),
+        ("X-Caller", ["Bearer abc", "bEARER  abc"]),
+    ] {
+        let limit = json!({SHARED: per_header(2, header)});
+        let gateway = LimitedGateway::start(&json!({}), &limit).await;
+        for (value, admitted) in values.into_iter().zip([2, 0]) {
+            assert_eq!(gateway.admitted("/a", (header, value)).await, admitted);
+        }
+        assert_eq!(gateway.limited_clients()[0].1, "sha256:ba7816bf");
+    }
+}
+
+#[tokio::test]
+async fn a_request_that_one_limit_rejects_uses_up_no_other() {
+    let service =
+        json!({"qos/ratelimit/service/redis": {"max_rate": 5, "capacity": 5, "every": "1h"}});
+    for namespace in [SHARED, "qos/ratelimit/router"] {
+        let limit = json!({namespace: per_header(2, "X-Tenant")});
+        let gateway = LimitedGateway::start(&service, &limit).await;
+        for (tenant, admitted) in [("a", 2), ("a", 0), ("b", 2), ("c", 1)] {
+            assert_eq!(gateway.admitted("/a", ("x-tenant", tenant)).await, admitted);
+        }
+    }
+    let mut both = per_header(2, "X-Tenant");
+    (both["max_rate"], both["capacity"]) = (1.into(), 1.into());
+    let gateway = LimitedGateway::start(&json!({}), &json!({SHARED: both})).await;
+    for status in [200, 503, 503, 503] {
+        assert_eq!(gateway.get("/a", ("x-tenant", "a")).await.status, status);
     }
 }

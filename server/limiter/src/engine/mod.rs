@@ -167,7 +167,7 @@ impl LimiterEngine {
                     self.outbox.send(from, Message::Starting);
                 }
                 Message::Ping => self.outbox.send(from, Message::Pong),
-                Message::Starting => self.handle_start(now, sender),
+                Message::Starting => self.handle_start(now, sender, from),
                 Message::Pong => {}
             }
         }
@@ -225,6 +225,10 @@ impl LimiterEngine {
     pub fn owner_of(&mut self, key: BucketKey) -> Option<MemberId> {
         let mut replicas = self.membership.replicas(key).into_iter().flatten();
         replicas.next().map(|it| it.id)
+    }
+
+    pub fn has_peers(&self) -> bool {
+        self.membership.has_peers()
     }
 
     pub fn connectivity(&self) -> Connectivity {

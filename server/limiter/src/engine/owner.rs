@@ -101,15 +101,20 @@ impl LimiterEngine {
     /// bucket of its own, because this node may also be a replica of the shared one.
     pub(super) fn grant_from_fallback(&mut self, now: Micros, acquire: &Acquire) -> Grant {
         self.counters.fallbacks += u64::from(self.membership.has_peers());
-        let limit = acquire
-            .limit
-            .for_share(1.0 / self.connectivity().members as f64);
-        self.take_tokens(
-            now,
-            BucketKey(mix(acquire.key.0 ^ self.id.0)),
-            limit,
-            acquire,
-        )
+        let (key, limit) = self.fallback_bucket(acquire.key, acquire.limit);
+        self.take_tokens(now, key, limit, acquire)
+    }
+
+    pub(super) fn release_to_fallback(&mut self, now: Micros, release: &Release) {
+        let (key, limit) = self.fallback_bucket(release.key, release.limit);
+        if let Some(bucket) = self.table.buckets.get_mut(&key) {
+            bucket.release(now, limit, release.tokens);
+        }
+    }
+
+    fn fallback_bucket(&self, key: BucketKey, limit: RateLimit) -> (BucketKey, RateLimit) {
+        let share = 1.0 / self.connectivity().members as f64;
+        (BucketKey(mix(key.0 ^ self.id.0)), limit.for_share(share))
     }
 
     fn take_tokens(

@@ -1,6 +1,7 @@
 //! Copies buckets to their other replica, so that a limit survives its owner, and hands them over when the members change.
 
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 
 use super::{LimiterEngine, MAX_SWEEP_ENTRIES, remove_idle};
 use crate::membership::{Replicas, mix};
@@ -48,7 +49,8 @@ impl LimiterEngine {
     }
 
     /// A member repeats that it is starting, so only the first report counts.
-    pub(super) fn handle_start(&mut self, now: Micros, member: MemberId) {
+    pub(super) fn handle_start(&mut self, now: Micros, member: MemberId, address: SocketAddr) {
+        self.membership.add_started(member, address);
         if self.membership.start_warm_up(now, member) {
             self.resend_buckets(now, member);
         }

@@ -59,6 +59,32 @@ impl LimiterEngine {
         }
     }
 
+    /// Returns the token of a request that another limit has rejected.
+    pub fn refund(&mut self, now: Micros, key: BucketKey) {
+        let Some(state) = self.keys.get_mut(&key) else {
+            return;
+        };
+        if let Some(lease) = state.leases.back_mut() {
+            lease.tokens += 1;
+            return;
+        }
+        // A busy key keeps polling, or its requests would wait for the network again.
+        if state.lease_target() == 0 {
+            state.exhausted_until = None;
+        }
+        let (limit, granted_by) = (state.limit, state.level.owner);
+        let release = Release {
+            key,
+            limit,
+            tokens: 1,
+        };
+        let mut replicas = self.membership.replicas(key).into_iter().flatten();
+        match replicas.find(|it| Some(it.id) == granted_by) {
+            Some(owner) => self.release(now, owner, release),
+            None => self.release_to_fallback(now, &release),
+        }
+    }
+
     fn key_state(&mut self, now: Micros, key: BucketKey, limit: RateLimit) -> &mut KeyState {
         if self.keys.len() >= self.config.max_keys.max(1) && !self.keys.contains_key(&key) {
             // A key with an acquire in flight must stay. `max_pending` bounds their number.

@@ -393,3 +393,33 @@ fn an_idle_client_refills_at_the_rate_of_a_raised_limit() {
         8
     );
 }
+
+#[test]
+fn a_node_that_stops_hands_over_to_one_that_has_just_started_and_is_not_listed_yet() {
+    let mut fleet = TestFleet::new(2);
+    fleet.set_members([member(0)]);
+    assert_eq!(fleet.count_admitted(0, BucketKey(1), hourly(3), 5), 3);
+    fleet.advance(SECOND);
+    fleet.start(1, 0..1);
+    fleet.deliver_once();
+    fleet.engines[0].set_members(fleet.now, Arc::new([]));
+    fleet.advance(20 * MILLISECOND);
+    fleet.stalled = vec![0];
+    fleet.set_members([member(1)]);
+    assert_eq!(fleet.count_admitted(1, BucketKey(1), hourly(3), 5), 0);
+}
+
+#[test]
+fn a_refunded_token_can_be_used_again() {
+    for (members, node) in [(3, 0), (3, 1), (0, 2)] {
+        let mut fleet = TestFleet::new(3);
+        let key = fleet.key_held_by(0, 1);
+        fleet.set_members((0..members).map(member));
+        for _ in 0..10 {
+            assert!(fleet.request(node, key, hourly(3)).is_allowed());
+            fleet.engines[node].refund(fleet.now, key);
+            fleet.advance(50 * MILLISECOND);
+        }
+        assert_eq!(fleet.count_admitted(2, key, hourly(3), 5), 3);
+    }
+}

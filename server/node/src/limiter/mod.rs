@@ -160,13 +160,14 @@ impl LimiterService {
     /// Sends this node's buckets to their next owners.
     pub async fn hand_over(&self) {
         self.change(|it| it.is_leaving = true);
-        if self.view.borrow().members.is_empty()
-            || self.limiter.inspect(|it| it.counters().buckets) == 0
+        let members = self.view.borrow().members.clone();
+        if !self
+            .limiter
+            .inspect(|it| it.has_peers() && it.counters().buckets > 0)
         {
             return;
         }
         let deadline = Instant::now() + HANDOVER_TIMEOUT;
-        let members = self.view.borrow().members.clone();
         self.limiter
             .drive(|engine, now| engine.set_members(now, members));
         while Instant::now() < deadline {

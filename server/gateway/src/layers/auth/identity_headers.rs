@@ -1,5 +1,6 @@
 //! The headers that say who a client is. A rate limit may rely on one only where a key or token check has set it.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use http::{HeaderMap, HeaderName};
@@ -15,6 +16,8 @@ pub struct ServiceAuthentication {
     /// The headers in which clients send API keys.
     pub key_headers: Vec<HeaderName>,
     pub key_redactor: QueryRedactor,
+    /// The headers in which clients send tokens.
+    pub token_headers: HashSet<HeaderName>,
     /// The headers that the check of any endpoint sets.
     identity_headers: Vec<HeaderName>,
 }
@@ -40,6 +43,11 @@ impl ServiceAuthentication {
             api_keys,
             key_headers,
             key_redactor,
+            token_headers: service
+                .endpoints
+                .iter()
+                .filter_map(validator::token_header)
+                .collect(),
             identity_headers,
         })
     }

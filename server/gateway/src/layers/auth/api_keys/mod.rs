@@ -15,7 +15,7 @@ use http::{HeaderName, HeaderValue, Response, StatusCode};
 use serde_json::Value;
 
 use super::identity_headers::remove_in_any_spelling;
-use crate::access::{AccessStore, ApiKey};
+use crate::access::{AccessStore, ApiKey, KeyDigest};
 use crate::config::{EndpointConfig, ServiceConfig};
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
 use crate::layers::qos::ratelimit::shared;
@@ -47,12 +47,21 @@ impl KnownKeys {
 
     /// Also returns a key that has ended. The store comes first, so that revoking an imported key also ends its copy in the
     /// configuration.
-    pub(crate) fn find(&self, text: &[u8]) -> Option<Arc<ApiKey>> {
+    pub(crate) fn find(&self, text: &[u8]) -> Option<FoundKey> {
         self.store.digests.find(text, |digest| {
-            let stored = self.store.key(digest);
-            stored.or_else(|| self.service.find_key(text, digest))
+            let (key, configured) = match self.store.key(digest) {
+                Some(key) => (key, None),
+                None => (self.service.find_key(text, digest)?, Some(*digest)),
+            };
+            Some(FoundKey { key, configured })
         })
     }
+}
+
+pub(crate) struct FoundKey {
+    pub key: Arc<ApiKey>,
+    /// The key's digest, if only the configuration has it.
+    configured: Option<KeyDigest>,
 }
 
 struct ApiKeyLayer {
@@ -138,9 +147,9 @@ impl ServiceOptions {
 }
 
 impl ApiKeyLayer {
-    fn find_key(&self, request: &mut ClientRequest, now_ms: u64) -> Option<Arc<ApiKey>> {
+    fn find_key(&self, request: &mut ClientRequest, now_ms: u64) -> Option<FoundKey> {
         let text = self.source.take_key(&mut request.parts)?;
-        self.keys.find(&text).filter(|it| now_ms < it.end_ms())
+        self.keys.find(&text).filter(|it| now_ms < it.key.end_ms())
     }
 
     /// The key's first role that the endpoint accepts.
@@ -156,7 +165,7 @@ impl ApiKeyLayer {
 impl Responder for ApiKeyLayer {
     fn respond(&self, mut request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
         let now_ms = wall_clock_ms();
-        let Some(key) = self.find_key(&mut request, now_ms) else {
+        let Some(FoundKey { key, configured }) = self.find_key(&mut request, now_ms) else {
             return unauthorized();
         };
         let Some(role) = self.matching_role(&key) else {
@@ -167,6 +176,7 @@ impl Responder for ApiKeyLayer {
             request.parts.headers.insert(header, role);
         }
         request.credentials.api_key = Some(key.clone());
+        request.credentials.configured_key = configured;
         let counted = self.next.respond(request).inspect(move |response| {
             key.record_request(now_ms, response.status().as_u16() >= 400);
         });

@@ -12,6 +12,9 @@ use serde_json::Value;
 use crate::exchange::escape;
 use crate::layers::{Diagnostics, OptionReader, url_query};
 
+/// The managers' keys begin with this, and are hidden under any parameter's name.
+const GENERATED_KEY_PREFIX: &str = "kcmk_";
+
 /// The options `strategy` and `identifier` of one level.
 #[derive(Default)]
 pub(super) struct KeyLocation {
@@ -136,7 +139,10 @@ impl QueryRedactor {
             let name = parameter_name(pair);
             match self.0.iter().find(|it| it.eq_ignore_ascii_case(&name)) {
                 Some(name) => format!("{name}=REDACTED"),
-                None => pair.to_owned(),
+                None => match pair.split_once(GENERATED_KEY_PREFIX) {
+                    Some((before, _)) => format!("{before}REDACTED"),
+                    None => pair.to_owned(),
+                },
             }
         });
         pairs.collect::<Vec<_>>().join("&").into()
@@ -178,5 +184,6 @@ mod tests {
         assert_eq!(head.uri, "/p?a=%20&b");
         let redactor = QueryRedactor(vec!["Key".into()]);
         assert_eq!(redactor.redact(query), "a=%20&Key=REDACTED&b&Key=REDACTED");
+        assert_eq!(redactor.redact("a=1;key=kcmk_x&b"), "a=1;key=REDACTED&b");
     }
 }

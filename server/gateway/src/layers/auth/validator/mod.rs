@@ -124,8 +124,13 @@ pub fn claim_headers(endpoint: &EndpointConfig) -> Vec<HeaderName> {
 /// The headers in which an endpoint's token, or its claims, can reach a backend.
 pub fn token_headers(endpoint: &EndpointConfig) -> Vec<HeaderName> {
     let mut headers = claim_headers(endpoint);
-    headers.extend(settings_of(endpoint).map(|it| it.header));
+    headers.extend(token_header(endpoint));
     headers
+}
+
+/// The header from which an endpoint takes its token.
+pub fn token_header(endpoint: &EndpointConfig) -> Option<HeaderName> {
+    settings_of(endpoint).map(|it| it.header)
 }
 
 fn claim_params(endpoint: &EndpointConfig) -> Vec<(ClaimPath, String)> {

@@ -10,6 +10,10 @@ use crate::layers::Diagnostics;
 /// KrakenD's error message, including its misspelling, because clients may match on it.
 pub const RATE_LIMIT_MESSAGE: &str = "rate limit exceded";
 
+/// A response extension for a request that a rate limit has rejected. The shared limits before it then return their tokens.
+#[derive(Clone, Copy, Debug)]
+pub struct RateLimited;
+
 /// A token bucket's refill interval and capacity.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct BucketRate {

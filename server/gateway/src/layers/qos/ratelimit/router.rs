@@ -10,7 +10,9 @@ use http::{HeaderName, Response, StatusCode};
 use quick_cache::sync::Cache;
 use serde_json::Value;
 
-use super::bucket::{BucketRate, RATE_LIMIT_MESSAGE, RateLimitOptionReader, TokenBucket};
+use super::bucket::{
+    BucketRate, RATE_LIMIT_MESSAGE, RateLimitOptionReader, RateLimited, TokenBucket,
+};
 use super::proxy::capacity_or_default;
 use crate::config::feature_schemas::ENDPOINT_RATE_LIMIT;
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
@@ -234,6 +236,7 @@ impl Responder for RateLimitLayer {
         // KrakenD adds its own headers only to responses from its endpoints, so this one has none.
         let mut response = Response::new(GatewayBody::full(""));
         *response.status_mut() = status;
+        response.extensions_mut().insert(RateLimited);
         AccessLogErrors::new([RATE_LIMIT_MESSAGE]).attach_to(&mut response);
         ready(response).boxed()
     }

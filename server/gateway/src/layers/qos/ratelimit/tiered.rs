@@ -94,6 +94,12 @@ fn parse_tier(tier: &Value, diagnostics: &mut Diagnostics) -> Option<Tier<NamedL
     let matcher = matcher
         .map_err(|reason| diagnostics.error("", reason))
         .ok()?;
+    if matches!(&matcher, TierMatcher::Literal(it) if it == "*") {
+        diagnostics.suspicious(
+            "/tier_value",
+            r#"this tier matches only the text "*"; for all requests write "tier_value_as": "*""#,
+        );
+    }
     let name = value.filter(|_| kind != Some("*")).unwrap_or("*");
     let limits = LIMITS.into_iter().filter_map(|(option, scope, suffix)| {
         let options = tier.get(option).filter(|it| !it.is_null())?;

@@ -4,6 +4,9 @@ use std::borrow::Cow;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::alphabet::STANDARD;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
 use http::HeaderName;
 use http::header::{AUTHORIZATION, COOKIE};
 use krakend_redact::{is_secret_name, may_name_secret};
@@ -18,6 +21,12 @@ use crate::layers::auth::keys::decode;
 use crate::layers::qos::ratelimit::bucket::RateLimitOptionReader;
 
 const MAX_LABEL_CHARS: usize = 100;
+const LENIENT_BASE64: GeneralPurpose =
+    GeneralPurpose::new(&STANDARD, NO_PAD.with_decode_allow_trailing_bits(true));
+/// Parts of names that identify a login, beside those that name a secret anywhere.
+const LOGIN_NAMES: [&str; 3] = ["session", "jwt", "ticket"];
+/// The starts of a token, a managed API key and an authentication scheme.
+const CREDENTIAL_PREFIXES: [&str; 4] = ["eyJ", "kcmk_", "Bearer ", "Basic "];
 
 /// The options `strategy` and `key`.
 pub(super) enum ClientStrategy {
@@ -41,8 +50,12 @@ pub(super) enum ClientIdentifier {
     Credential {
         name: HeaderName,
         keys: Option<KnownKeys>,
+        may_have_token: bool,
     },
-    Param(String),
+    Param {
+        name: String,
+        is_secret: bool,
+    },
 }
 
 pub(super) enum ClientId<'r> {
@@ -80,25 +93,28 @@ impl ClientStrategy {
             Self::Header(name) if auth.is_forgeable(&name, context.endpoint) => {
                 Self::Address(None).resolve(context)
             }
-            Self::Header(name) if name == AUTHORIZATION || auth.key_headers.contains(&name) => {
-                ClientIdentifier::Credential {
-                    keys: auth
-                        .key_headers
-                        .contains(&name)
-                        .then(|| KnownKeys::new(context)),
-                    name,
+            Self::Header(name) => {
+                let may_have_key = auth.key_headers.contains(&name);
+                let may_have_token = name == AUTHORIZATION || auth.token_headers.contains(&name);
+                if may_have_key || may_have_token {
+                    let keys = may_have_key.then(|| KnownKeys::new(context));
+                    return ClientIdentifier::Credential {
+                        name,
+                        keys,
+                        may_have_token,
+                    };
                 }
+                let is_secret = name == COOKIE || names_credential(name.as_str());
+                ClientIdentifier::Header { name, is_secret }
             }
-            Self::Header(name) => ClientIdentifier::Header {
-                is_secret: may_name_secret(name.as_str())
-                    || is_secret_name(name.as_str())
-                    || name == COOKIE,
+            Self::Param(name) => ClientIdentifier::Param {
+                is_secret: names_credential(&name),
                 name,
             },
-            Self::Param(name) => ClientIdentifier::Param(name),
             Self::ApiKey => ClientIdentifier::Credential {
                 name: AUTHORIZATION,
                 keys: None,
+                may_have_token: true,
             },
         }
     }
@@ -113,15 +129,15 @@ impl ClientIdentifier {
         Some(match self {
             Self::Peer => ClientId::address(request.peer.ip()),
             Self::Forwarded(rules) => ClientId::address(rules.resolve(headers, request.peer)),
-            Self::Header {
+            Self::Header { name, is_secret } => ClientId::text(header(name)?, *is_secret),
+            Self::Credential {
                 name,
-                is_secret: true,
-            } => ClientId::Secret(header(name)?.into()),
-            Self::Header { name, .. } => ClientId::Text(header(name)?),
-            Self::Credential { name, keys } => {
+                keys,
+                may_have_token,
+            } => {
                 let credentials = &request.credentials;
-                let find_key = || keys.as_ref()?.find(&key_in_header(header(name)?)?);
-                let claims = credentials.claims().filter(|_| name == AUTHORIZATION);
+                let find_key = || Some(keys.as_ref()?.find(&key_in_header(header(name)?)?)?.key);
+                let claims = credentials.claims().filter(|_| *may_have_token);
                 match (credentials.api_key.clone().or_else(find_key), claims) {
                     (Some(key), _) => ClientId::ApiKey(key),
                     (None, Some(claims)) => {
@@ -130,23 +146,42 @@ impl ClientIdentifier {
                     (None, None) => ClientId::Secret(canonical_credential(header(name)?)),
                 }
             }
-            Self::Param(name) => {
+            Self::Param { name, is_secret } => {
                 let found = request
                     .params
                     .iter()
                     .find(|it| it.0 == *name && !it.1.is_empty());
-                ClientId::Text(found?.1.as_bytes())
+                ClientId::text(found?.1.as_bytes(), *is_secret)
             }
         })
     }
 }
 
-/// Drops the scheme `Bearer`, and decodes a token's signature, which has several spellings in Base64.
+fn names_credential(name: &str) -> bool {
+    let lowercase = name.to_ascii_lowercase();
+    may_name_secret(name)
+        || is_secret_name(name)
+        || LOGIN_NAMES.iter().any(|it| lowercase.contains(it))
+}
+
+/// Drops the scheme and the blanks after it, and decodes Basic credentials and a token's signature, which have several spellings
+/// in Base64.
 fn canonical_credential(value: &[u8]) -> Cow<'_, [u8]> {
-    let text = match value.split_at_checked("bearer ".len()) {
-        Some((scheme, rest)) if scheme.eq_ignore_ascii_case(b"bearer ") => rest.trim_ascii(),
-        _ => value,
+    let scheme_bytes = value
+        .iter()
+        .take_while(|it| it.is_ascii_alphanumeric())
+        .count();
+    let (scheme, text) = match value.split_at(scheme_bytes) {
+        (scheme, rest @ [b' ' | b'\t', ..]) => (scheme, rest.trim_ascii()),
+        _ => (&[][..], value),
     };
+    if scheme.eq_ignore_ascii_case(b"basic") {
+        let letters = text
+            .iter()
+            .filter(|it| it.is_ascii_alphanumeric() || b"+/".contains(it));
+        let decoded = LENIENT_BASE64.decode(letters.copied().collect::<Vec<_>>());
+        return decoded.map_or(text.into(), Cow::Owned);
+    }
     let token = str::from_utf8(text)
         .ok()
         .filter(|it| it.matches('.').count() == 2);
@@ -156,7 +191,23 @@ fn canonical_credential(value: &[u8]) -> Cow<'_, [u8]> {
     decoded.map_or(text.into(), Cow::Owned)
 }
 
-impl ClientId<'_> {
+impl<'r> ClientId<'r> {
+    fn text(value: &'r [u8], is_secret: bool) -> Self {
+        let begins_with = |prefix: &&str| {
+            let start = value.get(..prefix.len());
+            // A scheme has no case, but a token's first letters could begin a name in another one.
+            start.is_some_and(|it| {
+                it == prefix.as_bytes()
+                    || (prefix.ends_with(' ') && it.eq_ignore_ascii_case(prefix.as_bytes()))
+            })
+        };
+        if is_secret || CREDENTIAL_PREFIXES.iter().any(begins_with) {
+            Self::Secret(canonical_credential(value))
+        } else {
+            Self::Text(value)
+        }
+    }
+
     fn address(address: IpAddr) -> Self {
         Self::Address(match address.to_canonical() {
             IpAddr::V6(it) => Ipv6Addr::from_bits(it.to_bits() >> 64 << 64).into(),

@@ -10,13 +10,14 @@ use super::client::{ClientId, ClientIdentifier};
 use super::options::LimitOptions;
 use super::quota::Quota;
 use crate::exchange::{ClientRequest, GatewayBody, Responder};
-use crate::layers::qos::ratelimit::bucket::RATE_LIMIT_MESSAGE;
+use crate::layers::qos::ratelimit::bucket::{RATE_LIMIT_MESSAGE, RateLimited};
 use crate::layers::{AccessLogErrors, BuildContext};
-use crate::limits::{LimitScope, LimitedClient, SharedLimiter};
+use crate::limits::{LimitScope, LimitedClient, SharedLimiter, TokenOrigin};
 
 /// A limit for each client, one for all of them, or both.
 pub struct LimitRule {
     name: String,
+    bucket_name: String,
     scope: LimitScope,
     is_shadow: bool,
     overall: Option<Quota>,
@@ -32,6 +33,7 @@ impl LimitRule {
             .fleet_limits
             .fetch_add(is_for_fleet, Ordering::Relaxed);
         Self {
+            bucket_name: without_parameter_names(&name),
             name,
             scope: options.scope,
             is_shadow: options.is_shadow,
@@ -43,12 +45,13 @@ impl LimitRule {
         }
     }
 
-    /// Takes a token from the bucket of a client, or from the one for all clients.
+    /// Takes a token from the bucket of a client, or from the one for all clients, and adds it to `taken`.
     async fn take(
         &self,
         quota: &Quota,
         identifier: Option<&ClientIdentifier>,
         request: &mut ClientRequest,
+        taken: &mut Vec<TokenOrigin>,
     ) -> Option<Decision> {
         let bytes = match identifier.map(|it| it.identify(request)) {
             None => Some(Vec::new()),
@@ -56,15 +59,17 @@ impl LimitRule {
         };
         let key = self
             .limiter
-            .bucket_key(&self.name, bytes.as_deref().unwrap_or(b"?"));
-        let decision = match bytes {
-            Some(_) => Some(
-                self.limiter
-                    .take(self.scope, key, quota.limit, &mut request.limiter_wait)
-                    .await,
-            ),
-            None => None,
-        };
+            .bucket_key(&self.bucket_name, bytes.as_deref().unwrap_or(b"?"));
+        let mut decision = None;
+        if bytes.is_some() {
+            let waited = &mut request.limiter_wait;
+            let (decided, origin) = self
+                .limiter
+                .take(self.scope, key, quota.limit, waited)
+                .await;
+            taken.extend(decided.is_allowed().then_some(origin));
+            decision = Some(decided);
+        }
         if !decision.is_some_and(Decision::is_allowed) {
             self.limiter
                 .limited
@@ -93,6 +98,18 @@ impl LimitRule {
     }
 }
 
+/// Renaming a parameter of the path must not refill the buckets.
+fn without_parameter_names(name: &str) -> String {
+    let segments =
+        name.split('/').map(
+            |it| match it.strip_prefix('{').and_then(|it| it.split_once('}')) {
+                Some((_, rest)) => format!("{{}}{rest}"),
+                None => it.to_owned(),
+            },
+        );
+    segments.collect::<Vec<_>>().join("/")
+}
+
 impl Drop for LimitRule {
     fn drop(&mut self) {
         let is_for_fleet = usize::from(self.scope == LimitScope::Fleet);
@@ -103,18 +120,20 @@ impl Drop for LimitRule {
 }
 
 /// Passes the request on if all rules admit it. As in KrakenD, a client over its limit or without an identity gets 429, and a
-/// request over the limit for all clients gets 503.
+/// request over the limit for all clients gets 503. A rejected request uses up no limit, or one client could empty the bucket of all.
 pub async fn respond_within(
     rules: &[LimitRule],
     mut request: Box<ClientRequest>,
     next: &dyn Responder,
 ) -> Response<GatewayBody> {
     let mut tightest: Option<(&Quota, u64)> = None;
+    let mut taken = Vec::new();
+    let refund = |taken: &[TokenOrigin]| taken.iter().for_each(|it| rules[0].limiter.refund(*it));
     for rule in rules {
         let per_client = rule.per_client.as_ref().map(|it| (&it.0, Some(&it.1)));
         let overall = rule.overall.as_ref().map(|it| (it, None));
         for (quota, identifier) in [per_client, overall].into_iter().flatten() {
-            match rule.take(quota, identifier, &mut request).await {
+            match rule.take(quota, identifier, &mut request, &mut taken).await {
                 Some(Decision::Allow { .. }) if rule.is_shadow => {}
                 _ if rule.is_shadow => break,
                 Some(Decision::Allow { remaining }) => {
@@ -122,12 +141,17 @@ pub async fn respond_within(
                         .filter(|it| it.1 <= remaining)
                         .or(Some((quota, remaining)));
                 }
-                decision => return rejection(quota, decision, identifier.is_some()),
+                decision => {
+                    refund(&taken);
+                    return rejection(quota, decision, identifier.is_some());
+                }
             }
         }
     }
     let mut response = next.respond(request).await;
-    if let Some((quota, remaining)) = tightest {
+    if response.extensions().get::<RateLimited>().is_some() {
+        refund(&taken);
+    } else if let Some((quota, remaining)) = tightest {
         quota.add_headers(Decision::Allow { remaining }, response.headers_mut());
     }
     response
@@ -148,6 +172,20 @@ fn rejection(
     if let Some(decision) = decision {
         quota.add_headers(decision, response.headers_mut());
     }
+    response.extensions_mut().insert(RateLimited);
     AccessLogErrors::new([RATE_LIMIT_MESSAGE]).attach_to(&mut response);
     response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bucket_s_name_keeps_everything_but_the_names_of_parameters() {
+        assert_eq!(
+            without_parameter_names("GET /a/{id}/b/{c}, tier gold"),
+            "GET /a/{}/b/{}, tier gold"
+        );
+    }
 }
