@@ -29,7 +29,7 @@ pub enum FleetsCommand {
         #[arg(long, value_enum)]
         gateway: Option<GatewayKindArg>,
     },
-    /// Remove a fleet that has no nodes, with its versions and join tokens
+    /// Remove a fleet that has no nodes, with its versions, join tokens, API keys and revocations
     Remove {
         /// Fleet name
         name: String,
@@ -95,7 +95,9 @@ impl FleetsCommand {
             Self::Create { name, gateway } => create(client, &name, gateway, output).await,
             Self::Remove { name } => {
                 delete(client, &fleet_path(&name, "")).await?;
-                let text = format!("removed fleet {name} with its versions and join tokens");
+                let text = format!(
+                    "removed fleet {name} with its versions, join tokens, API keys and revocations"
+                );
                 output.print_confirmation("remove-fleet", &name, &text)
             }
             Self::Check(checks) => {

@@ -34,6 +34,11 @@ pub fn is_placeholder(text: &str) -> bool {
     text.contains(PLACEHOLDER) || text == "(hidden)" || text.starts_with("(hidden, value ")
 }
 
+/// Whether a value that should be a secret is a placeholder, a variable or a template instead.
+pub fn is_unfilled(text: &str) -> bool {
+    text.contains("${") || text.contains("{{") || is_placeholder(text)
+}
+
 /// Redacts text, such as backend names or a gateway's output, for readers who are not allowed to see the configuration.
 pub fn without_secrets(text: &str) -> String {
     text::redact(text, text::SecretDetectionMode::Document, &mut |_| {

@@ -81,6 +81,20 @@ fn parse(text: &str, ttl_s: Option<u64>) -> anyhow::Result<Vec<api::ImportedApiK
             "it has no keys: expected a configuration with auth/api-keys, or a list of {{name, key, roles}}"
         );
     };
+    ensure!(
+        has_only_fields(
+            section,
+            &[
+                "keys",
+                "hash",
+                "salt",
+                "strategy",
+                "identifier",
+                "propagate_role"
+            ]
+        ),
+        "it has an unknown option beside \"keys\"; with a misspelt \"hash\", each hash would become a key"
+    );
     let is_hashed = match (
         section["hash"].as_str().unwrap_or("plain"),
         section["salt"].as_str().unwrap_or_default(),
@@ -116,19 +130,15 @@ fn parse_key(entry: &Value, is_hashed: bool) -> anyhow::Result<api::ImportedApiK
             .map(str::trim)
             .filter(|it| !it.is_empty())
     };
-    let fields = entry.as_object().into_iter().flat_map(|it| it.keys());
-    let mut fields = fields.filter(|it| !it.starts_with(['@', '$', '_', '#']));
     ensure!(
-        fields.all(|it| ["name", "key", "sha256", "roles", "ttl_s"].contains(&it.as_str())),
+        has_only_fields(entry, &["name", "key", "sha256", "roles", "ttl_s"]),
         "it has a field that would be ignored; the fields are name, key, sha256, roles and ttl_s"
     );
     let sha256 = match (text("key"), text("sha256")) {
         (Some(key), None) if key.to_lowercase().starts_with("bearer ") => {
             bail!("write it without \"Bearer\"")
         }
-        (Some(key), None)
-            if key.contains("${") || key.contains("{{") || krakend_redact::is_placeholder(key) =>
-        {
+        (Some(key), None) if krakend_redact::is_unfilled(key) => {
             bail!("it is a placeholder; import the file with its values filled in")
         }
         (Some(key), None) if !is_hashed => hex(&Sha256::digest(key)),
@@ -161,6 +171,12 @@ fn parse_key(entry: &Value, is_hashed: bool) -> anyhow::Result<api::ImportedApiK
         roles,
         ..Default::default()
     })
+}
+
+/// Fields that are comments do not count.
+fn has_only_fields(object: &Value, known: &[&str]) -> bool {
+    let mut fields = object.as_object().into_iter().flat_map(|it| it.keys());
+    fields.all(|it| it.starts_with(['@', '$', '_', '#']) || known.contains(&it.as_str()))
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -220,6 +236,10 @@ mod tests {
             (
                 r#"[{"key": "s3cret", "enabled": false}]"#,
                 "would be ignored",
+            ),
+            (
+                r#"{"Hash": "sha256", "keys": [{"key": "s3cret"}]}"#,
+                "unknown option",
             ),
             ("s3cret", "no keys"),
         ] {

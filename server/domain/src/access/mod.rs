@@ -134,7 +134,9 @@ impl AccessEntry {
             (AccessSubject::Revocation { .. }, restored) => {
                 self.is_active(now)
                     && restored.is_none_or(|it| {
-                        it.end_ms() < self.end_ms() && it.changed_ms < self.changed_ms
+                        let is_removed_since =
+                            it.cancelled_ms.is_some() && it.changed_ms >= self.changed_ms;
+                        it.end_ms() < self.end_ms() && !is_removed_since
                     })
             }
         }

@@ -4,15 +4,15 @@
 //! KrakenD accepts must be recognized. Its library drops white space, ignores the spare bits of Base64, and also reads the JSON
 //! serialization.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::alphabet::URL_SAFE;
 use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
-use http::HeaderName;
 use http::header::{AUTHORIZATION, COOKIE};
 use http::request::Parts;
+use http::{HeaderMap, HeaderName};
 
 use super::{AccessStore, Credentials, RevocationWatch};
 use crate::config::read_leniently;
@@ -30,10 +30,33 @@ pub struct TokenRevokedError;
 /// The places from which a configuration's endpoints take tokens.
 #[derive(Debug, Default)]
 pub struct TokenScreen {
-    headers: HashSet<HeaderName>,
-    cookies: HashSet<String>,
-    /// The method and path of each endpoint with `auth/validator`.
-    protected: HashSet<String>,
+    /// The sources of each endpoint with `auth/validator`, by method and path. An endpoint may be listed twice.
+    protected: HashMap<String, HashSet<TokenSource>>,
+    /// The sources of all endpoints, for a request whose endpoint is unknown.
+    all: HashSet<TokenSource>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct TokenSource {
+    header: HeaderName,
+    cookie: String,
+}
+
+impl TokenSource {
+    /// KrakenD reads the cookie only if the header has no token.
+    fn texts<'h>(&self, headers: &'h HeaderMap) -> Vec<&'h [u8]> {
+        let values = headers.get_all(&self.header).iter();
+        let mut texts: Vec<_> = values.map(|it| it.as_bytes()).collect();
+        if !texts.first().is_some_and(|it| it.contains(&b'.')) {
+            texts.extend(
+                header_values::items(headers, COOKIE, b';').filter_map(|pair| {
+                    let (name, value) = pair.split_at(pair.iter().position(|it| *it == b'=')?);
+                    (str::from_utf8(name).ok()?.trim() == self.cookie).then_some(value)
+                }),
+            );
+        }
+        texts
+    }
 }
 
 impl TokenScreen {
@@ -45,22 +68,20 @@ impl TokenScreen {
                 continue;
             };
             let text = |name: &str| options[name].as_str().filter(|it| !it.is_empty());
-            screen.headers.insert(AUTHORIZATION);
-            screen
-                .headers
-                .extend(text("auth_header_name").and_then(|it| it.parse::<HeaderName>().ok()));
-            screen
-                .cookies
-                .insert(text("cookie_key").unwrap_or("access_token").into());
-            screen
-                .protected
-                .insert(format!("{} {}", endpoint.method, endpoint.endpoint));
+            let header = text("auth_header_name").and_then(|it| it.parse().ok());
+            let source = TokenSource {
+                header: header.unwrap_or(AUTHORIZATION),
+                cookie: text("cookie_key").unwrap_or("access_token").into(),
+            };
+            screen.all.insert(source.clone());
+            let route = format!("{} {}", endpoint.method, endpoint.endpoint);
+            screen.protected.entry(route).or_default().insert(source);
         }
         (!screen.protected.is_empty()).then_some(screen)
     }
 
     /// Returns a watch for the response if the request has a token. An endpoint without a token check stays open to a revoked
-    /// token, so that its holder can sign in again.
+    /// token, so that its holder can sign in again. `head` must have the headers that KrakenD gets, without those of one hop.
     ///
     /// # Errors
     /// The request must get 401.
@@ -70,21 +91,21 @@ impl TokenScreen {
         routes: Option<&RouteTable>,
         head: &Parts,
     ) -> Result<Option<Box<RevocationWatch>>, TokenRevokedError> {
-        let headers = self.headers.iter().flat_map(|it| head.headers.get_all(it));
-        let cookies = header_values::items(&head.headers, COOKIE, b';').filter_map(|pair| {
-            let (name, value) = pair.split_at(pair.iter().position(|it| *it == b'=')?);
-            self.cookies
-                .contains(str::from_utf8(name).ok()?.trim())
-                .then_some(value)
-        });
-        let texts = headers.map(|it| it.as_bytes()).chain(cookies);
-        let texts: Vec<_> = texts.map(<[u8]>::to_vec).collect();
+        let mut headers = self.all.iter().map(|it| &it.header);
+        if !head.headers.contains_key(COOKIE) && !headers.any(|it| head.headers.contains_key(it)) {
+            return Ok(None);
+        }
         let method = head.method.as_str();
-        let is_open = || {
-            let endpoint = routes.and_then(|it| it.endpoint_of(method, head.uri.path()));
-            endpoint.is_some_and(|it| !self.protected.contains(&format!("{method} {it}")))
+        let sources = match routes.and_then(|it| it.endpoint_of(method, head.uri.path())) {
+            Some(path) => self.protected.get(&format!("{method} {path}")),
+            None => Some(&self.all),
         };
-        if texts.is_empty() || is_open() {
+        let texts = sources
+            .into_iter()
+            .flatten()
+            .flat_map(|it| it.texts(&head.headers));
+        let texts: Vec<_> = texts.map(<[u8]>::to_vec).collect();
+        if texts.is_empty() {
             return Ok(None);
         }
         let generation = store.generation();
@@ -139,7 +160,7 @@ mod tests {
         };
         // The payload is {"sub":"eve"}.
         for (name, value) in [
-            ("authorization", "Bearer h.eyJzdWIiOiJldmUifQ.s"),
+            ("x-token", "Bearer h.eyJzdWIiOiJldmUifQ.s"),
             ("x-token", "h.eyJzdWIiOiJldmUifQ==.s"),
             ("x-token", "h.eyJzdW IiOiJl\u{a0}dmUifR.s"),
             ("x-token", r#"Bearer {"payload":"eyJzdWIiOiJldmUifQ"}"#),
@@ -148,6 +169,15 @@ mod tests {
             assert!(is_rejected("/a/1", name, value), "{value}");
             assert!(is_rejected("/unknown", name, value), "{value}");
             assert!(!is_rejected("/login", name, value), "{value}");
+        }
+        for (header, is_revoked) in [("h.e30.s", false), ("", true), ("Bearer", true)] {
+            let request = http::Request::get("/a/1")
+                .header("x-token", header)
+                .header("authorization", "h.eyJzdWIiOiJldmUifQ.s")
+                .header("cookie", "session=h.eyJzdWIiOiJldmUifQ.s");
+            let head = request.body(()).expect("a request").into_parts().0;
+            let result = screen.check(&store, routes.as_ref(), &head);
+            assert_eq!(result.is_err(), is_revoked, "{header}");
         }
         store.set_revocation("uid", "42", Some(u64::MAX));
         let nested = format!(

@@ -116,16 +116,22 @@ async fn a_backend_gets_the_checked_role_and_neither_a_forged_one_nor_the_key_of
     }
 }
 
+/// Sends one event, and then keeps the stream open.
+async fn streaming_backend() -> std::net::SocketAddr {
+    raw::backend(|mut stream| async move {
+        read_head(&mut stream).await;
+        let start = b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\ndata: 1\n\n";
+        stream.write_all(start).await.unwrap();
+        std::future::pending::<()>().await;
+    })
+    .await
+}
+
 #[tokio::test]
 async fn revoking_a_key_or_a_token_cuts_its_idle_stream_and_rejects_the_next_request() {
     let key_file = tokens::key_file();
     for (extra, credential, revoke) in revocable_accesses(key_file.path()) {
-        let backend = raw::backend(|mut stream| async move {
-            read_head(&mut stream).await;
-            let start = b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\ndata: 1\n\n";
-            stream.write_all(start).await.unwrap();
-            std::future::pending::<()>().await;
-        });
+        let backend = streaming_backend();
         let endpoint = json!({"output_encoding": "no-op", "timeout": "1h", "extra_config": extra});
         let gateway = TestGateway::with_endpoint(backend.await, endpoint);
         gateway.set_key("acme", "k-1", "gold", u64::MAX);
@@ -142,4 +148,24 @@ async fn revoking_a_key_or_a_token_cuts_its_idle_stream_and_rejects_the_next_req
         assert!(matches!(end, Some(Err(_))), "{extra}: {end:?}");
         assert_eq!(open().await.unwrap().status(), 401, "{extra}");
     }
+}
+
+#[tokio::test]
+async fn importing_and_revoking_a_key_of_the_configuration_cuts_its_open_stream() {
+    let backend = streaming_backend().await;
+    let gateway = TestGateway::unconfigured();
+    let document = json!({
+        "version": 3, "host": [backend], "timeout": "1h",
+        "extra_config": {"auth/api-keys": {"keys": [{"key": "k-1"}]}},
+        "endpoints": [{"endpoint": "/a", "output_encoding": "no-op", "backend": [{"url_pattern": "/"}], "extra_config": {"auth/api-keys": {}}}],
+    });
+    gateway.apply_document(&document.to_string());
+    let request = Request::get(gateway.url("/a")).header("authorization", "k-1");
+    let client = Client::builder(TokioExecutor::new()).build_http();
+    let response = client.request(request.body(Empty::<bytes::Bytes>::new()).unwrap());
+    let mut body = response.await.unwrap().into_body();
+    assert!(body.frame().await.unwrap().is_ok());
+    gateway.set_key("imported", "k-1", "gold", 0);
+    let end = timeout(TEST_TIMEOUT, body.frame()).await.expect("an end");
+    assert!(matches!(end, Some(Err(_))), "{end:?}");
 }

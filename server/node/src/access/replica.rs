@@ -206,6 +206,19 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn a_shorter_revocation_after_a_restore_does_not_replace_a_longer_one() {
+        let mut replica = AccessReplica::default();
+        replica.apply(update(1, 9, true, vec![revocation(4, None)]), 50);
+        let shorter = AccessEntry {
+            expires_ms: Some(90),
+            changed_ms: 60,
+            ..revocation(4, None)
+        };
+        replica.apply(update(2, 2, true, vec![shorter]), 70);
+        assert_eq!((active(&replica), replica.retained.len()), (vec![4], 1));
+    }
+
+    #[test]
     fn a_whole_list_of_the_same_group_drops_what_it_lacks() {
         let mut replica = AccessReplica::default();
         replica.apply(

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use krakend_document::for_each_namespace;
+use krakend_document::{FLEET_PROTECTIONS, for_each_namespace};
 
 use super::OrderApplier;
 use crate::runtime::ApplyError;
@@ -18,16 +18,16 @@ impl OrderApplier {
         self.applied().is_none() && !(has_managers && is_stored())
     }
 
-    /// Whether `document` checks tokens, and this node has never received its fleet's revocations.
-    pub fn lacks_revocations_for(&self, document: &[u8]) -> bool {
-        let mut checks_tokens = false;
+    /// Whether `document` has tokens, API keys or shared limits, and this node has never received its fleet's access list.
+    pub fn lacks_access_list_for(&self, document: &[u8]) -> bool {
+        let mut needs_fleet = false;
         for_each_namespace(
             &serde_json::from_slice(document).unwrap_or_default(),
             &mut |name, _| {
-                checks_tokens |= name == "auth/validator";
+                needs_fleet |= name == "auth/validator" || FLEET_PROTECTIONS.contains(&name);
             },
         );
-        checks_tokens && self.access.cursor().fleet.is_empty()
+        needs_fleet && self.access.cursor().fleet.is_empty()
     }
 
     /// # Errors

@@ -10,8 +10,8 @@ use crate::local_config::{ConfigLoadError, LocalConfigFile};
 use crate::runtime::GatewayRuntime;
 use crate::settings::NodeSettings;
 
-/// A new node waits this long for its fleet's revocations before it checks tokens without them.
-const REVOCATIONS_TIMEOUT: Duration = Duration::from_secs(5);
+/// A new node waits this long for its fleet's keys and revocations before it serves its own file without them.
+const ACCESS_LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Loads the node's `config` file. A node with managers starts even if the file cannot be rendered or converted, because it may
 /// have a version to serve.
@@ -65,8 +65,8 @@ pub(super) async fn serve_local(
         Some(Duration::MAX)
     } else {
         applier
-            .lacks_revocations_for(document)
-            .then_some(REVOCATIONS_TIMEOUT)
+            .lacks_access_list_for(document)
+            .then_some(ACCESS_LIST_TIMEOUT)
     };
     if let Some(timeout) = timeout {
         let (applier, document) = (applier.clone(), document.to_vec());

@@ -165,7 +165,7 @@ pub async fn create(
     Ok(written.with_headers(status.into_response()))
 }
 
-/// Remove a fleet that has no nodes, with its versions and join tokens
+/// Remove a fleet that has no nodes, with its versions, join tokens, API keys and revocations
 ///
 /// The removed data can only be restored from a backup.
 #[utoipa::path(

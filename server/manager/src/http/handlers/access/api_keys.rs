@@ -63,7 +63,9 @@ fn to_api(list: &AccessList, record: &AccessRecord, now: Millis) -> api::ApiKey 
         status: match entry.cancelled_ms {
             Some(_) => api::ApiKeyStatus::Revoked,
             None if !entry.is_active(now) => api::ApiKeyStatus::Expired,
-            None if later.next().is_some() => api::ApiKeyStatus::Replaced,
+            None if later.any(|it| !it.is_recovered || it.entry.is_active(now)) => {
+                api::ApiKeyStatus::Replaced
+            }
             None => api::ApiKeyStatus::Active,
         },
         suffix: Some(record.suffix.clone()).filter(|it| !it.is_empty()),
@@ -244,6 +246,7 @@ pub async fn rotate(
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
 pub struct RevokeKeyQuery {
     /// Revoke only the key with this id, such as the previous one of a rotation
     id: Option<u64>,

@@ -76,6 +76,11 @@ pub fn imported_key(key: &api::ImportedApiKey, now: Millis) -> Result<NewApiKey,
     let is_usable =
         |it: &str| (1..=MAX_KEY_BYTES).contains(&it.len()) && !it.contains(char::is_control);
     let digest: Digest = match (key.key.as_deref().map(str::trim), &key.sha256) {
+        (Some(text), None) if krakend_redact::is_unfilled(text) => {
+            return Err(bad_key(
+                "this is a placeholder; import the key with its value filled in",
+            ));
+        }
         (Some(text), None) if is_usable(text) => api_key_digest(text.as_bytes()),
         (Some(_), None) => {
             return Err(bad_key(format!(

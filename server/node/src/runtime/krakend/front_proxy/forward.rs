@@ -52,6 +52,7 @@ async fn forward(
         tracker.set_status(StatusCode::OK);
         return Response::new(Either::Right(Full::default()));
     }
+    prepare_request(&mut parts.headers, client, instance.needs_forwarded_proto);
     if let Some(screen) = &instance.token_screen {
         let Ok(watch) = screen.check(&state.access, instance.routes.as_ref(), &parts) else {
             // KrakenD's own 401 has no body either.
@@ -62,7 +63,6 @@ async fn forward(
         };
         tracker.revocation = watch;
     }
-    prepare_request(&mut parts.headers, client, instance.needs_forwarded_proto);
 
     let comparison = state.comparison().filter(|_| body.is_end_stream());
     let comparison_sender =
