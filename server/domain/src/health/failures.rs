@@ -31,7 +31,7 @@ pub(super) struct Failure {
     pub symptom: HealthSymptom,
     pub counts: RequestCounts,
     pub is_open: bool,
-    /// The start of the minute in which the failures began, if that is recent.
+    /// When the failures began, if that is recent.
     recent_start_ms: Option<Millis>,
     /// When the incident was opened, if it is open and not silenced.
     notified_ms: Option<Millis>,
@@ -105,7 +105,9 @@ impl FleetHealthCheck<'_> {
             } else {
                 MAX_FINDINGS_PER_KIND
             };
-            failures.extend(most_important(failing.collect(), max));
+            let mut failing: Vec<_> = failing.collect();
+            self.refine_starts(&mut failing, limit.unwrap_or(1.0));
+            failures.extend(most_important(failing, max));
         }
         let (mut blamed, first_finding) = (BTreeSet::new(), out.len());
         for (name, failure) in failures {
@@ -133,6 +135,23 @@ impl FleetHealthCheck<'_> {
                 && finding.version.is_some_and(is_undone)
             {
                 finding.version = newest_blamed;
+            }
+        }
+    }
+
+    /// Moves the start of each new failure from its minute to its step of ten seconds, because other incidents may have been
+    /// reported in between.
+    pub(super) fn refine_starts(&self, failures: &mut [(SeriesName<'_>, Failure)], limit: f64) {
+        let Some(live) = self.live else { return };
+        for (name, failure) in failures.iter_mut().filter(|it| !it.1.is_open) {
+            let (name, class) = (*name, failure.symptom.failure_class());
+            let series = CountedSeries { name, class };
+            if let Some(start_ms) = &mut failure.recent_start_ms
+                && live.complete_from_ms() <= *start_ms
+            {
+                let mut steps = live.fleet_windows().filter(|it| it.0.start >= *start_ms);
+                let first = steps.find(|it| series.counts_in(it.1).error_rate() >= limit / 2.0);
+                *start_ms = first.map_or(*start_ms, |it| it.0.start);
             }
         }
     }

@@ -452,3 +452,27 @@ fn older_incidents_do_not_hide_a_new_outage_and_one_outage_opens_only_three() {
         assert_eq!(leader.incidents("endpoint-hanging").len(), expected);
     }
 }
+
+#[test]
+fn an_outage_that_begins_in_the_minute_in_which_others_were_reported_gets_its_own_incident() {
+    const FIRST: &[(&str, u64, u64)] = &[
+        ("/1", 0, 50),
+        ("/2", 0, 50),
+        ("/3", 0, 50),
+        ("/4", 0, 40),
+        ("/pay", 10, 0),
+    ];
+    const ALL: &[(&str, u64, u64)] = &[
+        ("/1", 0, 50),
+        ("/2", 0, 50),
+        ("/3", 0, 50),
+        ("/4", 0, 40),
+        ("/pay", 0, 30),
+    ];
+    let mut leader = SimulatedLeader::new();
+    leader.serve(3 * MINUTE_MS, traffic(&[("/pay", 10, 0)]));
+    for (endpoints, duration_ms, expected) in [(FIRST, 4 * STEP_MS, 3), (ALL, 3 * MINUTE_MS, 4)] {
+        leader.serve(duration_ms, traffic(endpoints));
+        assert_eq!(leader.incidents("endpoint-failing").len(), expected);
+    }
+}
