@@ -150,6 +150,10 @@ impl Membership {
         begins
     }
 
+    pub fn is_warming(&self, id: MemberId) -> bool {
+        self.warming.contains_key(&id)
+    }
+
     pub fn end_warm_ups(&mut self, now: Micros) {
         let before = self.warming.len();
         self.warming.retain(|_, end| now < *end);

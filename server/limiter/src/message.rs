@@ -38,6 +38,8 @@ pub(crate) struct Acquire {
     pub tokens: u32,
     /// The share of the bucket that was in use at its previous owner, or 0. It reaches a new owner before any handover can.
     pub known_used: f32,
+    /// Whether the requester has chosen the receiver although it is warming up.
+    pub knows_warm_up: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -102,7 +104,7 @@ pub(crate) fn new_packet(sender: MemberId) -> Vec<u8> {
 /// Appends `value` unless the packet would become too large. Returns whether it did.
 pub(crate) fn append(packet: &mut Vec<u8>, value: &impl Serialize) -> bool {
     let mut buffer = [0; 64];
-    let encoded = postcard::to_slice(value, &mut buffer).expect("the largest message has 45 bytes");
+    let encoded = postcard::to_slice(value, &mut buffer).expect("the largest message has 46 bytes");
     let fits = packet.len() + encoded.len() <= MAX_PACKET_BYTES;
     if fits {
         packet.extend_from_slice(encoded);

@@ -156,6 +156,10 @@ impl LimiterEngine {
         self.membership.record_packet_from(sender);
         for message in messages {
             match message {
+                // The requester missed this node's start, and may know a node that has the bucket.
+                Message::Acquire(acquire) if now < self.warm_up_end && !acquire.knows_warm_up => {
+                    self.outbox.send(from, Message::Starting);
+                }
                 Message::Acquire(acquire) => {
                     let grant = self.grant_once(now, sender, &acquire);
                     self.outbox.send(from, Message::Grant(grant));

@@ -116,6 +116,7 @@ impl LimiterEngine {
             limit: state.limit,
             tokens: waiters + target - covered,
             known_used: 0.0,
+            knows_warm_up: owner.is_some_and(|it| self.membership.is_warming(it.id)),
         };
         state.requested += acquire.tokens;
         let owner =
@@ -172,14 +173,19 @@ impl LimiterEngine {
             self.outbox.send(previous.address, Message::Ping);
         }
         let mut target = Some(previous).filter(|_| age < ACQUIRE_TIMEOUT);
-        if should_fail_over {
-            pending.has_failed_over = true;
+        let has_started = self.membership.is_warming(previous.id) && !pending.acquire.knows_warm_up;
+        if should_fail_over || has_started {
+            pending.has_failed_over |= should_fail_over;
             let deputy = self.membership.responsible_for(pending.acquire.key);
             target = deputy
                 .filter(|it| it.id == self.id || age < ACQUIRE_TIMEOUT)
                 .or(target);
-            pending.awaited[1] = target.filter(|it| it.id != self.id && it.id != previous.id);
+            let is_awaited = |id| pending.awaited.iter().flatten().any(|it| it.id == id);
+            if target.is_some_and(|it| it.id != self.id && !is_awaited(it.id)) {
+                pending.awaited[1] = target;
+            }
         }
+        pending.acquire.knows_warm_up = target.is_some_and(|it| self.membership.is_warming(it.id));
         let acquire = pending.acquire;
         // A node that is warming up comes after the owner and the deputy, but its copy is better than the fallback bucket.
         let target = target.or_else(|| {

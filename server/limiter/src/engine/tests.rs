@@ -423,3 +423,21 @@ fn a_refunded_token_can_be_used_again() {
         assert_eq!(fleet.count_admitted(2, key, hourly(3), 5), 3);
     }
 }
+
+#[test]
+fn a_node_that_missed_the_start_of_two_others_still_gets_no_tokens_from_them() {
+    let mut fleet = TestFleet::new(4);
+    let keys = Vec::from_iter((0..100).map(BucketKey));
+    fleet.set_members([member(3)]);
+    for key in &keys {
+        assert_eq!(fleet.count_admitted(3, *key, hourly(1), 2), 1);
+    }
+    fleet.start(0, 1..4);
+    fleet.engines[0].transmits().for_each(drop);
+    fleet.start(1, 3..4);
+    fleet.start(2, 3..4);
+    assert!(
+        keys.iter()
+            .all(|key| !fleet.request(0, *key, hourly(1)).is_allowed())
+    );
+}
