@@ -200,6 +200,41 @@ async fn a_restore_revives_neither_a_key_nor_a_token_and_an_incident_says_so() -
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_manager_on_an_older_copy_of_its_disk_loses_no_revocation() -> Result<()> {
+    let mut fleet = start_fleet().await?;
+    let first = new_key(&fleet.group, "create first --roles gold")?;
+    let second = new_key(&fleet.group, "create second --roles gold")?;
+    let (data, copy) = (
+        fleet.group.managers[0].data_dir(),
+        fleet.group.dir.path().join("copy"),
+    );
+    fleet.group.kill(0).await?;
+    let mut copying = std::process::Command::new("cp");
+    ensure!(copying.arg("-a").args([&data, &copy]).status()?.success());
+    fleet.group.restart(0)?;
+    fleet.group.leader().await?;
+    fleet.run("revocations add sub eve", 0).await?;
+    fleet
+        .run("api-keys revoke first --wait --timeout 60s", 0)
+        .await?;
+
+    fleet.group.kill(0).await?;
+    std::fs::remove_dir_all(&data)?;
+    std::fs::rename(&copy, &data)?;
+    fleet.group.restart(0)?;
+    fleet.group.leader().await?;
+    fleet
+        .run("api-keys revoke second --wait --timeout 60s", 0)
+        .await?;
+    for key in [first, second] {
+        assert_all_respond(&fleet.pool, ("/users/1", &key), 401).await?;
+    }
+    wait_for_output(&fleet, "incidents --output json", "revived 1 API key")
+        .await
+        .map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_a_seat_gets_changes_too() -> Result<()> {
     let group = ManagerGroup::start(1).await?;
     let mut pool = NodePool::start_on(

@@ -58,6 +58,18 @@ impl AccessList {
         self.usage.get(digest).copied().unwrap_or_default()
     }
 
+    /// The time of the newest change up to this revision, or 0.
+    pub fn changed_ms_at(&self, revision: u64) -> Millis {
+        let newest = self.by_revision.range(..=revision).next_back();
+        newest.map_or(0, |it| it.1.entry.changed_ms)
+    }
+
+    /// Whether a copy at `revision`, whose newest change is from `changed_ms`, lacks a change that it should have. The managers
+    /// then went back to an older copy of their data, and have given that revision to another change.
+    pub fn is_reverted_from(&self, revision: u64, changed_ms: Millis) -> bool {
+        self.changed_ms_at(revision) > changed_ms
+    }
+
     /// Whether [`Self::changes_after`] brings a node with this revision up to date.
     pub fn has_changes_after(&self, revision: u64) -> bool {
         (self.meta.pruned_through..=self.meta.revision).contains(&revision)

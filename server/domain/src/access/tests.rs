@@ -213,3 +213,15 @@ fn usage_adds_up_for_known_keys_only() {
     );
     assert_eq!(unknown, ApiKeyUsage::default());
 }
+
+#[test]
+fn a_rotation_after_a_revoked_one_does_not_take_the_overlap_for_a_lifetime() {
+    let mut group = TestCluster::bootstrapped();
+    apply(&mut group, import("shop", "a")).unwrap();
+    apply(&mut group, rotate("shop", "b", MINUTE_MS)).unwrap();
+    let id = list(&group).keys_named("shop").last().map(|it| it.id);
+    let name = "shop".into();
+    apply(&mut group, AccessChange::RevokeKey { name, id }).unwrap();
+    apply(&mut group, rotate("shop", "c", MINUTE_MS)).unwrap();
+    assert!(is_valid(&group, "c", HOUR_MS));
+}

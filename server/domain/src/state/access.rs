@@ -308,10 +308,17 @@ impl AccessPlanner<'_> {
         if let AccessSubject::ApiKey { roles, .. } = &newest.entry.subject {
             key.roles.clone_from(roles);
         }
-        let lifetime_ms = newest
+        // If the latest key is revoked, the end of the valid one is that of an overlap, and no lifetime.
+        let latest = self
+            .list
+            .keys_named(&key.name)
+            .filter(|it| !it.is_recovered)
+            .last();
+        let latest = latest.filter(|it| it.id > newest.id).unwrap_or(newest);
+        let lifetime_ms = latest
             .entry
             .expires_ms
-            .map(|it| it.saturating_sub(newest.created_ms));
+            .map(|it| it.saturating_sub(latest.created_ms));
         key.expires_ms = key
             .expires_ms
             .or(lifetime_ms.map(|it| self.now.saturating_add(it)));

@@ -54,8 +54,12 @@ impl AccessReports {
     ) -> Option<u64> {
         let (confirmed, group_id) = (lock(&self.confirmed), state.meta().group_id?);
         let cursor = &confirmed.get(&node)?.cursor;
-        (cursor.group_id == group_id.as_bytes()[..] && cursor.fleet == fleet.as_str())
-            .then_some(cursor.revision)
+        let is_same_list =
+            cursor.group_id == group_id.as_bytes()[..] && cursor.fleet == fleet.as_str();
+        let is_reverted = state
+            .access_list(fleet)
+            .is_reverted_from(cursor.revision, cursor.changed_ms);
+        (is_same_list && !is_reverted).then_some(cursor.revision)
     }
 
     /// The id and name of each node that has confirmed a list of the fleet, and has not stopped in order since.

@@ -59,6 +59,8 @@ impl AccessSender {
         let is_same_list =
             known.group_id == group_id.as_bytes()[..] && known.fleet == self.fleet.as_str();
         let has_rule = self.sent_edition_rule == Some(forbids_community_edition);
+        let is_reverted = is_same_list && list.is_reverted_from(known.revision, known.changed_ms);
+        let is_same_list = is_same_list && !is_reverted;
         // A node can be ahead of a manager that has no leader.
         if is_same_list && (known.revision > revision || (known.revision == revision && has_rule)) {
             return Ok(());
@@ -72,6 +74,7 @@ impl AccessSender {
             epoch,
             fleet: self.fleet.to_string(),
             revision,
+            changed_ms: list.changed_ms_at(revision),
         };
         loop {
             let entries = records
@@ -84,6 +87,7 @@ impl AccessSender {
                 entries,
                 cursor: is_last.then(|| cursor.clone()),
                 is_full,
+                is_reverted,
                 forbids_community_edition,
             };
             send_message(out, OutgoingMessage::AccessChanges(changes)).await?;

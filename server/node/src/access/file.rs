@@ -31,6 +31,7 @@ pub fn encode_frame<'d>(
     let update = AccessUpdate {
         cursor: replica.cursor.clone(),
         is_full: false,
+        is_reverted: false,
         forbids_community_edition: replica.forbids_community_edition,
         entries: digests
             .filter_map(|it| replica.entries.get(it))

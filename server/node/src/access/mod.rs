@@ -186,8 +186,10 @@ impl AccessUpdate {
                 epoch: cursor.epoch,
                 fleet: cursor.fleet,
                 revision: cursor.revision,
+                changed_ms: cursor.changed_ms,
             },
             is_full: changes.is_full,
+            is_reverted: changes.is_reverted,
             forbids_community_edition: changes.forbids_community_edition,
             entries: std::mem::take(&mut self.entries),
         })
@@ -200,6 +202,7 @@ fn cursor_to_wire(cursor: &AccessCursor) -> wire::AccessCursor {
         epoch: cursor.epoch,
         fleet: cursor.fleet.clone(),
         revision: cursor.revision,
+        changed_ms: cursor.changed_ms,
     }
 }
 

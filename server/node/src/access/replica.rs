@@ -13,6 +13,8 @@ pub struct AccessCursor {
     pub epoch: u64,
     pub fleet: String,
     pub revision: u64,
+    /// The time of the newest change, which tells two changes with the same revision apart.
+    pub changed_ms: Millis,
 }
 
 /// The entries that bring a replica to `cursor`.
@@ -21,6 +23,8 @@ pub struct AccessUpdate {
     pub cursor: AccessCursor,
     /// Whether these are all entries, and not only the changed ones.
     pub is_full: bool,
+    /// Whether the group went back to an older copy of its data. That counts as a restore.
+    pub is_reverted: bool,
     /// Whether the node must refuse to run API keys or shared limits on KrakenD CE.
     pub forbids_community_edition: bool,
     pub entries: Vec<AccessEntry>,
@@ -47,7 +51,8 @@ impl AccessReplica {
     pub fn accepts(&self, update: &AccessUpdate, lease_group: Option<Uuid>) -> bool {
         let (own, new) = (&self.cursor, &update.cursor);
         if own.group_id == new.group_id && own.fleet == new.fleet {
-            return new.revision >= own.revision;
+            return new.revision >= own.revision
+                || (update.is_reverted && new.changed_ms > own.changed_ms);
         }
         update.is_full
             && (own.group_id == new.group_id
@@ -58,7 +63,8 @@ impl AccessReplica {
 
     pub fn apply(&mut self, update: AccessUpdate, now: Millis) -> ReplicaChanges {
         let is_same_fleet = self.cursor.fleet == update.cursor.fleet;
-        let is_restore = is_same_fleet && self.cursor.group_id != update.cursor.group_id;
+        let is_restore =
+            is_same_fleet && (update.is_reverted || self.cursor.group_id != update.cursor.group_id);
         if !is_same_fleet {
             self.retained.clear();
         }
@@ -158,8 +164,10 @@ pub(super) mod tests {
                 epoch,
                 fleet: "default".into(),
                 revision,
+                changed_ms: 0,
             },
             is_full,
+            is_reverted: false,
             forbids_community_edition: true,
             entries,
         }
