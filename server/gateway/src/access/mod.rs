@@ -1,6 +1,7 @@
 //! The API keys and revoked tokens that change without a new configuration. The node fills the store, and requests only read it.
 
 mod digest_cache;
+mod revoked_values;
 mod token_screen;
 mod watch;
 
@@ -12,8 +13,8 @@ use rustc_hash::FxHashMap;
 use serde_json::{Map, Value};
 use tokio::sync::Notify;
 
-use crate::samples::wall_clock_ms;
 use digest_cache::DigestCache;
+use revoked_values::RevokedValues;
 pub use token_screen::{TokenRevokedError, TokenScreen};
 pub(crate) use watch::Credentials;
 pub use watch::RevocationWatch;
@@ -47,8 +48,8 @@ pub struct KeyUsage {
 pub struct AccessStore {
     keys: RwLock<FxHashMap<KeyDigest, Arc<ApiKey>>>,
     pub(crate) digests: DigestCache,
-    /// The end of each revocation, by claim and value.
-    revocations: RwLock<HashMap<String, HashMap<String, u64>>>,
+    /// By claim.
+    revocations: RwLock<HashMap<String, RevokedValues>>,
     has_revocations: AtomicBool,
     /// Increases with each [`Self::notify_streams`].
     generation: AtomicU64,
@@ -103,9 +104,9 @@ impl AccessStore {
             .unwrap_or_else(PoisonError::into_inner);
         let values = claims.entry(claim.into()).or_default();
         match end_ms {
-            Some(end_ms) => values.insert(value.into(), end_ms),
+            Some(end_ms) => values.insert(value, end_ms),
             None => values.remove(value),
-        };
+        }
         if values.is_empty() {
             claims.remove(claim);
         }
@@ -160,11 +161,9 @@ impl AccessStore {
             .revocations
             .read()
             .unwrap_or_else(PoisonError::into_inner);
-        claims.iter().any(|(claim, revoked)| {
-            let is_revoked =
-                |text: &str| revoked.get(text).is_some_and(|end| wall_clock_ms() < *end);
-            find_claim(token, claim).is_some_and(|value| has_text(value, &is_revoked))
-        })
+        claims
+            .iter()
+            .any(|(claim, revoked)| find_claim(token, claim).is_some_and(|it| revoked.matches(it)))
     }
 }
 
@@ -180,15 +179,6 @@ fn find_claim<'t>(token: &'t Map<String, Value>, name: &str) -> Option<&'t Value
         let mut splits = name.match_indices('.').map(|it| it.0);
         splits.find_map(|dot| find_claim(token.get(&name[..dot])?.as_object()?, &name[dot + 1..]))
     })
-}
-
-fn has_text(value: &Value, matches: &dyn Fn(&str) -> bool) -> bool {
-    match value {
-        Value::String(text) => matches(text),
-        Value::Number(_) | Value::Bool(_) => matches(&value.to_string()),
-        Value::Array(items) => items.iter().any(|it| has_text(it, matches)),
-        Value::Null | Value::Object(_) => false,
-    }
 }
 
 #[cfg(test)]

@@ -277,12 +277,15 @@ impl Engine {
             Some(gateway) => gateway.handle(request, peer).await,
             None => {
                 let statistics = &self.state.statistics;
-                let series = statistics.endpoint(NO_ROUTE, request.parts.method.as_str());
                 let message = json!({"message": "this gateway has no configuration that it can serve; publish one for its fleet, or see the node's log"});
                 let response = render::json(
                     StatusCode::SERVICE_UNAVAILABLE,
                     &LazyJson::from_serializable(&message),
                 );
+                if request.parts.uri.path() == "/__health" {
+                    return response;
+                }
+                let series = statistics.endpoint(NO_ROUTE, request.parts.method.as_str());
                 let trace = statistics.sampler().begin_trace(
                     &request.parts,
                     peer.ip(),

@@ -185,3 +185,10 @@ async fn a_backend_s_token_outlives_a_version_while_its_server_is_down() {
         backend.stub("/token", 503, "text/plain", "");
     }
 }
+
+#[tokio::test]
+async fn a_health_check_before_the_first_configuration_fails_without_being_counted() {
+    let gateway = TestGateway::unconfigured();
+    assert_eq!(gateway.get("/__health").await.status, 503);
+    assert!(gateway.engine.statistics().snapshot().endpoints.is_empty());
+}

@@ -123,7 +123,8 @@ async fn an_api_key_appears_in_no_span() {
     gateway.set_key("acme", "hidden-text", "gold", u64::MAX);
     for path in ["header", "query_string"] {
         let request = format!("GET /{path}?customer=hidden-text");
-        let headers = "X-Customer: hidden-text\r\nX-Other: shown-text\r\n";
+        let headers =
+            "X-Customer: hidden-text\r\nReferer: /?customer=hidden-text\r\nX-Other: shown-text\r\n";
         let response = gateway.exchange(&request, headers).await;
         assert!(response.starts_with("HTTP/1.1 200"), "{response}");
     }

@@ -52,6 +52,24 @@ impl ServiceAuthentication {
         })
     }
 
+    /// The headers that may contain an API key. Some repeat a URL, and with it a key in the query.
+    pub fn headers_with_keys(&self) -> impl Iterator<Item = String> {
+        let with_url = [
+            "referer",
+            "x-forwarded-uri",
+            "x-original-uri",
+            "x-original-url",
+        ];
+        let with_url = with_url
+            .into_iter()
+            .filter(|_| !self.key_redactor.is_empty());
+        self.key_headers
+            .iter()
+            .map(HeaderName::as_str)
+            .chain(with_url)
+            .map(str::to_owned)
+    }
+
     pub fn is_identity_header(&self, name: &HeaderName) -> bool {
         self.identity_headers.contains(name)
     }

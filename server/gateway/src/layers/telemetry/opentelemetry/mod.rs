@@ -117,8 +117,7 @@ impl OpenTelemetry {
             options: Arc::new(options),
             key_headers: ServiceAuthentication::new(service)
                 .iter()
-                .flat_map(|it| &it.key_headers)
-                .map(ToString::to_string)
+                .flat_map(ServiceAuthentication::headers_with_keys)
                 .collect(),
             instruments: instruments.map(Arc::new),
             tracing,

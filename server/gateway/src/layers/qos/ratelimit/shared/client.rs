@@ -24,7 +24,7 @@ const MAX_LABEL_CHARS: usize = 100;
 const LENIENT_BASE64: GeneralPurpose =
     GeneralPurpose::new(&STANDARD, NO_PAD.with_decode_allow_trailing_bits(true));
 /// Parts of names that identify a login, beside those that name a secret anywhere.
-const LOGIN_NAMES: [&str; 3] = ["session", "jwt", "ticket"];
+const LOGIN_NAMES: [&str; 5] = ["session", "-sid", "jwt", "pwd", "ticket"];
 /// The starts of a token, a managed API key and an authentication scheme.
 const CREDENTIAL_PREFIXES: [&str; 4] = ["eyJ", "kcmk_", "Bearer ", "Basic "];
 
