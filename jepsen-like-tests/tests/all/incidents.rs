@@ -39,16 +39,14 @@ async fn an_incident_is_notified_through_a_failover_and_ends_with_its_remedy() -
     let mut fleet = TestFleet::start(3).await?;
     let webhook = WebhookReceiver::start().await?;
     let alertmanager = Alertmanager::start(fleet.group.dir.path()).await?;
-    let added = fleet
-        .run(
-            &format!(
-                "notifications add hook --url {} --severity critical",
-                webhook.url()
-            ),
-            0,
-        )
-        .await?;
-    ensure!(added.contains("signed with whsec_"), "{added}");
+    let add = format!(
+        "notifications add hook --url {} --severity critical",
+        webhook.url()
+    );
+    for is_first in [true, false] {
+        let added = fleet.run(&add, 0).await?;
+        ensure!(added.contains("signed with whsec_") == is_first, "{added}");
+    }
     if let Some(it) = &alertmanager {
         fleet
             .run(

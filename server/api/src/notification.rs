@@ -16,7 +16,8 @@ pub struct DestinationRequest {
     /// A secret: PagerDuty's routing key, or the key that signs `json` (`whsec_` and Base64). Without one, `json` keeps its key or
     /// gets a new one.
     pub key: Option<String>,
-    /// A secret: a bearer token, or the whole value of the `Authorization` header.
+    /// A secret: a bearer token, or the whole value of the `Authorization` header. Without one, a destination keeps its own
+    /// while its URL stays the same.
     pub authorization: Option<String>,
     /// CA certificates (PEM) to trust instead of the system's.
     pub ca_pem: Option<String>,
@@ -53,7 +54,7 @@ pub struct Destination {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct StoredDestination {
     pub destination: Destination,
-    /// The key that signs a `json` destination's requests, unless the request gave one.
+    /// The key that signs a `json` destination's requests, if this request generated it.
     pub signing_key: Option<String>,
 }
 

@@ -292,7 +292,14 @@ fn slack_message(
             .version
             .map(|it| format!("\nIt began with v{it}."))
             .unwrap_or_default();
-        blocks.push(section(&format!("{}{version}", incident.description)));
+        let number = incident
+            .id
+            .map(|it| format!("Incident {it}: "))
+            .unwrap_or_default();
+        blocks.push(section(&format!(
+            "{number}{}{version}",
+            incident.description
+        )));
     }
     if let Some(url) = &notification.url {
         let link = format!("<{}|Open the incident>", escape_for_slack(url));
@@ -373,7 +380,10 @@ mod tests {
             "<https://d/incidents/7|Open the incident>"
         );
         let long = body("slack", &"<".repeat(900), NotificationEvent::Opened);
-        assert_eq!(long["blocks"][1]["text"]["text"], "&lt;".repeat(750));
+        assert_eq!(
+            long["blocks"][1]["text"]["text"],
+            format!("Incident 7: {}", "&lt;".repeat(747))
+        );
     }
 
     #[test]

@@ -104,11 +104,19 @@ pub fn validate(
     let previous_key = previous
         .filter(|it| it.format == format)
         .and_then(|it| it.key.clone());
+    let url = SecretText(destination_url(format, request.url.as_deref())?);
+    // Another receiver must not get this one's credentials.
+    let previous_authorization = previous
+        .filter(|it| it.url == url)
+        .and_then(|it| it.authorization.clone());
     Ok(DestinationConfig {
         format,
-        url: SecretText(destination_url(format, request.url.as_deref())?),
+        url,
         key: key(format, request.key.as_deref().map(str::trim), previous_key)?,
-        authorization: authorization.transpose()?.map(SecretText),
+        authorization: authorization
+            .transpose()?
+            .map(SecretText)
+            .or(previous_authorization),
         ca_pem: request.ca_pem,
         dashboard_url: request
             .dashboard_url
@@ -241,6 +249,16 @@ mod tests {
             first.key
         );
         assert_ne!(validate(request, None).unwrap().key, first.key);
+    }
+
+    #[test]
+    fn a_replacement_keeps_the_authorization_only_for_the_same_url() {
+        let first = validated(json!({"url": "https://a/", "authorization": "token"})).unwrap();
+        for (url, is_kept) in [("https://a/", true), ("https://b/", false)] {
+            let request = serde_json::from_value(json!({"url": url})).unwrap();
+            let authorization = validate(request, Some(&first)).unwrap().authorization;
+            assert_eq!(authorization == first.authorization, is_kept, "{url}");
+        }
     }
 
     #[test]

@@ -11,8 +11,8 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    ClusterState, Command, CommandError, Destination, NotificationCommand, NotificationFormat,
-    TokenRole, WatchTopic, is_label_key,
+    ClusterState, Command, CommandError, Destination, NotificationCommand, TokenRole, WatchTopic,
+    is_label_key,
 };
 
 use super::tokens::{IdCursorQuery, parse_json_object};
@@ -134,6 +134,7 @@ pub async fn set(
     let has_key = request.key.is_some();
     let before = linearizable(&api, request_deadline(&headers)?).await?;
     let previous = before.state.destination(&name).map(|it| &it.config);
+    let previous_key = previous.and_then(|it| it.key.clone());
     let config =
         notifications::validate(request, previous).map_err(|it| bad_destination(it.to_string()))?;
     let command = NotificationCommand::SetDestination {
@@ -155,7 +156,7 @@ pub async fn set(
         .config
         .key
         .as_ref()
-        .filter(|_| !has_key && stored.config.format == NotificationFormat::Json);
+        .filter(|_| !has_key && stored.config.key != previous_key);
     let body = api::StoredDestination {
         destination: to_api(&view.state, &caller, &name, stored),
         signing_key: signing_key.map(|it| it.0.clone()),
