@@ -172,9 +172,9 @@ impl FleetHealthCheck<'_> {
         let incident = self
             .latest_incident(&failure.symptom)
             .filter(|it| it.is_open());
-        let has_relapsed = match (incident.map(|it| it.status), self.live) {
-            (Some(IncidentStatus::Recovering { since_ms }), Some(live)) => {
-                has_failed_since(live, series, since_ms, limit)
+        let has_relapsed = match incident.map(|it| it.status) {
+            Some(IncidentStatus::Recovering { since_ms }) => {
+                self.has_relapsed(series, since_ms, limit)
             }
             _ => None,
         };
@@ -208,6 +208,23 @@ impl FleetHealthCheck<'_> {
         };
         let version = version.max(incident.and_then(|_| self.reintroducing_version(&onset)));
         Some(self.finding(since_ms, version, failure.symptom))
+    }
+
+    /// Whether a series has failed again since its recovery began. Returns `None` if only the minutes are known, and have failures.
+    fn has_relapsed(
+        &self,
+        series: CountedSeries<'_>,
+        since_ms: Millis,
+        limit: f64,
+    ) -> Option<bool> {
+        let by_steps = self
+            .live
+            .and_then(|it| has_failed_since(it, series, since_ms, limit));
+        by_steps.or_else(|| {
+            let minutes = self.minutes_with_requests(series, self.minute);
+            let mut later = minutes.take_while(|it| it.0 + MINUTE_MS > since_ms);
+            later.all(|it| it.1.failed == 0).then_some(false)
+        })
     }
 
     /// Returns the failure if the counts show one. `symptom` takes the numbers of requests and of failures.
@@ -295,7 +312,7 @@ impl FleetHealthCheck<'_> {
 
     /// Whether nothing has failed since the last change of version.
     fn has_ended_with_version(&self, minutes: &MinuteCounts, open: Option<&Incident>) -> bool {
-        let Some(age_ms) = self.last_switch_age_ms() else {
+        let Some(age_ms) = self.last_switch_age_ms(open) else {
             return false;
         };
         // The failures followed that change, so it cannot have ended them.
@@ -319,10 +336,19 @@ impl FleetHealthCheck<'_> {
         since(age_ms + if is_unproven { MINUTE_MS } else { 0 }).failed == 0
     }
 
-    /// The age of the first minute after a node last changed its version, once that minute's first samples are due.
-    fn last_switch_age_ms(&self) -> Option<u64> {
-        let first_minute = align_down(self.last_switch_ms?, MINUTE_MS) + MINUTE_MS;
-        (self.now >= first_minute + SAMPLE_DELAY_MS).then(|| self.minute - first_minute)
+    /// The age of the first minute after a node last changed its version, once that minute's first samples are due. Until then, an
+    /// earlier change during the incident counts, or frequent publications would keep it open.
+    fn last_switch_age_ms(&self, open: Option<&Incident>) -> Option<u64> {
+        let age_ms = |switch_ms: Millis| {
+            let first_minute = align_down(switch_ms, MINUTE_MS) + MINUTE_MS;
+            (self.now >= first_minute + SAMPLE_DELAY_MS).then(|| self.minute - first_minute)
+        };
+        age_ms(self.last_switch_ms?).or_else(|| {
+            let opened_ms = open?.opened_ms;
+            let versions = self.state.versions(self.fleet);
+            let mut during = versions.take_while(|it| it.published_ms >= opened_ms);
+            during.find_map(|it| age_ms(self.last_switch_to(it)?))
+        })
     }
 
     /// Adds findings for nodes that fail while the others do not, and for gateways that restart.

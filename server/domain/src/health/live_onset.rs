@@ -9,9 +9,9 @@ use crate::{LiveStatisticsSnapshot, MINUTE_MS, Millis};
 /// Only this much time before and after a publication is examined.
 const MAX_DISTANCE_MS: u64 = 2 * MINUTE_MS;
 /// A run of requests counts as healthy once the later error rate would have caused this many failures in it.
-const MIN_EXPECTED_FAILURES: f64 = 10.0;
+pub(super) const MIN_EXPECTED_FAILURES: f64 = 10.0;
 /// Cached responses and keys can hide a version's fault for a while.
-const MIN_HEALTHY_SERVICE_MS: u64 = 20_000;
+pub(super) const MIN_HEALTHY_SERVICE_MS: u64 = 20_000;
 
 /// One series' counts in the intervals around a publication, oldest first.
 pub(super) struct LiveOnset {
@@ -95,17 +95,14 @@ impl LiveOnset {
 }
 
 /// Whether any interval since `since_ms` came close to the error rate `limit`. Returns `None` if the statistics do not reach back so
-/// far, or the series has had no requests since.
+/// far.
 pub(super) fn has_failed_since(
     live: &LiveStatisticsSnapshot,
     series: CountedSeries<'_>,
     since_ms: Millis,
     limit: f64,
 ) -> Option<bool> {
-    let windows = live.fleet_windows().filter(|it| it.0.end > since_ms);
-    let counts = windows
-        .map(|it| series.counts_in(it.1))
-        .filter(|it| it.total > 0);
-    let has_failed = counts.map(|it| it.error_rate() >= limit / 2.0).max();
-    has_failed.filter(|_| live.complete_from_ms() <= since_ms)
+    let mut windows = live.fleet_windows().filter(|it| it.0.end > since_ms);
+    (live.complete_from_ms() <= since_ms)
+        .then(|| windows.any(|it| series.counts_in(it.1).error_rate() >= limit / 2.0))
 }

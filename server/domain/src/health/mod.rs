@@ -6,6 +6,7 @@ mod failures;
 mod live_onset;
 mod onset;
 mod recent_counts;
+mod rejections;
 mod removed_endpoints;
 mod symptom;
 #[cfg(test)]
@@ -16,24 +17,21 @@ mod version_timeline;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::series::{
-    LIVE_WINDOW_MS, MINUTE_MS, PackedWindow, SeriesKind, TieredWindowKey, WindowTier, align_down,
+    LIVE_WINDOW_MS, MINUTE_MS, SeriesKind, TieredWindowKey, WindowTier, align_down,
 };
 use crate::{
-    ClusterState, EventKind, FleetName, Incident, IncidentKey, LiveStatisticsSnapshot, Millis,
-    NodeState,
+    ClusterState, EventKind, FleetName, Incident, IncidentKey, IncidentSubject,
+    LiveStatisticsSnapshot, Millis, NodeState,
 };
 use recent_counts::RequestCounts;
-use removed_endpoints::ServedEndpoints;
 pub use removed_endpoints::{EndpointReader, EndpointSet};
 pub use symptom::HealthSymptom;
-use version_timeline::{TOTAL, VersionTimeline};
+use version_timeline::VersionTimeline;
 
 /// How many recent minutes are searched for failing requests and restarts.
 const LOOKBACK_MINUTES: u64 = 10;
 /// An active node that reports no statistics for this long counts as silent.
 const SILENCE_TIMEOUT_MS: u64 = 3 * MINUTE_MS;
-/// Maximum number of endpoints with new 4xx responses that are reported per fleet, worst first.
-const MAX_REJECTING_ENDPOINTS: usize = 3;
 
 /// Thresholds at which a problem is reported. `None` or 0 disables a check.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -168,6 +166,35 @@ pub fn had_traffic_before(state: &ClusterState, fleet: &FleetName, time_ms: Mill
     })
 }
 
+/// Whether most requests to an incident's endpoint went unserved in a minute that began well after `time_ms`.
+pub(crate) fn has_failed_after(
+    state: &ClusterState,
+    incident: &Incident,
+    time_ms: Millis,
+    now: Millis,
+) -> bool {
+    let (IncidentSubject::Endpoint { method, path }, Some(fleet)) =
+        (&incident.key.subject, &incident.key.fleet)
+    else {
+        return false;
+    };
+    let starts =
+        ((time_ms + LIVE_WINDOW_MS).next_multiple_of(MINUTE_MS)..=now).step_by(MINUTE_MS as usize);
+    let mut windows = starts.filter_map(|it| {
+        state.series(&TieredWindowKey::for_fleet(
+            WindowTier::FleetMinute,
+            it,
+            fleet,
+        ))
+    });
+    windows.any(|window| {
+        let series = window.find(SeriesKind::Endpoint, path, method);
+        series
+            .map(|it| RequestCounts::from_series(&it))
+            .is_some_and(|it| 2 * it.successful() < it.total)
+    })
+}
+
 /// When an active node last changed from one version to another. The version that a node gets when it joins is no change.
 fn last_switch_ms(state: &ClusterState, fleet: &FleetName) -> Option<Millis> {
     let active = state
@@ -281,69 +308,6 @@ impl FleetHealthCheck<'_> {
         self.check_rejections(timeline, &served, &windows, out);
         self.check_failures(&served, &windows, out);
         self.check_unserved(&windows, out);
-    }
-
-    /// Adds findings for 4xx responses and for drops in traffic that began with a configuration version.
-    fn check_rejections(
-        &self,
-        timeline: Option<&VersionTimeline<'_>>,
-        served: &ServedEndpoints,
-        windows: &[(Millis, PackedWindow)],
-        out: &mut Vec<HealthFinding>,
-    ) {
-        let removed = self.removed_endpoint_findings(served, windows);
-        let missed = removed.iter().map(|(_, _, symptom)| match symptom {
-            HealthSymptom::RemovedEndpoints { missed, .. } => *missed,
-            _ => 0,
-        });
-        let missed: u64 = missed.sum();
-        let removed = removed.into_iter();
-        out.extend(
-            removed.map(|(since, version, symptom)| self.finding(since, Some(version), symptom)),
-        );
-        let Some(timeline) = timeline else { return };
-        let since = |number| {
-            let version = self.state.version(self.fleet, number);
-            version.map_or(self.minute, |version| version.published_ms)
-        };
-        if let Some((version, before)) = timeline.traffic_drop() {
-            let current = timeline.recent.per_minute();
-            let symptom = HealthSymptom::TrafficDrop { before, current };
-            out.push(self.finding(since(version), Some(version), symptom));
-        }
-        let endpoints = timeline.recent.endpoints();
-        let endpoints = endpoints.filter(|(_, path, method)| served.contains((path, method)));
-        let mut rejected: Vec<_> = endpoints
-            .filter_map(|name| {
-                Some((
-                    timeline.rejected_since(name)?,
-                    name,
-                    timeline.recent.get(name),
-                ))
-            })
-            .collect();
-        rejected.sort_by_key(|(_, _, count)| std::cmp::Reverse(count.rejected));
-        rejected.truncate(MAX_REJECTING_ENDPOINTS);
-        // Attribute the fleet's 4xx to removed endpoints if those account for at least half. Their count can be too low, because
-        // a restarted node no longer knows the names of removed endpoints.
-        let is_due_to_removal = missed * 2 >= timeline.recent.get(TOTAL).rejected;
-        let fleet_wide = timeline
-            .rejected_since(TOTAL)
-            .filter(|_| missed == 0 || !is_due_to_removal);
-        if let Some(version) = fleet_wide {
-            rejected.truncate(1);
-            let worst = rejected.first().map(|(_, name, _)| *name);
-            rejected = vec![(version, worst.unwrap_or(TOTAL), timeline.recent.get(TOTAL))];
-        }
-        for (version, (_, path, method), count) in rejected {
-            let symptom = HealthSymptom::Rejected {
-                fleet_wide: fleet_wide.is_some(),
-                endpoint: (!path.is_empty()).then(|| (path.to_owned(), method.to_owned())),
-                requests: count.total,
-                rejected: count.rejected,
-            };
-            out.push(self.finding(since(version), Some(version), symptom));
-        }
     }
 
     fn check_silent_nodes(&self, out: &mut Vec<HealthFinding>) {

@@ -1,11 +1,14 @@
 //! Finds when failures began, and whether they began with a version.
 
-use super::live_onset::LiveOnset;
+use super::live_onset::{LiveOnset, MIN_EXPECTED_FAILURES, MIN_HEALTHY_SERVICE_MS};
 use super::recent_counts::{CountedSeries, ENOUGH_REQUESTS, RequestCounts};
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::version_timeline::TOTAL;
 use super::{FleetHealthCheck, HealthSymptom};
-use crate::series::{MINUTE_MS, SeriesKind, SeriesName, TieredWindowKey, WindowTier, align_down};
+use crate::series::{
+    LIVE_WINDOW_MS, MINUTE_MS, SeriesKind, SeriesName, TieredWindowKey, WindowTier, align_down,
+};
 use crate::{EventKind, Millis, NodeState, VersionRecord};
 
 /// How many minutes to look back for the start of failures, and for the traffic before a version.
@@ -101,6 +104,7 @@ impl FleetHealthCheck<'_> {
         if (onset.has_open_incident && !has_live)
             || onset.since_ms - published > MAX_ONSET_DELAY_MS
             || self.served_well_at_first(onset, version)
+            || (!has_live && self.totals_were_healthy_at_first(onset, version))
         {
             return None;
         }
@@ -160,8 +164,47 @@ impl FleetHealthCheck<'_> {
             .is_some_and(|(live, at_ms)| live.succeeded_after(at_ms))
     }
 
+    /// Like [`Self::served_well_at_first`], for a new leader. Of the ten-second statistics it has only the fleet's totals, which
+    /// speak for a series that has steady traffic, and whose failures show in them.
+    fn totals_were_healthy_at_first(
+        &self,
+        onset: &FailureOnset<'_>,
+        version: &VersionRecord,
+    ) -> bool {
+        let Some(switched_ms) = self.last_switch_to(version) else {
+            return false;
+        };
+        let earlier = align_down(version.published_ms, MINUTE_MS).saturating_sub(MINUTE_MS);
+        let per_step = self.counts_in_minute(onset.series, earlier).total as f64
+            / (MINUTE_MS / LIVE_WINDOW_MS) as f64;
+        let expected_failures = per_step * onset.counts.error_rate();
+        let totals = CountedSeries {
+            name: TOTAL,
+            ..onset.series
+        };
+        let starts = (switched_ms.next_multiple_of(LIVE_WINDOW_MS)..self.now)
+            .step_by(LIVE_WINDOW_MS as usize);
+        let windows = starts
+            .take((MAX_ONSET_DELAY_MS / LIVE_WINDOW_MS) as usize)
+            .filter_map(|start| {
+                self.state.series(&TieredWindowKey::for_fleet(
+                    WindowTier::FleetLive,
+                    start,
+                    self.fleet,
+                ))
+            });
+        let mut steps = windows
+            .map(|it| totals.counts_in(&it))
+            .filter(|it| it.total as f64 >= per_step / 2.0);
+        let healthy_steps = steps.position(|it| it.failed as f64 >= expected_failures / 4.0);
+        healthy_steps.is_some_and(|steps| {
+            steps as u64 * LIVE_WINDOW_MS >= MIN_HEALTHY_SERVICE_MS
+                && steps as f64 * expected_failures >= MIN_EXPECTED_FAILURES
+        })
+    }
+
     /// When the last node switched to the version, or `None` if one never did. A node's record has only its newest version.
-    fn last_switch_to(&self, version: &VersionRecord) -> Option<Millis> {
+    pub(super) fn last_switch_to(&self, version: &VersionRecord) -> Option<Millis> {
         let events = self.state.events();
         let applied = events
             .take_while(|it| it.time_ms >= version.published_ms)

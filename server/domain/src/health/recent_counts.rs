@@ -80,6 +80,10 @@ impl RequestCounts {
         self.failed as f64 / self.total.max(1) as f64
     }
 
+    pub fn rejected_share(self) -> f64 {
+        self.rejected as f64 / self.total.max(1) as f64
+    }
+
     pub fn successful(self) -> u64 {
         self.total
             .saturating_sub(self.rejected + self.abandoned + self.failed)

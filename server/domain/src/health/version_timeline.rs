@@ -195,10 +195,9 @@ impl<'a> TrafficCounts<'a> {
         };
         let (now, previous) = (self.get(name), before.get(name));
         let min_errors = limits.min_errors.max(1);
-        let share = |count: RequestCounts| count.rejected as f64 / count.total.max(1) as f64;
         now.rejected >= min_errors
             && previous.total >= min_errors
-            && share(now) >= share(previous) + limit
+            && now.rejected_share() >= previous.rejected_share() + limit
             && self.success_rate(now) <= (1.0 - limit) * before.success_rate(previous)
     }
 
@@ -324,6 +323,14 @@ impl<'a> VersionTimeline<'a> {
     /// Number of the version that currently serves.
     pub fn current_version(&self) -> u64 {
         self.later.last().map_or(0, |(version, _)| version.number)
+    }
+
+    /// The series' counts under the last healthy version.
+    pub fn baseline_of(&self, name: SeriesName<'_>) -> RequestCounts {
+        self.baseline
+            .as_ref()
+            .map(|it| it.get(name))
+            .unwrap_or_default()
     }
 
     /// The first version under which this series' requests got 4xx, although they succeeded under the last healthy version.

@@ -115,8 +115,10 @@ impl ApplyTransaction<'_> {
                 by,
             } => {
                 let incident = self.state.incident(*id)?;
+                // The incident may have ended, and a more severe one with its key may be silenced already.
+                let current = self.state.silence(incident, now);
                 let silence = duration_ms.map(|ms| IncidentSilence {
-                    max_severity: incident.severity,
+                    max_severity: current.map_or(incident.severity, |it| it.max_severity),
                     by: by.clone(),
                     until_ms: now.saturating_add(ms),
                 });

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{ApplyTransaction, ClusterState};
+use crate::health::has_failed_after;
 use crate::{
     Digest, EventKind, FleetName, Incident, IncidentStatus, IncidentSubject, MINUTE_MS, Millis,
     NodeRecord, NodeState, RecordKey, Rollout, RolloutChange, RolloutPhase, SERVING_LEVEL,
@@ -18,7 +19,12 @@ use crate::{
 const RECOVERY_DETECTION_MS: u64 = 3 * MINUTE_MS;
 
 /// Whether the incident was going on when `version` was published, and that version or a later one may have ended it.
-fn may_have_ended(version: &VersionRecord, incident: &Incident, now: Millis) -> bool {
+fn may_have_ended(
+    state: &ClusterState,
+    version: &VersionRecord,
+    incident: &Incident,
+    now: Millis,
+) -> bool {
     let published_ms = version.published_ms;
     let is_soon = |at: Millis| at < published_ms + RECOVERY_DETECTION_MS;
     let has_earlier_cause = incident.version.is_some_and(|it| it < version.number);
@@ -26,7 +32,10 @@ fn may_have_ended(version: &VersionRecord, incident: &Incident, now: Millis) -> 
         && incident.started_ms < published_ms
         && matches!(incident.key.subject, IncidentSubject::Endpoint { .. });
     match incident.status {
-        IncidentStatus::Active => has_earlier_cause && is_soon(now),
+        IncidentStatus::Active => {
+            let may_be_over = || !has_failed_after(state, incident, published_ms, now);
+            is_soon(now) && (has_earlier_cause || (is_unexplained && may_be_over()))
+        }
         IncidentStatus::Recovering { since_ms: at } | IncidentStatus::Ended { at_ms: at, .. } => {
             at >= published_ms && (has_earlier_cause || (is_unexplained && is_soon(at)))
         }
@@ -121,7 +130,7 @@ impl ClusterState {
             && replaced.digest != serving.digest
             && replaced.has_document()
             && !self.is_repaired(fleet, number)
-            && !incidents.any(|it| may_have_ended(named, it, now));
+            && !incidents.any(|it| may_have_ended(self, named, it, now));
         is_fit.then_some(replaced.number)
     }
 

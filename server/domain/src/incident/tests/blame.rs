@@ -152,10 +152,7 @@ fn a_remedy_never_returns_to_a_version_that_served_during_a_problem_that_is_fixe
         let fix = 2 + u64::from(is_blamed) + unrelated_versions;
         for step in 0..30 {
             leader.serve(STEP_MS, traffic(&[("/a", 100, 0), ("/b", 0, 100)]));
-            // Until an outage without a version has ended, nothing suggests that this version fixed it.
-            if is_blamed || step == 29 {
-                assert_eq!(remedy_for(&leader, fix), None, "v{fix}, step {step}");
-            }
+            assert_eq!(remedy_for(&leader, fix), None, "v{fix}, step {step}");
         }
         assert_eq!(leader.incidents("endpoint-failing")[1].version, Some(fix));
     }
@@ -278,5 +275,77 @@ fn no_rollback_is_offered_once_only_an_unrelated_endpoint_fails() {
         let findings = leader.health().findings;
         let named = Vec::from_iter(findings.iter().map(|it| it.version));
         assert_eq!((named, remedy_for(&leader, 2)), (vec![None; 2], None));
+    }
+}
+
+#[test]
+fn a_replaced_backend_recovers_once_however_many_versions_follow() {
+    let broken = Traffic {
+        failed_backend_calls: 100,
+        ..traffic(ONLY_A_FAILS)
+    };
+    for (steps_between, fails_over) in [(3, false), (9, false), (9, true)] {
+        let mut leader = healthy_until(0);
+        leader.publish();
+        leader.serve(4 * STEP_MS, broken);
+        let mut has_recovered = false;
+        for step in 0..24 {
+            if step % steps_between == 0 {
+                leader.publish();
+            }
+            leader.serve(STEP_MS, traffic(BOTH_HEALTHY));
+            let is_active =
+                leader.only_incident("backend-failing").status == IncidentStatus::Active;
+            assert!(
+                !(is_active && has_recovered),
+                "{steps_between}, step {step}"
+            );
+            if fails_over && !is_active && !has_recovered {
+                leader.fail_over();
+            }
+            has_recovered = !is_active;
+        }
+        assert!(
+            !leader.only_incident("backend-failing").is_open(),
+            "{steps_between}"
+        );
+    }
+}
+
+#[test]
+fn a_new_leader_blames_a_version_only_if_the_outage_followed_at_once() {
+    for second in (0..60).step_by(10) {
+        for (healthy_steps, expected) in [(0, Some(2)), (4, None)] {
+            let mut leader = healthy_until(second);
+            leader.publish();
+            leader.serve(healthy_steps * STEP_MS, traffic(BOTH_HEALTHY));
+            leader.fail_over();
+            leader.serve(3 * MINUTE_MS, traffic(ONLY_A_FAILS));
+            assert_eq!(
+                blamed_versions(&leader),
+                [expected; 2],
+                "{second} {healthy_steps}"
+            );
+        }
+    }
+}
+
+#[test]
+fn rejections_that_stop_without_a_version_end_soon_and_open_nothing_else() {
+    for second in (0..60).step_by(10) {
+        let mut leader = healthy_until(second);
+        leader.publish();
+        let forbidden = Traffic {
+            status: Some(403),
+            ..traffic(ONLY_A_FAILS)
+        };
+        leader.serve(2 * MINUTE_MS, forbidden);
+        leader.serve(8 * STEP_MS, traffic(BOTH_HEALTHY));
+        assert!(
+            !leader.only_incident("requests-refused").is_open(),
+            "{second}"
+        );
+        leader.serve(6 * MINUTE_MS, traffic(BOTH_HEALTHY));
+        assert_eq!(leader.group.state.incidents().count(), 1, "{second}");
     }
 }

@@ -101,20 +101,20 @@ fn build(incidents: &IncidentView<'_>, fleet: &FleetName, range: Range<Millis>) 
     let all = state.incidents().rev().map(AsRef::as_ref).chain(&unstored);
     let overlapping = all.filter(|it| is_relevant(&it.key.fleet) && it.overlaps(&range));
     entries.extend(overlapping.map(|it| {
+        // The start is rounded down to a minute, and would otherwise come before the publication that caused it. A version that
+        // brought the failures back was published after the opening.
+        let cause = it.version.and_then(|number| state.version(fleet, number));
+        let published_ms = cause
+            .map(|it| it.published_ms)
+            .filter(|ms| *ms <= it.opened_ms);
+        let time_ms = it.started_ms.max(published_ms.unwrap_or(0));
         let entry = api::TimelineEntry {
-            time: rfc3339(it.started_ms),
+            time: rfc3339(time_ms),
             incident: Some(incidents.to_api(it)),
             event: None,
             similar_events: 0,
         };
-        // The start is rounded down to a minute, and would otherwise sort before the publication that caused it.
-        let cause = it.version.and_then(|number| state.version(fleet, number));
-        (
-            cause.map_or(it.started_ms, |version| {
-                it.started_ms.max(version.published_ms)
-            }),
-            entry,
-        )
+        (time_ms, entry)
     }));
     entries.sort_by_key(|(time_ms, _)| *time_ms);
     let excess = entries.len().saturating_sub(MAX_ENTRIES);

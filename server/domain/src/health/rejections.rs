@@ -1,0 +1,127 @@
+//! Finds 4xx responses and drops in traffic that began with a version.
+
+use super::recent_counts::{CountedSeries, FailureClass, RequestCounts};
+use super::removed_endpoints::ServedEndpoints;
+use super::version_timeline::{TOTAL, VersionTimeline};
+use super::{FleetHealthCheck, HealthFinding, HealthSymptom};
+use crate::series::{PackedWindow, SeriesName};
+use crate::{Incident, Millis};
+
+/// Maximum number of endpoints with new 4xx responses that are reported per fleet, worst first.
+const MAX_REJECTING_ENDPOINTS: usize = 3;
+/// So many of the newest requests must show the problem before an incident opens.
+const REQUESTS_TO_OPEN: u64 = 10;
+/// So many of the newest requests must be well below the limit before an incident recovers.
+const REQUESTS_TO_RECOVER: u64 = 40;
+
+impl FleetHealthCheck<'_> {
+    /// Adds findings for 4xx responses and for drops in traffic that began with a configuration version.
+    pub(super) fn check_rejections(
+        &self,
+        timeline: Option<&VersionTimeline<'_>>,
+        served: &ServedEndpoints,
+        windows: &[(Millis, PackedWindow)],
+        out: &mut Vec<HealthFinding>,
+    ) {
+        let removed = self.removed_endpoint_findings(served, windows);
+        let missed = removed.iter().map(|(_, _, symptom)| match symptom {
+            HealthSymptom::RemovedEndpoints { missed, .. } => *missed,
+            _ => 0,
+        });
+        let missed: u64 = missed.sum();
+        let removed = removed.into_iter();
+        out.extend(
+            removed.map(|(since, version, symptom)| self.finding(since, Some(version), symptom)),
+        );
+        let Some(timeline) = timeline else { return };
+        let since = |number| {
+            let version = self.state.version(self.fleet, number);
+            version.map_or(self.minute, |version| version.published_ms)
+        };
+        if let Some((version, before)) = timeline.traffic_drop() {
+            let current = timeline.recent.per_minute();
+            let symptom = HealthSymptom::TrafficDrop { before, current };
+            out.push(self.finding(since(version), Some(version), symptom));
+        }
+        let endpoints = timeline.recent.endpoints();
+        let endpoints = endpoints.filter(|(_, path, method)| served.contains((path, method)));
+        let rejected_since = |name| {
+            let version = timeline.rejected_since(name);
+            version.filter(|_| self.is_still_rejecting(timeline, name))
+        };
+        let mut rejected: Vec<_> = endpoints
+            .filter_map(|name| Some((rejected_since(name)?, name, timeline.recent.get(name))))
+            .collect();
+        rejected.sort_by_key(|(_, _, count)| std::cmp::Reverse(count.rejected));
+        rejected.truncate(MAX_REJECTING_ENDPOINTS);
+        // Attribute the fleet's 4xx to removed endpoints if those account for at least half. Their count can be too low, because
+        // a restarted node no longer knows the names of removed endpoints.
+        let is_due_to_removal = missed * 2 >= timeline.recent.get(TOTAL).rejected;
+        let fleet_wide = rejected_since(TOTAL).filter(|_| missed == 0 || !is_due_to_removal);
+        if let Some(version) = fleet_wide {
+            rejected.truncate(1);
+            let worst = rejected.first().map(|(_, name, _)| *name);
+            rejected = vec![(version, worst.unwrap_or(TOTAL), timeline.recent.get(TOTAL))];
+        } else if let Some(recovering) = self.open_rejection_incident(TOTAL) {
+            // The fleet's share falls below its limit first, but an endpoint's may be about to follow.
+            rejected.retain(|(version, name, _)| {
+                Some(*version) > recovering.version || self.open_rejection_incident(*name).is_some()
+            });
+        }
+        for (version, (_, path, method), count) in rejected {
+            let symptom = HealthSymptom::Rejected {
+                fleet_wide: fleet_wide.is_some(),
+                endpoint: (!path.is_empty()).then(|| (path.to_owned(), method.to_owned())),
+                requests: count.total,
+                rejected: count.rejected,
+            };
+            out.push(self.finding(since(version), Some(version), symptom));
+        }
+    }
+
+    /// The open incident about the 4xx responses of an endpoint, or of the fleet.
+    fn open_rejection_incident(&self, name: SeriesName<'_>) -> Option<&Incident> {
+        let symptom = HealthSymptom::Rejected {
+            fleet_wide: name == TOTAL,
+            endpoint: Some((name.1.to_owned(), name.2.to_owned())),
+            requests: 0,
+            rejected: 0,
+        };
+        self.latest_incident(&symptom).filter(|it| it.is_open())
+    }
+
+    /// The timeline averages five minutes, and so shows rejections long after they have stopped.
+    fn is_still_rejecting(&self, timeline: &VersionTimeline<'_>, name: SeriesName<'_>) -> bool {
+        let limit = self.limits.individual_error_rate.unwrap_or(0.0);
+        let (requests, margin) = match self.open_rejection_incident(name) {
+            Some(_) => (REQUESTS_TO_RECOVER, limit / 2.0),
+            None => (REQUESTS_TO_OPEN, limit),
+        };
+        let series = CountedSeries {
+            name,
+            class: FailureClass::ServerError,
+        };
+        let steps = self.live.into_iter().flat_map(|it| it.fleet_windows());
+        let steps: Vec<_> = steps.map(|it| series.counts_in(it.1)).collect();
+        let minutes = self
+            .minutes_with_requests(series, self.minute)
+            .map(|it| it.1);
+        let newest = sum_of_first(steps.into_iter().rev(), requests)
+            .or_else(|| sum_of_first(minutes, requests));
+        newest.is_none_or(|it| {
+            it.rejected_share() >= timeline.baseline_of(name).rejected_share() + margin
+        })
+    }
+}
+
+/// Returns `None` if all periods together have fewer than `requests`.
+fn sum_of_first(
+    mut periods: impl Iterator<Item = RequestCounts>,
+    requests: u64,
+) -> Option<RequestCounts> {
+    let mut sum = RequestCounts::default();
+    periods.find_map(|counts| {
+        sum += counts;
+        (sum.total >= requests).then_some(sum)
+    })
+}
