@@ -288,6 +288,7 @@ impl SimulatedFleet {
     fn replace(&mut self, step: usize) {
         for (node, position) in std::mem::take(&mut self.starting) {
             let previous = std::mem::replace(&mut self.serving[position], node);
+            self.call(previous, LimiterEngine::announce_stop);
             self.schedule(2 * MEMBERSHIP_DELAY.end, Event::Stop(previous));
         }
         for position in (0..self.serving.len()).filter(|it| it % REPLACEMENT_STEPS == step) {

@@ -27,6 +27,8 @@ pub(crate) enum Message {
     Pong,
     /// The sender has just started, and lacks its buckets.
     Starting,
+    /// The sender is about to stop, and takes no more buckets.
+    Stopping,
 }
 
 /// Requests up to `tokens` tokens. A retry has the same `id`, and gets the same [`Grant`].
@@ -84,7 +86,7 @@ impl Message {
                     && it.refill_per_second.is_normal()
                     && it.refill_per_second > 0.0
             }
-            Self::Ping | Self::Pong | Self::Starting => true,
+            Self::Ping | Self::Pong | Self::Starting | Self::Stopping => true,
         }
     }
 }

@@ -86,6 +86,7 @@ pub struct LimiterEngine {
     counters: LimiterCounters,
     next_maintenance: Micros,
     warm_up_end: Micros,
+    is_stopping: bool,
 
     keys: IndexMap<BucketKey, KeyState>,
     key_cursor: usize,
@@ -115,6 +116,7 @@ impl LimiterEngine {
             counters: LimiterCounters::default(),
             next_maintenance: 0,
             warm_up_end: 0,
+            is_stopping: false,
             keys: IndexMap::new(),
             key_cursor: 0,
             pending: HashMap::new(),
@@ -129,7 +131,7 @@ impl LimiterEngine {
         }
     }
 
-    /// Sets the fleet's nodes, including this one. A node that is about to stop leaves itself out, and so hands its buckets over.
+    /// Sets the fleet's nodes, including this one.
     pub fn set_members(&mut self, now: Micros, members: Arc<[Member]>) {
         if self.membership.set_members(now, members) {
             self.start_handover(now);
@@ -147,6 +149,16 @@ impl LimiterEngine {
         }
     }
 
+    /// Reports to all members that this node stops, and hands its buckets over. Keep it running for a moment after
+    /// [`Self::is_replicated`], because a receiver may be stopping too, and the buckets then go to another.
+    pub fn announce_stop(&mut self, now: Micros) {
+        for member in self.membership.alive_peers() {
+            self.outbox.send(member.address, Message::Stopping);
+        }
+        self.is_stopping = true;
+        self.handle_stop(now, self.id);
+    }
+
     /// Handles a packet that the caller has authenticated. A sender that is not a known member is served too, because it may have
     /// just joined.
     pub fn handle_packet(&mut self, now: Micros, from: SocketAddr, packet: &[u8]) {
@@ -155,9 +167,15 @@ impl LimiterEngine {
         };
         self.membership.record_packet_from(sender);
         for message in messages {
+            // The sender missed this node's stop, or has started since.
+            if self.is_stopping && matches!(message, Message::Replicate(_) | Message::Starting) {
+                self.outbox.send(from, Message::Stopping);
+            }
             match message {
                 // The requester missed this node's start, and may know a node that has the bucket.
-                Message::Acquire(acquire) if now < self.warm_up_end && !acquire.knows_warm_up => {
+                Message::Acquire(acquire)
+                    if now < self.warm_up_end && !acquire.knows_warm_up && !self.is_stopping =>
+                {
                     self.outbox.send(from, Message::Starting);
                 }
                 Message::Acquire(acquire) => {
@@ -167,11 +185,12 @@ impl LimiterEngine {
                 Message::Grant(grant) => self.handle_grant(now, sender, grant),
                 Message::Release(release) => self.handle_release(now, &release),
                 Message::Replicate(update) => self.handle_update(now, &update),
-                Message::Ping if now < self.warm_up_end => {
+                Message::Ping if now < self.warm_up_end && !self.is_stopping => {
                     self.outbox.send(from, Message::Starting);
                 }
                 Message::Ping => self.outbox.send(from, Message::Pong),
                 Message::Starting => self.handle_start(now, sender, from),
+                Message::Stopping => self.handle_stop(now, sender),
                 Message::Pong => {}
             }
         }
@@ -195,6 +214,9 @@ impl LimiterEngine {
                 self.outbox.send(address, Message::Ping);
             }
             self.membership.end_warm_ups(now);
+            for member in self.membership.end_stops(now) {
+                self.handle_restart(now, member);
+            }
             self.recent_grants.expire(now);
             self.remove_idle_keys(now);
             self.remove_full_buckets(now);

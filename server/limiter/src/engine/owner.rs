@@ -62,7 +62,7 @@ impl LimiterEngine {
             self.take_tokens(now, acquire.key, acquire.limit, acquire)
         };
         if grant.tokens > 0 {
-            self.queue_for_replication(now, acquire.key);
+            self.replicate_change(now, acquire.key);
         }
         grant
     }
@@ -145,7 +145,7 @@ impl LimiterEngine {
         }
         if let Some(bucket) = self.table.buckets.get_mut(&release.key) {
             bucket.release(now, release.limit, release.tokens);
-            self.queue_for_replication(now, release.key);
+            self.replicate_change(now, release.key);
         }
     }
 }

@@ -56,6 +56,16 @@ impl LimiterEngine {
         }
     }
 
+    pub(super) fn handle_stop(&mut self, now: Micros, member: MemberId) {
+        let was_member = self.membership.remove_stopping(now, member);
+        if member == self.id {
+            self.replication.queue.iter_mut().for_each(|it| it.0 = now);
+        }
+        if was_member || member == self.id {
+            self.start_handover(now);
+        }
+    }
+
     fn resend_buckets(&mut self, now: Micros, member: MemberId) {
         if !self.table.buckets.is_empty() {
             self.replication.restarted.push(member);
@@ -63,8 +73,13 @@ impl LimiterEngine {
         }
     }
 
-    pub(super) fn queue_for_replication(&mut self, now: Micros, key: BucketKey) {
-        if let Some(bucket) = self.table.buckets.get_mut(&key)
+    /// While a bucket moves, two nodes may decide about it, so each must learn of the other's consumption at once.
+    pub(super) fn replicate_change(&mut self, now: Micros, key: BucketKey) {
+        if self.membership.is_moving(key) {
+            if let Some(index) = self.table.buckets.get_index_of(&key) {
+                self.send_update(now, index, true);
+            }
+        } else if let Some(bucket) = self.table.buckets.get_mut(&key)
             && !std::mem::replace(&mut bucket.is_queued_for_replication, true)
         {
             self.replication

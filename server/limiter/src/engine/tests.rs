@@ -1,5 +1,7 @@
 //! Tests of single exchanges between engines. `krakend-limiter-bench` measures whole fleets.
 
+mod member_changes;
+
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
@@ -59,10 +61,10 @@ impl TestFleet {
     }
 
     fn key_held_by(&mut self, owner: usize, deputy: usize) -> BucketKey {
-        let replicas = [Some(member(owner)), Some(member(deputy)), None, None];
+        let replicas = [Some(member(owner)), Some(member(deputy))];
         (0..)
             .map(BucketKey)
-            .find(|it| self.engines[0].membership.replicas(*it) == replicas)
+            .find(|it| self.engines[0].membership.replicas(*it)[..2] == replicas)
             .unwrap()
     }
 
@@ -203,27 +205,6 @@ fn a_changed_limit_keeps_the_share_that_is_used() {
 }
 
 #[test]
-fn idle_buckets_survive_the_replacement_of_all_nodes_at_once() {
-    let mut fleet = TestFleet::new(6);
-    fleet.set_members((0..3).map(member));
-    let keys = (0..5_000).map(BucketKey);
-    assert!(
-        keys.clone()
-            .all(|key| fleet.count_admitted(0, key, hourly(3), 2) == 2)
-    );
-    fleet.advance(SECOND);
-    fleet.set_members((3..6).map(member));
-    assert!(!fleet.engines[0].is_replicated());
-    fleet.advance(100 * MILLISECOND);
-    assert!(fleet.engines.iter().all(LimiterEngine::is_replicated));
-    fleet.stalled = vec![0, 1, 2];
-    assert!(
-        keys.into_iter()
-            .all(|key| fleet.count_admitted(3, key, hourly(3), 2) == 1)
-    );
-}
-
-#[test]
 fn a_deputy_continues_the_bucket_of_a_killed_owner() {
     let mut fleet = TestFleet::new(4);
     let key = fleet.key_held_by(1, 2);
@@ -307,48 +288,6 @@ fn an_update_with_an_invalid_number_blocks_no_bucket() {
 }
 
 #[test]
-fn an_owner_that_restarts_unnoticed_admits_nothing_before_it_has_its_buckets_back() {
-    let mut fleet = TestFleet::new(3);
-    let key = fleet.key_held_by(0, 1);
-    assert_eq!(fleet.count_admitted(0, key, hourly(5), 10), 5);
-    fleet.advance(SECOND);
-    fleet.start(0, 1..3);
-    fleet.deliver_once();
-    assert_eq!(fleet.count_admitted(2, key, hourly(5), 10), 0);
-    fleet.advance(2 * SECOND);
-    fleet.set_members((0..3).map(member));
-    fleet.stalled = vec![1, 2];
-    assert_eq!(fleet.count_admitted(0, key, hourly(5), 10), 0);
-}
-
-#[test]
-fn new_nodes_decide_nothing_until_the_previous_owner_has_learned_of_them() {
-    let mut fleet = TestFleet::new(6);
-    let keys = Vec::from_iter((0..200).map(BucketKey));
-    fleet.set_members((0..3).map(member));
-    for key in &keys {
-        assert_eq!(fleet.count_admitted(0, *key, hourly(2), 2), 2);
-    }
-    fleet.advance(SECOND);
-    let admits_any = |fleet: &mut TestFleet, node| {
-        let mut keys = keys.iter();
-        keys.any(|key| fleet.request(node, *key, hourly(2)).is_allowed())
-    };
-    fleet.start(3, 0..3);
-    fleet.start(4, 0..4);
-    fleet.start(5, 0..5);
-    fleet.engines[1].set_members(fleet.now, (0..6).map(member).collect());
-    while fleet.deliver_once() {}
-    assert!(!admits_any(&mut fleet, 1) && !admits_any(&mut fleet, 5));
-    fleet.advance(SECOND);
-    fleet.set_members((0..6).map(member));
-    fleet.advance(2 * SECOND);
-    fleet.set_members((3..6).map(member));
-    fleet.advance(100 * MILLISECOND);
-    assert!(!admits_any(&mut fleet, 4));
-}
-
-#[test]
 fn a_burst_over_several_nodes_gets_the_whole_capacity() {
     for (nodes, pause) in [(3, 0), (3, MILLISECOND), (10, 0), (10, 3 * MILLISECOND)] {
         let (mut fleet, limit) = (TestFleet::new(nodes), RateLimit::new(100.0, 100).unwrap());
@@ -395,21 +334,6 @@ fn an_idle_client_refills_at_the_rate_of_a_raised_limit() {
 }
 
 #[test]
-fn a_node_that_stops_hands_over_to_one_that_has_just_started_and_is_not_listed_yet() {
-    let mut fleet = TestFleet::new(2);
-    fleet.set_members([member(0)]);
-    assert_eq!(fleet.count_admitted(0, BucketKey(1), hourly(3), 5), 3);
-    fleet.advance(SECOND);
-    fleet.start(1, 0..1);
-    fleet.deliver_once();
-    fleet.engines[0].set_members(fleet.now, Arc::new([]));
-    fleet.advance(20 * MILLISECOND);
-    fleet.stalled = vec![0];
-    fleet.set_members([member(1)]);
-    assert_eq!(fleet.count_admitted(1, BucketKey(1), hourly(3), 5), 0);
-}
-
-#[test]
 fn a_refunded_token_can_be_used_again() {
     for (members, node) in [(3, 0), (3, 1), (0, 2)] {
         let mut fleet = TestFleet::new(3);
@@ -422,22 +346,4 @@ fn a_refunded_token_can_be_used_again() {
         }
         assert_eq!(fleet.count_admitted(2, key, hourly(3), 5), 3);
     }
-}
-
-#[test]
-fn a_node_that_missed_the_start_of_two_others_still_gets_no_tokens_from_them() {
-    let mut fleet = TestFleet::new(4);
-    let keys = Vec::from_iter((0..100).map(BucketKey));
-    fleet.set_members([member(3)]);
-    for key in &keys {
-        assert_eq!(fleet.count_admitted(3, *key, hourly(1), 2), 1);
-    }
-    fleet.start(0, 1..4);
-    fleet.engines[0].transmits().for_each(drop);
-    fleet.start(1, 3..4);
-    fleet.start(2, 3..4);
-    assert!(
-        keys.iter()
-            .all(|key| !fleet.request(0, *key, hourly(1)).is_allowed())
-    );
 }

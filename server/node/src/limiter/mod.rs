@@ -25,6 +25,8 @@ const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
 /// Longer than the leader needs to notice a dead node.
 const CUT_OFF_DELAY: Duration = Duration::from_secs(15);
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// A node that received buckets has this long to report that it is stopping too.
+const HANDOVER_LINGER: Duration = Duration::from_millis(250);
 const HANDOVER_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The node's part in its fleet's rate limits.
@@ -159,22 +161,21 @@ impl LimiterService {
 
     /// Sends this node's buckets to their next owners.
     pub async fn hand_over(&self) {
-        self.change(|it| it.is_leaving = true);
-        let members = self.view.borrow().members.clone();
-        if !self
-            .limiter
-            .inspect(|it| it.has_peers() && it.counters().buckets > 0)
-        {
+        if !self.limiter.inspect(|it| it.has_peers()) {
             return;
         }
+        self.limiter.drive(|engine, now| engine.announce_stop(now));
+        self.change(|it| it.is_leaving = true);
         let deadline = Instant::now() + HANDOVER_TIMEOUT;
-        self.limiter
-            .drive(|engine, now| engine.set_members(now, members));
+        let mut idle_since = None;
         while Instant::now() < deadline {
-            let is_replicated = self.limiter.inspect(|it| it.is_replicated());
+            let (is_replicated, buckets) = self
+                .limiter
+                .inspect(|it| (it.is_replicated(), it.counters().buckets));
+            idle_since = is_replicated.then(|| idle_since.unwrap_or_else(Instant::now));
             // The driver needs a moment to send the last packets.
             tokio::time::sleep(HANDOVER_POLL_INTERVAL).await;
-            if is_replicated {
+            if idle_since.is_some_and(|it| buckets == 0 || it.elapsed() >= HANDOVER_LINGER) {
                 return;
             }
         }
@@ -199,9 +200,9 @@ impl LimiterService {
             let known = state.gossip.as_ref().map(GossipHandle::members);
             // The others send a node its buckets only while it is a member of gossip.
             let is_left_out = state.is_leaving || known.is_none();
-            let members = state
-                .peers
-                .members(&known.unwrap_or_default(), is_left_out.then_some(own));
+            let known = known.unwrap_or_default();
+            state.peers.record_departures(&known);
+            let members = state.peers.members(&known, is_left_out.then_some(own));
             view.members = members.into();
         }
         let is_incomplete = self.limiter.inspect(|it| it.connectivity().reachable) < expected;

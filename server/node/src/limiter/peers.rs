@@ -25,6 +25,9 @@ struct LimiterPeer {
     address: SocketAddr,
     /// Whether the leader has contact with the node.
     is_active: bool,
+    /// Whether gossip last saw the node stop in order. Gossip forgets that when this node restarts.
+    #[serde(default)]
+    has_left: bool,
 }
 
 pub fn member_id(node: Uuid) -> MemberId {
@@ -42,7 +45,14 @@ impl LimiterPeers {
             let id = Uuid::from_slice(&peer.node_id).unwrap_or_default();
             let is_active = peer.is_active;
             match peer.address.parse() {
-                Ok(address) => self.nodes.insert(id, LimiterPeer { address, is_active }),
+                Ok(address) => self.nodes.insert(
+                    id,
+                    LimiterPeer {
+                        address,
+                        is_active,
+                        has_left: false,
+                    },
+                ),
                 Err(_) => self.nodes.remove(&id),
             };
         }
@@ -50,6 +60,14 @@ impl LimiterPeers {
 
     pub fn address_of(&self, node: Uuid) -> Option<SocketAddr> {
         self.nodes.get(&node).map(|it| it.address)
+    }
+
+    pub fn record_departures(&mut self, gossip: &[GossipMember]) {
+        for member in gossip {
+            if let Some(peer) = self.nodes.get_mut(&member.id) {
+                peer.has_left = matches!(member.state, MemberState::Left | MemberState::Withdrawn);
+            }
+        }
     }
 
     /// The number of nodes that `own` should reach, including itself.
@@ -65,20 +83,19 @@ impl LimiterPeers {
     /// buckets.
     pub fn members(&self, gossip: &[GossipMember], left_out: Option<Uuid>) -> Vec<Member> {
         let gossip: HashMap<_, _> = gossip.iter().map(|it| (it.id, it)).collect();
-        let listed = self.nodes.iter().filter(|it| Some(*it.0) != left_out);
-        let members = listed.filter_map(|(id, peer)| {
+        let listed = self
+            .nodes
+            .iter()
+            .filter(|it| Some(*it.0) != left_out && !it.1.has_left);
+        let members = listed.map(|(id, peer)| {
             let known = gossip.get(id);
-            let is_alive = match known.map(|it| it.state) {
-                Some(MemberState::Left | MemberState::Withdrawn) => return None,
-                Some(state) => state.is_active(),
-                None => peer.is_active,
-            };
+            let is_alive = known.map_or(peer.is_active, |it| it.state.is_active());
             let ip = known.map_or(peer.address.ip(), |it| it.addr.ip());
-            Some(Member {
+            Member {
                 id: member_id(*id),
                 address: SocketAddr::new(ip.to_canonical(), peer.address.port()),
                 is_alive,
-            })
+            }
         });
         let mut members: Vec<_> = members.collect();
         members.sort_by_key(|it| it.id);
@@ -121,6 +138,9 @@ mod tests {
             addr: ([10, 0, 0, 2], 7000).into(),
             state,
         });
+        peers.record_departures(&gossip);
+        let restarted: LimiterPeers = serde_json::from_value(serde_json::json!(peers)).unwrap();
+        assert_eq!(restarted.members(&[], None).len(), 4);
         let members = peers.members(&gossip, Some(Uuid::from_u128(1)));
         let members = Vec::from_iter(
             members
