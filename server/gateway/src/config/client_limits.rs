@@ -1,5 +1,7 @@
 //! Reports per-client rate limits that cannot identify clients as their author expects.
 
+use http::HeaderName;
+use http::header::AUTHORIZATION;
 use serde_json::Value;
 
 use super::linter::{ConfigLinter, ConfigObject};
@@ -59,6 +61,19 @@ pub fn check_endpoint(linter: &mut ConfigLinter, endpoint: &ConfigObject<'_>, pa
     }
 }
 
+/// Whether a limit goes by a header for credentials, and an endpoint reads them from another header or from the query.
+fn misses_credentials(options: &Value, config: &ServiceConfig) -> bool {
+    let header = options["key"]
+        .as_str()
+        .and_then(|it| it.parse::<HeaderName>().ok());
+    let (Some(header), Ok(auth)) = (header, ServiceAuthentication::new(config)) else {
+        return false;
+    };
+    let mut used = auth.key_headers.iter().chain(&auth.token_headers);
+    (header == AUTHORIZATION || used.clone().any(|it| *it == header))
+        && (!auth.key_redactor.is_empty() || used.any(|it| *it != header))
+}
+
 /// Checks the shared and tiered limits against the proxies that the service trusts, and the headers that its checks set.
 pub fn check_service(linter: &mut ConfigLinter, root: &ConfigObject<'_>, config: &ServiceConfig) {
     let mut auth = None;
@@ -73,6 +88,13 @@ pub fn check_service(linter: &mut ConfigLinter, root: &ConfigObject<'_>, config:
                 }
                 "param" if object.pointer.is_empty() => {
                     "with the strategy \"param\", every endpoint without this parameter responds with 429; limit the endpoints that have it"
+                }
+                "header"
+                    if !pointer.contains("/tiers/")
+                        && object.pointer.is_empty()
+                        && misses_credentials(options, config) =>
+                {
+                    "some endpoints take their key or token from elsewhere; there a client gets 429 without this header, and a new bucket with each value of it; set this limit on the endpoints, or in a tier"
                 }
                 _ => continue,
             };
@@ -90,6 +112,32 @@ pub fn check_service(linter: &mut ConfigLinter, root: &ConfigObject<'_>, config:
         {
             let message = "no key or token check sets this header, so a client can choose its tier unless a proxy overwrites it; name it in \"propagate_role\" or \"propagate_claims\"";
             linter.warn_if_embedded("option", format!("{pointer}/tier_key"), message);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use crate::config::{CheckStrictness, check};
+
+    #[test]
+    fn a_service_limit_that_misses_an_endpoints_credentials_gets_a_warning() {
+        for (strategy, is_reported) in [("header", false), ("query_string", true)] {
+            let limit = json!({"client_max_rate": 5, "strategy": "header", "key": "Authorization"});
+            let document = json!({
+                "version": 3,
+                "extra_config": {"qos/ratelimit/service/redis": limit},
+                "endpoints": [{
+                    "endpoint": "/a",
+                    "backend": [{"host": ["http://b"], "url_pattern": "/"}],
+                    "extra_config": {"auth/api-keys": {"strategy": strategy}},
+                }],
+            });
+            let report =
+                check(document.to_string().as_bytes(), CheckStrictness::Strict).to_string();
+            assert_eq!(report.contains("from elsewhere"), is_reported, "{report}");
         }
     }
 }

@@ -101,6 +101,8 @@ async fn a_limit_in_shadow_mode_counts_what_it_would_reject_and_shows_clients_no
         gateway.limited_clients(),
         [("GET /a".into(), "sha256:ba7816bf".into(), true, 4)]
     );
+    gateway.apply(&json!({}), &json!({SHARED: per_header(2, "Authorization")}));
+    assert_eq!(gateway.admitted("/a", secret).await, 2);
 }
 
 #[tokio::test]

@@ -60,6 +60,12 @@ impl LimitOptions {
                 );
                 reader.diagnostics.warn(format!("/{prefix}capacity"), message);
             }
+            if rate >= 2.0 && capacity == 0.0 && every.as_secs() > 1 {
+                let message = format!(
+                    "without {prefix}capacity, a burst is only the rate of one second, and at least one request; to allow the whole period's requests at once, set it to {rate}"
+                );
+                reader.diagnostics.warn(format!("/{prefix}max_rate"), message);
+            }
             Quota::new(rate, every, capacity as u64, allows_on_failure)
         });
         if overall.is_none() && per_client.is_none() {
@@ -92,12 +98,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_option_that_has_no_effect_gets_a_warning() {
+    fn an_option_without_its_expected_effect_gets_a_warning() {
         for (options, warnings) in [
             (json!({"client_max_rate": 5, "client_capacity": 5}), 0),
             (json!({"client_max_rate": 5, "capacity": 5}), 1),
             (json!({"max_rate": 5, "client_capacity": 5}), 1),
             (json!({"max_rate": 5, "every": "0s"}), 1),
+            (json!({"max_rate": 100, "every": "1m"}), 1),
+            (json!({"max_rate": 100, "capacity": 1, "every": "1m"}), 0),
         ] {
             let mut diagnostics = Diagnostics::default();
             LimitOptions::parse(&options, LimitScope::Fleet, &mut diagnostics);

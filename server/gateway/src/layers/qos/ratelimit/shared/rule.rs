@@ -32,8 +32,10 @@ impl LimitRule {
             .limiter
             .fleet_limits
             .fetch_add(is_for_fleet, Ordering::Relaxed);
+        // During a rollout, a trial on the canary must not empty the buckets that the other nodes enforce.
+        let mode = if options.is_shadow { ", shadow" } else { "" };
         Self {
-            bucket_name: without_parameter_names(&name),
+            bucket_name: without_parameter_names(&name) + mode,
             name,
             scope: options.scope,
             is_shadow: options.is_shadow,
