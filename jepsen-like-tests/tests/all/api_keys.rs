@@ -274,6 +274,7 @@ async fn krakend_ce_gets_revocations_from_its_front_door_and_never_api_keys() ->
     let mut document = json!({"version": 3, "host": [backend.url()], "endpoints": [
         {"endpoint": "/a", "backend": [{"url_pattern": "/users/1"}], "extra_config": {"auth/validator": tokens::validator(dir)}},
     ]});
+    document["extra_config"] = json!({"security/cors": {"allow_origins": ["*"]}});
     pool.publish_document(&group, &document).await?;
     let [eve, ada] = ["eve", "ada"].map(|it| tokens::sign(&json!({"sub": it})));
     let (eve, ada) = (eve?, ada?);
@@ -281,6 +282,10 @@ async fn krakend_ce_gets_revocations_from_its_front_door_and_never_api_keys() ->
     cli_line(&group, "revocations add sub eve --wait")?;
     ensure!(status(&pool, 0, ("/a", &eve)).await? == 401);
     ensure!(status(&pool, 0, ("/a", &ada)).await? == 200);
+    let from_browser = HttpRequest::get("/a").header("origin", "https://shop.example");
+    let from_browser = from_browser.header("authorization", format!("Bearer {eve}"));
+    let response = from_browser.send(pool.public(0), TIMEOUT).await?;
+    ensure!(response.status == 401 && response.headers.contains_key("access-control-allow-origin"));
     cli_line(&group, "revocations remove sub eve --wait")?;
     ensure!(status(&pool, 0, ("/a", &eve)).await? == 200);
 

@@ -195,7 +195,7 @@ pub enum CommandError {
     #[error("there is no destination {0:?}: `krakend-cluster-manager notifications` lists them")]
     NoSuchDestination(String),
     #[error(
-        "the fleet has no valid API key {0:?}: `krakend-cluster-manager api-keys list` shows them"
+        "the fleet has no valid API key {0:?}, or none with the given id: `krakend-cluster-manager api-keys list` shows them"
     )]
     NoSuchApiKey(String),
     #[error(

@@ -114,6 +114,18 @@ impl TokenScreen {
         }
         Ok(Credentials::unverified(texts, generation).watch(store))
     }
+
+    /// Removes every header from which any endpoint could take a token.
+    pub fn remove_tokens(&self, headers: &mut HeaderMap) {
+        for name in self
+            .all
+            .iter()
+            .map(|it| &it.header)
+            .chain([&AUTHORIZATION, &COOKIE])
+        {
+            headers.remove(name);
+        }
+    }
 }
 
 /// No client sends the JSON serialization, so it counts as revoked instead of being parsed. So do claims that only KrakenD
@@ -155,8 +167,11 @@ mod tests {
             let request = http::Request::get(path)
                 .header(name, value.as_bytes())
                 .body(());
-            let head = request.expect("a request").into_parts().0;
-            screen.check(&store, routes.as_ref(), &head).is_err()
+            let mut head = request.expect("a request").into_parts().0;
+            let is_rejected = screen.check(&store, routes.as_ref(), &head).is_err();
+            screen.remove_tokens(&mut head.headers);
+            assert!(head.headers.is_empty(), "{name}");
+            is_rejected
         };
         // The payload is {"sub":"eve"}.
         for (name, value) in [

@@ -54,14 +54,20 @@ async fn forward(
     }
     prepare_request(&mut parts.headers, client, instance.needs_forwarded_proto);
     if let Some(screen) = &instance.token_screen {
-        let Ok(watch) = screen.check(&state.access, instance.routes.as_ref(), &parts) else {
-            // KrakenD's own 401 has no body either.
-            tracker.set_status(StatusCode::UNAUTHORIZED);
-            let mut response = Response::new(Either::Right(Full::default()));
-            *response.status_mut() = StatusCode::UNAUTHORIZED;
-            return response;
-        };
-        tracker.revocation = watch;
+        match screen.check(&state.access, instance.routes.as_ref(), &parts) {
+            Ok(watch) => tracker.revocation = watch,
+            // A browser reads a 401 only with the CORS headers, which KrakenD adds to its own.
+            Err(_) if parts.headers.contains_key(http::header::ORIGIN) => {
+                screen.remove_tokens(&mut parts.headers)
+            }
+            Err(_) => {
+                // KrakenD's own 401 has no body either.
+                tracker.set_status(StatusCode::UNAUTHORIZED);
+                let mut response = Response::new(Either::Right(Full::default()));
+                *response.status_mut() = StatusCode::UNAUTHORIZED;
+                return response;
+            }
+        }
     }
 
     let comparison = state.comparison().filter(|_| body.is_end_stream());
