@@ -157,8 +157,8 @@ pub fn main() -> ExitCode {
     } else {
         run_as_node(&arguments, &tokio)
     };
-    // Tasks that are still blocked must not delay the exit.
-    tokio.shutdown_background();
+    // Tasks that are still blocked must not delay the exit. After a shutdown of the runtime, their next timer would panic.
+    std::mem::forget(tokio);
     krakend_log::flush();
     code
 }
