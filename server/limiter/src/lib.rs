@@ -8,6 +8,7 @@ mod bucket_table;
 mod engine;
 mod key_state;
 mod limit;
+mod member_list;
 mod membership;
 mod message;
 mod outbox;

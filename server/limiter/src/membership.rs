@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::member_list::MemberList;
 use crate::{BucketKey, MILLISECOND, Micros};
 
 /// Keys are assigned to nodes in this many slots, so that the assignment can be cached.
@@ -63,14 +64,7 @@ const MAX_REPLICAS: usize = 7;
 #[derive(Debug)]
 pub(crate) struct Membership {
     own_id: MemberId,
-    /// The caller's list, sorted by id.
-    listed: Arc<[Member]>,
-    /// Started nodes that the list lacks or has as down. They are members during their warm-up, so that a node which stops right
-    /// after them can hand over to them.
-    unlisted: BTreeMap<MemberId, Member>,
-    /// Both of these without the stopping ones, sorted by id.
-    members: Arc<[Member]>,
-    alive: usize,
+    members: MemberList,
     /// Each entry is valid only in the generation that it names, so that a change of members does not have to clear them all.
     replicas_by_slot: Vec<(u32, ReplicaIndexes)>,
     generation: u32,
@@ -80,8 +74,6 @@ pub(crate) struct Membership {
     warming: BTreeMap<MemberId, Micros>,
     /// The end of each member's settling time, which follows its warm-up.
     settling: BTreeMap<MemberId, Micros>,
-    /// The nodes that have reported their stop, each with the time from which the list counts again.
-    stopping: BTreeMap<MemberId, Micros>,
     silent_rounds: u32,
     ping_cursor: usize,
 }
@@ -90,16 +82,12 @@ impl Membership {
     pub fn new(own_id: MemberId) -> Self {
         Self {
             own_id,
-            listed: Arc::new([]),
-            unlisted: BTreeMap::new(),
-            members: Arc::new([]),
-            alive: 0,
+            members: MemberList::default(),
             replicas_by_slot: vec![(0, [None; MAX_REPLICAS]); SLOTS],
             generation: 1,
             suspects: BTreeMap::new(),
             warming: BTreeMap::new(),
             settling: BTreeMap::new(),
-            stopping: BTreeMap::new(),
             silent_rounds: 0,
             ping_cursor: mix(own_id.0) as u16 as usize,
         }
@@ -110,96 +98,71 @@ impl Membership {
         if !members.is_sorted_by_key(|it| it.id) {
             Arc::make_mut(&mut members).sort_by_key(|it| it.id);
         }
-        if members == self.listed {
+        if *members == *self.members.listed() {
             return false;
         }
         // A member that was only cut off still has its buckets, and the first list says nothing about who is new.
         for member in members.iter().filter(|it| it.is_alive) {
             let is_known =
-                find(&self.members, member.id).is_some() || self.stopping.contains_key(&member.id);
-            if !self.members.is_empty() && !is_known {
+                self.members.get(member.id).is_some() || self.members.is_stopping(member.id);
+            if !self.members.listed().is_empty() && !is_known {
                 self.warming.insert(member.id, now + WARM_UP_TIME);
             }
-            self.unlisted.remove(&member.id);
         }
-        self.listed = members;
-        self.rebuild();
+        self.members.set_listed(members);
+        self.handle_change();
         true
     }
 
-    fn rebuild(&mut self) {
-        self.members = self.listed.clone();
-        if !self.unlisted.is_empty() || !self.stopping.is_empty() {
-            let mut all = Vec::with_capacity(self.listed.len() + self.unlisted.len());
-            let mut rest = &self.listed[..];
-            for member in self.unlisted.values() {
-                all.extend_from_slice(&rest[..rest.partition_point(|it| it.id < member.id)]);
-                all.push(*member);
-                rest = &rest[rest.partition_point(|it| it.id <= member.id)..];
-            }
-            all.extend_from_slice(rest);
-            let mut stopping = self.stopping.keys().peekable();
-            all.retain(|member| {
-                while stopping.next_if(|id| **id < member.id).is_some() {}
-                stopping.peek() != Some(&&member.id)
-            });
-            self.members = all.into();
-        }
-        self.alive = self.members.iter().filter(|it| it.is_alive).count();
-        self.suspects.retain(|id, _| is_alive(&self.members, *id));
+    fn handle_change(&mut self) {
+        self.suspects.retain(|id, _| self.members.is_alive(*id));
         self.generation = self.generation.wrapping_add(1);
     }
 
     /// Makes a started node a member, unless this node limits by itself. Its warm-up must follow.
     pub fn add_started(&mut self, id: MemberId, address: SocketAddr) {
-        if self.stopping.remove(&id).is_some() {
-            self.rebuild();
+        if self.members.is_alive(id) {
+            return;
         }
-        if !self.listed.is_empty() && !is_alive(&self.members, id) {
+        self.members.cancel_stop(id);
+        if !self.members.listed().is_empty() && !self.members.is_alive(id) {
             let is_alive = true;
-            self.unlisted.insert(
+            self.members.add_unlisted(Member {
                 id,
-                Member {
-                    id,
-                    address,
-                    is_alive,
-                },
-            );
-            self.warming.remove(&id);
-            self.rebuild();
+                address,
+                is_alive,
+            });
         }
+        self.warming.remove(&id);
+        self.handle_change();
     }
 
     /// Returns whether the node was a member.
     pub fn remove_stopping(&mut self, now: Micros, id: MemberId) -> bool {
-        let is_member = find(&self.members, id).is_some();
-        self.stopping.entry(id).or_insert(now + STOPPING_TIME);
+        let was_member = self.members.get(id).is_some();
+        self.members.begin_stop(id, now + STOPPING_TIME);
         self.warming.remove(&id);
-        self.unlisted.remove(&id);
-        if is_member {
-            self.rebuild();
-        }
-        is_member
+        self.handle_change();
+        was_member
+    }
+
+    pub fn cancel_stop(&mut self, id: MemberId) {
+        self.members.cancel_stop(id);
+        self.handle_change();
     }
 
     /// Returns the nodes that reported their stop, and are still or again listed. They need a warm-up.
     pub fn end_stops(&mut self, now: Micros) -> Vec<MemberId> {
-        let ended = self
-            .stopping
-            .extract_if(.., |_, end| *end <= now)
-            .map(|it| it.0);
-        let listed: Vec<_> = ended
-            .filter(|id| find(&self.listed, *id).is_some())
-            .collect();
+        let listed = self.members.expire_stops(now);
         if !listed.is_empty() {
-            self.rebuild();
+            self.handle_change();
         }
         listed
     }
 
     /// Returns whether the member is alive and was not warming up before.
     pub fn start_warm_up(&mut self, now: Micros, id: MemberId) -> bool {
-        let begins = is_alive(&self.members, id) && !self.warming.contains_key(&id);
+        let begins = self.members.is_alive(id) && !self.warming.contains_key(&id);
         if begins {
             self.warming.insert(id, now + WARM_UP_TIME);
             self.generation = self.generation.wrapping_add(1);
@@ -219,30 +182,33 @@ impl Membership {
         let mut has_changed = self.settling.extract_if(.., |_, end| *end <= now).count() > 0;
         for (id, _) in self.warming.extract_if(.., |_, end| *end <= now) {
             self.settling.insert(id, now + SETTLING_TIME);
-            self.unlisted.remove(&id);
+            self.members.remove_unlisted(id);
             has_changed = true;
         }
         if has_changed {
-            self.rebuild();
+            self.handle_change();
         }
     }
 
     /// Whether other nodes may consider another one the key's owner, or will in a moment.
     pub fn is_moving(&mut self, key: BucketKey) -> bool {
-        if self.warming.is_empty() && self.settling.is_empty() && self.stopping.is_empty() {
-            return false;
-        }
-        let mut replicas = self.replicas(key).into_iter().flatten();
-        !is_alive(&self.members, self.own_id) || replicas.any(|it| self.is_new(it.id))
+        let has_new_members = !self.warming.is_empty() || !self.settling.is_empty();
+        self.members.is_stopping(self.own_id)
+            || (has_new_members
+                && self
+                    .replicas(key)
+                    .iter()
+                    .flatten()
+                    .any(|it| self.is_new(it.id)))
     }
 
     pub fn alive_peers(&self) -> impl Iterator<Item = &Member> {
-        let alive = self.members.iter().filter(|it| it.is_alive);
+        let alive = self.members.all().iter().filter(|it| it.is_alive);
         alive.filter(|it| it.id != self.own_id)
     }
 
     pub fn has_peers(&self) -> bool {
-        self.members.iter().any(|it| it.id != self.own_id)
+        self.members.all().iter().any(|it| it.id != self.own_id)
     }
 
     pub fn replicas(&mut self, key: BucketKey) -> Replicas {
@@ -251,16 +217,16 @@ impl Membership {
             self.replicas_by_slot[slot] = (self.generation, self.rank_replicas(slot));
         }
         let indexes = self.replicas_by_slot[slot].1;
-        indexes.map(|index| Some(self.members[usize::from(index?)]))
+        indexes.map(|index| Some(self.members.all()[usize::from(index?)]))
     }
 
     fn rank_replicas(&self, slot: usize) -> ReplicaIndexes {
-        let current = best::<2>(&self.members, slot, None, |id| !self.is_warming(id));
+        let current = best::<2>(self.members.all(), slot, None, |id| !self.is_warming(id));
         let mut ranked = Vec::from(current);
         if !self.warming.is_empty() || !self.settling.is_empty() {
-            let previous = best::<2>(&self.members, slot, None, |id| !self.is_new(id));
+            let previous = best::<2>(self.members.all(), slot, None, |id| !self.is_new(id));
             ranked.extend(previous);
-            ranked.extend(best::<3>(&self.members, slot, previous[1], |id| {
+            ranked.extend(best::<3>(self.members.all(), slot, previous[1], |id| {
                 self.is_new(id)
             }));
         }
@@ -287,7 +253,7 @@ impl Membership {
 
     /// Returns whether the member was not a suspect before.
     pub fn suspect(&mut self, member: Member) -> bool {
-        is_alive(&self.members, member.id)
+        self.members.is_alive(member.id)
             && self.suspects.insert(member.id, member.address).is_none()
     }
 
@@ -299,13 +265,14 @@ impl Membership {
     /// Starts a round of pings, and returns their addresses: all suspects, and the next member in turn. The latter reveals blocked
     /// UDP even while gossip, which has another socket, works.
     pub fn next_ping_round(&mut self) -> Vec<SocketAddr> {
-        let count = self.members.len();
+        let count = self.members.all().len();
         let mut indexes = (1..=count).map(|offset| (self.ping_cursor + offset) % count);
-        let next =
-            indexes.find(|it| self.members[*it].is_alive && self.members[*it].id != self.own_id);
+        let next = indexes.find(|it| {
+            self.members.all()[*it].is_alive && self.members.all()[*it].id != self.own_id
+        });
         self.ping_cursor = next.unwrap_or(0);
         self.silent_rounds = next.map_or(0, |_| self.silent_rounds.saturating_add(1));
-        let next = next.map(|it| self.members[it].address);
+        let next = next.map(|it| self.members.all()[it].address);
         self.suspects.values().copied().chain(next).collect()
     }
 
@@ -317,10 +284,10 @@ impl Membership {
         let responding = if self.is_isolated() {
             0
         } else {
-            self.alive - self.suspects.len()
+            self.members.alive_count() - self.suspects.len()
         };
         Connectivity {
-            members: self.members.len().max(1),
+            members: self.members.all().len().max(1),
             reachable: responding.max(1),
         }
     }
@@ -346,15 +313,6 @@ fn best<const N: usize>(
         }
     }
     best
-}
-
-fn find(members: &[Member], id: MemberId) -> Option<&Member> {
-    let index = members.binary_search_by_key(&id, |it| it.id).ok()?;
-    Some(&members[index])
-}
-
-fn is_alive(members: &[Member], id: MemberId) -> bool {
-    find(members, id).is_some_and(|it| it.is_alive)
 }
 
 /// The finalizer of SplitMix64. It is part of the protocol, because all nodes must choose the same owners.

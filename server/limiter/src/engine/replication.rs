@@ -44,6 +44,7 @@ impl LimiterEngine {
 
     /// Sends a member its buckets again, after a restart that was too quick for gossip to notice.
     pub fn handle_restart(&mut self, now: Micros, member: MemberId) {
+        self.membership.cancel_stop(member);
         self.membership.start_warm_up(now, member);
         self.resend_buckets(now, member);
     }

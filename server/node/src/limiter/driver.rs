@@ -53,7 +53,10 @@ pub fn spawn(
             .enable_all()
             .build()?;
         runtime.block_on(async {
-            driver.run(UdpSocket::from_std(socket)?, view).await;
+            let socket = UdpSocket::from_std(socket)?;
+            // `try_send_to` fails until Tokio knows that the socket is writable, which would lose the report of the start.
+            socket.writable().await?;
+            driver.run(socket, view).await;
             io::Result::Ok(())
         })
     };
@@ -138,5 +141,39 @@ impl LimiterDriver {
         {
             tracing::trace!("cannot send to the limiter at {}: {error}", transmit.to);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use krakend_limiter::{LimiterConfig, LimiterEngine};
+
+    use super::*;
+
+    #[test]
+    fn the_first_packet_reports_the_start() {
+        let [own, peer] = [(); 2].map(|()| std::net::UdpSocket::bind("127.0.0.1:0").unwrap());
+        let listed = Member {
+            id: MemberId(2),
+            address: peer.local_addr().unwrap(),
+            is_alive: true,
+        };
+        let view = FleetView {
+            identity: Some((MemberId(1), [0; 16])),
+            secrets: vec![[1; 32]],
+            members: Arc::new([listed]),
+        };
+        let mut authenticator = PacketAuthenticator::new(listed.id, 0);
+        authenticator.set_keys(&view.secrets, &[0; 16]);
+        let mut engine = LimiterEngine::new(listed.id, LimiterConfig::default());
+        engine.set_members(0, view.members.clone());
+        let view = watch::Sender::new(view);
+        spawn(own, Arc::default(), view.subscribe()).unwrap();
+
+        let mut buffer = [0; MAX_SEALED_BYTES];
+        let (length, from) = peer.recv_from(&mut buffer).unwrap();
+        let packet = authenticator.open(from, &buffer[..length]).unwrap();
+        engine.handle_packet(0, from, packet.payload);
+        assert!(engine.has_peers());
     }
 }
