@@ -159,7 +159,9 @@ async fn each_credential_has_one_bucket_however_it_is_spelled() {
     let service = json!({"qos/ratelimit/service/redis": per_header(2, "Authorization")});
     let limited = LimitedGateway::start(&service, &json!({"auth/api-keys": {}})).await;
     limited.gateway.set_key("acme", "abc", "gold", u64::MAX);
+    limited.gateway.set_key("acme", "ended", "gold", 1);
     for (value, admitted) in [
+        ("Bearer ended", 2),
         ("Bearer abc", 2),
         // The same key, as the user `abc` with a password.
         ("Basic YWJjOng=", 0),

@@ -83,6 +83,6 @@ fn partitioned(state: &ClusterState, fleet: &FleetName, now: Millis) -> Option<A
     Some(
         alarm
             .value(IncidentValue::count(count as u64))
-            .advice(". Open UDP port 7002 between the fleet's nodes; `nodes log` shows if a node cannot listen on it"),
+            .advice(". Open UDP port 7002, or that of `limits_listen`, between the fleet's nodes; `nodes log` shows if a node cannot listen on it"),
     )
 }

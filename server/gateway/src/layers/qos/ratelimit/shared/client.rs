@@ -19,12 +19,13 @@ use crate::layers::BuildContext;
 use crate::layers::auth::api_keys::{KnownKeys, key_in_header};
 use crate::layers::auth::keys::decode;
 use crate::layers::qos::ratelimit::bucket::RateLimitOptionReader;
+use crate::samples::wall_clock_ms;
 
 const MAX_LABEL_CHARS: usize = 100;
 const LENIENT_BASE64: GeneralPurpose =
     GeneralPurpose::new(&STANDARD, NO_PAD.with_decode_allow_trailing_bits(true));
 /// Parts of names that identify a login, beside those that name a secret anywhere.
-const LOGIN_NAMES: [&str; 5] = ["session", "-sid", "jwt", "pwd", "ticket"];
+const LOGIN_NAMES: [&str; 6] = ["access", "session", "-sid", "jwt", "pwd", "ticket"];
 /// The starts of a token, a managed API key and an authentication scheme.
 const CREDENTIAL_PREFIXES: [&str; 4] = ["eyJ", "kcmk_", "Bearer ", "Basic "];
 
@@ -136,7 +137,11 @@ impl ClientIdentifier {
                 may_have_token,
             } => {
                 let credentials = &request.credentials;
-                let find_key = || Some(keys.as_ref()?.find(&key_in_header(header(name)?)?)?.key);
+                let find_key = || {
+                    let key = keys.as_ref()?.find(&key_in_header(header(name)?)?)?.key;
+                    // A key that has ended must not use up the limit of its successor.
+                    (wall_clock_ms() < key.end_ms()).then_some(key)
+                };
                 let claims = credentials.claims().filter(|_| *may_have_token);
                 match (credentials.api_key.clone().or_else(find_key), claims) {
                     (Some(key), _) => ClientId::ApiKey(key),
