@@ -6,11 +6,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::live_onset::has_failed_since;
+use super::live_onset::{has_ended, has_failed_since};
 use super::onset::FailureOnset;
 use super::recent_counts::{CountedSeries, MinuteCounts, RequestCounts};
 use super::removed_endpoints::ServedEndpoints;
-use super::{FleetHealthCheck, HealthFinding, HealthSymptom};
+use super::{FleetHealthCheck, HealthFinding, HealthSymptom, LOOKBACK_MINUTES};
 use crate::series::{
     MINUTE_MS, NO_ROUTE, PackedWindow, SeriesKind, SeriesName, TieredWindowKey, WindowTier,
     align_down,
@@ -106,7 +106,7 @@ impl FleetHealthCheck<'_> {
                 MAX_FINDINGS_PER_KIND
             };
             let mut failing: Vec<_> = failing.collect();
-            self.refine_starts(&mut failing, limit.unwrap_or(1.0));
+            self.refine_by_steps(&mut failing, limit.unwrap_or(1.0));
             failures.extend(most_important(failing, max));
         }
         let (mut blamed, first_finding) = (BTreeSet::new(), out.len());
@@ -139,10 +139,32 @@ impl FleetHealthCheck<'_> {
         }
     }
 
-    /// Moves the start of each new failure from its minute to its step of ten seconds, because other incidents may have been
-    /// reported in between.
-    pub(super) fn refine_starts(&self, failures: &mut [(SeriesName<'_>, Failure)], limit: f64) {
+    /// Drops the new failures that are already over, as those are that the limit on findings held back during an outage. Moves the
+    /// start of the others from its minute to its step of ten seconds, because other incidents may have been reported in between.
+    pub(super) fn refine_by_steps(
+        &self,
+        failures: &mut Vec<(SeriesName<'_>, Failure)>,
+        limit: f64,
+    ) {
         let Some(live) = self.live else { return };
+        let fleet = HealthSymptom::Fleet {
+            requests: 0,
+            failed: 0,
+            worst: None,
+        };
+        let lookback = self.now.saturating_sub(LOOKBACK_MINUTES * MINUTE_MS)..Millis::MAX;
+        let had_outage = self
+            .latest_incident(&fleet)
+            .is_some_and(|it| it.overlaps(&lookback));
+        let newest_ms = live.fleet_windows().last().map_or(0, |it| it.0.start);
+        failures.retain(|(name, failure)| {
+            let (name, class) = (*name, failure.symptom.failure_class());
+            let series = CountedSeries { name, class };
+            let is_quiet = || has_failed_since(live, series, newest_ms, limit) == Some(false);
+            failure.is_open
+                || !(has_ended(live, series, failure.counts.error_rate(), limit)
+                    || (had_outage && is_quiet()))
+        });
         for (name, failure) in failures.iter_mut().filter(|it| !it.1.is_open) {
             let (name, class) = (*name, failure.symptom.failure_class());
             let series = CountedSeries { name, class };

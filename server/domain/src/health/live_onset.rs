@@ -106,3 +106,21 @@ pub(super) fn has_failed_since(
     (live.complete_from_ms() <= since_ms)
         .then(|| windows.any(|it| series.counts_in(it.1).error_rate() >= limit / 2.0))
 }
+
+/// Whether so many of the newest requests stayed well below `limit` that failures at `rate` would have shown.
+pub(super) fn has_ended(
+    live: &LiveStatisticsSnapshot,
+    series: CountedSeries<'_>,
+    rate: f64,
+    limit: f64,
+) -> bool {
+    let steps: Vec<_> = live
+        .fleet_windows()
+        .map(|it| series.counts_in(it.1))
+        .collect();
+    let healthy = steps
+        .iter()
+        .rev()
+        .take_while(|it| it.error_rate() < limit / 2.0);
+    sum(healthy).successful() as f64 * rate >= MIN_EXPECTED_FAILURES
+}

@@ -23,7 +23,7 @@ use crate::{
     ClusterState, EventKind, FleetName, Incident, IncidentKey, IncidentSubject,
     LiveStatisticsSnapshot, Millis, NodeState,
 };
-use recent_counts::RequestCounts;
+use recent_counts::{CountedSeries, FailureClass, RequestCounts};
 pub use removed_endpoints::{EndpointReader, EndpointSet};
 pub use symptom::HealthSymptom;
 use version_timeline::VersionTimeline;
@@ -166,7 +166,7 @@ pub fn had_traffic_before(state: &ClusterState, fleet: &FleetName, time_ms: Mill
     })
 }
 
-/// Whether most requests to an incident's endpoint went unserved in a minute that began well after `time_ms`.
+/// Whether most requests to an incident's endpoint failed in its way, in a minute that began well after `time_ms`.
 pub(crate) fn has_failed_after(
     state: &ClusterState,
     incident: &Incident,
@@ -187,11 +187,9 @@ pub(crate) fn has_failed_after(
             fleet,
         ))
     });
-    windows.any(|window| {
-        let series = window.find(SeriesKind::Endpoint, path, method);
-        series
-            .map(|it| RequestCounts::from_series(&it))
-            .is_some_and(|it| 2 * it.successful() < it.total)
+    FailureClass::of_endpoint_incident(&incident.key.kind).is_some_and(|class| {
+        let name = (SeriesKind::Endpoint, path.as_str(), method.as_str());
+        windows.any(|it| CountedSeries { name, class }.counts_in(&it).error_rate() >= 0.5)
     })
 }
 

@@ -1,7 +1,7 @@
 //! Finds when failures began, and whether they began with a version.
 
 use super::live_onset::{LiveOnset, MIN_EXPECTED_FAILURES, MIN_HEALTHY_SERVICE_MS};
-use super::recent_counts::{CountedSeries, ENOUGH_REQUESTS, RequestCounts};
+use super::recent_counts::{CountedSeries, ENOUGH_REQUESTS, FailureClass, RequestCounts};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::version_timeline::TOTAL;
@@ -9,7 +9,7 @@ use super::{FleetHealthCheck, HealthSymptom};
 use crate::series::{
     LIVE_WINDOW_MS, MINUTE_MS, SeriesKind, SeriesName, TieredWindowKey, WindowTier, align_down,
 };
-use crate::{EventKind, Millis, NodeState, VersionRecord};
+use crate::{EventKind, IncidentSubject, Millis, NodeState, VersionRecord};
 
 /// How many minutes to look back for the start of failures, and for the traffic before a version.
 const MAX_LOOKBACK_MINUTES: u64 = 60;
@@ -31,7 +31,11 @@ pub(super) struct FailureOnset<'a> {
 }
 
 impl FleetHealthCheck<'_> {
-    fn counts_in_minute(&self, series: CountedSeries<'_>, start: Millis) -> RequestCounts {
+    pub(super) fn counts_in_minute(
+        &self,
+        series: CountedSeries<'_>,
+        start: Millis,
+    ) -> RequestCounts {
         let key = TieredWindowKey::for_fleet(WindowTier::FleetMinute, start, self.fleet);
         let window = self.state.series(&key);
         window.map_or_else(Default::default, |it| series.counts_in(&it))
@@ -104,6 +108,7 @@ impl FleetHealthCheck<'_> {
         if (onset.has_open_incident && !has_live)
             || onset.since_ms - published > MAX_ONSET_DELAY_MS
             || self.served_well_at_first(onset, version)
+            || self.replaced_another_outage(onset.series, version, blamed)
             || (!has_live && self.totals_were_healthy_at_first(onset, version))
         {
             return None;
@@ -142,6 +147,30 @@ impl FleetHealthCheck<'_> {
             (0, _) => blamed.contains(&version.number),
         };
         is_introduced.then_some(version.number)
+    }
+
+    /// Whether the version may only have changed how requests fail, as a shorter timeout does for an endpoint that hangs.
+    fn replaced_another_outage(
+        &self,
+        series: CountedSeries<'_>,
+        version: &VersionRecord,
+        blamed: &BTreeSet<u64>,
+    ) -> bool {
+        let (kind, own_path, own_method) = series.name;
+        let publication = version.published_ms..version.published_ms + 1;
+        let mut incidents = self.state.incidents().filter(|it| {
+            it.key.fleet.as_ref() == Some(self.fleet)
+                && it.opened_ms <= version.published_ms
+                && it.overlaps(&publication)
+                && FailureClass::of_endpoint_incident(&it.key.kind)
+                    .is_some_and(|it| it != series.class)
+        });
+        incidents.any(|it| match &it.key.subject {
+            IncidentSubject::Endpoint { method, path } if kind == SeriesKind::Endpoint => {
+                (path.as_str(), method.as_str()) == (own_path, own_method)
+            }
+            _ => !blamed.contains(&version.number),
+        })
     }
 
     fn live_onset(&self, onset: &FailureOnset<'_>, version: &VersionRecord) -> Option<LiveOnset> {

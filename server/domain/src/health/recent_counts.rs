@@ -108,6 +108,17 @@ pub(super) enum FailureClass {
     Unauthorized,
 }
 
+impl FailureClass {
+    pub fn of_endpoint_incident(kind: &str) -> Option<Self> {
+        match kind {
+            "endpoint-failing" => Some(Self::ServerError),
+            "endpoint-hanging" => Some(Self::Abandoned),
+            "endpoint-unauthorized" => Some(Self::Unauthorized),
+            _ => None,
+        }
+    }
+}
+
 /// A series, and which of its requests count as failures.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CountedSeries<'a> {

@@ -4,7 +4,7 @@ use super::recent_counts::{CountedSeries, FailureClass, RequestCounts};
 use super::removed_endpoints::ServedEndpoints;
 use super::version_timeline::{TOTAL, VersionTimeline};
 use super::{FleetHealthCheck, HealthFinding, HealthSymptom};
-use crate::series::{PackedWindow, SeriesName};
+use crate::series::{MINUTE_MS, PackedWindow, SeriesName, align_down};
 use crate::{Incident, Millis};
 
 /// Maximum number of endpoints with new 4xx responses that are reported per fleet, worst first.
@@ -13,6 +13,10 @@ const MAX_REJECTING_ENDPOINTS: usize = 3;
 const REQUESTS_TO_OPEN: u64 = 10;
 /// So many of the newest requests must be well below the limit before an incident recovers.
 const REQUESTS_TO_RECOVER: u64 = 40;
+/// A version did not introduce rejections of which this share was there before it.
+const EARLIER_SHARE: f64 = 0.7;
+/// A little less than the share of one step in a minute.
+const STEP_SHARE: f64 = 0.15;
 
 impl FleetHealthCheck<'_> {
     /// Adds findings for 4xx responses and for drops in traffic that began with a configuration version.
@@ -47,7 +51,10 @@ impl FleetHealthCheck<'_> {
         let endpoints = endpoints.filter(|(_, path, method)| served.contains((path, method)));
         let rejected_since = |name| {
             let version = timeline.rejected_since(name);
-            version.filter(|_| self.is_still_rejecting(timeline, name))
+            let version = version.filter(|_| self.is_still_rejecting(timeline, name))?;
+            let named = self.open_rejection_incident(name).and_then(|it| it.version);
+            self.version_that_began_rejections(timeline, name, version)
+                .or(named)
         };
         let mut rejected: Vec<_> = endpoints
             .filter_map(|name| Some((rejected_since(name)?, name, timeline.recent.get(name))))
@@ -90,6 +97,56 @@ impl FleetHealthCheck<'_> {
         self.latest_incident(&symptom).filter(|it| it.is_open())
     }
 
+    /// The timeline suspects version `number`, but its baseline may hide rejections of the last minutes, and it skips the versions
+    /// that served no whole minute.
+    fn version_that_began_rejections(
+        &self,
+        timeline: &VersionTimeline<'_>,
+        name: SeriesName<'_>,
+        number: u64,
+    ) -> Option<u64> {
+        let suspected = self.state.version(self.fleet, number)?;
+        let versions = self
+            .state
+            .versions(self.fleet)
+            .skip_while(|it| it.number > number);
+        let mut candidates = versions
+            .take_while(|it| it.published_ms + 2 * MINUTE_MS >= suspected.published_ms)
+            .filter(|it| self.was_served(it));
+        let first =
+            candidates.find(|it| !self.was_rejecting_at(timeline, name, it.published_ms))?;
+        Some(first.number)
+    }
+
+    fn was_rejecting_at(
+        &self,
+        timeline: &VersionTimeline<'_>,
+        name: SeriesName<'_>,
+        time_ms: Millis,
+    ) -> bool {
+        let usual = timeline.baseline_of(name).rejected_share();
+        let increase = timeline.recent.get(name).rejected_share() - usual;
+        let exceeds =
+            |counts: RequestCounts, part: f64| counts.rejected_share() >= usual + part * increase;
+        let series = rejections_of(name);
+        let steps = self.live.into_iter().flat_map(|it| it.fleet_windows());
+        let steps: Vec<_> = steps
+            .filter(|it| it.0.end <= time_ms)
+            .map(|it| series.counts_in(it.1))
+            .collect();
+        if let Some(counts) = sum_of_first(steps.into_iter().rev(), REQUESTS_TO_OPEN) {
+            return exceeds(counts, EARLIER_SHARE);
+        }
+        // Without steps, look for the rejections of one step in the minutes before, and beyond what the rest of this minute explains.
+        let minute = align_down(time_ms, MINUTE_MS);
+        let rest = (minute + MINUTE_MS - time_ms) as f64 / MINUTE_MS as f64;
+        let earlier = self.minutes_with_requests(series, minute.saturating_sub(MINUTE_MS));
+        let own = self.counts_in_minute(series, minute);
+        sum_of_first(earlier.map(|it| it.1), REQUESTS_TO_OPEN)
+            .is_some_and(|it| exceeds(it, STEP_SHARE))
+            || (own.total >= REQUESTS_TO_RECOVER && exceeds(own, rest + STEP_SHARE))
+    }
+
     /// The timeline averages five minutes, and so shows rejections long after they have stopped.
     fn is_still_rejecting(&self, timeline: &VersionTimeline<'_>, name: SeriesName<'_>) -> bool {
         let limit = self.limits.individual_error_rate.unwrap_or(0.0);
@@ -97,10 +154,7 @@ impl FleetHealthCheck<'_> {
             Some(_) => (REQUESTS_TO_RECOVER, limit / 2.0),
             None => (REQUESTS_TO_OPEN, limit),
         };
-        let series = CountedSeries {
-            name,
-            class: FailureClass::ServerError,
-        };
+        let series = rejections_of(name);
         let steps = self.live.into_iter().flat_map(|it| it.fleet_windows());
         let steps: Vec<_> = steps.map(|it| series.counts_in(it.1)).collect();
         let minutes = self
@@ -112,6 +166,12 @@ impl FleetHealthCheck<'_> {
             it.rejected_share() >= timeline.baseline_of(name).rejected_share() + margin
         })
     }
+}
+
+/// In this class, every 4xx response counts as rejected.
+fn rejections_of(name: SeriesName<'_>) -> CountedSeries<'_> {
+    let class = FailureClass::ServerError;
+    CountedSeries { name, class }
 }
 
 /// Returns `None` if all periods together have fewer than `requests`.

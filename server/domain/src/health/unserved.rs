@@ -42,7 +42,7 @@ impl FleetHealthCheck<'_> {
                     it.is_open || (!has_rejections && self.has_lost_successes(*name, limit, it))
                 });
             }
-            self.refine_starts(&mut failures, limit);
+            self.refine_by_steps(&mut failures, limit);
             let failures = most_important(failures, MAX_FINDINGS_IN_OUTAGE);
             out.extend(
                 failures

@@ -1,6 +1,7 @@
 //! Runs the health check and the tracker in virtual time, as the leader does.
 
 mod blame;
+mod large_outages;
 mod notifications;
 
 use super::*;
@@ -422,57 +423,4 @@ fn the_oldest_ended_incident_is_pruned_and_an_open_one_never() {
     }
     let oldest = leader.group.state.incidents().rev().take(2);
     assert_eq!(oldest.map(|it| it.id).collect::<Vec<_>>(), [1, 3]);
-}
-
-#[test]
-fn older_incidents_do_not_hide_a_new_outage_and_one_outage_opens_only_three() {
-    const POLLS: &[(&str, u64, u64)] = &[
-        ("/1", 0, 50),
-        ("/2", 0, 50),
-        ("/3", 0, 50),
-        ("/4", 0, 40),
-        ("/pay", 10, 0),
-    ];
-    const ALL: &[(&str, u64, u64)] = &[
-        ("/1", 0, 50),
-        ("/2", 0, 50),
-        ("/3", 0, 50),
-        ("/4", 0, 40),
-        ("/pay", 0, 10),
-    ];
-    let mut leader = SimulatedLeader::new();
-    for (endpoints, expected) in [(POLLS, 3), (ALL, 4)] {
-        leader.serve(
-            15 * MINUTE_MS,
-            Traffic {
-                status: Some(499),
-                ..traffic(endpoints)
-            },
-        );
-        assert_eq!(leader.incidents("endpoint-hanging").len(), expected);
-    }
-}
-
-#[test]
-fn an_outage_that_begins_in_the_minute_in_which_others_were_reported_gets_its_own_incident() {
-    const FIRST: &[(&str, u64, u64)] = &[
-        ("/1", 0, 50),
-        ("/2", 0, 50),
-        ("/3", 0, 50),
-        ("/4", 0, 40),
-        ("/pay", 10, 0),
-    ];
-    const ALL: &[(&str, u64, u64)] = &[
-        ("/1", 0, 50),
-        ("/2", 0, 50),
-        ("/3", 0, 50),
-        ("/4", 0, 40),
-        ("/pay", 0, 30),
-    ];
-    let mut leader = SimulatedLeader::new();
-    leader.serve(3 * MINUTE_MS, traffic(&[("/pay", 10, 0)]));
-    for (endpoints, duration_ms, expected) in [(FIRST, 4 * STEP_MS, 3), (ALL, 3 * MINUTE_MS, 4)] {
-        leader.serve(duration_ms, traffic(endpoints));
-        assert_eq!(leader.incidents("endpoint-failing").len(), expected);
-    }
 }

@@ -349,3 +349,41 @@ fn rejections_that_stop_without_a_version_end_soon_and_open_nothing_else() {
         assert_eq!(leader.group.state.incidents().count(), 1, "{second}");
     }
 }
+
+#[test]
+fn rejections_are_blamed_only_on_the_version_with_which_they_began() {
+    let not_found = Traffic {
+        status: Some(404),
+        ..traffic(ONLY_A_FAILS)
+    };
+    for second in (0..60).step_by(10) {
+        for (is_caused, steps_before) in [(false, 3), (false, 15), (false, 24), (true, 2)] {
+            let mut leader = healthy_until(second);
+            if is_caused {
+                leader.publish();
+            }
+            leader.serve(steps_before * STEP_MS, not_found);
+            leader.publish();
+            leader.serve(14 * MINUTE_MS, not_found);
+            let expected = Vec::from_iter(is_caused.then_some(Some(2)));
+            assert_eq!(
+                blamed_versions(&leader),
+                expected,
+                "{second} {steps_before}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_timeout_that_turns_a_hang_into_failures_is_not_blamed() {
+    let mut leader = healthy_until(0);
+    let hanging = Traffic {
+        status: Some(499),
+        ..traffic(ONLY_A_FAILS)
+    };
+    leader.serve(3 * MINUTE_MS, hanging);
+    leader.publish();
+    leader.serve(3 * MINUTE_MS, traffic(ONLY_A_FAILS));
+    assert_eq!(blamed_versions(&leader), [None; 3]);
+}

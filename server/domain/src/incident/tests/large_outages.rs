@@ -1,0 +1,66 @@
+//! Tests of outages with more failing endpoints than get an incident.
+
+use super::*;
+
+/// Four endpoints that fail, and `/pay` with these successes and failures.
+const fn with_pay(good: u64, failed: u64) -> [(&'static str, u64, u64); 5] {
+    [
+        ("/1", 0, 50),
+        ("/2", 0, 50),
+        ("/3", 0, 50),
+        ("/4", 0, 40),
+        ("/pay", good, failed),
+    ]
+}
+
+const PAY_WORKS: &[(&str, u64, u64)] = &with_pay(10, 0);
+const ALL_FAIL: &[(&str, u64, u64)] = &with_pay(0, 30);
+
+#[test]
+fn older_incidents_do_not_hide_a_new_outage_and_one_outage_opens_only_three() {
+    let mut leader = SimulatedLeader::new();
+    for (endpoints, expected) in [(PAY_WORKS, 3), (ALL_FAIL, 4)] {
+        let hanging = Traffic {
+            status: Some(499),
+            ..traffic(endpoints)
+        };
+        leader.serve(15 * MINUTE_MS, hanging);
+        assert_eq!(leader.incidents("endpoint-hanging").len(), expected);
+    }
+}
+
+#[test]
+fn an_outage_that_begins_in_the_minute_in_which_others_were_reported_gets_its_own_incident() {
+    let mut leader = SimulatedLeader::new();
+    leader.serve(3 * MINUTE_MS, traffic(&[("/pay", 10, 0)]));
+    for (endpoints, duration_ms, expected) in
+        [(PAY_WORKS, 4 * STEP_MS, 3), (ALL_FAIL, 3 * MINUTE_MS, 4)]
+    {
+        leader.serve(duration_ms, traffic(endpoints));
+        assert_eq!(leader.incidents("endpoint-failing").len(), expected);
+    }
+}
+
+#[test]
+fn a_repair_opens_incidents_only_for_the_endpoints_that_still_fail() {
+    // Nobody calls `/4` afterwards.
+    const REPAIRED: &[(&str, u64, u64)] =
+        &[("/1", 50, 0), ("/2", 50, 0), ("/3", 50, 0), ("/pay", 30, 0)];
+    const PAY_FAILS: &[(&str, u64, u64)] = &[
+        ("/1", 50, 0),
+        ("/2", 50, 0),
+        ("/3", 50, 0),
+        ("/4", 40, 0),
+        ("/pay", 0, 30),
+    ];
+    for second in (0..60).step_by(10) {
+        for (endpoints, expected) in [(REPAIRED, 3), (PAY_FAILS, 4)] {
+            let mut leader = SimulatedLeader::new();
+            leader.serve(3 * MINUTE_MS, traffic(&[("/b", 20, 0)]));
+            leader.serve(2 * MINUTE_MS + second * 1_000, traffic(ALL_FAIL));
+            leader.serve(12 * MINUTE_MS, traffic(endpoints));
+            let incidents = leader.incidents("endpoint-failing");
+            assert_eq!(incidents.len(), expected, "{second}: {incidents:#?}");
+        }
+    }
+}
