@@ -62,6 +62,13 @@ pub(crate) type Replicas = [Option<Member>; MAX_REPLICAS];
 const MAX_REPLICAS: usize = 7;
 
 #[derive(Debug)]
+struct Suspect {
+    address: SocketAddr,
+    /// The rounds of pings to which it has not responded.
+    silent_rounds: u32,
+}
+
+#[derive(Debug)]
 pub(crate) struct Membership {
     own_id: MemberId,
     members: MemberList,
@@ -69,7 +76,7 @@ pub(crate) struct Membership {
     replicas_by_slot: Vec<(u32, ReplicaIndexes)>,
     generation: u32,
     /// Members that did not respond. They are skipped until they do, because gossip takes seconds to notice a failure.
-    suspects: BTreeMap<MemberId, SocketAddr>,
+    suspects: BTreeMap<MemberId, Suspect>,
     /// The end of each started member's warm-up.
     warming: BTreeMap<MemberId, Micros>,
     /// The end of each member's settling time, which follows its warm-up.
@@ -212,7 +219,7 @@ impl Membership {
     }
 
     pub fn replicas(&mut self, key: BucketKey) -> Replicas {
-        let slot = mix(key.0) as usize % SLOTS;
+        let slot = slot_of(key);
         if self.replicas_by_slot[slot].0 != self.generation {
             self.replicas_by_slot[slot] = (self.generation, self.rank_replicas(slot));
         }
@@ -245,16 +252,47 @@ impl Membership {
 
     /// The node that decides about the key now. Returns `None` if no replica responds.
     pub fn responsible_for(&mut self, key: BucketKey) -> Option<Member> {
-        let mut replicas = self.replicas(key).into_iter().flatten();
-        let is_isolated = self.is_isolated();
-        replicas
+        let (replicas, is_isolated) = (self.replicas(key), self.is_isolated());
+        let mut members = replicas.into_iter().flatten();
+        members
             .find(|it| it.id == self.own_id || !(is_isolated || self.suspects.contains_key(&it.id)))
+            .or_else(|| self.substitute_for(key, replicas).filter(|_| !is_isolated))
+    }
+
+    /// The next member in rank, if all replicas have long been silent. Gossip misses a partition that a manager bridges.
+    fn substitute_for(&self, key: BucketKey, replicas: Replicas) -> Option<Member> {
+        let is_lost = |id| {
+            self.suspects
+                .get(&id)
+                .is_some_and(|it| it.silent_rounds > MAX_SILENT_ROUNDS)
+        };
+        if replicas[0].is_none() || !replicas.iter().flatten().all(|it| is_lost(it.id)) {
+            return None;
+        }
+        let members = self.members.all();
+        let [next] = best(members, slot_of(key), None, |id| {
+            !self.suspects.contains_key(&id)
+        });
+        Some(members[usize::from(next?.1)])
+    }
+
+    pub fn get(&self, id: MemberId) -> Option<Member> {
+        self.members.get(id).copied()
     }
 
     /// Returns whether the member was not a suspect before.
-    pub fn suspect(&mut self, member: Member) -> bool {
-        self.members.is_alive(member.id)
-            && self.suspects.insert(member.id, member.address).is_none()
+    pub fn suspect(&mut self, Member { id, address, .. }: Member) -> bool {
+        let is_new = self.members.is_alive(id) && !self.suspects.contains_key(&id);
+        if is_new {
+            self.suspects.insert(
+                id,
+                Suspect {
+                    address,
+                    silent_rounds: 0,
+                },
+            );
+        }
+        is_new
     }
 
     pub fn record_packet_from(&mut self, id: MemberId) {
@@ -273,7 +311,11 @@ impl Membership {
         self.ping_cursor = next.unwrap_or(0);
         self.silent_rounds = next.map_or(0, |_| self.silent_rounds.saturating_add(1));
         let next = next.map(|it| self.members.all()[it].address);
-        self.suspects.values().copied().chain(next).collect()
+        let suspects = self.suspects.values_mut().map(|it| {
+            it.silent_rounds = it.silent_rounds.saturating_add(1);
+            it.address
+        });
+        suspects.chain(next).collect()
     }
 
     fn is_isolated(&self) -> bool {
@@ -291,6 +333,10 @@ impl Membership {
             reachable: responding.max(1),
         }
     }
+}
+
+fn slot_of(key: BucketKey) -> usize {
+    mix(key.0) as usize % SLOTS
 }
 
 /// A member's score for a slot, and its index.

@@ -78,8 +78,7 @@ impl LimiterEngine {
             limit,
             tokens: 1,
         };
-        let mut replicas = self.membership.replicas(key).into_iter().flatten();
-        match replicas.find(|it| Some(it.id) == granted_by) {
+        match granted_by.and_then(|it| self.membership.get(it)) {
             Some(owner) => self.release(now, owner, release),
             None => self.release_to_fallback(now, &release),
         }

@@ -347,3 +347,18 @@ fn a_refunded_token_can_be_used_again() {
         assert_eq!(fleet.count_admitted(2, key, hourly(3), 5), 3);
     }
 }
+
+#[test]
+fn a_majority_admits_the_whole_limit_in_a_partition_that_gossip_misses() {
+    let mut fleet = TestFleet::new(5);
+    fleet.stalled = vec![3, 4];
+    for round in 0..2 {
+        for key in (0..100).map(|it| BucketKey(round * 100 + it)) {
+            let admitted: usize = (0..3)
+                .map(|node| fleet.count_admitted(node, key, hourly(12), 6))
+                .sum();
+            assert!(round == 0 || admitted == 12, "{key:?}: {admitted}");
+        }
+        fleet.advance(2 * SECOND);
+    }
+}
