@@ -153,6 +153,7 @@ pub fn wrap_endpoint(
     inner: NextResponder,
     context: &BuildContext<'_>,
 ) -> Result<NextResponder, FeatureError> {
+    let inner = qos::ratelimit::shared::wrap_overall_limits(endpoint, inner, context);
     let inner = wrap(ENDPOINT, &endpoint.extra, inner, context)?;
     let inner = wrap(SERVICE_IN_ENDPOINT, &context.service.extra, inner, context)?;
     let inner = auth::api_keys::filter_query_keys(inner, context);

@@ -119,14 +119,14 @@ pub static ENDPOINT: &[LayerFeature<WrapFn<NextResponder>>] = &[
         wrap: auth::signer::wrap_responder,
     },
     LayerFeature {
-        namespace: shared::ENDPOINT_NAMESPACE,
-        check: shared::check,
-        wrap: shared::wrap_endpoint,
-    },
-    LayerFeature {
         namespace: tiered::NAMESPACE,
         check: tiered::check,
         wrap: tiered::wrap_endpoint,
+    },
+    LayerFeature {
+        namespace: shared::ENDPOINT_NAMESPACE,
+        check: shared::check,
+        wrap: shared::wrap_endpoint,
     },
     LayerFeature {
         namespace: "qos/ratelimit/router",
@@ -138,14 +138,14 @@ pub static ENDPOINT: &[LayerFeature<WrapFn<NextResponder>>] = &[
 /// The service's limits that may need to know the client, and so wrap each endpoint between its own limits and its checks.
 pub static SERVICE_IN_ENDPOINT: &[LayerFeature<WrapFn<NextResponder>>] = &[
     LayerFeature {
-        namespace: shared::SERVICE_NAMESPACE,
-        check: shared::check,
-        wrap: shared::wrap_service,
-    },
-    LayerFeature {
         namespace: tiered::NAMESPACE,
         check: tiered::check,
         wrap: tiered::wrap_service,
+    },
+    LayerFeature {
+        namespace: shared::SERVICE_NAMESPACE,
+        check: shared::check,
+        wrap: shared::wrap_service,
     },
 ];
 

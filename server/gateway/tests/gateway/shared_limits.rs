@@ -213,3 +213,15 @@ async fn a_request_that_one_limit_rejects_uses_up_no_other() {
         assert_eq!(gateway.get("/a", ("x-tenant", "a")).await.status, status);
     }
 }
+
+#[tokio::test]
+async fn a_client_over_its_own_limit_never_reaches_the_bucket_of_all_clients() {
+    let service =
+        json!({"qos/ratelimit/service/redis": {"max_rate": 2, "capacity": 2, "every": "1h"}});
+    let gateway =
+        LimitedGateway::start(&service, &json!({SHARED: per_header(2, "X-Tenant")})).await;
+    assert_eq!(gateway.admitted("/a", ("x-tenant", "a")).await, 2);
+    for (tenant, status) in [("a", 429), ("b", 503)] {
+        assert_eq!(gateway.get("/a", ("x-tenant", tenant)).await.status, status);
+    }
+}

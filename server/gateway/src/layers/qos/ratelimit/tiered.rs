@@ -9,7 +9,9 @@ use futures::future::BoxFuture;
 use http::{HeaderName, Response};
 use serde_json::Value;
 
-use super::shared::{LimitOptions, LimitRule, SERVICE_NAME, endpoint_name, respond_within};
+use super::shared::{
+    LimitOptions, LimitRule, LimitStage, SERVICE_NAME, endpoint_name, respond_within,
+};
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
 use crate::header_values;
 use crate::layers::validation::cel::CelTextRule;
@@ -40,7 +42,7 @@ type NamedLimit = (String, LimitOptions);
 struct TieredLayer {
     /// `None` if only a client could have set the header.
     header: Option<HeaderName>,
-    tiers: Vec<Tier<LimitRule>>,
+    tiers: Vec<Tier<Arc<LimitRule>>>,
     next: NextResponder,
 }
 
@@ -168,7 +170,9 @@ impl Responder for TieredLayer {
             TierMatcher::Any => true,
         });
         match tier {
-            Some(tier) => respond_within(&tier.limits, request, &*self.next).boxed(),
+            Some(tier) => {
+                respond_within(&tier.limits, LimitStage::PerClient, request, &*self.next).boxed()
+            }
             None => self.next.respond(request),
         }
     }

@@ -16,13 +16,15 @@ use futures::future::BoxFuture;
 use http::Response;
 use serde_json::Value;
 
+use crate::config::EndpointConfig;
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
 use crate::layers::{BuildContext, Diagnostics, LayerBuildError};
 use crate::limits::LimitScope;
 use client::ClientStrategy;
 pub(super) use options::LimitOptions;
 use quota::Quota;
-pub(super) use rule::{LimitRule, respond_within};
+use rule::DeferredRules;
+pub(super) use rule::{LimitRule, LimitStage, respond_within};
 
 pub const ENDPOINT_NAMESPACE: &str = "qos/ratelimit/router/redis";
 pub const SERVICE_NAMESPACE: &str = "qos/ratelimit/service/redis";
@@ -30,7 +32,12 @@ pub const SERVICE_NAMESPACE: &str = "qos/ratelimit/service/redis";
 pub(super) const SERVICE_NAME: &str = "service";
 
 struct SharedLimitLayer {
-    rules: [LimitRule; 1],
+    rules: [Arc<LimitRule>; 1],
+    next: NextResponder,
+}
+
+/// Applies the limits for all clients that the outer layers have deferred.
+struct OverallLimitLayer {
     next: NextResponder,
 }
 
@@ -73,7 +80,7 @@ pub fn wrap_endpoint(
 }
 
 /// It is called for the service and for each endpoint. A limit by a header that a key or token check sets must run inside the
-/// endpoints, after those checks. Any other also counts the requests that they reject.
+/// endpoints, after those checks. Any other limit for each client also counts the requests that they reject.
 pub fn wrap_service(
     options: &Value,
     next: NextResponder,
@@ -85,6 +92,25 @@ pub fn wrap_service(
         return Ok(next);
     }
     Ok(layer(options, SERVICE_NAME.into(), next, context))
+}
+
+/// Must be inside all other limits of the endpoint.
+pub fn wrap_overall_limits(
+    endpoint: &EndpointConfig,
+    next: NextResponder,
+    context: &BuildContext<'_>,
+) -> NextResponder {
+    let (service, tiers) = (&context.service.extra, super::tiered::NAMESPACE);
+    let limits = [
+        service.get(SERVICE_NAMESPACE),
+        service.get(tiers),
+        endpoint.extra.get(ENDPOINT_NAMESPACE),
+        endpoint.extra.get(tiers),
+    ];
+    if limits.iter().all(Option::is_none) {
+        return next;
+    }
+    Arc::new(OverallLimitLayer { next })
 }
 
 /// The `client_max_rate` of `auth/api-keys`, which holds for each node, as in KrakenD Enterprise.
@@ -113,6 +139,18 @@ pub fn limit_each_api_key(
 
 impl Responder for SharedLimitLayer {
     fn respond(&self, request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
-        respond_within(&self.rules, request, &*self.next).boxed()
+        respond_within(&self.rules, LimitStage::PerClient, request, &*self.next).boxed()
+    }
+}
+
+impl Responder for OverallLimitLayer {
+    fn respond(&self, mut request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
+        let Some(DeferredRules(mut rules)) = request.parts.extensions.remove() else {
+            return self.next.respond(request);
+        };
+        // The narrowest limit comes first.
+        rules.reverse();
+        async move { respond_within(&rules, LimitStage::Overall, request, &*self.next).await }
+            .boxed()
     }
 }

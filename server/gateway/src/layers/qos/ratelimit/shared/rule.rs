@@ -26,7 +26,7 @@ pub struct LimitRule {
 }
 
 impl LimitRule {
-    pub fn new(options: LimitOptions, name: String, context: &BuildContext<'_>) -> Self {
+    pub fn new(options: LimitOptions, name: String, context: &BuildContext<'_>) -> Arc<Self> {
         let is_for_fleet = usize::from(options.scope == LimitScope::Fleet);
         context
             .limiter
@@ -34,7 +34,7 @@ impl LimitRule {
             .fetch_add(is_for_fleet, Ordering::Relaxed);
         // During a rollout, a trial on the canary must not empty the buckets that the other nodes enforce.
         let mode = if options.is_shadow { ", shadow" } else { "" };
-        Self {
+        Arc::new(Self {
             bucket_name: without_parameter_names(&name) + mode,
             name,
             scope: options.scope,
@@ -44,7 +44,7 @@ impl LimitRule {
                 .per_client
                 .map(|(quota, strategy)| (quota, strategy.resolve(context))),
             limiter: context.limiter.clone(),
-        }
+        })
     }
 
     /// Takes a token from the bucket of a client, or from the one for all clients, and adds it to `taken`.
@@ -121,10 +121,24 @@ impl Drop for LimitRule {
     }
 }
 
+/// The rules whose limit for all clients a request has yet to pass, outermost first.
+#[derive(Clone, Default)]
+pub(super) struct DeferredRules(pub Vec<Arc<LimitRule>>);
+
+/// A token is missing until its refund arrives, so a flood that one limit rejects must not even borrow from the buckets of all
+/// clients. Those come last, after every other limit of the endpoint.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum LimitStage {
+    /// Also applies the whole of a rule in shadow mode, which rejects nobody.
+    PerClient,
+    Overall,
+}
+
 /// Passes the request on if all rules admit it. As in KrakenD, a client over its limit or without an identity gets 429, and a
 /// request over the limit for all clients gets 503. A rejected request uses up no limit, or one client could empty the bucket of all.
 pub async fn respond_within(
-    rules: &[LimitRule],
+    rules: &[Arc<LimitRule>],
+    stage: LimitStage,
     mut request: Box<ClientRequest>,
     next: &dyn Responder,
 ) -> Response<GatewayBody> {
@@ -132,8 +146,19 @@ pub async fn respond_within(
     let mut taken = Vec::new();
     let refund = |taken: &[TokenOrigin]| taken.iter().for_each(|it| rules[0].limiter.refund(*it));
     for rule in rules {
-        let per_client = rule.per_client.as_ref().map(|it| (&it.0, Some(&it.1)));
-        let overall = rule.overall.as_ref().map(|it| (it, None));
+        let per_client = rule
+            .per_client
+            .as_ref()
+            .filter(|_| stage == LimitStage::PerClient);
+        let per_client = per_client.map(|it| (&it.0, Some(&it.1)));
+        let mut overall = rule.overall.as_ref().map(|it| (it, None));
+        if stage == LimitStage::PerClient && !rule.is_shadow && overall.take().is_some() {
+            let deferred = request
+                .parts
+                .extensions
+                .get_or_insert_default::<DeferredRules>();
+            deferred.0.push(rule.clone());
+        }
         for (quota, identifier) in [per_client, overall].into_iter().flatten() {
             match rule.take(quota, identifier, &mut request, &mut taken).await {
                 Some(Decision::Allow { .. }) if rule.is_shadow => {}
