@@ -99,7 +99,8 @@ impl FleetHealthCheck<'_> {
                     .live_onset(onset, it)
                     .is_some_and(|it| it.failed_before())
         })?;
-        let previous = versions.next()?;
+        let version = self.first_in_quick_succession(version);
+        let previous = self.served_before(version.number).next()?;
         let published = align_down(version.published_ms, MINUTE_MS);
         // Only the leader has the ten-second statistics, and not for long. Its decision about an open incident must stand.
         let has_live = self
@@ -147,6 +148,30 @@ impl FleetHealthCheck<'_> {
             (0, _) => blamed.contains(&version.number),
         };
         is_introduced.then_some(version.number)
+    }
+
+    fn served_before(&self, number: u64) -> impl Iterator<Item = &VersionRecord> {
+        let earlier = self
+            .state
+            .versions(self.fleet)
+            .skip_while(move |it| it.number >= number);
+        earlier.map(AsRef::as_ref).filter(|it| self.was_served(it))
+    }
+
+    /// The statistics cannot tell versions apart that came within one step. The first is blamed, because its rollback undoes all of
+    /// them, whereas a later one may be the repair. A fleet's first version is never blamed.
+    pub(super) fn first_in_quick_succession<'s>(
+        &'s self,
+        mut version: &'s VersionRecord,
+    ) -> &'s VersionRecord {
+        let mut earlier = self.served_before(version.number).peekable();
+        while let Some(previous) = earlier.next()
+            && previous.published_ms + LIVE_WINDOW_MS > version.published_ms
+            && earlier.peek().is_some()
+        {
+            version = previous;
+        }
+        version
     }
 
     /// Whether the version may only have changed how requests fail, as a shorter timeout does for an endpoint that hangs.
@@ -232,28 +257,33 @@ impl FleetHealthCheck<'_> {
         })
     }
 
-    /// When the last node switched to the version, or `None` if one never did. A node's record has only its newest version.
+    /// When the last node switched to the version, or `None` if one never did. A node's record has only its newest version. A node
+    /// that restarts or joins later does not move that time.
     pub(super) fn last_switch_to(&self, version: &VersionRecord) -> Option<Millis> {
         let events = self.state.events();
         let applied = events
             .take_while(|it| it.time_ms >= version.published_ms)
             .filter(|it| {
-                it.kind == EventKind::VersionApplied && it.version == Some(version.number)
+                it.kind == EventKind::VersionApplied
+                    && it.version == Some(version.number)
+                    && it.fleet.as_ref() == Some(self.fleet)
             });
         let earlier: BTreeMap<_, _> = applied.map(|it| (it.subject_id, it.time_ms)).collect();
         let mut last_ms = None;
         let nodes = self.state.nodes_of(self.fleet);
-        for node in nodes.filter(|it| it.state == NodeState::Active) {
+        for node in
+            nodes.filter(|it| it.state == NodeState::Active && it.joined_ms <= version.published_ms)
+        {
             match (&node.applied, earlier.get(&Some(node.id.0))) {
+                (_, Some(at_ms)) => last_ms = last_ms.max(Some(*at_ms)),
                 (Some(it), _) if it.number == version.number => {
                     last_ms = last_ms.max(Some(it.at_ms))
                 }
-                (_, Some(at_ms)) => last_ms = last_ms.max(Some(*at_ms)),
-                (Some(_), None) if node.joined_ms < version.published_ms => return None,
-                _ => {}
+                (Some(_), None) => return None,
+                (None, None) => {}
             }
         }
-        last_ms
+        last_ms.or_else(|| earlier.into_values().min())
     }
 
     /// The version with which the failures of an open incident came back after a pause.

@@ -115,7 +115,7 @@ impl FleetHealthCheck<'_> {
             .filter(|it| self.was_served(it));
         let first =
             candidates.find(|it| !self.was_rejecting_at(timeline, name, it.published_ms))?;
-        Some(first.number)
+        Some(self.first_in_quick_succession(first).number)
     }
 
     fn was_rejecting_at(

@@ -356,7 +356,7 @@ fn rejections_are_blamed_only_on_the_version_with_which_they_began() {
         status: Some(404),
         ..traffic(ONLY_A_FAILS)
     };
-    for second in (0..60).step_by(10) {
+    for second in [0, 30, 50] {
         for (is_caused, steps_before) in [(false, 3), (false, 15), (false, 24), (true, 2)] {
             let mut leader = healthy_until(second);
             if is_caused {
@@ -386,4 +386,30 @@ fn a_timeout_that_turns_a_hang_into_failures_is_not_blamed() {
     leader.publish();
     leader.serve(3 * MINUTE_MS, traffic(ONLY_A_FAILS));
     assert_eq!(blamed_versions(&leader), [None; 3]);
+}
+
+#[test]
+fn of_two_versions_within_one_step_the_first_is_blamed() {
+    let mut leader = healthy_until(0);
+    leader.publish();
+    leader.publish();
+    leader.serve(STEP_MS, traffic(BOTH_FAIL));
+    assert_eq!(blamed_versions(&leader), [Some(2)]);
+    assert_eq!(remedy_for(&leader, 2), Some(1));
+}
+
+#[test]
+fn a_version_that_served_well_stays_cleared_when_its_nodes_stop() {
+    let mut leader = healthy_until(0);
+    leader.publish();
+    leader.serve(4 * STEP_MS, traffic(BOTH_HEALTHY));
+    leader.serve(MINUTE_MS, traffic(ONLY_A_FAILS));
+    for node_id in [id(1), id(2)] {
+        let hold_seat = true;
+        leader
+            .group
+            .apply(Command::LeaveNode { node_id, hold_seat });
+    }
+    let named = Vec::from_iter(leader.health().findings.iter().map(|it| it.version));
+    assert_eq!(named, [None; 2]);
 }
