@@ -62,6 +62,10 @@ impl ClientIpRules {
         self.trusted.is_some()
     }
 
+    pub(crate) fn is_listed_proxy(&self, peer: SocketAddr) -> bool {
+        self.has_trusted_proxies() && self.trusts(peer.ip().to_canonical())
+    }
+
     /// The rules for a rate limit, where an unread entry would put all clients into their proxy's bucket. With `header`, the
     /// proxies name the client in that header alone.
     pub(crate) fn for_limit(&self, header: Option<HeaderName>) -> Self {

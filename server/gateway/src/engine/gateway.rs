@@ -233,7 +233,10 @@ impl Gateway {
             }
             Some(_) => {
                 request.trace.clone_from(&trace);
-                headers::remove_connection_options(&mut request.parts.headers);
+                // HAProxy passes a client's `Connection` on, which could remove the address or the tier that the proxy has set.
+                if !self.config.router.client_ip.is_listed_proxy(peer) {
+                    headers::remove_connection_options(&mut request.parts.headers);
+                }
                 self.entry.respond(request).await
             }
             None => render::rejection(StatusCode::BAD_REQUEST, "400 Bad Request"),

@@ -225,3 +225,18 @@ async fn a_client_over_its_own_limit_never_reaches_the_bucket_of_all_clients() {
         assert_eq!(gateway.get("/a", ("x-tenant", tenant)).await.status, status);
     }
 }
+
+#[tokio::test]
+async fn a_client_cannot_remove_the_address_that_a_trusted_proxy_has_set() {
+    let limit =
+        json!({"client_max_rate": 1, "client_capacity": 1, "every": "1h", "strategy": "ip"});
+    let service = json!({"router": {"trusted_proxies": ["127.0.0.1"]}});
+    let limited = LimitedGateway::start(&service, &json!({SHARED: limit})).await;
+    for (forged, status) in [("192.0.2.2", 200), ("192.0.2.3", 429)] {
+        let request = Request::get(limited.gateway.url("/a"))
+            .header("x-forwarded-for", "192.0.2.1")
+            .header("connection", "x-forwarded-for")
+            .header("x-real-ip", forged);
+        assert_eq!(send(&client(), request).await.status, status);
+    }
+}
