@@ -30,7 +30,7 @@ pub struct PacketAuthenticator {
     members: HashMap<SocketAddr, MemberId>,
     /// The highest counter of each sender's run.
     counters: IndexMap<(MemberId, u64), u64>,
-    /// A node that has just joined sends requests before it is a member.
+    /// The last sender at each address. A node that has just joined sends before it is a member, perhaps from a dead one's address.
     senders: IndexMap<SocketAddr, MemberId>,
 }
 
@@ -40,6 +40,8 @@ pub struct OpenedPacket<'p> {
     pub payload: &'p [u8],
     /// The sender, if this is the first packet of its new run.
     pub restarted: Option<MemberId>,
+    /// Another member, if the sender has just taken its address.
+    pub replaced: Option<MemberId>,
 }
 
 impl PacketAuthenticator {
@@ -71,12 +73,18 @@ impl PacketAuthenticator {
     pub fn set_members(&mut self, members: &[Member]) {
         // A dead node's address may belong to its successor.
         let alive = members.iter().filter(|it| it.is_alive);
-        self.members = alive.map(|it| (it.address, it.id)).collect();
+        let members: HashMap<_, _> = alive.map(|it| (it.address, it.id)).collect();
+        for (address, id) in &members {
+            if self.members.get(address) != Some(id) {
+                self.senders.swap_remove(address);
+            }
+        }
+        self.members = members;
     }
 
     /// Returns `None` if no node is known at this address.
     pub fn seal(&mut self, to: SocketAddr, payload: &[u8]) -> Option<Vec<u8>> {
-        let receiver = self.members.get(&to).or(self.senders.get(&to))?;
+        let receiver = self.senders.get(&to).or(self.members.get(&to))?;
         self.counter += 1;
         let header = [self.id.0, self.run, self.counter].map(u64::to_le_bytes);
         let mut packet = [header.as_flattened(), payload].concat();
@@ -106,6 +114,11 @@ impl PacketAuthenticator {
         Some(OpenedPacket {
             payload,
             restarted: has_restarted.then_some(sender),
+            replaced: self
+                .members
+                .get(&from)
+                .copied()
+                .filter(|it| previous.is_none() && ![sender, self.id].contains(it)),
         })
     }
 }
@@ -166,6 +179,21 @@ mod tests {
             receiver.seal(address(1), b"").is_some(),
             "a sender gets responses"
         );
+    }
+
+    #[test]
+    fn a_node_at_the_address_of_a_listed_one_replaces_it_and_can_open_the_responses() {
+        let [mut listener, mut successor] = [2, 3].map(|id| node(id, 7, &[[1; 32]], b"a"));
+        listener.set_members(&[Member {
+            id: MemberId(1),
+            address: address(1),
+            is_alive: true,
+        }]);
+        let packet = successor.seal(address(2), b"").expect("sealed");
+        let opened = listener.open(address(1), &packet).expect("authentic");
+        assert_eq!(opened.replaced, Some(MemberId(1)));
+        let response = listener.seal(address(1), b"").expect("sealed");
+        assert!(successor.open(address(2), &response).is_some());
     }
 
     #[test]

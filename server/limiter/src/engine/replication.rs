@@ -57,7 +57,8 @@ impl LimiterEngine {
         }
     }
 
-    pub(super) fn handle_stop(&mut self, now: Micros, member: MemberId) {
+    /// Leaves out a member that has stopped, before gossip notices.
+    pub fn handle_stop(&mut self, now: Micros, member: MemberId) {
         let was_member = self.membership.remove_stopping(now, member);
         if member == self.id {
             self.replication.queue.iter_mut().for_each(|it| it.0 = now);

@@ -82,6 +82,9 @@ impl LimiterDriver {
             let opened: Vec<_> = opened.collect();
             let delay = self.limiter.drive(|engine, now| {
                 for (from, packet) in opened {
+                    if let Some(member) = packet.replaced {
+                        engine.handle_stop(now, member);
+                    }
                     if let Some(sender) = packet.restarted {
                         engine.handle_restart(now, sender);
                     }
