@@ -43,7 +43,7 @@ fn an_outage_that_begins_in_the_minute_in_which_others_were_reported_gets_its_ow
 
 #[test]
 fn a_repair_opens_incidents_only_for_the_endpoints_that_still_fail() {
-    // Nobody calls `/4` afterwards.
+    // `/4` gets no requests after the repair.
     const REPAIRED: &[(&str, u64, u64)] =
         &[("/1", 50, 0), ("/2", 50, 0), ("/3", 50, 0), ("/pay", 30, 0)];
     const PAY_FAILS: &[(&str, u64, u64)] = &[
