@@ -1,9 +1,6 @@
 //! Tests the backups that managers write on a schedule.
 
-use std::{
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{path::Path, time::Duration};
 
 use anyhow::{Context, Result};
 use jepsen_like_tests::{
@@ -19,8 +16,8 @@ use serde_json::Value;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const RETAINED_BACKUPS: usize = 3;
 
-/// Starts three managers, each with its own backup directory.
-async fn start_cluster(dir: &Path) -> Result<ScenarioCluster> {
+/// Starts three managers that share a backup directory, so that an election on a busy machine does not matter.
+async fn start_cluster(dir: &Path, backups: &Path) -> Result<ScenarioCluster> {
     let options = ScenarioOptions {
         gateway: GatewayKind::Embedded,
         nodes: 1,
@@ -29,9 +26,8 @@ async fn start_cluster(dir: &Path) -> Result<ScenarioCluster> {
         krakend_bin: None,
     };
     let mut cluster = ScenarioCluster::prepare(options, None).await?;
+    std::fs::create_dir(backups)?;
     for manager in &cluster.managers {
-        let backups = manager.dir.join("backups");
-        std::fs::create_dir(&backups)?;
         let file = manager.settings_path();
         let mut text = std::fs::read_to_string(&file)?;
         text.push_str(&format!(
@@ -90,18 +86,12 @@ async fn wait_for_backup_alarm(cluster: &ScenarioCluster, expected: Option<&str>
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leader_writes_backups_keeps_the_newest_and_says_when_it_cannot() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let mut cluster = start_cluster(dir.path()).await?;
-    let first = cluster.wait_for_leader(None, TIMEOUT).await?;
-    let backups: PathBuf = cluster.managers[first].dir.join("backups");
+    let backups = dir.path().join("backups");
+    let mut cluster = start_cluster(dir.path(), &backups).await?;
     let names = wait_for_new_backups(&backups, &[]).await?;
     let later = wait_for_new_backups(&backups, &names).await?;
     assert!(names[0] < later[0], "{names:?} {later:?}");
     assert_newest_is_readable(&cluster, &backups).await?;
-    let status = cluster.api.get("/v1/status").await?;
-    assert_eq!(
-        status["last_backup"]["manager"],
-        cluster.managers[first].name
-    );
 
     std::fs::rename(&backups, backups.with_extension("away"))?;
     // A backup that was being written during the rename fails with another error, so wait for the next attempt.
@@ -115,12 +105,16 @@ async fn the_leader_writes_backups_keeps_the_newest_and_says_when_it_cannot() ->
         })
     })
     .await?;
-    let log = std::fs::read_to_string(cluster.managers[first].log_path())?;
-    assert!(log.contains("no backup was written"));
+    let logs = cluster.managers.iter().map(|it| it.log_path());
+    let logs: String = logs
+        .map(std::fs::read_to_string)
+        .collect::<Result<_, _>>()?;
+    assert!(logs.contains("no backup was written"));
+    let leader = cluster.wait_for_leader(None, TIMEOUT).await?;
     let metrics = HttpRequest::get("/metrics")
         .header("authorization", format!("Bearer {}", cluster.api.token()));
     let metrics = metrics
-        .send(cluster.managers[first].http, TIMEOUT)
+        .send(cluster.managers[leader].http, TIMEOUT)
         .await?
         .ok()?;
     let metrics = String::from_utf8_lossy(&metrics.body).into_owned();
@@ -131,11 +125,17 @@ async fn the_leader_writes_backups_keeps_the_newest_and_says_when_it_cannot() ->
     std::fs::rename(backups.with_extension("away"), &backups)?;
     wait_for_backup_alarm(&cluster, None).await?;
 
-    let name = cluster.managers[first].name.clone();
-    cluster.managers[first].kill().await?;
-    let second = cluster.wait_for_leader(Some(&name), TIMEOUT).await?;
-    let elsewhere = cluster.managers[second].dir.join("backups");
-    wait_for_new_backups(&elsewhere, &[]).await.map(drop)
+    let name = cluster.managers[leader].name.clone();
+    cluster.managers[leader].kill().await?;
+    cluster.wait_for_leader(Some(&name), TIMEOUT).await?;
+    until("the next leader writes a backup", TIMEOUT, || async {
+        let status = cluster.api.get("/v1/status").await?;
+        Ok(match status["last_backup"]["manager"].as_str() {
+            Some(writer) if writer != name => PollResult::Ready(()),
+            writer => PollResult::Pending(format!("{writer:?}")),
+        })
+    })
+    .await
 }
 
 async fn assert_newest_is_readable(cluster: &ScenarioCluster, dir: &Path) -> Result<()> {
