@@ -64,6 +64,7 @@ pub fn redact_url_pattern(pattern: &str) -> String {
     };
     let parameters = query.split('&').map(|it| match it.split_once('=') {
         Some((name, value)) if !is_plain(value) => format!("{name}={}", placeholder(None)),
+        None if !is_plain(it) => placeholder(None),
         _ => it.to_owned(),
     });
     format!("{path}?{}", Vec::from_iter(parameters).join("&"))

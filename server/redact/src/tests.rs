@@ -178,4 +178,6 @@ fn a_url_pattern_keeps_only_plain_query_values() {
         redacted.replace("=(hidden secret)", ""),
         "/a?appid&code&api_key&n"
     );
+    let without_values = crate::redact_url_pattern("/a?wsdl&Zx81kQ");
+    assert_eq!(without_values, "/a?wsdl&(hidden secret)");
 }
