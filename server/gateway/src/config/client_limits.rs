@@ -7,8 +7,8 @@ use serde_json::Value;
 use super::linter::{ConfigLinter, ConfigObject};
 use super::model::ServiceConfig;
 use super::response_filters::namespace;
-use crate::layers::ServiceAuthentication;
 use crate::layers::qos::ratelimit::{shared, tiered};
+use crate::layers::{API_KEYS_NAMESPACE, ServiceAuthentication};
 
 /// A per-client limit's options, with their pointer.
 type ClientLimit<'v> = (String, &'v Value);
@@ -61,6 +61,14 @@ pub fn check_endpoint(linter: &mut ConfigLinter, endpoint: &ConfigObject<'_>, pa
     }
 }
 
+/// Whether a limit goes by a header to which proxies append, so that it keeps what the client has sent.
+fn is_address_header(options: &Value) -> bool {
+    let key = options["key"].as_str().unwrap_or_default();
+    ["X-Forwarded-For", "Forwarded"]
+        .iter()
+        .any(|it| key.eq_ignore_ascii_case(it))
+}
+
 /// Whether a limit goes by a header for credentials, and an endpoint reads them from another header or from the query.
 fn misses_credentials(options: &Value, config: &ServiceConfig) -> bool {
     let header = options["key"]
@@ -89,6 +97,9 @@ pub fn check_service(linter: &mut ConfigLinter, root: &ConfigObject<'_>, config:
                 "param" if object.pointer.is_empty() => {
                     "with the strategy \"param\", every endpoint without this parameter responds with 429; limit the endpoints that have it"
                 }
+                "header" if is_address_header(options) => {
+                    "a client can send this header itself, and gets a new bucket with each value; use the strategy \"ip\", and list the balancers in \"trusted_proxies\" of the service's \"router\""
+                }
                 "header"
                     if !pointer.contains("/tiers/")
                         && object.pointer.is_empty()
@@ -105,39 +116,81 @@ pub fn check_service(linter: &mut ConfigLinter, root: &ConfigObject<'_>, config:
         };
         let auth = auth.get_or_insert_with(|| ServiceAuthentication::new(config).ok());
         let header = options["tier_key"].as_str().and_then(|it| it.parse().ok());
-        if auth
-            .as_ref()
-            .zip(header)
-            .is_some_and(|(auth, header)| !auth.is_identity_header(&header))
-        {
+        let Some((auth, header)) = auth.as_ref().zip(header) else {
+            continue;
+        };
+        if !auth.is_identity_header(&header) {
             let message = "no key or token check sets this header, so a client can choose its tier unless a proxy overwrites it; name it in \"propagate_role\" or \"propagate_claims\"";
             linter.warn_if_embedded("option", format!("{pointer}/tier_key"), message);
+        } else if auth.api_keys.role_header == Some(header) {
+            check_roles(linter, &object);
+        }
+    }
+}
+
+/// Reports the endpoints under these tiers by role on which all keys have the same role.
+fn check_roles(linter: &mut ConfigLinter, with_tiers: &ConfigObject<'_>) {
+    for endpoint in std::iter::once(with_tiers.clone()).chain(with_tiers.objects("endpoints")) {
+        if let Some((pointer, options)) = namespace(&endpoint, API_KEYS_NAMESPACE)
+            && !endpoint.pointer.is_empty()
+            && options["roles"].as_array().is_none_or(Vec::is_empty)
+        {
+            let message = "tiers go by role, but without \"roles\" every key has the role \"ANY\" here; list the roles that may call this endpoint";
+            linter.warn_if_embedded("option", pointer, message);
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use crate::config::{CheckStrictness, check};
+
+    fn report(service: Value, endpoint: Value) -> String {
+        let document = json!({
+            "version": 3,
+            "extra_config": service,
+            "endpoints": [{
+                "endpoint": "/a",
+                "backend": [{"host": ["http://b"], "url_pattern": "/"}],
+                "extra_config": endpoint,
+            }],
+        });
+        check(document.to_string().as_bytes(), CheckStrictness::Strict).to_string()
+    }
 
     #[test]
     fn a_service_limit_that_misses_an_endpoints_credentials_gets_a_warning() {
         for (strategy, is_reported) in [("header", false), ("query_string", true)] {
             let limit = json!({"client_max_rate": 5, "strategy": "header", "key": "Authorization"});
-            let document = json!({
-                "version": 3,
-                "extra_config": {"qos/ratelimit/service/redis": limit},
-                "endpoints": [{
-                    "endpoint": "/a",
-                    "backend": [{"host": ["http://b"], "url_pattern": "/"}],
-                    "extra_config": {"auth/api-keys": {"strategy": strategy}},
-                }],
-            });
-            let report =
-                check(document.to_string().as_bytes(), CheckStrictness::Strict).to_string();
+            let report = report(
+                json!({"qos/ratelimit/service/redis": limit}),
+                json!({"auth/api-keys": {"strategy": strategy}}),
+            );
             assert_eq!(report.contains("from elsewhere"), is_reported, "{report}");
+        }
+    }
+
+    #[test]
+    fn a_limit_by_the_text_of_a_forwarding_header_gets_a_warning() {
+        for (key, is_reported) in [("x-forwarded-for", true), ("X-Tenant", false)] {
+            let limit = json!({"client_max_rate": 5, "strategy": "header", "key": key});
+            let report = report(json!({}), json!({"qos/ratelimit/router/redis": limit}));
+            assert_eq!(report.contains("send this header"), is_reported, "{report}");
+        }
+    }
+
+    #[test]
+    fn tiers_by_role_on_an_endpoint_without_roles_get_a_warning() {
+        let tier = json!({"tier_value": "gold", "ratelimit_redis": {"max_rate": 5}});
+        let service = json!({
+            "auth/api-keys": {"propagate_role": "X-Plan"},
+            "qos/ratelimit/tiered": {"tier_key": "X-Plan", "tiers": [tier]},
+        });
+        for (keys, is_reported) in [(json!({}), true), (json!({"roles": ["gold"]}), false)] {
+            let report = report(service.clone(), json!({"auth/api-keys": keys}));
+            assert_eq!(report.contains("tiers go by role"), is_reported, "{report}");
         }
     }
 }

@@ -22,6 +22,7 @@ mod url_query;
 pub mod validation;
 pub mod websocket;
 
+pub(crate) use auth::api_keys::NAMESPACE as API_KEYS_NAMESPACE;
 pub use auth::identity_headers::ServiceAuthentication;
 pub use auth::keys::{JWS_ALGORITHM_NAMES, RemoteKeySets};
 pub use auth::revoker::{RevocationStore, RevokeError};
