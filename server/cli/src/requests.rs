@@ -48,7 +48,7 @@ pub struct RequestsArgs {
     #[arg(long, value_name = "TEXT")]
     search: Option<String>,
     /// Number of requests to show, at most 1,000
-    #[arg(short = 'n', long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(short = 'n', long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     limit: u32,
     #[command(flatten)]
     scope: FailuresArgs,
@@ -151,6 +151,7 @@ fn backend_name(call: &api::BackendCall) -> String {
 fn details(call: &api::BackendCall) -> String {
     call.error
         .as_ref()
+        .filter(|it| **it != call.title)
         .map(|it| format!(" ({it})"))
         .unwrap_or_default()
 }
