@@ -97,7 +97,11 @@ impl IncidentsCommand {
                 ..request
             })
             .await?;
-        output.print(&serde_json::from_slice(&response)?, format_details)
+        let incident: api::Incident = serde_json::from_slice(&response)?;
+        if resource == "acknowledgement" && incident.status == api::IncidentStatus::Ended {
+            krakend_log::print_stderr!("warning: incident {id} has ended, so nothing was changed");
+        }
+        output.print(&incident, format_details)
     }
 }
 

@@ -126,12 +126,13 @@ pub enum NotificationCommand {
         name: String,
         config: Option<DestinationConfig>,
     },
+    /// Leaves the destination's failure in place, because it may still reject other notifications.
     RecordDelivery {
         name: String,
         incident: u64,
         state: DeliveredState,
     },
-    /// Records the error of a destination's last request, or that the request succeeded (`None`).
+    /// Records the error of a destination's last request, or that nothing fails any more (`None`).
     RecordResult { name: String, error: Option<String> },
 }
 

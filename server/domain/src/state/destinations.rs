@@ -74,9 +74,7 @@ impl ApplyTransaction<'_> {
                 state,
             } => {
                 self.state.incident(*incident)?;
-                self.change_destination(name, |it| {
-                    (it.last_delivery_ms, it.failure) = (Some(now), None)
-                })?;
+                self.change_destination(name, |it| it.last_delivery_ms = Some(now))?;
                 self.change_incident(*incident, |it| {
                     it.delivered.insert(name.clone(), *state);
                 })?;

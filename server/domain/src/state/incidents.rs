@@ -102,6 +102,10 @@ impl ApplyTransaction<'_> {
                 is_acknowledged,
                 by,
             } => self.change_incident(*id, |it| {
+                // An ended incident is history.
+                if !it.is_open() {
+                    return;
+                }
                 let new = IncidentAcknowledgement {
                     by: by.clone(),
                     at_ms: now,

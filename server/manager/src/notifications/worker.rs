@@ -103,7 +103,7 @@ impl DestinationWorker {
             let result = self.send(destination, request).await;
             if result.is_ok() {
                 self.next_periodic = now + PERIODIC_INTERVAL;
-                self.record_result(destination, None).await;
+                self.record_success(destination).await;
             }
             return true;
         }
@@ -131,13 +131,15 @@ impl DestinationWorker {
         notification: &PendingNotification,
     ) {
         let incident = notification.incident.id;
-        if let Some(request) = builder.notification(&notification.incident, notification.event)
-            && let Err(error) = self.send(destination, request).await
-        {
-            if error.is_about_content() {
-                *self.rejections.entry(incident).or_default() += 1;
+        if let Some(request) = builder.notification(&notification.incident, notification.event) {
+            if let Err(error) = self.send(destination, request).await {
+                if error.is_about_content() {
+                    *self.rejections.entry(incident).or_default() += 1;
+                }
+                return;
             }
-            return;
+            self.rejections.remove(&incident);
+            self.record_success(destination).await;
         }
         let (name, state) = (self.name.clone(), notification.delivered_state());
         self.propose(NotificationCommand::RecordDelivery {
@@ -177,6 +179,13 @@ impl DestinationWorker {
         };
         self.next_request = Instant::now() + delay;
         result
+    }
+
+    /// A destination keeps failing while it rejects any notification, or its incident would end with each accepted one.
+    async fn record_success(&self, destination: &Destination) {
+        if self.rejections.is_empty() {
+            self.record_result(destination, None).await;
+        }
     }
 
     async fn record_result(&self, destination: &Destination, error: Option<String>) {

@@ -198,3 +198,31 @@ fn a_second_outage_is_notified_although_the_lesser_problem_never_went_away() {
     assert_eq!(leader.deliver("pager"), [Opened]);
     assert_eq!(leader.deliver("all"), [Escalated]);
 }
+
+#[test]
+fn an_ended_incident_is_not_acknowledged() {
+    let mut leader = SimulatedLeader::new();
+    leader.observe(&[observation("disk-low", Warning)]);
+    leader.end_all();
+    leader.apply(IncidentCommand::SetAcknowledged {
+        id: 1,
+        is_acknowledged: true,
+        by: "ops".into(),
+    });
+    assert_eq!(leader.only_incident("disk-low").acknowledgement, None);
+}
+
+#[test]
+fn a_delivery_does_not_end_the_failure_of_other_notifications() {
+    let mut leader = SimulatedLeader::new();
+    leader.set_destination("hook", config(Warning));
+    leader.observe(&[observation("disk-low", Warning)]);
+    let command = NotificationCommand::RecordResult {
+        name: "hook".into(),
+        error: Some("responded with 400".into()),
+    };
+    leader.group.apply(Command::Notification(Box::new(command)));
+    assert_eq!(leader.deliver("hook"), [Opened]);
+    let destination = leader.group.state.destination("hook").unwrap();
+    assert!(destination.failure.is_some() && destination.last_delivery_ms.is_some());
+}

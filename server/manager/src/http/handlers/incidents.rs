@@ -140,6 +140,7 @@ pub async fn show(
 /// Acknowledge an incident
 ///
 /// Records that somebody works on it, and notifies the destinations that know of it. A rise in severity ends the acknowledgement.
+/// An incident that has ended stays as it is.
 #[utoipa::path(
     put,
     path = "/v1/incidents/{incident}/acknowledgement",
