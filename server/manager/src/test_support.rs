@@ -10,6 +10,21 @@ use uuid::Uuid;
 pub const START: Millis = 1_800_000_000_000;
 pub const NODE: NodeId = NodeId(Uuid::from_u128(3));
 
+pub fn registration(gateway: GatewayKind) -> NodeRegistration {
+    NodeRegistration {
+        node_id: NODE,
+        store_id: Uuid::from_u128(4),
+        fleet: "default".parse().expect("a name"),
+        name: "node, one".into(),
+        gateway_address: String::new(),
+        gossip_address: String::new(),
+        gateway,
+        gateway_version: String::new(),
+        version: String::new(),
+        lease_until_ms: u64::MAX,
+    }
+}
+
 pub struct TestGroup {
     pub state: ClusterState,
     pub index: u64,
@@ -38,18 +53,7 @@ impl TestGroup {
             level: FEATURE_LEVEL,
             by: "admin".into(),
         });
-        group.apply(Command::RegisterNode(NodeRegistration {
-            node_id: NODE,
-            store_id: Uuid::from_u128(4),
-            fleet: "default".parse().expect("a name"),
-            name: "node, one".into(),
-            gateway_address: String::new(),
-            gossip_address: String::new(),
-            gateway,
-            gateway_version: String::new(),
-            version: String::new(),
-            lease_until_ms: u64::MAX,
-        }));
+        group.apply(Command::RegisterNode(registration(gateway)));
         group
     }
 

@@ -3,10 +3,11 @@
 use krakend_domain::{
     ClusterState, FleetName, IncidentSeverity, IncidentSubject, IncidentValue, LicenseState,
     MANAGER_UNREACHABLE_KIND, MINUTE_MS, Millis, NODES_NOT_READY_KIND, NODES_UNREACHABLE_KIND,
-    NodeId, NodeRecord, NodeState, RolloutPhase, format_date, had_traffic_before, plural,
+    NodeId, NodeRecord, NodeState, RolloutPhase, format_date, plural,
 };
 use krakend_raft::StateView;
 
+use super::empty_fleets::no_nodes;
 use crate::{alarm::ActiveAlarm, clock, http::ApiContext, notifications};
 
 /// A destination is reported once its requests have failed for this long.
@@ -38,7 +39,7 @@ pub fn evaluate(api: &ApiContext, view: &StateView) -> Vec<ActiveAlarm> {
     let is_not_ready = |id| api.nodes.sessions.info(id).is_some_and(|it| !it.ready);
     for fleet in state.fleets().map(|it| &it.name) {
         found.extend(unreachable_nodes(state, fleet));
-        found.extend(no_nodes(state, fleet));
+        found.extend(no_nodes(state, fleet, now));
         found.extend(refused_version(state, fleet));
         found.extend(unready_nodes(state, fleet, now, is_not_ready));
         found.extend(awaited_approval(state, fleet));
@@ -92,26 +93,6 @@ fn unreachable_nodes(state: &ClusterState, fleet: &FleetName) -> Option<ActiveAl
             .value(value)
             .critical_if(active == 0),
     )
-}
-
-/// A fleet whose last node was stopped, removed or drained while clients were using it.
-fn no_nodes(state: &ClusterState, fleet: &FleetName) -> Option<ActiveAlarm> {
-    let left_ms = |node: &NodeRecord| match node.state {
-        NodeState::Removed => Some(node.state_since_ms),
-        NodeState::Active => state.draining(node.id).map(|it| it.since_ms),
-        _ => None,
-    };
-    let left: Option<Vec<_>> = state
-        .nodes_of(fleet)
-        .map(|it| Some((left_ms(it)?, &it.name)))
-        .collect();
-    let (since_ms, name) = left?.into_iter().max()?;
-    let description = format!(
-        "{name}, the last node of fleet {fleet} in traffic, has left or was drained while the fleet had clients"
-    );
-    let alarm = ActiveAlarm::new("no-nodes", since_ms, description);
-    had_traffic_before(state, fleet, since_ms)
-        .then(|| alarm.fleet(fleet).severity(IncidentSeverity::Critical))
 }
 
 fn refused_version(state: &ClusterState, fleet: &FleetName) -> Option<ActiveAlarm> {
@@ -219,38 +200,4 @@ fn failing_destinations(state: &ClusterState, now: Millis) -> impl Iterator<Item
         );
         Some(alarm.subject(IncidentSubject::Destination(name.clone())))
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use krakend_domain::{Command, GatewayKind};
-
-    use super::*;
-    use crate::test_support::{NODE, TestGroup};
-
-    #[test]
-    fn a_fleet_without_nodes_is_a_problem_only_if_it_had_traffic() {
-        for has_traffic in [false, true] {
-            let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
-            let fleet = FleetName::default_fleet();
-            if has_traffic {
-                group.record_sample(1, group.now, 7);
-            }
-            assert!(no_nodes(&group.state, &fleet).is_none());
-            group.apply(Command::RevokeNode { node_id: NODE });
-            assert_eq!(no_nodes(&group.state, &fleet).is_some(), has_traffic);
-        }
-    }
-
-    #[test]
-    fn a_drained_node_does_not_count_as_serving() {
-        let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
-        group.record_sample(1, group.now, 7);
-        group.apply(Command::DrainNode {
-            node_id: NODE,
-            draining: true,
-            by: "ops".into(),
-        });
-        assert!(no_nodes(&group.state, &FleetName::default_fleet()).is_some());
-    }
 }

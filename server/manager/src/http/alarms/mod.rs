@@ -5,6 +5,7 @@ pub mod clock_problems;
 mod conditions;
 pub mod duplicate_ids;
 pub mod ejected_hosts;
+mod empty_fleets;
 pub mod health;
 pub mod rollouts;
 
@@ -19,6 +20,8 @@ use crate::{
     alarm::ActiveAlarm, alarm::AlarmReport, backups, clock, control, epoch, group_metrics,
     incidents::IncidentView,
 };
+
+const NODE_NOT_SERVING_KIND: &str = "node-not-serving";
 
 /// A manager whose alarms are listed.
 struct AlarmManagerInfo {
@@ -239,7 +242,7 @@ pub fn not_serving_alarms(
         let (name, refusal) = nodes.iter().min_by_key(|(_, refusal)| refusal.at_ms)?;
         Some(
             ActiveAlarm::new(
-                "node-not-serving",
+                NODE_NOT_SERVING_KIND,
                 refusal.at_ms,
                 format!(
                     "fleet {fleet}: nothing is served by {}; {name} refuses v{}: {}",

@@ -1,0 +1,171 @@
+//! Finds fleets whose last node was stopped, removed or drained while clients were using it.
+
+use krakend_domain::{
+    ClusterState, FleetName, HOUR_MS, IncidentSeverity, Millis, NODES_NOT_READY_KIND, NodeRecord,
+    NodeState, had_traffic_before,
+};
+
+use super::NODE_NOT_SERVING_KIND;
+use crate::alarm::ActiveAlarm;
+
+const KIND: &str = "no-nodes";
+/// A fleet that has been empty for this long is taken to be meant so.
+const MAX_DURATION_MS: u64 = 24 * HOUR_MS;
+
+pub fn no_nodes(state: &ClusterState, fleet: &FleetName, now: Millis) -> Option<ActiveAlarm> {
+    let left_ms = |node: &NodeRecord| match node.state {
+        NodeState::Removed => Some(node.state_since_ms),
+        NodeState::Active => state.draining(node.id).map(|it| it.since_ms),
+        _ => None,
+    };
+    let left: Option<Vec<_>> = state
+        .nodes_of(fleet)
+        .map(|it| Some((left_ms(it)?, it)))
+        .collect();
+    let last = left?.into_iter().max_by_key(|(at_ms, it)| (*at_ms, it.id));
+    let mut open = state.open_incidents();
+    // An ephemeral node's record is deleted a minute after it has left, so only the incident remembers it.
+    let (since_ms, description) =
+        match open.find(|it| it.key.kind == KIND && it.key.fleet.as_ref() == Some(fleet)) {
+            Some(open) => (open.started_ms, open.description.clone()),
+            None => find_departure(state, fleet, last, now)?,
+        };
+    let alarm = ActiveAlarm::new(KIND, since_ms, description);
+    (now.saturating_sub(since_ms) < MAX_DURATION_MS)
+        .then(|| alarm.fleet(fleet).severity(IncidentSeverity::Critical))
+}
+
+/// Returns the time and a description of the last node's departure, if the fleet had clients then.
+fn find_departure(
+    state: &ClusterState,
+    fleet: &FleetName,
+    last: Option<(Millis, &NodeRecord)>,
+    now: Millis,
+) -> Option<(Millis, String)> {
+    let Some((left_ms, node)) = last else {
+        let description = format!("all nodes have left fleet {fleet} while it had clients");
+        return had_traffic_before(state, fleet, now).then_some((now, description));
+    };
+    // An ephemeral node that vanishes is removed after the grace period, or once the managers are back.
+    let vanished_ms = node
+        .reported_until_ms
+        .filter(|_| node.state == NodeState::Removed && state.is_ephemeral(node.id));
+    // Nodes that could not serve had no traffic, and their outage does not end when they leave.
+    let outages = state.open_incidents().filter(|it| {
+        [NODE_NOT_SERVING_KIND, NODES_NOT_READY_KIND].contains(&it.key.kind.as_str())
+            && it.key.fleet.as_ref() == Some(fleet)
+    });
+    let mut times = std::iter::once(left_ms)
+        .chain(vanished_ms)
+        .chain(outages.map(|it| it.started_ms));
+    let description = format!(
+        "{}, the last node of fleet {fleet} in traffic, has left or was drained while the fleet had clients",
+        node.name
+    );
+    times
+        .any(|it| had_traffic_before(state, fleet, it))
+        .then_some((left_ms, description))
+}
+
+#[cfg(test)]
+mod tests {
+    use krakend_domain::{Command, GatewayKind, IncidentCommand, NodeProfile};
+
+    use super::*;
+    use crate::test_support::{NODE, TestGroup, registration};
+
+    fn find(group: &TestGroup) -> Option<ActiveAlarm> {
+        no_nodes(&group.state, &FleetName::default_fleet(), group.now)
+    }
+
+    fn register_ephemeral(group: &mut TestGroup) {
+        group.apply(Command::RegisterNodeWith {
+            registration: registration(GatewayKind::Embedded),
+            profile: NodeProfile {
+                ephemeral: true,
+                ..NodeProfile::default()
+            },
+        });
+    }
+
+    /// A group whose only node is ephemeral, served requests, and was removed after `silent_minutes`.
+    fn after_ephemeral_node(silent_minutes: u64) -> TestGroup {
+        let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
+        register_ephemeral(&mut group);
+        group.record_sample(1, group.now, 7);
+        group.advance_minutes(silent_minutes);
+        group.apply(Command::LeaveNode {
+            node_id: NODE,
+            hold_seat: false,
+        });
+        group
+    }
+
+    fn open_incident(group: &mut TestGroup, alarm: ActiveAlarm) {
+        let command = IncidentCommand::Observe(alarm.into_observation());
+        group.apply(Command::Incident(Box::new(command)));
+    }
+
+    #[test]
+    fn a_fleet_without_nodes_is_a_problem_only_if_it_had_traffic() {
+        for has_traffic in [false, true] {
+            let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
+            if has_traffic {
+                group.record_sample(1, group.now, 7);
+            }
+            assert!(find(&group).is_none());
+            group.apply(Command::RevokeNode { node_id: NODE });
+            assert_eq!(find(&group).is_some(), has_traffic);
+        }
+    }
+
+    #[test]
+    fn an_outage_goes_on_when_the_nodes_that_could_not_serve_leave() {
+        for is_outage in [false, true] {
+            let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
+            group.record_sample(1, group.now, 7);
+            if is_outage {
+                let alarm = ActiveAlarm::new(NODE_NOT_SERVING_KIND, group.now, "");
+                open_incident(&mut group, alarm.fleet(&FleetName::default_fleet()));
+            }
+            group.advance_minutes(20);
+            group.apply(Command::RevokeNode { node_id: NODE });
+            assert_eq!(find(&group).is_some(), is_outage);
+        }
+    }
+
+    #[test]
+    fn a_drained_node_does_not_count_as_serving() {
+        let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
+        group.record_sample(1, group.now, 7);
+        group.apply(Command::DrainNode {
+            node_id: NODE,
+            draining: true,
+            by: "ops".into(),
+        });
+        assert!(find(&group).is_some());
+    }
+
+    #[test]
+    fn the_incident_outlasts_an_ephemeral_nodes_record_until_a_node_joins_or_a_day_has_passed() {
+        let mut group = after_ephemeral_node(0);
+        let alarm = find(&group).expect("a problem");
+        open_incident(&mut group, alarm);
+        group.advance_minutes(10);
+        assert!(group.state.node(NODE).is_none());
+        assert!(find(&group).is_some());
+        let fleet = FleetName::default_fleet();
+        assert!(no_nodes(&group.state, &fleet, group.now + MAX_DURATION_MS).is_none());
+        register_ephemeral(&mut group);
+        assert!(find(&group).is_none());
+    }
+
+    #[test]
+    fn an_ephemeral_node_counts_if_it_was_removed_late_or_its_record_is_gone() {
+        assert!(find(&after_ephemeral_node(20)).is_some());
+        let mut group = after_ephemeral_node(0);
+        group.advance_minutes(2);
+        assert!(group.state.node(NODE).is_none());
+        assert!(find(&group).is_some());
+    }
+}
