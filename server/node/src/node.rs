@@ -32,7 +32,7 @@ use crate::operations::{self, NodeOperations};
 use crate::runtime::{self, ConfigOverrides, GatewayRuntime, RebindPolicy, RuntimeOptions};
 use crate::session::{LeaderConnector, LeaveOutcome, NodePhase};
 use crate::settings::NodeSettings;
-use crate::statistics::{SampleSpool, StatisticsSampler, TrafficTotals};
+use crate::statistics::{CrashCounter, SampleSpool, StatisticsSampler, TrafficTotals};
 use crate::status::StatusReporter;
 use crate::store::{NodeIdentity, NodeStore};
 use local::{local_file, serve_local};
@@ -176,6 +176,7 @@ async fn run_with_notifier(
         spool.clone(),
         settings.sample_period,
         totals,
+        CrashCounter::new(store.path("running")),
         {
             let lease = lease.clone();
             move || has_managers && !lease.has_expired()
@@ -266,7 +267,7 @@ async fn run_with_notifier(
     sampling.abort();
     let last_sample = tokio::spawn(async move {
         let _ = sampling.await;
-        sampler.sample().await;
+        sampler.finish().await;
     });
     if (tokio::time::timeout(LAST_SAMPLE_TIMEOUT, last_sample).await).is_err() {
         tracing::error!("the disk is not writable: the last statistics are lost");

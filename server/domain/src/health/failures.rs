@@ -15,7 +15,9 @@ use crate::series::{
     MINUTE_MS, NO_ROUTE, PackedWindow, SeriesKind, SeriesName, TieredWindowKey, WindowTier,
     align_down,
 };
-use crate::{Incident, IncidentStatus, IncidentSubject, Millis, NodeState};
+use crate::{
+    Incident, IncidentStatus, IncidentSubject, Millis, NodeRecord, NodeState, RolloutPhase,
+};
 
 /// Maximum number of endpoints, of backends and of nodes reported per fleet. Those with an open incident come first.
 const MAX_FINDINGS_PER_KIND: usize = 10;
@@ -373,17 +375,15 @@ impl FleetHealthCheck<'_> {
         })
     }
 
-    /// Adds findings for nodes that fail while the others do not, and for gateways that restart.
+    /// Adds findings for nodes that fail while the others do not.
     pub(super) fn check_nodes(&self, out: &mut Vec<HealthFinding>) {
-        let (mut failing, mut restarting, mut others) =
-            (Vec::new(), Vec::new(), MinuteCounts::default());
+        let (mut failing, mut others) = (Vec::new(), MinuteCounts::default());
         for node in self
             .state
             .nodes_of(self.fleet)
             .filter(|it| it.state == NodeState::Active)
         {
-            let (id, mut minutes, mut restarts, mut first) =
-                (node.id, MinuteCounts::default(), 0, self.minute);
+            let (id, mut minutes) = (node.id, MinuteCounts::default());
             for start in self.minutes() {
                 let key = TieredWindowKey::for_node(WindowTier::NodeMinute, start, self.fleet, id);
                 let Some(window) = self.state.series(&key) else {
@@ -392,10 +392,6 @@ impl FleetHealthCheck<'_> {
                 if let Some(series) = window.find(SeriesKind::Total, "", "") {
                     minutes.set(self.minute - start, RequestCounts::from_series(&series));
                 }
-                if window.header().restarts > 0 {
-                    restarts += window.header().restarts;
-                    first = start;
-                }
             }
             let symptom = |requests, failed| HealthSymptom::Node {
                 id,
@@ -403,15 +399,9 @@ impl FleetHealthCheck<'_> {
                 failed,
             };
             match self.assess(&minutes, self.limits.individual_error_rate, symptom) {
+                Some(failure) if !failure.is_open && self.is_explained_by_rollout(node) => {}
                 Some(failure) => failing.push((minutes, failure)),
                 None => others.add(&minutes),
-            }
-            if self.limits.restarts > 0 && restarts >= self.limits.restarts {
-                restarting.push(self.finding(
-                    first,
-                    None,
-                    HealthSymptom::Restarts { id, restarts },
-                ));
             }
         }
         // If the other nodes fail nearly as often, or have no requests, the finding about the fleet covers the problem.
@@ -429,7 +419,20 @@ impl FleetHealthCheck<'_> {
         });
         let failing = most_important(failing, MAX_FINDINGS_PER_KIND);
         out.extend(failing.map(|(_, it)| self.finding(self.minute, None, it.symptom)));
-        out.extend(restarting.into_iter().take(MAX_FINDINGS_PER_KIND));
+    }
+
+    /// A failed canary differs from the other nodes by its version, and its minutes show that for a while after the rollback.
+    fn is_explained_by_rollout(&self, node: &NodeRecord) -> bool {
+        let rollout = self.state.latest_rollout(self.fleet);
+        rollout.is_some_and(|it| match it.phase {
+            RolloutPhase::Halted => {
+                self.state.order(node).version != self.state.serving_version(self.fleet)
+            }
+            RolloutPhase::RollingBack | RolloutPhase::RolledBack => {
+                self.now < it.since_ms + 2 * MINUTE_MS
+            }
+            _ => false,
+        })
     }
 }
 

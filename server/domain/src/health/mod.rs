@@ -8,6 +8,7 @@ mod onset;
 mod recent_counts;
 mod rejections;
 mod removed_endpoints;
+mod restarts;
 mod symptom;
 #[cfg(test)]
 mod tests;
@@ -24,7 +25,7 @@ use crate::{
     LiveStatisticsSnapshot, Millis, NodeState,
 };
 use recent_counts::{CountedSeries, FailureClass, RequestCounts};
-pub use removed_endpoints::{EndpointReader, EndpointSet};
+pub use removed_endpoints::{EndpointReader, EndpointSet, REMOVED_ENDPOINT_VERSIONS};
 pub use symptom::HealthSymptom;
 use version_timeline::VersionTimeline;
 
@@ -141,6 +142,7 @@ pub fn check_health(
         let first_finding = report.findings.len();
         check.check_requests(timeline.as_ref(), &mut report.findings);
         check.check_nodes(&mut report.findings);
+        check.check_restarts(&mut report.findings);
         check.check_silent_nodes(&mut report.findings);
         if check.is_healthy(timeline.as_ref(), &report.findings[first_finding..]) {
             report.healthy_fleets.insert(fleet.name.clone());

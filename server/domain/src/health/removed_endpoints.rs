@@ -17,7 +17,7 @@ pub type EndpointSet = BTreeMap<String, BTreeSet<String>>;
 pub type EndpointReader<'a> = dyn Fn(&VersionRecord) -> Option<Arc<EndpointSet>> + 'a;
 
 /// How many recent versions are searched for a removed endpoint.
-const MAX_VERSIONS: usize = 12;
+pub const REMOVED_ENDPOINT_VERSIONS: usize = 12;
 
 /// The endpoints of each version that the fleet's nodes currently serve.
 pub(super) struct ServedEndpoints(Vec<Arc<EndpointSet>>);
@@ -155,7 +155,10 @@ impl FleetHealthCheck<'_> {
     /// The version that removed the endpoint: it lacks the endpoint, and its predecessor has it.
     fn removed_by(&self, (path, method): (&str, &str)) -> Option<&VersionRecord> {
         let mut first_without = None;
-        let versions = self.state.versions(self.fleet).take(MAX_VERSIONS);
+        let versions = self
+            .state
+            .versions(self.fleet)
+            .take(REMOVED_ENDPOINT_VERSIONS);
         // Clients cannot have come to depend on an endpoint of a failed rollout, or on one that never worked.
         let is_undone = |it: &VersionRecord| {
             self.state.version_status(self.fleet, it.number) == VersionStatus::RolledBack

@@ -42,8 +42,13 @@ pub enum HealthSymptom {
         requests: u64,
         failed: u64,
     },
-    /// The gateway of a node has restarted by itself.
-    Restarts { id: NodeId, restarts: u64 },
+    /// The gateway of a node has crashed and restarted, by itself or with the node.
+    Restarts {
+        id: NodeId,
+        restarts: u64,
+        /// Whether all nodes in traffic restart that often.
+        is_fleet_wide: bool,
+    },
     /// Active nodes that report no statistics.
     Silent { nodes: Vec<NodeId> },
     /// Clients request endpoints that a version removed. `worst` is the most requested one.

@@ -5,7 +5,7 @@ mod versions;
 use super::*;
 use crate::series::NO_ROUTE;
 use crate::series::tests::{TestCluster, backend, endpoint, id, sample};
-use crate::{EndpointSample, StatisticsSample};
+use crate::{Command, EndpointSample, StatisticsSample};
 
 /// The findings when the versions' documents cannot be read.
 fn findings(group: &TestCluster, limits: &HealthLimits) -> Vec<HealthFinding> {
@@ -189,10 +189,36 @@ fn a_gateway_that_restarts_by_itself_again_and_again_is_found() {
     let expected = HealthSymptom::Restarts {
         id: id(1),
         restarts: 3,
+        is_fleet_wide: false,
     };
     assert_eq!(symptoms(&group), [expected]);
     run_traffic(&mut group, 12, 0);
     assert_eq!(symptoms(&group), []);
+}
+
+#[test]
+fn a_crash_loop_of_all_nodes_is_found_while_they_are_unreachable() {
+    let mut group = TestCluster::bootstrapped();
+    for node in 1..=2 {
+        let sample = StatisticsSample {
+            restarts: 3,
+            ..sample(group.now, Vec::new())
+        };
+        group.send(node, sample);
+        group.apply(Command::SetNodeState {
+            node_id: id(node),
+            from: NodeState::Active,
+            from_since_ms: group.state.node(id(node)).unwrap().state_since_ms,
+            to: NodeState::Unreachable,
+            reason: String::new(),
+        });
+    }
+    let expected = [1, 2].map(|node| HealthSymptom::Restarts {
+        id: id(node),
+        restarts: 3,
+        is_fleet_wide: true,
+    });
+    assert_eq!(symptoms(&group), expected);
 }
 
 #[test]

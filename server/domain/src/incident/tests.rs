@@ -410,6 +410,28 @@ fn a_manager_that_restarts_quickly_opens_no_incident() {
 }
 
 #[test]
+fn short_outages_that_keep_returning_are_one_incident() {
+    use IncidentSeverity::{Critical, Warning};
+    for (kind, severity, pause_ms, incidents) in [
+        (NODES_UNREACHABLE_KIND, Critical, 6_000, 1),
+        (MANAGER_UNREACHABLE_KIND, Warning, 6_000, 1),
+        (NODES_UNREACHABLE_KIND, Warning, 6_000, 0),
+        (NODES_UNREACHABLE_KIND, Critical, 6 * MINUTE_MS, 0),
+    ] {
+        let mut leader = SimulatedLeader::new();
+        for _ in 0..9 {
+            leader.observe_for(14_000, &[observation(kind, severity)]);
+            leader.observe_for(pause_ms, &[]);
+        }
+        assert_eq!(
+            leader.incidents(kind).len(),
+            incidents,
+            "{kind} {severity:?}"
+        );
+    }
+}
+
+#[test]
 fn the_oldest_ended_incident_is_pruned_and_an_open_one_never() {
     let mut leader = SimulatedLeader::new();
     leader.observe(&[observation("open", IncidentSeverity::Warning)]);

@@ -1,11 +1,12 @@
 //! Decides when an incident opens, recovers and ends, so that a problem that comes and goes is one incident.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use super::{
-    Incident, IncidentCommand, IncidentKey, IncidentObservation, IncidentStatus, IncidentSubject,
-    LIMITS_PARTITIONED_KIND, MANAGER_UNREACHABLE_KIND, MAX_OPEN_INCIDENTS, NODES_NOT_READY_KIND,
-    NODES_UNREACHABLE_KIND,
+    Incident, IncidentCommand, IncidentKey, IncidentObservation, IncidentSeverity, IncidentStatus,
+    IncidentSubject, LIMITS_PARTITIONED_KIND, MANAGER_UNREACHABLE_KIND, MAX_OPEN_INCIDENTS,
+    NODES_NOT_READY_KIND, NODES_UNREACHABLE_KIND,
 };
 use crate::{ClusterState, MINUTE_MS, Millis};
 
@@ -25,6 +26,9 @@ const TRANSIENT_KINDS: [&str; 7] = [
     "statistics-silent",
 ];
 const TRANSIENT_DELAY_MS: u64 = 30_000;
+/// Short outages add up to that delay if there are this many within `EPISODE_WINDOW_MS`, as in a crash loop.
+const MIN_EPISODES: usize = 3;
+const EPISODE_WINDOW_MS: u64 = 10 * MINUTE_MS;
 
 /// The leader's local debounce state. Create a new one for each term.
 #[derive(Debug)]
@@ -32,6 +36,8 @@ pub struct IncidentTracker {
     created_ms: Millis,
     /// Since when each problem has been observed without an open incident.
     present_since: BTreeMap<IncidentKey, Millis>,
+    /// The recent periods in which each outage was observed without an open incident.
+    episodes: BTreeMap<IncidentKey, Vec<Range<Millis>>>,
     /// Since when the problem of each active incident has been missing.
     absent_since: BTreeMap<u64, Millis>,
     /// Since when the problem of each open incident has been less severe than the incident.
@@ -44,6 +50,7 @@ impl IncidentTracker {
         Self {
             created_ms: now,
             present_since: BTreeMap::new(),
+            episodes: BTreeMap::new(),
             absent_since: BTreeMap::new(),
             lesser_since: BTreeMap::new(),
         }
@@ -62,10 +69,15 @@ impl IncidentTracker {
         let present_since = std::mem::take(&mut self.present_since);
         let absent_since = std::mem::take(&mut self.absent_since);
         let lesser_since = std::mem::take(&mut self.lesser_since);
+        self.episodes.retain(|_, episodes| {
+            episodes.retain(|it| now.abs_diff(it.end) < EPISODE_WINDOW_MS);
+            !episodes.is_empty()
+        });
         let (mut commands, mut open_count) = (Vec::new(), 0);
         for incident in state.open_incidents() {
             let id = incident.id;
             open_count += 1;
+            self.episodes.remove(&incident.key);
             // The group's clock can be set back, so measure distances in both directions.
             let observation = observed.remove(&incident.key);
             if observation.is_some_and(|it| has_become_less_severe(incident, it)) {
@@ -112,6 +124,7 @@ impl IncidentTracker {
             self.present_since.insert(key.clone(), since);
             if !TRANSIENT_KINDS.contains(&key.kind.as_str())
                 || now.abs_diff(since) >= TRANSIENT_DELAY_MS
+                || self.record_episode(observation, since..now)
             {
                 let since_ms = observation.since_ms.min(since);
                 commands.push(IncidentCommand::Observe(IncidentObservation {
@@ -121,6 +134,21 @@ impl IncidentTracker {
             }
         }
         commands
+    }
+
+    /// Returns whether the problem is an outage that keeps returning. A fleet's lesser problems do not add up, because each may
+    /// be about another node.
+    fn record_episode(&mut self, observation: &IncidentObservation, period: Range<Millis>) -> bool {
+        if observation.severity < IncidentSeverity::Critical
+            && observation.key.kind != MANAGER_UNREACHABLE_KIND
+        {
+            return false;
+        }
+        let episodes = self.episodes.entry(observation.key.clone()).or_default();
+        episodes.pop_if(|it| it.start == period.start);
+        episodes.push(period);
+        let total_ms: u64 = episodes.iter().map(|it| it.end.abs_diff(it.start)).sum();
+        episodes.len() >= MIN_EPISODES && total_ms >= TRANSIENT_DELAY_MS
     }
 }
 

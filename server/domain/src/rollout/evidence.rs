@@ -171,8 +171,9 @@ impl RolloutWindowStatistics {
             return;
         }
         node.reported_until_ms = end_ms;
-        node.crashes +=
-            u64::from(node.detect_crash(state, reported.stream, end_ms)) + header.restarts;
+        // A node counts its own crash in the next sample, unless it is of an earlier release.
+        let has_crashed = node.detect_crash(state, reported.stream, end_ms);
+        node.crashes += header.restarts.max(has_crashed.into());
         let is_outdated = reported.generation.is_some_and(|it| it < node.generation);
         if start_ms < self.since_ms || is_outdated {
             return;
@@ -287,7 +288,7 @@ impl NodeObservation {
     }
 
     /// Records the stream and returns whether the node process has crashed. The embedded gateway crashes with that process, so
-    /// the only sign is a new stream without a clean leave.
+    /// one sign is a new stream without a clean leave.
     fn detect_crash(
         &mut self,
         state: &ClusterState,

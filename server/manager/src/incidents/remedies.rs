@@ -1,7 +1,9 @@
 //! The actions that may end an incident.
 
 use krakend_api::IncidentRemedy;
-use krakend_domain::{FleetName, Incident, IncidentStatus, IncidentSubject, RolloutAction};
+use krakend_domain::{
+    FleetName, Incident, IncidentSeverity, IncidentStatus, IncidentSubject, RolloutAction,
+};
 
 use super::IncidentView;
 
@@ -24,7 +26,9 @@ impl IncidentView<'_> {
                         id.to_prefixed_string()
                     )
                 };
-                let has_others = self.state.undrained_nodes(fleet).any(|it| it.id != *id);
+                // The incident is critical if the other nodes have the same problem.
+                let has_others = incident.severity < IncidentSeverity::Critical
+                    && self.state.undrained_nodes(fleet).any(|it| it.id != *id);
                 let drain = (has_others && self.state.draining(*id).is_none())
                     .then(|| remedy("drain", "Drain the node", command("drain")));
                 drain

@@ -187,6 +187,7 @@ fn while_the_disk_hangs_requests_health_answers_and_the_watchdog_do_not_wait_for
     let node = TestNode::start(dir.path());
     node.wait_for_notification("READY=1");
     wait_until("licensed", || node.status()["mode"] == "cluster");
+    wait_until("sampling has begun", || dir.path().join("running").exists());
     let disk = hang(dir.path());
     wait_until("a sample and the lease wait for the disk", || {
         let waiting = disk.blocked_files();

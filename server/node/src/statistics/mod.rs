@@ -2,10 +2,12 @@
 
 mod boundary;
 mod convert;
+mod crashes;
 mod sampler;
 mod spool;
 mod totals;
 
+pub use crashes::CrashCounter;
 pub use sampler::StatisticsSampler;
 pub use spool::{SampleBatch, SampleSpool, SpoolError};
 pub use totals::TrafficTotals;

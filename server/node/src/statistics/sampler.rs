@@ -8,7 +8,7 @@ use tokio::sync::Mutex;
 use uuid::Uuid;
 
 use super::boundary::{interval, next_boundary};
-use super::{SampleSpool, TrafficTotals, convert};
+use super::{CrashCounter, SampleSpool, TrafficTotals, convert};
 use crate::applier::{OrderApplier, StablePeriodId};
 use crate::clock;
 use crate::runtime::GatewayRuntime;
@@ -31,6 +31,7 @@ struct SamplerState {
     seq: u64,
     start_ms: Millis,
     usage: NodeResourceUsage,
+    crashes: CrashCounter,
     /// The stable generation just before the counters were last read. It starts as `None`, because the first counters include
     /// requests from before any version was served.
     stable: Option<StablePeriodId>,
@@ -53,6 +54,7 @@ impl StatisticsSampler {
         spool: Arc<SampleSpool>,
         period: Duration,
         totals: Arc<TrafficTotals>,
+        crashes: CrashCounter,
         should_spool: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Self {
         let state = SamplerState {
@@ -60,6 +62,7 @@ impl StatisticsSampler {
             seq: 0,
             start_ms: clock::wall_ms(),
             usage: total_usage(runtime.as_ref()),
+            crashes,
             stable: None,
         };
         Self {
@@ -75,6 +78,7 @@ impl StatisticsSampler {
 
     /// Takes a sample at every period boundary, until the future is dropped.
     pub async fn run(&self) {
+        self.state.lock().await.crashes.begin_run();
         loop {
             let boundary = next_boundary(clock::wall_ms(), self.period_ms);
             // Sleep for at most one period at a time, because the wall clock may be set meanwhile.
@@ -91,7 +95,13 @@ impl StatisticsSampler {
         }
     }
 
-    /// Takes a sample of the counts since the previous one. It is called a final time after the gateway has stopped.
+    /// Takes the last sample of a clean stop, after the gateway has stopped.
+    pub async fn finish(&self) {
+        self.sample().await;
+        self.state.lock().await.crashes.end_run();
+    }
+
+    /// Takes a sample of the counts since the previous one.
     pub async fn sample(&self) {
         let mut state = self.state.lock().await;
         let stable_at_start =
@@ -105,6 +115,7 @@ impl StatisticsSampler {
         let read_ms = clock::wall_ms();
         let current = total_usage(self.runtime.as_ref());
         let (start_ms, end_ms) = interval(state.start_ms, read_ms);
+        let restarts = current.restarts.saturating_sub(state.usage.restarts);
         let mut sample = StatisticsSample {
             seq: state.seq + 1,
             start_ms,
@@ -114,7 +125,7 @@ impl StatisticsSampler {
             connections: 0,
             memory_bytes: current.memory_bytes,
             cpu_ms: current.cpu_ms.saturating_sub(state.usage.cpu_ms),
-            restarts: current.restarts.saturating_sub(state.usage.restarts),
+            restarts: restarts.saturating_add(state.crashes.take()),
         };
         convert::fill(&mut sample, snapshot);
         state.seq += 1;

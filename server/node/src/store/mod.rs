@@ -25,7 +25,7 @@ pub use machine::MachineFingerprint;
 pub use orders::{DrainCommand, LastGoodVersion, OrderId};
 
 /// The name patterns of the files and directories that the node creates in its data directory.
-const OWNED_FILES: [&str; 22] = [
+const OWNED_FILES: [&str; 23] = [
     "access-list*",
     "control.sock",
     "drain.json*",
@@ -45,6 +45,7 @@ const OWNED_FILES: [&str; 22] = [
     "node.json*",
     "node.key*",
     "revoked-tokens*",
+    "running*",
     "seen.json*",
     "statistics",
     "versions",

@@ -9,7 +9,7 @@ use krakend_node::applier::OrderApplier;
 use krakend_node::orders::NodeOrder;
 use krakend_node::runtime::EngineKind::{self, Embedded, Krakend};
 use krakend_node::runtime::EngineSelection;
-use krakend_node::statistics::{SampleSpool, StatisticsSampler};
+use krakend_node::statistics::{CrashCounter, SampleSpool, StatisticsSampler};
 use krakend_node::store::NodeStore;
 use krakend_proto::decode_served_sample;
 use krakend_proto::node::node_service_client::NodeServiceClient;
@@ -239,6 +239,7 @@ async fn a_sample_names_a_generation_only_when_that_order_alone_served_throughou
         spool.clone(),
         Duration::from_secs(10),
         Arc::default(),
+        CrashCounter::new(node.store.path("running")),
         || true,
     );
     let sample_generation = async || {

@@ -194,7 +194,7 @@ fn to_alarm(
             );
             format!("{name}: {share}, unlike on other nodes of fleet {fleet}")
         }
-        HealthSymptom::Restarts { id, restarts } => format!(
+        HealthSymptom::Restarts { id, restarts, .. } => format!(
             "{}: its gateway restarted {restarts} times in ten minutes without being asked to",
             node_name(state, *id)
         ),
@@ -271,12 +271,19 @@ fn to_alarm(
     ) && value
         .total
         .is_some_and(|total| value.count as f64 >= OUTAGE_SHARE * total as f64);
+    let is_crash_loop = matches!(
+        finding.symptom,
+        HealthSymptom::Restarts {
+            is_fleet_wide: true,
+            ..
+        }
+    );
     ActiveAlarm::new(&key.kind, finding.since_ms, description)
         .fleet(fleet)
         .subject(key.subject)
         .value(value)
         .version(finding.version)
-        .critical_if(is_fleet_outage)
+        .critical_if(is_fleet_outage || is_crash_loop)
         .advice(advice)
         .advice(&hint.unwrap_or_default())
 }

@@ -1,0 +1,75 @@
+//! Counts the crashes of the node's own process, which restart its gateway too.
+
+use std::path::PathBuf;
+
+use crate::disk;
+
+/// A file that exists while the node runs, so that the next run finds it after a crash. It holds the number of crashes that no
+/// sample has reported, because a run may end before its first sample.
+#[derive(Debug)]
+pub struct CrashCounter {
+    file: PathBuf,
+    unreported: u32,
+}
+
+impl CrashCounter {
+    pub fn new(file: PathBuf) -> Self {
+        Self {
+            file,
+            unreported: 0,
+        }
+    }
+
+    pub fn begin_run(&mut self) {
+        if let Ok(Some(content)) = disk::read(&self.file) {
+            let earlier = String::from_utf8_lossy(&content).parse().unwrap_or(0_u32);
+            self.unreported = earlier.saturating_add(1);
+            tracing::warn!("the node's previous run ended without a clean stop");
+        }
+        self.save();
+    }
+
+    /// Returns the crashes since the previous call.
+    pub fn take(&mut self) -> u32 {
+        let crashes = std::mem::take(&mut self.unreported);
+        if crashes > 0 {
+            self.save();
+        }
+        crashes
+    }
+
+    pub fn end_run(&self) {
+        if let Err(error) = disk::remove(&self.file) {
+            tracing::warn!("this stop will count as a crash: {error}");
+        }
+    }
+
+    fn save(&self) {
+        if let Err(error) = disk::write(&self.file, self.unreported.to_string().as_bytes()) {
+            tracing::warn!("crashes of this node will not be counted: {error}");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_crash_is_reported_once_and_a_clean_stop_never() {
+        let directory = tempfile::tempdir().unwrap();
+        let start = || {
+            let mut counter = CrashCounter::new(directory.path().join("running"));
+            counter.begin_run();
+            counter
+        };
+        assert_eq!(start().take(), 0);
+        start();
+        let mut third = start();
+        assert_eq!((third.take(), third.take()), (2, 0));
+        let mut fourth = start();
+        assert_eq!(fourth.take(), 1);
+        fourth.end_run();
+        assert_eq!(start().take(), 0);
+    }
+}
