@@ -131,6 +131,32 @@ async fn requests_for_removed_endpoints_raise_an_alarm_that_names_the_rollback()
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_has_crashed_reports_that_and_still_counts_removed_endpoints() -> Result<()> {
+    let group = ManagerGroup::start(1).await?;
+    let mut pool = NodePool::start(&group, 1).await?;
+    for endpoints in [&["/orders/{id}", "/kept"][..], &["/kept"]] {
+        let file = write_document(&group, "next.json", endpoints, "http://127.0.0.1:8000")?;
+        cli_stdout(&group, &["config", "publish", &file, "--wait"])?;
+    }
+    // Three would do, but a run may be killed before it has saved its count.
+    for _ in 0..5 {
+        pool.restart(0).await?;
+        pool.wait_until_joined(TIMEOUT).await?;
+    }
+    wait_for_alarm(&group, "gateway-restarting", true).await?;
+    until("the requests are attributed", TIMEOUT, || async {
+        send_requests(&pool, "/orders/8", 1, 404).await?;
+        let alarms = group.status(0).await?["alarms"].to_string();
+        Ok(if alarms.contains("endpoints-gone") {
+            PollResult::Ready(())
+        } else {
+            PollResult::Pending(alarms)
+        })
+    })
+    .await
+}
+
 /// Runs the CLI in a pseudo-terminal with `typed` as its input. Returns the exit code and the terminal output.
 fn run_in_terminal(
     group: &ManagerGroup,

@@ -42,7 +42,7 @@ mod tests;
 
 pub(crate) use linter::is_zero_value;
 pub(crate) use paths::{UrlPattern, UrlPatternPart, placeholder};
-pub(crate) use routes::{MAX_PARAMETERS, parameter_count};
+pub(crate) use routes::{MAX_PARAMETERS, parameter_count, route as route_of_path};
 pub(crate) use suggest::did_you_mean;
 pub(crate) use transport::{ClientTlsConfig, TransportConfig};
 

@@ -9,7 +9,7 @@ use matchit::Router;
 use super::builtin_routes::{self, BuiltinRoute};
 use super::wildcards::{WildcardMatch, WildcardMiss, WildcardRoutes, is_wildcard};
 use crate::config::{
-    MAX_PARAMETERS, OutputEncoding, RouterOptions, ServiceConfig, parameter_count,
+    MAX_PARAMETERS, OutputEncoding, RouterOptions, ServiceConfig, parameter_count, route_of_path,
 };
 use crate::exchange::PathParams;
 use crate::exchange::escape::{EMPTY_SEGMENT, clean_path, decode};
@@ -99,6 +99,16 @@ impl RouteTable {
             table.add_builtin(builtin);
         }
         table
+    }
+
+    /// Builds a table that only names requests, from methods and configured paths. The first of two equal routes wins.
+    pub(crate) fn from_patterns(endpoints: Vec<(String, String)>) -> Self {
+        let entries = endpoints.into_iter().map(|(method, pattern)| RouteEntry {
+            method,
+            route: route_of_path(&pattern, true),
+            pattern,
+        });
+        Self::from_entries(entries.collect(), &RouterOptions::default(), &[])
     }
 
     fn from_entries(

@@ -43,6 +43,8 @@ pub struct GatewayStatistics {
     taken_connections: Mutex<u64>,
     /// The endpoints that earlier configurations had and the current one lacks.
     former_routes: RwLock<Option<RouteTable>>,
+    /// The endpoints that were removed from the fleet, perhaps before this gateway started.
+    fleet_former_routes: RwLock<Option<RouteTable>>,
     sampler: Arc<RequestSampler>,
 }
 
@@ -76,17 +78,24 @@ impl GatewayStatistics {
         *former_routes = old.removed_endpoints(new, former_routes.as_ref());
     }
 
+    /// Sets the methods and paths of removed endpoints that this gateway may never have served.
+    pub fn set_removed_endpoints(&self, endpoints: Vec<(String, String)>) {
+        let table = RouteTable::from_patterns(endpoints);
+        *self
+            .fleet_former_routes
+            .write()
+            .unwrap_or_else(PoisonError::into_inner) = Some(table);
+    }
+
     /// The label for a request that matches no endpoint: the endpoint that an earlier configuration had for it, or [`NO_ROUTE`].
     /// The path is never used, because clients could then create any number of series.
     pub fn unrouted_label(&self, method: &str, path: &str) -> String {
-        let former_routes = self
-            .former_routes
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
-        let endpoint = former_routes
-            .as_ref()
-            .and_then(|it| it.endpoint_of(method, path));
-        endpoint.unwrap_or(NO_ROUTE).to_owned()
+        let tables = [&self.former_routes, &self.fleet_former_routes];
+        let endpoint = tables.into_iter().find_map(|table| {
+            let table = table.read().unwrap_or_else(PoisonError::into_inner);
+            Some(table.as_ref()?.endpoint_of(method, path)?.to_owned())
+        });
+        endpoint.unwrap_or_else(|| NO_ROUTE.to_owned())
     }
 
     /// Begins to count a request that arrives now. `endpoint` is the configured pattern or [`NO_ROUTE`].

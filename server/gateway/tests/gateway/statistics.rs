@@ -90,7 +90,11 @@ async fn requests_to_removed_endpoints_are_counted_under_those_endpoints() {
     let gateway = TestGateway::start(&backend, ENDPOINTS);
     gateway.apply(&backend, OTHER);
     gateway.apply(&backend, RAW);
-    let paths = ["/users/1", "/users/2", "/new", "/raw", "/.env", "/wp/1"];
+    let never_served = vec![("GET".into(), "/old/{id}".into())];
+    gateway.statistics.set_removed_endpoints(never_served);
+    let paths = [
+        "/users/1", "/users/2", "/new", "/old/1", "/raw", "/.env", "/wp/1",
+    ];
     for path in paths {
         gateway.get(path).await;
     }
@@ -102,6 +106,7 @@ async fn requests_to_removed_endpoints_are_counted_under_those_endpoints() {
     let expected = [
         ("(no route)", [(404, 2)].into()),
         ("/new", [(404, 1)].into()),
+        ("/old/{id}", [(404, 1)].into()),
         ("/raw", [(418, 1)].into()),
         ("/users/{id}", [(404, 2)].into()),
     ];

@@ -56,7 +56,7 @@ use middleware::{body_limit, compression, conditional, deadline, security_header
 use server::{https, listener, workers};
 
 pub use alarms::evaluate_rules;
-pub use endpoints::impact;
+pub use endpoints::{EndpointCache, impact};
 pub use listener::bind;
 pub use peer_status::handle_request as handle_peer_status_request;
 pub use shared::SharedHttpState;

@@ -21,6 +21,7 @@ mod orders;
 mod profiles;
 mod registration;
 mod rejections;
+mod removed_endpoints;
 mod request_queue;
 mod request_search;
 mod rollouts;

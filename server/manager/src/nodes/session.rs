@@ -35,6 +35,7 @@ use super::{
     orders::ResolvedOrder,
     profiles,
     registration::{SessionAdmission, expect_registered, register},
+    removed_endpoints::RemovedEndpointsSender,
     request_queue::NodeRequestQueue,
     seat_queue::{self, SeatWaitOutcome},
     serving::ServingVersionSender,
@@ -237,6 +238,7 @@ async fn message_loop(
     let mut license = context.watch.receiver(WatchTopic::License);
     let mut access_changes = context.watch.receiver(WatchTopic::Access);
     let mut limiter_peers = LimiterPeerSender::default();
+    let mut removed_endpoints = RemovedEndpointsSender::default();
     let mut drains = context.watch.drains();
     let mut leader = context.group.leadership();
     let mut heartbeat = tokio::time::interval(HEARTBEAT_INTERVAL);
@@ -285,6 +287,13 @@ async fn message_loop(
             .inspect(|state| limiter_peers.next(cache, state, access.fleet()));
         if let Some(peers) = peers.filter(|_| profile.limiter_port != 0) {
             send_message(out, OutgoingMessage::LimiterPeers(peers)).await?;
+        }
+        let cache = &context.sessions.removed_endpoints;
+        let removed = context
+            .group
+            .inspect(|state| removed_endpoints.next(cache, state, access.fleet()));
+        if let Some(removed) = removed {
+            send_message(out, OutgoingMessage::RemovedEndpoints(removed)).await?;
         }
         let order = context
             .group

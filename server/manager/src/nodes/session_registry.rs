@@ -22,6 +22,7 @@ use super::{
     duplicate_id::SESSION_TIME_SLICE,
     limiter_peers::LimiterPeerCache,
     live_statistics::LiveStatistics,
+    removed_endpoints::RemovedEndpointsCache,
     request_queue::{NodeRequestQueue, QueuedNodeRequest},
     rollouts::SharedRolloutState,
     sample_archives::SampleArchives,
@@ -55,6 +56,7 @@ pub struct SessionRegistry {
     pub rollouts: SharedRolloutState,
     pub access: AccessReports,
     pub(super) limiter_peers: LimiterPeerCache,
+    pub(super) removed_endpoints: RemovedEndpointsCache,
 }
 
 /// Limits the statistics that are proposed concurrently, in units of [`BYTES_PER_PERMIT`].

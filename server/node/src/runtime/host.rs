@@ -304,6 +304,10 @@ impl GatewayRuntime for EngineHost {
         self.switch.statistics().sampler()
     }
 
+    fn set_removed_endpoints(&self, endpoints: Vec<(String, String)>) {
+        self.switch.statistics().set_removed_endpoints(endpoints);
+    }
+
     async fn compare(
         &self,
         document: &[u8],

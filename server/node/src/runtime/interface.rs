@@ -260,6 +260,9 @@ pub trait GatewayRuntime: Send + Sync {
     /// Returns the samples of failed and slow requests, which both engines share.
     fn sampler(&self) -> &RequestSampler;
 
+    /// Sets the methods and paths of the fleet's removed endpoints, under which their requests are counted.
+    fn set_removed_endpoints(&self, endpoints: Vec<(String, String)>);
+
     /// Mirrors a percentage of the requests to the embedded engine, and reports each comparison until the receiver is dropped or
     /// the configuration changes. `document` is the configuration being served.
     ///

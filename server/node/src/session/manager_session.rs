@@ -252,6 +252,10 @@ impl ManagerSession<'_> {
             Inbound::Question(request) => self.reply(request, state),
             Inbound::AccessChanges(changes) => self.on_access_changes(changes, state),
             Inbound::LimiterPeers(peers) => self.node.limiter.update_peers(&peers),
+            Inbound::RemovedEndpoints(removed) => {
+                let endpoints = removed.endpoints.into_iter().map(|it| (it.method, it.path));
+                self.node.runtime.set_removed_endpoints(endpoints.collect());
+            }
             Inbound::Farewell(_) => return Err(SessionEndReason::Left),
         }
         Ok(())
