@@ -4,6 +4,7 @@
 use std::ops::Range;
 
 use super::recent_counts::{CountedSeries, RequestCounts, sum};
+use crate::series::{MergedSeries, PackedWindow, SeriesKind};
 use crate::{LiveStatisticsSnapshot, MINUTE_MS, Millis};
 
 /// Only this much time before and after a publication is examined.
@@ -12,6 +13,9 @@ const MAX_DISTANCE_MS: u64 = 2 * MINUTE_MS;
 pub(super) const MIN_EXPECTED_FAILURES: f64 = 10.0;
 /// Cached responses and keys can hide a version's fault for a while.
 pub(super) const MIN_HEALTHY_SERVICE_MS: u64 = 20_000;
+/// Allows for the error of a recorded latency, and for the difference between the clocks of node and manager.
+const LATENCY_MARGIN: f64 = 1.02;
+const CLOCK_MARGIN_MS: u64 = 1_000;
 
 /// One series' counts in the intervals around a publication, oldest first.
 pub(super) struct LiveOnset {
@@ -21,6 +25,8 @@ pub(super) struct LiveOnset {
     later_rate: f64,
     /// Requests count as failing from this error rate.
     threshold: f64,
+    /// Whether the first failures after the publication are of requests that began before it.
+    was_hanging: bool,
 }
 
 impl LiveOnset {
@@ -43,18 +49,29 @@ impl LiveOnset {
             .skip_while(|it| it.error_rate() < limit);
         // The recent rate includes healthy minutes, but no whole interval may have followed the publication yet.
         let later_rate = sum(later).error_rate().max(recent_rate);
+        // The interval in which an outage began has only a part of the later rate.
+        let threshold = limit.clamp(later_rate / 4.0, later_rate / 2.0);
+        let mut later = live.fleet_windows().filter(|it| it.0.end > published_ms);
+        let first_failing = later.find(|it| {
+            let counts = series.counts_in(it.1);
+            counts.failed > 0 && counts.error_rate() >= threshold
+        });
+        let was_hanging = first_failing.is_some_and(|(period, window)| {
+            let age_ms = period.end - published_ms + CLOCK_MARGIN_MS;
+            2 * failures_older_than(series, window, age_ms) > series.counts_in(window).failed
+        });
         Self {
             intervals,
             published_ms,
             later_rate,
-            // The interval in which an outage began has only a part of the later rate.
-            threshold: limit.clamp(later_rate / 4.0, later_rate / 2.0),
+            threshold,
+            was_hanging,
         }
     }
 
     /// Whether the last requests before the publication were already failing.
     pub fn failed_before(&self) -> bool {
-        self.is_failing(self.last_requests_before())
+        self.was_hanging || self.is_failing(self.last_requests_before())
     }
 
     /// Whether enough requests succeeded right before the publication to rule out the later error rate.
@@ -92,6 +109,26 @@ impl LiveOnset {
     fn is_conclusive(&self, counts: RequestCounts) -> bool {
         counts.total as f64 * self.later_rate >= MIN_EXPECTED_FAILURES
     }
+}
+
+/// A lower bound of the failed requests that took longer than `age_ms`. Requests count when they end, which for a timeout is long
+/// after their backend stopped responding. Latencies have no status, so the slow requests may include all that did not fail.
+fn failures_older_than(series: CountedSeries<'_>, window: &PackedWindow, age_ms: u64) -> u64 {
+    let parts = window.series().filter(|it| match series.name.0 {
+        SeriesKind::Total => it.kind == SeriesKind::Endpoint,
+        _ => it.key() == series.name,
+    });
+    let older = parts.filter_map(|part| {
+        let counts = RequestCounts::from_series(&part).measured_by(series.class);
+        (counts.failed > 0).then(|| {
+            let mut latencies = MergedSeries::default();
+            latencies.add(&part);
+            let fast = latencies.cumulative(&[age_ms as f64 * LATENCY_MARGIN])[0];
+            let slow = latencies.latency_count() - fast;
+            slow.saturating_sub(counts.total.saturating_sub(counts.failed))
+        })
+    });
+    older.sum()
 }
 
 /// Whether any interval since `since_ms` came close to the error rate `limit`. Returns `None` if the statistics do not reach back so

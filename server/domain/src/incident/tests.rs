@@ -27,6 +27,8 @@ struct Traffic {
     failed_backend_calls: u64,
     /// The status of the failed requests, if it is not 500.
     status: Option<u16>,
+    /// The latency of the failed requests. Others have none.
+    failure_ms: Option<f64>,
 }
 
 fn traffic(endpoints: &'static [(&'static str, u64, u64)]) -> Traffic {
@@ -114,7 +116,9 @@ impl SimulatedLeader {
             let status = traffic.status.unwrap_or(500);
             let rows = traffic.endpoints.iter();
             let rows = rows.map(|(path, good, failed)| {
-                endpoint(path, &[(200, *good), (status, *failed)], &[])
+                let latencies = traffic.failure_ms.map(|it| vec![it; *failed as usize]);
+                let statuses = [(200, *good), (status, *failed)];
+                endpoint(path, &statuses, &latencies.unwrap_or_default())
             });
             let calls = traffic.failed_backend_calls;
             let backends = Vec::from_iter((calls > 0).then(|| backend(calls, calls)));
@@ -232,7 +236,7 @@ fn a_backend_that_a_rollback_removes_ends_soon_and_does_not_return() {
         Traffic {
             endpoints: A_FAILS,
             failed_backend_calls: 3,
-            status: None,
+            ..Traffic::default()
         },
     );
     leader.publish();
@@ -255,7 +259,7 @@ fn a_backend_that_a_later_version_calls_again_begins_with_that_version() {
             Traffic {
                 endpoints: A_FAILS,
                 failed_backend_calls: 3,
-                status: None,
+                ..Traffic::default()
             },
         );
         let incident = leader

@@ -45,6 +45,24 @@ fn a_version_is_blamed_only_if_it_came_right_before_the_outage_at_any_second_of_
 }
 
 #[test]
+fn timeouts_are_blamed_on_a_version_only_if_their_requests_began_after_it() {
+    for (timeout_s, hang_before_s, expected) in [(30, 20, None), (60, 50, None), (30, 0, Some(2))] {
+        let (mut leader, only_b) = (healthy_until(0), traffic(&[("/b", 100, 0)]));
+        leader.serve(hang_before_s * 1_000, only_b);
+        leader.publish();
+        leader.serve((timeout_s - hang_before_s) * 1_000, only_b);
+        let timeouts = Traffic {
+            failure_ms: Some(timeout_s as f64 * 1e3),
+            ..traffic(ONLY_A_FAILS)
+        };
+        leader.serve(3 * MINUTE_MS, timeouts);
+        let incident = leader.only_incident("endpoint-failing");
+        assert_eq!(incident.version, expected, "{timeout_s} {hang_before_s}");
+        assert_eq!(leader.only_incident("requests-failing").version, None);
+    }
+}
+
+#[test]
 fn an_endpoint_that_hovers_around_its_limit_is_not_blamed_on_a_later_version() {
     let mut leader = healthy_until(30);
     leader.serve(8 * STEP_MS, traffic(&[("/a", 76, 24)]));
