@@ -28,9 +28,11 @@ impl FleetHealthCheck<'_> {
         let Some(min_share) = self.limits.individual_error_rate.filter(|it| *it > 0.0) else {
             return;
         };
-        let has_rejections = out.iter().any(|it| {
-            it.fleet == *self.fleet && matches!(it.symptom, HealthSymptom::Rejected { .. })
-        });
+        let reported: Vec<_> = out
+            .iter()
+            .filter(|it| it.fleet == *self.fleet)
+            .map(|it| it.symptom.clone())
+            .collect();
         for (class, limit) in [
             (FailureClass::Abandoned, MIN_ABANDONED_SHARE),
             (FailureClass::Unauthorized, MIN_UNAUTHORIZED_SHARE),
@@ -39,7 +41,8 @@ impl FleetHealthCheck<'_> {
             let mut failures = self.failing_endpoints(windows, class, limit);
             if class == FailureClass::Unauthorized {
                 failures.retain(|(name, it)| {
-                    it.is_open || (!has_rejections && self.has_lost_successes(*name, limit, it))
+                    let is_reported = reported.iter().any(|it| covers_rejections(it, *name));
+                    it.is_open || (!is_reported && self.has_lost_successes(*name, limit, it))
                 });
             }
             self.refine_by_steps(&mut failures, limit);
@@ -118,5 +121,22 @@ impl FleetHealthCheck<'_> {
             .checked_div(minutes)
             .unwrap_or(failure.counts.successful());
         before >= Some((SUCCESS_DROP_FACTOR * per_minute).max(2 * self.limits.min_errors))
+    }
+}
+
+/// Whether the symptom is about this endpoint's 4xx responses, or the whole fleet's.
+fn covers_rejections(symptom: &HealthSymptom, (_, path, method): SeriesName<'_>) -> bool {
+    match symptom {
+        HealthSymptom::Rejected {
+            fleet_wide,
+            endpoint,
+            ..
+        } => {
+            *fleet_wide
+                || endpoint
+                    .as_ref()
+                    .is_some_and(|it| it.0 == path && it.1 == method)
+        }
+        _ => false,
     }
 }

@@ -212,6 +212,24 @@ fn an_endpoint_that_rejects_all_tokens_is_an_incident_unless_its_clients_are_sti
 }
 
 #[test]
+fn the_4xx_of_a_version_do_not_hide_the_401_of_another_endpoint() {
+    let unauthorized = |endpoints| Traffic {
+        status: Some(401),
+        ..traffic(endpoints)
+    };
+    let mut leader = SimulatedLeader::new();
+    let healthy = &[("/a", 100, 0), ("/b", 100, 0), ("/c", 2_000, 0)];
+    leader.serve(6 * MINUTE_MS, traffic(healthy));
+    leader.publish();
+    let by_version = &[("/a", 50, 50), ("/b", 100, 0), ("/c", 2_000, 0)];
+    leader.serve(7 * MINUTE_MS, unauthorized(by_version));
+    let lockout = &[("/a", 50, 50), ("/b", 0, 100), ("/c", 2_000, 0)];
+    leader.serve(3 * MINUTE_MS, unauthorized(lockout));
+    assert!(leader.only_incident("endpoint-refusing").is_open());
+    assert_eq!(leader.only_incident("endpoint-unauthorized").version, None);
+}
+
+#[test]
 fn failures_right_after_a_version_stay_active_while_nobody_calls_the_endpoint() {
     let mut leader = SimulatedLeader::new();
     leader.publish();

@@ -24,6 +24,8 @@ const MAX_EXPORT_LAG_MS: u64 = 5 * MINUTE_MS;
 
 /// From this share of a fleet's requests, failures and requests for removed endpoints are critical.
 const OUTAGE_SHARE: f64 = 0.1;
+/// From this share of an endpoint's requests, the 4xx responses that began with a version are critical.
+const LOCKOUT_SHARE: f64 = 0.9;
 
 /// The refresh interval is at least this multiple of the last evaluation's duration, because evaluating many versions with many
 /// endpoints is expensive.
@@ -265,27 +267,32 @@ fn to_alarm(
         )
     });
     let (key, value) = (finding.symptom.incident_key(fleet), finding.symptom.value());
-    let is_fleet_outage = matches!(
-        finding.symptom,
-        HealthSymptom::Fleet { .. } | HealthSymptom::RemovedEndpoints { .. }
-    ) && value
-        .total
-        .is_some_and(|total| value.count as f64 >= OUTAGE_SHARE * total as f64);
-    let is_crash_loop = matches!(
-        finding.symptom,
-        HealthSymptom::Restarts {
-            is_fleet_wide: true,
-            ..
-        }
-    );
     ActiveAlarm::new(&key.kind, finding.since_ms, description)
         .fleet(fleet)
         .subject(key.subject)
         .value(value)
         .version(finding.version)
-        .critical_if(is_fleet_outage || is_crash_loop)
+        .critical_if(is_outage(&finding.symptom))
         .advice(advice)
         .advice(&hint.unwrap_or_default())
+}
+
+/// Whether a symptom is critical, although its kind is not always.
+fn is_outage(symptom: &HealthSymptom) -> bool {
+    let value = symptom.value();
+    let reaches = |share: f64| {
+        value
+            .total
+            .is_some_and(|total| value.count as f64 >= share * total as f64)
+    };
+    match symptom {
+        HealthSymptom::Fleet { .. } | HealthSymptom::RemovedEndpoints { .. } => {
+            reaches(OUTAGE_SHARE)
+        }
+        HealthSymptom::Rejected { .. } => reaches(LOCKOUT_SHARE),
+        HealthSymptom::Restarts { is_fleet_wide, .. } => *is_fleet_wide,
+        _ => false,
+    }
 }
 
 /// Names the version with which the problem began, and the rollback command if there is a version to roll back to.
@@ -432,5 +439,16 @@ mod tests {
                 "{limit}"
             );
         }
+    }
+
+    #[test]
+    fn an_endpoint_that_rejects_nearly_all_its_clients_is_an_outage() {
+        let rejecting = |rejected| HealthSymptom::Rejected {
+            fleet_wide: false,
+            endpoint: Some(("/a".into(), "GET".into())),
+            requests: 100,
+            rejected,
+        };
+        assert_eq!([89, 90].map(|it| is_outage(&rejecting(it))), [false, true]);
     }
 }
