@@ -14,6 +14,7 @@ mod data_dir;
 mod diff;
 mod dns;
 mod document;
+mod endpoints;
 mod epoch;
 pub mod exit;
 mod external_check;

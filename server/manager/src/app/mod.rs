@@ -87,7 +87,10 @@ fn spawn_tasks(app: &ManagerApp, ports: ManagerListeners) -> JoinSet<anyhow::Res
     }
     tasks.spawn(control::run(app.control.clone()));
     tasks.spawn(control::stay_reachable(app.control.clone()));
-    tasks.spawn(control::drive_rollouts(app.nodes.clone(), http::impact));
+    tasks.spawn(control::drive_rollouts(
+        app.nodes.clone(),
+        crate::endpoints::impact,
+    ));
     tasks.spawn(control::maintain_access(app.nodes.clone()));
     let alarms_api = api.clone();
     let alarms = Arc::new(move |view: &_| http::evaluate_rules(&alarms_api, view));

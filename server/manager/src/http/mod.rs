@@ -5,7 +5,6 @@
 
 mod alarms;
 mod auth;
-mod endpoints;
 mod handlers;
 mod metrics;
 mod middleware;
@@ -56,7 +55,6 @@ use middleware::{body_limit, compression, conditional, deadline, security_header
 use server::{https, listener, workers};
 
 pub use alarms::evaluate_rules;
-pub use endpoints::{EndpointCache, impact};
 pub use listener::bind;
 pub use peer_status::handle_request as handle_peer_status_request;
 pub use shared::SharedHttpState;

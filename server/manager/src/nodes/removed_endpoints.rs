@@ -10,7 +10,7 @@ use krakend_domain::{ClusterState, Digest, FleetName, REMOVED_ENDPOINT_VERSIONS,
 use krakend_gateway::MAX_SERIES;
 use krakend_proto::node as wire;
 
-use crate::http::EndpointCache;
+use crate::endpoints::EndpointCache;
 
 /// Empty until the documents are parsed.
 type PendingList = Arc<OnceLock<wire::RemovedEndpoints>>;

@@ -12,11 +12,7 @@ use krakend_domain::{
     check_health,
 };
 
-use crate::{
-    alarm::ActiveAlarm,
-    clock,
-    http::{ApiContext, endpoints::EndpointCache},
-};
+use crate::{alarm::ActiveAlarm, clock, endpoints::EndpointCache, http::ApiContext};
 
 const RECENT_REJECTION_MS: u64 = 2 * krakend_domain::MINUTE_MS;
 /// An alarm is raised when the export of statistics lags by this much.
