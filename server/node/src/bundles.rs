@@ -338,8 +338,17 @@ fn hide_secrets(resolved: ResolvedDocument, manifest: &BundleManifest) -> Resolv
     }
     for (secret, reference) in &resolved.secrets {
         krakend_log::register_secret(secret, reference);
+        if let Some(authority) = backend_authority(secret) {
+            krakend_log::register_secret(authority, reference);
+        }
     }
     resolved
+}
+
+/// The host and port of a URL without a path. Connection errors name them without the scheme.
+fn backend_authority(url: &str) -> Option<&str> {
+    let authority = url.split_once("://")?.1.trim_end_matches('/');
+    (!authority.contains('/')).then_some(authority)
 }
 
 /// Reads a value from a file, or returns `None` if the file does not exist. Strips the trailing line break that editors and

@@ -290,7 +290,11 @@ impl GatewayRuntime for EngineHost {
     }
 
     fn ejected_hosts(&self) -> Vec<krakend_gateway::EjectedHost> {
-        self.switch.engine.ejected_hosts()
+        let mut ejected = self.switch.engine.ejected_hosts();
+        for it in &mut ejected {
+            it.host = krakend_log::redact(&it.host).into_owned();
+        }
+        ejected
     }
 
     async fn take_statistics(&self) -> StatisticsSnapshot {
