@@ -62,7 +62,7 @@ impl FleetHealthCheck<'_> {
         rejected.sort_by_key(|(_, _, count)| std::cmp::Reverse(count.rejected));
         rejected.truncate(MAX_REJECTING_ENDPOINTS);
         // Attribute the fleet's 4xx to removed endpoints if those account for at least half. Their count can be too low, because
-        // a restarted node of an earlier release no longer knows the names of removed endpoints.
+        // a restarted node of an earlier release does not know the names of removed endpoints.
         let is_due_to_removal = missed * 2 >= timeline.recent.get(TOTAL).rejected;
         let fleet_wide = rejected_since(TOTAL).filter(|_| missed == 0 || !is_due_to_removal);
         if let Some(version) = fleet_wide {
