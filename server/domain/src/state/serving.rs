@@ -193,16 +193,18 @@ impl ClusterState {
             return Vec::new();
         }
         let members = rollout.batches.iter().flat_map(|it| &it.members);
-        let ordered: BTreeSet<_> = members.filter_map(|it| it.ordered.map(|_| it.id)).collect();
-        let has_change = |node: &&NodeRecord| match rollout.change {
-            RolloutChange::Gateway(kind) => ordered.contains(&node.id) && node.gateway == kind,
-            // An unreachable node may have switched without reporting it.
-            _ => {
-                node.applied
-                    .as_ref()
-                    .is_some_and(|it| it.number == rollout.version)
-                    || (ordered.contains(&node.id) && node.state == NodeState::Unreachable)
+        let ordered_generations: BTreeMap<_, _> = members
+            .filter_map(|it| Some((it.id, it.ordered?.0)))
+            .collect();
+        let has_change = |node: &&NodeRecord| {
+            let (ordered, applied) = (ordered_generations.get(&node.id), node.applied.as_ref());
+            if let RolloutChange::Gateway(kind) = rollout.change {
+                return ordered.is_some() && node.gateway == kind;
             }
+            // An unreachable node may have switched without reporting it, unless it has acknowledged a later order.
+            let may_have_switched = node.state == NodeState::Unreachable
+                && ordered.is_some_and(|order| applied.is_none_or(|it| it.generation <= *order));
+            may_have_switched || applied.is_some_and(|it| it.number == rollout.version)
         };
         let nodes = self.nodes_of(&rollout.fleet);
         let running =

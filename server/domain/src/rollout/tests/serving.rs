@@ -194,6 +194,22 @@ fn a_rollback_is_unconfirmed_until_the_canary_has_applied_it() {
 }
 
 #[test]
+fn an_unreachable_canary_is_unconfirmed_only_if_it_had_not_applied_the_rollback() {
+    for has_applied in [false, true] {
+        let mut world = TestFleet::new(2, None);
+        world.publish(2, staged()).expect("published");
+        world.run_healthy(20);
+        world.steer(RolloutAction::Abort).expect("aborted");
+        if has_applied {
+            world.acknowledge_all();
+        }
+        world.set_state(0, NodeState::Unreachable);
+        let unconfirmed = world.state.unconfirmed_rollbacks(&world.rollout()).len();
+        assert_eq!(unconfirmed, usize::from(!has_applied));
+    }
+}
+
+#[test]
 fn a_node_without_a_seat_keeps_its_version_until_the_fleet_goes_back() {
     let mut world = TestFleet::new(1, None);
     for content in [2, 3] {
