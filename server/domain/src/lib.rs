@@ -55,7 +55,8 @@ pub use command::{
 pub use event::{ClusterEvent, EventKind};
 pub use health::{
     EndpointReader, EndpointSet, HealthFinding, HealthLimits, HealthReport, HealthSymptom,
-    LiveStatisticsReader, REMOVED_ENDPOINT_VERSIONS, check_health, had_traffic_before,
+    LiveStatisticsReader, OUTAGE_SHARE, REMOVED_ENDPOINT_VERSIONS, check_health,
+    had_traffic_before,
 };
 pub use idempotency::IdempotencyRecord;
 pub use ids::{Digest, DigestError, FleetName, FleetNameError, ManagerId, NodeId, TokenId};

@@ -1,4 +1,4 @@
-//! Finds the fleets, endpoints, backends and nodes whose requests fail.
+//! Finds the fleets, endpoints and backends whose requests fail.
 //!
 //! A problem begins when its recent error rate reaches the limit. While its incident is open, it ends only on evidence: enough
 //! successful requests, a fleet without any error, five minutes below the limit, or a change of version after which nothing has failed.
@@ -6,21 +6,16 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::live_onset::{has_ended, has_failed_since};
+use super::live_onset::{counts_since_recent_onset, has_ended, has_failed_since};
 use super::onset::FailureOnset;
 use super::recent_counts::{CountedSeries, MinuteCounts, RequestCounts};
 use super::removed_endpoints::ServedEndpoints;
-use super::{FleetHealthCheck, HealthFinding, HealthSymptom, LOOKBACK_MINUTES};
-use crate::series::{
-    MINUTE_MS, NO_ROUTE, PackedWindow, SeriesKind, SeriesName, TieredWindowKey, WindowTier,
-    align_down,
-};
-use crate::{
-    Incident, IncidentStatus, IncidentSubject, Millis, NodeRecord, NodeState, RolloutPhase,
-};
+use super::{FleetHealthCheck, HealthFinding, HealthSymptom, LOOKBACK_MINUTES, OUTAGE_SHARE};
+use crate::series::{MINUTE_MS, NO_ROUTE, PackedWindow, SeriesKind, SeriesName, align_down};
+use crate::{Incident, IncidentStatus, IncidentSubject, Millis};
 
 /// Maximum number of endpoints, of backends and of nodes reported per fleet. Those with an open incident come first.
-const MAX_FINDINGS_PER_KIND: usize = 10;
+pub(super) const MAX_FINDINGS_PER_KIND: usize = 10;
 /// The maximum while the whole fleet fails, when further findings would only repeat that.
 pub(super) const MAX_FINDINGS_IN_OUTAGE: usize = 3;
 /// Failures that began at most this long ago can be told apart from those of older incidents.
@@ -231,7 +226,14 @@ impl FleetHealthCheck<'_> {
             version => version,
         };
         let version = version.max(incident.and_then(|_| self.reintroducing_version(&onset)));
-        Some(self.finding(since_ms, version, failure.symptom))
+        let mut symptom = failure.symptom;
+        let rate = failure.counts.error_rate();
+        let steps = self.live.filter(|_| rate >= OUTAGE_SHARE);
+        let current = steps.and_then(|it| counts_since_recent_onset(it, series, limit, self.now));
+        if let Some(counts) = current.filter(|it| it.error_rate() > rate) {
+            symptom.set_counts(counts);
+        }
+        Some(self.finding(since_ms, version, symptom))
     }
 
     /// Whether a series has failed again since its recovery began. Returns `None` if only the minutes are known, and have failures.
@@ -372,66 +374,6 @@ impl FleetHealthCheck<'_> {
             let versions = self.state.versions(self.fleet);
             let mut during = versions.take_while(|it| it.published_ms >= opened_ms);
             during.find_map(|it| age_ms(self.last_switch_to(it)?))
-        })
-    }
-
-    /// Adds findings for nodes that fail while the others do not.
-    pub(super) fn check_nodes(&self, out: &mut Vec<HealthFinding>) {
-        let (mut failing, mut others) = (Vec::new(), MinuteCounts::default());
-        for node in self
-            .state
-            .nodes_of(self.fleet)
-            .filter(|it| it.state == NodeState::Active)
-        {
-            let (id, mut minutes) = (node.id, MinuteCounts::default());
-            for start in self.minutes() {
-                let key = TieredWindowKey::for_node(WindowTier::NodeMinute, start, self.fleet, id);
-                let Some(window) = self.state.series(&key) else {
-                    continue;
-                };
-                if let Some(series) = window.find(SeriesKind::Total, "", "") {
-                    minutes.set(self.minute - start, RequestCounts::from_series(&series));
-                }
-            }
-            let symptom = |requests, failed| HealthSymptom::Node {
-                id,
-                requests,
-                failed,
-            };
-            match self.assess(&minutes, self.limits.individual_error_rate, symptom) {
-                Some(failure) if !failure.is_open && self.is_explained_by_rollout(node) => {}
-                Some(failure) => failing.push((minutes, failure)),
-                None => others.add(&minutes),
-            }
-        }
-        // If the other nodes fail nearly as often, or have no requests, the finding about the fleet covers the problem.
-        // Only the same minutes are compared, because a quiet node's recent counts reach back further than a busy one's.
-        failing.retain(|(minutes, it)| {
-            let (own, same_minutes) = (
-                minutes.during_failures_of(minutes),
-                others.during_failures_of(minutes),
-            );
-            if it.is_open {
-                others.recent().total > 0
-            } else {
-                same_minutes.total > 0 && own.error_rate() >= 2.0 * same_minutes.error_rate()
-            }
-        });
-        let failing = most_important(failing, MAX_FINDINGS_PER_KIND);
-        out.extend(failing.map(|(_, it)| self.finding(self.minute, None, it.symptom)));
-    }
-
-    /// A failed canary differs from the other nodes by its version, and its minutes show that for a while after the rollback.
-    fn is_explained_by_rollout(&self, node: &NodeRecord) -> bool {
-        let rollout = self.state.latest_rollout(self.fleet);
-        rollout.is_some_and(|it| match it.phase {
-            RolloutPhase::Halted => {
-                self.state.order(node).version != self.state.serving_version(self.fleet)
-            }
-            RolloutPhase::RollingBack | RolloutPhase::RolledBack => {
-                self.now < it.since_ms + 2 * MINUTE_MS
-            }
-            _ => false,
         })
     }
 }

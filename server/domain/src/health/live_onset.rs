@@ -1,5 +1,5 @@
-//! Clears a version of blame by the ten-second statistics. Whole minutes cannot show whether failures began just before a
-//! publication, or only after the version had served well.
+//! Finds the start and the end of failures in the ten-second statistics. Whole minutes cannot show whether failures began just
+//! before a publication, or only after the version had served well.
 
 use std::ops::Range;
 
@@ -160,4 +160,27 @@ pub(super) fn has_ended(
         .rev()
         .take_while(|it| it.error_rate() < limit / 2.0);
     sum(healthy).successful() as f64 * rate >= MIN_EXPECTED_FAILURES
+}
+
+/// The counts of the newest run of failing intervals, if that run began within the last two minutes. The minutes then still have the
+/// successes from before it, and so understate an outage.
+pub(super) fn counts_since_recent_onset(
+    live: &LiveStatisticsSnapshot,
+    series: CountedSeries<'_>,
+    limit: f64,
+    now: Millis,
+) -> Option<RequestCounts> {
+    let steps = live
+        .fleet_windows()
+        .filter(|it| it.0.end + MAX_DISTANCE_MS > now);
+    let steps: Vec<_> = steps
+        .map(|it| series.counts_in(it.1))
+        .filter(|it| it.total > 0)
+        .collect();
+    let last_healthy = steps.iter().rposition(|it| it.error_rate() < limit / 2.0)?;
+    // The first failing interval has successes too, so it counts only while the later ones have too few failures.
+    let failing = &steps[last_healthy + 1..];
+    [sum(failing.iter().skip(1)), sum(failing.iter())]
+        .into_iter()
+        .find(|it| it.failed as f64 >= MIN_EXPECTED_FAILURES)
 }

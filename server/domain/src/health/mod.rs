@@ -2,6 +2,7 @@
 //! drop in traffic, gateways that restart unexpectedly, and nodes that serve but report no statistics. The only inputs are the
 //! statistics, the versions and the stored incidents.
 
+mod failing_nodes;
 mod failures;
 mod live_onset;
 mod onset;
@@ -29,6 +30,8 @@ pub use removed_endpoints::{EndpointReader, EndpointSet, REMOVED_ENDPOINT_VERSIO
 pub use symptom::HealthSymptom;
 use version_timeline::VersionTimeline;
 
+/// From this share of a fleet's requests, failures and requests for removed endpoints are critical.
+pub const OUTAGE_SHARE: f64 = 0.1;
 /// How many recent minutes are searched for failing requests and restarts.
 const LOOKBACK_MINUTES: u64 = 10;
 /// An active node that reports no statistics for this long counts as silent.

@@ -1,6 +1,6 @@
 //! The kinds of problems that the health check finds.
 
-use super::recent_counts::FailureClass;
+use super::recent_counts::{FailureClass, RequestCounts};
 use crate::{FleetName, IncidentKey, IncidentSubject, IncidentValue, NodeId};
 
 /// The kind of problem that a health check found, with its measurements.
@@ -118,6 +118,32 @@ impl HealthSymptom {
             Self::TrafficDrop { before, current } => {
                 IncidentValue::share(before.saturating_sub(current), before)
             }
+        }
+    }
+
+    /// Replaces the measurements of a symptom of failed requests.
+    pub(super) fn set_counts(&mut self, counts: RequestCounts) {
+        if let Self::Fleet {
+            requests, failed, ..
+        }
+        | Self::Endpoint {
+            requests, failed, ..
+        }
+        | Self::Backend {
+            requests, failed, ..
+        }
+        | Self::Abandoned {
+            requests,
+            abandoned: failed,
+            ..
+        }
+        | Self::Unauthorized {
+            requests,
+            unauthorized: failed,
+            ..
+        } = self
+        {
+            (*requests, *failed) = (counts.total, counts.failed);
         }
     }
 

@@ -64,3 +64,17 @@ fn a_repair_opens_incidents_only_for_the_endpoints_that_still_fail() {
         }
     }
 }
+
+#[test]
+fn the_successes_from_before_an_outage_do_not_lower_its_share() {
+    for second in (0..60).step_by(10) {
+        let mut leader = SimulatedLeader::new();
+        leader.serve(3 * MINUTE_MS + second * 1_000, traffic(&[("/a", 20, 0)]));
+        leader.serve(STEP_MS, traffic(&[("/a", 15, 5)]));
+        leader.serve(3 * STEP_MS, traffic(&[("/a", 0, 20)]));
+        for kind in ["endpoint-failing", "requests-failing"] {
+            let worst = leader.only_incident(kind).worst.expect("a value");
+            assert_eq!(Some(worst.count), worst.total, "{kind} at second {second}");
+        }
+    }
+}

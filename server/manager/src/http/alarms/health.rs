@@ -8,9 +8,10 @@ use std::{
 };
 
 use krakend_domain::{
-    ClusterState, FleetName, HealthFinding, HealthSymptom, MINUTE_MS, NodeId, WindowTier,
-    check_health,
+    ClusterState, FleetName, HealthFinding, HealthSymptom, MINUTE_MS, NodeId, OUTAGE_SHARE,
+    WindowTier, check_health,
 };
+use krakend_gateway::NO_ROUTE;
 
 use crate::{alarm::ActiveAlarm, clock, endpoints::EndpointCache, http::ApiContext};
 
@@ -18,8 +19,6 @@ const RECENT_REJECTION_MS: u64 = 2 * krakend_domain::MINUTE_MS;
 /// An alarm is raised when the export of statistics lags by this much.
 const MAX_EXPORT_LAG_MS: u64 = 5 * MINUTE_MS;
 
-/// From this share of a fleet's requests, failures and requests for removed endpoints are critical.
-const OUTAGE_SHARE: f64 = 0.1;
 /// From this share of an endpoint's requests, the 4xx responses that began with a version are critical.
 const LOCKOUT_SHARE: f64 = 0.9;
 
@@ -140,7 +139,11 @@ fn to_alarm(
             worst,
         } => {
             let worst = worst.as_ref().map_or(String::new(), |(path, method)| {
-                format!(", most at {method} {path}")
+                if path == NO_ROUTE {
+                    ", most before routing, as on a node that is starting or overloaded".into()
+                } else {
+                    format!(", most at {method} {path}")
+                }
             });
             let share = format_failure_rate(*failed, *requests, "requests");
             format!("fleet {fleet}: {share}{worst}")

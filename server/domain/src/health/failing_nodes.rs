@@ -1,0 +1,68 @@
+//! Finds the nodes whose requests fail while those of the other nodes do not.
+
+use super::failures::{MAX_FINDINGS_PER_KIND, most_important};
+use super::recent_counts::{MinuteCounts, RequestCounts};
+use super::{FleetHealthCheck, HealthFinding, HealthSymptom};
+use crate::series::{MINUTE_MS, SeriesKind, TieredWindowKey, WindowTier};
+use crate::{NodeRecord, NodeState, RolloutPhase};
+
+impl FleetHealthCheck<'_> {
+    pub(super) fn check_nodes(&self, out: &mut Vec<HealthFinding>) {
+        let (mut failing, mut others) = (Vec::new(), MinuteCounts::default());
+        for node in self
+            .state
+            .nodes_of(self.fleet)
+            .filter(|it| it.state == NodeState::Active)
+        {
+            let (id, mut minutes) = (node.id, MinuteCounts::default());
+            for start in self.minutes() {
+                let key = TieredWindowKey::for_node(WindowTier::NodeMinute, start, self.fleet, id);
+                let Some(window) = self.state.series(&key) else {
+                    continue;
+                };
+                if let Some(series) = window.find(SeriesKind::Total, "", "") {
+                    minutes.set(self.minute - start, RequestCounts::from_series(&series));
+                }
+            }
+            let symptom = |requests, failed| HealthSymptom::Node {
+                id,
+                requests,
+                failed,
+            };
+            match self.assess(&minutes, self.limits.individual_error_rate, symptom) {
+                Some(failure) if !failure.is_open && self.is_explained_by_rollout(node) => {}
+                Some(failure) => failing.push((minutes, failure)),
+                None => others.add(&minutes),
+            }
+        }
+        // If the other nodes fail nearly as often, or have no requests, the finding about the fleet covers the problem.
+        // Only the same minutes are compared, because a quiet node's recent counts reach back further than a busy one's.
+        failing.retain(|(minutes, it)| {
+            let (own, same_minutes) = (
+                minutes.during_failures_of(minutes),
+                others.during_failures_of(minutes),
+            );
+            if it.is_open {
+                others.recent().total > 0
+            } else {
+                same_minutes.total > 0 && own.error_rate() >= 2.0 * same_minutes.error_rate()
+            }
+        });
+        let failing = most_important(failing, MAX_FINDINGS_PER_KIND);
+        out.extend(failing.map(|(_, it)| self.finding(self.minute, None, it.symptom)));
+    }
+
+    /// A failed canary differs from the other nodes by its version, and its minutes show that for a while after the rollback.
+    fn is_explained_by_rollout(&self, node: &NodeRecord) -> bool {
+        let rollout = self.state.latest_rollout(self.fleet);
+        rollout.is_some_and(|it| match it.phase {
+            RolloutPhase::Halted => {
+                self.state.order(node).version != self.state.serving_version(self.fleet)
+            }
+            RolloutPhase::RollingBack | RolloutPhase::RolledBack => {
+                self.now < it.since_ms + 2 * MINUTE_MS
+            }
+            _ => false,
+        })
+    }
+}
