@@ -398,6 +398,19 @@ fn a_new_leader_waits_for_the_alarms_of_the_others_before_it_ends_an_incident() 
 }
 
 #[test]
+fn time_without_a_leader_does_not_end_a_recovering_incident() {
+    let mut leader = SimulatedLeader::new();
+    leader.serve(2 * MINUTE_MS, traffic(A_FAILS));
+    leader.observe_for(10_000, &[]);
+    leader.group.advance(MINUTE_MS);
+    leader.fail_over();
+    leader.observe_for(40_000, &[]);
+    assert!(leader.only_incident("endpoint-failing").is_open());
+    leader.observe_for(10_000, &[]);
+    assert!(!leader.only_incident("endpoint-failing").is_open());
+}
+
+#[test]
 fn a_manager_that_restarts_quickly_opens_no_incident() {
     let mut leader = SimulatedLeader::new();
     let unreachable = [observation(

@@ -14,6 +14,8 @@ use crate::{ClusterState, MINUTE_MS, Millis};
 const LEADER_WARM_UP_MS: u64 = 15_000;
 /// The nodes' samples for one interval do not arrive at once, and the first ones alone may look healthy.
 const RECOVERY_DELAY_MS: u64 = 4_000;
+/// Traffic is judged by minutes, and the start of a minute says little about its rest.
+const FLEET_END_DELAY_MS: u64 = 45_000;
 /// These kinds open an incident only after `TRANSIENT_DELAY_MS`. An ordinary restart of a manager or a gateway causes most of them.
 /// A node seems to fail alone while the others have not delivered their statistics yet, as after a lost quorum.
 const TRANSIENT_KINDS: [&str; 7] = [
@@ -104,9 +106,13 @@ impl IncidentTracker {
                     .updated(observation)
                     .map(|_| IncidentCommand::Observe(observation.clone())),
                 (None, _) if is_warming_up => None,
-                (None, IncidentStatus::Recovering { since_ms }) => (now.abs_diff(since_ms)
-                    >= end_delay_ms(incident))
-                .then_some(IncidentCommand::End { id }),
+                (None, IncidentStatus::Recovering { since_ms }) => {
+                    // Nothing was observed without a leader, and the nodes deliver the statistics of that time late.
+                    let delay_ms = end_delay_ms(incident);
+                    let is_due = now.abs_diff(since_ms) >= delay_ms
+                        && now.abs_diff(self.created_ms) >= delay_ms.min(FLEET_END_DELAY_MS);
+                    is_due.then_some(IncidentCommand::End { id })
+                }
                 (None, _) => {
                     let since = absent_since.get(&id).copied().unwrap_or(now);
                     self.absent_since.insert(id, since);
@@ -168,7 +174,6 @@ fn end_delay_ms(incident: &Incident) -> u64 {
         IncidentSubject::Group | IncidentSubject::Manager(_) | IncidentSubject::Destination(_) => {
             15_000
         }
-        // Traffic is judged by minutes, and the start of a minute says little about its rest.
-        _ => 45_000,
+        _ => FLEET_END_DELAY_MS,
     }
 }
