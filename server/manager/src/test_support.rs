@@ -1,11 +1,14 @@
 //! A test fixture: the state of a small group with one node and its statistics.
 
 use krakend_domain::{
-    BackendSample, ClusterState, Command, Digest, EndpointSample, FEATURE_LEVEL, GatewayKind,
-    LatencySketch, LogEntry, MINUTE_MS, Millis, NodeId, NodeRegistration, SampleStreamId,
-    StatisticsSample, TokenRecord, TokenRole,
+    BackendSample, CanarySelector, ClusterState, Command, Digest, EndpointSample, FEATURE_LEVEL,
+    FleetName, GatewayKind, IncidentCommand, LatencySketch, LogEntry, MINUTE_MS, Millis,
+    NodeCountOrPercent, NodeId, NodeRegistration, NodeState, RolloutOptions, RolloutReason,
+    RolloutStep, SampleStreamId, StatisticsSample, TokenRecord, TokenRole, VersionPublication,
 };
 use uuid::Uuid;
+
+use crate::alarm::ActiveAlarm;
 
 pub const START: Millis = 1_800_000_000_000;
 pub const NODE: NodeId = NodeId(Uuid::from_u128(3));
@@ -55,6 +58,82 @@ impl TestGroup {
         });
         group.apply(Command::RegisterNode(registration(gateway)));
         group
+    }
+
+    /// Publishes the next version.
+    pub fn publish(&mut self, options: RolloutOptions) {
+        let fleet = FleetName::default_fleet();
+        let newest = self.state.newest_version(&fleet);
+        let publication = VersionPublication {
+            parent: newest.map(|it| it.digest),
+            digest: Digest([newest.map_or(1, |it| it.number as u8 + 1); 32]),
+            fleet,
+            body: "{}".into(),
+            size_bytes: 2,
+            author: "admin".into(),
+            message: String::new(),
+        };
+        self.apply(Command::PublishWith {
+            publication,
+            upload: None,
+            options: Box::new(options),
+            files: None,
+        });
+    }
+
+    /// Lets the node apply or refuse a version.
+    pub fn acknowledge(&mut self, number: u8, refusal: Option<&str>) {
+        let (meta, digest) = (self.state.meta(), Digest([number; 32]));
+        self.apply(Command::AcknowledgeVersion {
+            node_id: NODE,
+            epoch: meta.epoch,
+            generation: meta.generation,
+            number: number.into(),
+            digest,
+            rendered: digest,
+            refusal: refusal.map(Into::into),
+        });
+    }
+
+    /// Rolls out v2 to the node, and fails the rollout. The node has not applied the rollback yet.
+    pub fn fail_rollout(&mut self, reason: RolloutReason) {
+        self.publish(RolloutOptions::default());
+        self.acknowledge(1, None);
+        let mut options = RolloutOptions::default();
+        options.policy.canary = Some(CanarySelector::Size(NodeCountOrPercent::Nodes(1)));
+        self.publish(options);
+        self.advance_rollout(RolloutStep::Begin);
+        self.advance_rollout(RolloutStep::Switch(vec![NODE]));
+        self.acknowledge(2, None);
+        self.advance_rollout(RolloutStep::Fail(reason, None));
+        self.advance_rollout(RolloutStep::FinishRollback);
+    }
+
+    fn advance_rollout(&mut self, step: RolloutStep) {
+        let fleet = FleetName::default_fleet();
+        let rollout = self.state.latest_rollout(&fleet).expect("a rollout");
+        self.apply(Command::AdvanceRollout {
+            fleet,
+            id: rollout.id,
+            revision: rollout.revision,
+            step: Box::new(step),
+        });
+    }
+
+    pub fn open_incident(&mut self, alarm: ActiveAlarm) {
+        let command = IncidentCommand::Observe(alarm.into_observation());
+        self.apply(Command::Incident(Box::new(command)));
+    }
+
+    pub fn set_node_state(&mut self, to: NodeState) {
+        let node = self.state.node(NODE).expect("a node");
+        self.apply(Command::SetNodeState {
+            node_id: NODE,
+            from: node.state,
+            from_since_ms: node.state_since_ms,
+            to,
+            reason: String::new(),
+        });
     }
 
     pub fn apply(&mut self, command: Command) {

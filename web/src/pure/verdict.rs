@@ -99,8 +99,10 @@ fn no_nodes(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
 
 /// Reports an incident that affects clients. The loss of all nodes comes first, because the other incidents are then out of date.
 fn outage(inputs: &HealthVerdictInputs<'_>) -> Option<HealthVerdict> {
-    let is_total =
-        |it: &&Incident| it.kind == "nodes-unreachable" && it.severity == Severity::Critical;
+    let is_total = |it: &&Incident| {
+        matches!(it.kind.as_str(), "nodes-unreachable" | "no-nodes")
+            && it.severity == Severity::Critical
+    };
     let affects_clients = |it: &&Incident| {
         it.fleet.is_some() && (it.severity == Severity::Critical || it.area == "traffic")
     };

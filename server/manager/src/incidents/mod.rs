@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use krakend_api as api;
 use krakend_domain::{
     ClusterState, Incident, IncidentKey, IncidentObservation, IncidentSeverity, IncidentStatus,
-    IncidentSubject, IncidentValue, Millis,
+    IncidentSubject, IncidentValue, MINUTE_MS, Millis,
 };
 
 use crate::clock::rfc3339;
@@ -84,7 +84,7 @@ impl<'a> IncidentView<'a> {
             description: observation
                 .map_or(&incident.description, |it| &it.description)
                 .clone(),
-            started_at: rfc3339(incident.started_ms),
+            started_at: rfc3339(self.started_ms(incident)),
             ended_at: incident.ended_ms().map(rfc3339),
             current: current.map(to_api_value),
             worst: incident.worst.map(to_api_value),
@@ -98,6 +98,18 @@ impl<'a> IncidentView<'a> {
             silenced_until: silence.map(|it| rfc3339(it.until_ms)),
             remedies: self.remedies(incident),
         }
+    }
+
+    /// Failures are dated by their first minute, which may have begun before the version that caused them.
+    fn started_ms(&self, incident: &Incident) -> Millis {
+        let version = incident.key.fleet.as_ref().zip(incident.version);
+        let version = version.and_then(|(fleet, number)| self.state.version(fleet, number));
+        let first_minute =
+            incident.started_ms..incident.opened_ms.min(incident.started_ms + MINUTE_MS);
+        version
+            .map(|it| it.published_ms)
+            .filter(|it| first_minute.contains(it))
+            .unwrap_or(incident.started_ms)
     }
 
     fn subject(&self, key: &IncidentKey) -> api::IncidentSubject {
@@ -166,5 +178,57 @@ fn to_api_value(value: IncidentValue) -> api::IncidentValue {
         count: value.count,
         total: value.total,
         percent: titles::percent(value),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use krakend_domain::{FleetName, GatewayKind, RolloutOptions, RolloutReason};
+
+    use super::*;
+    use crate::{
+        alarm::ActiveAlarm,
+        test_support::{START, TestGroup},
+    };
+
+    fn present(group: &TestGroup, alarm: ActiveAlarm) -> api::Incident {
+        let observation = alarm.fleet(&FleetName::default_fleet()).into_observation();
+        let incident = Incident::from_observation(&observation, group.now);
+        IncidentView::stored_only(&group.state, group.now).to_api(&incident)
+    }
+
+    #[test]
+    fn an_incident_does_not_start_before_its_version() {
+        let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
+        group.now += 20_000;
+        group.publish(RolloutOptions::default());
+        group.advance_minutes(1);
+        for (version, started_ms) in [(None, START), (Some(1), START + 20_000)] {
+            let alarm = ActiveAlarm::new("requests-failing", START, "").version(version);
+            assert_eq!(present(&group, alarm).started_at, rfc3339(started_ms));
+        }
+    }
+
+    #[test]
+    fn a_retry_is_a_remedy_only_after_a_confirmed_rollback_of_a_version_without_a_known_fault() {
+        let failed_check = RolloutReason::CheckFailed {
+            name: "smoke".into(),
+            text: String::new(),
+        };
+        for (reason, is_confirmed, expected) in [
+            (RolloutReason::NoStatistics, true, &["retry"][..]),
+            (RolloutReason::NoStatistics, false, &[]),
+            (failed_check, true, &[]),
+        ] {
+            let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
+            group.fail_rollout(reason);
+            if is_confirmed {
+                group.acknowledge(1, None);
+            }
+            let alarm = ActiveAlarm::new("rollout-rolled-back", START, "");
+            let remedies = present(&group, alarm.subject(IncidentSubject::Rollout(1))).remedies;
+            let actions: Vec<_> = remedies.iter().map(|it| it.action.as_str()).collect();
+            assert_eq!(actions, expected);
+        }
     }
 }

@@ -67,9 +67,11 @@ impl IncidentView<'_> {
             (RolloutAction::Resume, "resume", "Resume"),
             (RolloutAction::Retry, "retry", "Retry"),
         ];
-        let allowed = actions
-            .into_iter()
-            .filter(|(action, ..)| rollout.allows(*action));
+        // A retry publishes the same change again, which is no remedy if the change itself was at fault.
+        let may_retry = !rollout.barred && self.state.unconfirmed_rollbacks(rollout).is_empty();
+        let allowed = actions.into_iter().filter(|(action, ..)| {
+            rollout.allows(*action) && (may_retry || *action != RolloutAction::Retry)
+        });
         allowed
             .map(|(_, name, label)| remedy(name, label, rollout.command(name)))
             .collect()

@@ -1,5 +1,7 @@
 //! Rules for the problems that become incidents but are no alarms, because the status has fields of its own for them.
 
+use std::collections::BTreeSet;
+
 use krakend_domain::{
     ClusterState, FleetName, IncidentSeverity, IncidentSubject, IncidentValue, LicenseState,
     MANAGER_UNREACHABLE_KIND, MINUTE_MS, Millis, NODES_NOT_READY_KIND, NODES_UNREACHABLE_KIND,
@@ -38,8 +40,9 @@ pub fn evaluate(api: &ApiContext, view: &StateView) -> Vec<ActiveAlarm> {
     );
     let is_not_ready = |id| api.nodes.sessions.info(id).is_some_and(|it| !it.ready);
     for fleet in state.fleets().map(|it| &it.name) {
-        found.extend(unreachable_nodes(state, fleet));
-        found.extend(no_nodes(state, fleet, now));
+        found.extend(
+            no_nodes(state, fleet, now, is_not_ready).or_else(|| unreachable_nodes(state, fleet)),
+        );
         found.extend(refused_version(state, fleet));
         found.extend(unready_nodes(state, fleet, now, is_not_ready));
         found.extend(awaited_approval(state, fleet));
@@ -51,12 +54,10 @@ pub fn evaluate(api: &ApiContext, view: &StateView) -> Vec<ActiveAlarm> {
 }
 
 fn format_names(nodes: &[&NodeRecord]) -> String {
-    let names: Vec<_> = nodes
-        .iter()
-        .take(MAX_LISTED_NODES)
-        .map(|it| it.name.as_str())
-        .collect();
-    let more = if nodes.len() > MAX_LISTED_NODES {
+    // Each start of an ephemeral container is another node, often with the same name.
+    let all: BTreeSet<_> = nodes.iter().map(|it| it.name.as_str()).collect();
+    let names: Vec<_> = all.iter().copied().take(MAX_LISTED_NODES).collect();
+    let more = if all.len() > MAX_LISTED_NODES {
         " and others"
     } else {
         ""

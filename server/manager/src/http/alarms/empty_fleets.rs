@@ -1,8 +1,8 @@
-//! Finds fleets whose last node was stopped, removed or drained while clients were using it.
+//! Finds fleets whose last node was stopped, removed, drained or, if ephemeral, lost while clients were using it.
 
 use krakend_domain::{
-    ClusterState, FleetName, HOUR_MS, IncidentSeverity, Millis, NODES_NOT_READY_KIND, NodeRecord,
-    NodeState, had_traffic_before,
+    ClusterState, FleetName, HOUR_MS, IncidentSeverity, Millis, NODES_NOT_READY_KIND, NodeId,
+    NodeRecord, NodeState, had_traffic_before,
 };
 
 use super::NODE_NOT_SERVING_KIND;
@@ -12,24 +12,34 @@ const KIND: &str = "no-nodes";
 /// A fleet that has been empty for this long is taken to be meant so.
 const MAX_DURATION_MS: u64 = 24 * HOUR_MS;
 
-pub fn no_nodes(state: &ClusterState, fleet: &FleetName, now: Millis) -> Option<ActiveAlarm> {
+pub fn no_nodes(
+    state: &ClusterState,
+    fleet: &FleetName,
+    now: Millis,
+    is_not_ready: impl Fn(NodeId) -> bool,
+) -> Option<ActiveAlarm> {
+    let mut open = state.open_incidents();
+    let open = open.find(|it| it.key.kind == KIND && it.key.fleet.as_ref() == Some(fleet));
     let left_ms = |node: &NodeRecord| match node.state {
         NodeState::Removed => Some(node.state_since_ms),
+        // A new node ends the outage only when it serves.
+        NodeState::Active if open.is_some() && node.applied.is_none() && is_not_ready(node.id) => {
+            Some(node.state_since_ms)
+        }
         NodeState::Active => state.draining(node.id).map(|it| it.since_ms),
-        _ => None,
+        // The node is about to be removed, which must not open a second incident.
+        _ => state.is_ephemeral(node.id).then_some(node.state_since_ms),
     };
     let left: Option<Vec<_>> = state
         .nodes_of(fleet)
         .map(|it| Some((left_ms(it)?, it)))
         .collect();
     let last = left?.into_iter().max_by_key(|(at_ms, it)| (*at_ms, it.id));
-    let mut open = state.open_incidents();
     // An ephemeral node's record is deleted a minute after it has left, so only the incident remembers it.
-    let (since_ms, description) =
-        match open.find(|it| it.key.kind == KIND && it.key.fleet.as_ref() == Some(fleet)) {
-            Some(open) => (open.started_ms, open.description.clone()),
-            None => find_departure(state, fleet, last, now)?,
-        };
+    let (since_ms, description) = match open {
+        Some(open) => (open.started_ms, open.description.clone()),
+        None => find_departure(state, fleet, last, now)?,
+    };
     let alarm = ActiveAlarm::new(KIND, since_ms, description);
     (now.saturating_sub(since_ms) < MAX_DURATION_MS)
         .then(|| alarm.fleet(fleet).severity(IncidentSeverity::Critical))
@@ -49,7 +59,7 @@ fn find_departure(
     // An ephemeral node that vanishes is removed after the grace period, or once the managers are back.
     let vanished_ms = node
         .reported_until_ms
-        .filter(|_| node.state == NodeState::Removed && state.is_ephemeral(node.id));
+        .filter(|_| node.state != NodeState::Active && state.is_ephemeral(node.id));
     // Nodes that could not serve had no traffic, and their outage does not end when they leave.
     let outages = state.open_incidents().filter(|it| {
         [NODE_NOT_SERVING_KIND, NODES_NOT_READY_KIND].contains(&it.key.kind.as_str())
@@ -58,8 +68,13 @@ fn find_departure(
     let mut times = std::iter::once(left_ms)
         .chain(vanished_ms)
         .chain(outages.map(|it| it.started_ms));
+    let departure = match node.state {
+        NodeState::Active => "was drained",
+        NodeState::Removed => "left",
+        _ => "became unreachable",
+    };
     let description = format!(
-        "{}, the last node of fleet {fleet} in traffic, has left or was drained while the fleet had clients",
+        "{}, the last node of fleet {fleet} in traffic, {departure} while the fleet had clients",
         node.name
     );
     times
@@ -69,13 +84,15 @@ fn find_departure(
 
 #[cfg(test)]
 mod tests {
-    use krakend_domain::{Command, GatewayKind, IncidentCommand, NodeProfile};
+    use krakend_domain::{Command, GatewayKind, NodeProfile, RolloutOptions};
 
     use super::*;
     use crate::test_support::{NODE, TestGroup, registration};
 
     fn find(group: &TestGroup) -> Option<ActiveAlarm> {
-        no_nodes(&group.state, &FleetName::default_fleet(), group.now)
+        no_nodes(&group.state, &FleetName::default_fleet(), group.now, |_| {
+            true
+        })
     }
 
     fn register_ephemeral(group: &mut TestGroup) {
@@ -101,11 +118,6 @@ mod tests {
         group
     }
 
-    fn open_incident(group: &mut TestGroup, alarm: ActiveAlarm) {
-        let command = IncidentCommand::Observe(alarm.into_observation());
-        group.apply(Command::Incident(Box::new(command)));
-    }
-
     #[test]
     fn a_fleet_without_nodes_is_a_problem_only_if_it_had_traffic() {
         for has_traffic in [false, true] {
@@ -126,7 +138,7 @@ mod tests {
             group.record_sample(1, group.now, 7);
             if is_outage {
                 let alarm = ActiveAlarm::new(NODE_NOT_SERVING_KIND, group.now, "");
-                open_incident(&mut group, alarm.fleet(&FleetName::default_fleet()));
+                group.open_incident(alarm.fleet(&FleetName::default_fleet()));
             }
             group.advance_minutes(20);
             group.apply(Command::RevokeNode { node_id: NODE });
@@ -147,17 +159,35 @@ mod tests {
     }
 
     #[test]
-    fn the_incident_outlasts_an_ephemeral_nodes_record_until_a_node_joins_or_a_day_has_passed() {
+    fn the_incident_outlasts_an_ephemeral_nodes_record_until_a_node_serves_or_a_day_has_passed() {
         let mut group = after_ephemeral_node(0);
         let alarm = find(&group).expect("a problem");
-        open_incident(&mut group, alarm);
+        group.open_incident(alarm);
         group.advance_minutes(10);
         assert!(group.state.node(NODE).is_none());
         assert!(find(&group).is_some());
         let fleet = FleetName::default_fleet();
-        assert!(no_nodes(&group.state, &fleet, group.now + MAX_DURATION_MS).is_none());
+        assert!(no_nodes(&group.state, &fleet, group.now + MAX_DURATION_MS, |_| true).is_none());
         register_ephemeral(&mut group);
+        assert!(find(&group).is_some());
+        let serves_own_file = no_nodes(&group.state, &fleet, group.now, |_| false);
+        assert!(serves_own_file.is_none());
+        group.publish(RolloutOptions::default());
+        group.acknowledge(1, None);
         assert!(find(&group).is_none());
+    }
+
+    #[test]
+    fn an_unreachable_node_counts_as_gone_only_if_it_is_ephemeral() {
+        for is_ephemeral in [false, true] {
+            let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
+            if is_ephemeral {
+                register_ephemeral(&mut group);
+            }
+            group.record_sample(1, group.now, 7);
+            group.set_node_state(NodeState::Unreachable);
+            assert_eq!(find(&group).is_some(), is_ephemeral);
+        }
     }
 
     #[test]

@@ -273,7 +273,7 @@ pub fn not_ready_reason(api: &ApiContext) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use krakend_domain::{Command, Digest, FileDrift, GatewayKind, VersionPublication};
+    use krakend_domain::{Command, Digest, FileDrift, GatewayKind, RolloutOptions};
 
     use super::*;
     use crate::{
@@ -355,27 +355,9 @@ mod tests {
     #[test]
     fn a_node_that_refuses_its_version_is_an_alarm_only_while_it_serves_no_other() {
         let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
-        let digest = Digest([1; 32]);
-        group.apply(Command::Publish(VersionPublication {
-            fleet: "default".parse().expect("a name"),
-            parent: None,
-            digest,
-            body: "{}".into(),
-            size_bytes: 2,
-            author: "admin".into(),
-            message: String::new(),
-        }));
+        group.publish(RolloutOptions::default());
         assert_eq!(not_serving_alarms(&group.state, |_| true), []);
-        let meta = group.state.meta();
-        group.apply(Command::AcknowledgeVersion {
-            node_id: NODE,
-            epoch: meta.epoch,
-            generation: meta.generation,
-            number: 1,
-            digest,
-            rendered: digest,
-            refusal: Some("a secret is missing".into()),
-        });
+        group.acknowledge(1, Some("a secret is missing"));
         assert_eq!(not_serving_alarms(&group.state, |_| false), []);
         let alarms = not_serving_alarms(&group.state, |_| true);
         let messages: Vec<_> = alarms.iter().map(|it| it.message()).collect();

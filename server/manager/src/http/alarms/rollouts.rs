@@ -1,8 +1,8 @@
 //! Alarms and metrics for staged rollouts. Waiting for traffic or for approval raises no alarm.
 
 use krakend_domain::{
-    ClusterState, EventKind, IncidentSubject, Millis, Rollout, RolloutChange, RolloutPhase,
-    RolloutReason, WATCH_MS, plural,
+    ClusterState, EventKind, IncidentSubject, Millis, NodeRecord, NodeState, Rollout,
+    RolloutChange, RolloutPhase, RolloutReason, WATCH_MS, plural,
 };
 use prometheus_client::{
     metrics::{family::Family, gauge::Gauge},
@@ -13,6 +13,7 @@ use crate::{alarm::ActiveAlarm, http::handlers::staged::rollout_view};
 
 /// Long enough for the leader to evaluate the rules several times.
 const REPLACED_FAILURE_MS: u64 = 10_000;
+const RETURNED_NODE_DELAY_MS: u64 = 30_000;
 
 /// Returns at most one alarm per fleet, for its latest rollout.
 pub fn alarms(state: &ClusterState, now: Millis) -> Vec<ActiveAlarm> {
@@ -54,6 +55,28 @@ pub fn replaced_failures(state: &ClusterState, now: Millis) -> Vec<ActiveAlarm> 
     failures.collect()
 }
 
+/// The nodes that have not confirmed the rollback. A node that was down still has the failed version when it returns, so it first
+/// gets time to apply the old one.
+fn overdue_rollbacks<'s>(
+    state: &'s ClusterState,
+    rollout: &Rollout,
+    now: Millis,
+) -> Vec<&'s NodeRecord> {
+    let is_reported = state.open_incidents().any(|it| {
+        it.key.kind == "rollout-halted"
+            && it.key.subject == IncidentSubject::Rollout(rollout.id)
+            && it.key.fleet.as_ref() == Some(&rollout.fleet)
+    });
+    let has_just_returned = |node: &NodeRecord| {
+        node.state == NodeState::Active
+            && node.state_since_ms > rollout.since_ms
+            && now < node.state_since_ms + RETURNED_NODE_DELAY_MS
+    };
+    let mut nodes = state.unconfirmed_rollbacks(rollout);
+    nodes.retain(|it| is_reported || !has_just_returned(it));
+    nodes
+}
+
 fn rollout_alarm(state: &ClusterState, rollout: &Rollout, now: Millis) -> Option<ActiveAlarm> {
     let reason = rollout.reason.as_ref()?;
     let (switched, nodes) = rollout_view::switched_counts(state, rollout);
@@ -69,11 +92,11 @@ fn rollout_alarm(state: &ClusterState, rollout: &Rollout, now: Millis) -> Option
         RolloutChange::Restart => format!("`{abort}` ends it"),
         _ => format!("`{abort}` goes back"),
     };
-    let unconfirmed = state.unconfirmed_rollbacks(rollout);
+    let unconfirmed = overdue_rollbacks(state, rollout, now);
     let (kind, status, advice) = match (rollout.phase, reason) {
         (RolloutPhase::RolledBack, _) if !unconfirmed.is_empty() => (
             "rollout-halted",
-            format!("failed, and {} did not confirm the way back", rollout_view::format_node_names(&unconfirmed)),
+            format!("failed, and {} did not confirm the rollback", rollout_view::format_node_names(&unconfirmed)),
             "Clients may still be affected: `krakend-cluster-manager nodes show` says why; drain or restart the node".into(),
         ),
         (_, RolloutReason::Paused { .. } | RolloutReason::Aborted { .. }) => return None,
@@ -163,4 +186,36 @@ pub fn register_metrics(state: &ClusterState, registry: &mut Registry) {
     );
     registry.register("fleet_frozen", "1 while pipelines may not publish", frozen);
     registry.register("fleet_completed_version", "The serving version", completed);
+}
+
+#[cfg(test)]
+mod tests {
+    use krakend_domain::GatewayKind;
+
+    use super::*;
+    use crate::test_support::TestGroup;
+
+    fn alarm(group: &TestGroup) -> ActiveAlarm {
+        alarms(&group.state, group.now).remove(0)
+    }
+
+    #[test]
+    fn a_node_that_returns_with_the_failed_version_gets_time_to_roll_back() {
+        let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
+        group.fail_rollout(RolloutReason::NoStatistics);
+        assert_eq!(alarm(&group).kind(), "rollout-halted");
+        group.set_node_state(NodeState::Unreachable);
+        group.advance_minutes(1);
+        group.set_node_state(NodeState::Active);
+        assert_eq!(alarm(&group).kind(), "rollout-rolled-back");
+        group.advance_minutes(1);
+        assert_eq!(alarm(&group).kind(), "rollout-halted");
+
+        group.open_incident(alarm(&group));
+        group.set_node_state(NodeState::Unreachable);
+        group.set_node_state(NodeState::Active);
+        assert_eq!(alarm(&group).kind(), "rollout-halted");
+        group.acknowledge(1, None);
+        assert_eq!(alarm(&group).kind(), "rollout-rolled-back");
+    }
 }
