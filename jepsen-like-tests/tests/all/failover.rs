@@ -70,6 +70,38 @@ async fn an_ejected_host_shows_in_the_api_alarms_and_metrics_until_it_is_removed
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_host_that_is_a_secret_is_reported_by_its_reference() -> Result<()> {
+    let refusing = TcpSocket::new_v4()?;
+    refusing.bind(([127, 0, 0, 88], 0).into())?;
+    let secrets = tempfile::tempdir()?;
+    let url = format!("http://{}", refusing.local_addr()?);
+    std::fs::write(secrets.path().join("partner"), url)?;
+    let settings = format!(
+        "gateway: embedded\nsecrets_dir: {}",
+        secrets.path().display()
+    );
+    let fleet = TestFleet::start_with_each_settings(1, |_| settings.clone()).await?;
+    let mut document = fleet.document("failover");
+    document["host"] = json!(["${secret:partner}", fleet.backend.url()]);
+    document["extra_config"] = json!({"krakend-node/failover": {"ejection_time": "1h"}});
+    fleet.publish(&document, "--wait", 0).await?;
+    for node in (0..NODES).cycle().take(10 * NODES) {
+        HttpRequest::get("/users/1")
+            .send(fleet.pool.public(node), TIMEOUT)
+            .await?;
+    }
+    wait_for_ejecting_nodes(&fleet, NODES).await?;
+    for (command, exit_code) in [("status", 2), ("failures", 0)] {
+        let output = fleet.run(command, exit_code).await?;
+        ensure!(
+            output.contains("${secret:partner}") && !output.contains("127.0.0.88"),
+            "{output}"
+        );
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_limit_tells_the_clients_of_a_balancer_apart_with_either_gateway() -> Result<()> {
     let krakend = jepsen_like_tests::options::find_krakend();
     let settings = |node| {
