@@ -60,7 +60,7 @@ fn apply_step(group: &mut TestCluster, step: SeatTestStep) {
             }));
         }
         SeatTestStep::Tick => drop(group.apply(Command::Tick)),
-        SeatTestStep::LongIdle => group.advance(40 * DAY),
+        SeatTestStep::LongIdle => group.advance(2 * DAY),
         SeatTestStep::ClockJump(is_confirmed) => {
             group.now += 400 * DAY;
             drop(group.apply(Command::Tick));
