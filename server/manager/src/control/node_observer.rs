@@ -21,11 +21,14 @@ const MAX_PROBES_PER_ROUND: usize = 64;
 /// Tracks the liveness history of each node during this leader's term.
 pub struct NodeObserver {
     since: Instant,
+    is_first_round: bool,
     histories: HashMap<NodeId, LivenessHistory>,
 }
 
 #[derive(Default)]
 struct LivenessHistory {
+    /// When the node registered, if that was after this leader's first round. It has no session yet at that moment.
+    registered_at: Option<Instant>,
     /// When the node last showed a sign of life.
     last_alive: Option<Instant>,
     /// Since when the node has had a session without being alive in gossip.
@@ -58,6 +61,7 @@ impl NodeObserver {
     pub fn new(since: Instant) -> Self {
         Self {
             since,
+            is_first_round: true,
             histories: HashMap::new(),
         }
     }
@@ -92,7 +96,13 @@ impl NodeObserver {
                     .then(|| control.gossip.confirmed_alive_at(node.id.0))
                     .flatten(),
             };
-            let history = self.histories.entry(node.id).or_default();
+            let history = self
+                .histories
+                .entry(node.id)
+                .or_insert_with(|| LivenessHistory {
+                    registered_at: (!self.is_first_round).then_some(now),
+                    ..LivenessHistory::default()
+                });
             let observation = history.observe(signals, now, self.since);
             if signals.needs_probe(&observation) && probes < MAX_PROBES_PER_ROUND {
                 probes += 1;
@@ -103,6 +113,7 @@ impl NodeObserver {
             }
             observed.insert(node.id, observation);
         }
+        self.is_first_round = false;
         observed
     }
 }
@@ -170,7 +181,7 @@ impl LivenessHistory {
         } else {
             None
         };
-        let silent_ms = ms(self.last_alive.unwrap_or(since), now);
+        let silent_ms = ms(self.last_alive.or(self.registered_at).unwrap_or(since), now);
         let is_credible = self.last_alive.is_some() || silent_ms >= OLD_GOODBYE_GRACE_MS;
         NodeLiveness {
             has_session: session,
@@ -250,6 +261,15 @@ mod tests {
         fn ack_probe(&mut self) {
             self.acked_probe_at = Some(self.now);
         }
+    }
+
+    #[test]
+    fn a_new_nodes_silence_counts_from_its_registration() {
+        let mut fixture = ObserverFixture::new();
+        fixture.now += Duration::from_secs(60);
+        fixture.history.registered_at = Some(fixture.now);
+        let liveness = fixture.observe_after(100, false, GossipLiveness::Unknown);
+        assert_eq!(liveness.silent_ms, 100);
     }
 
     #[test]
