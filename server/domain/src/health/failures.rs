@@ -197,7 +197,13 @@ impl FleetHealthCheck<'_> {
             }
             _ => None,
         };
-        if has_relapsed == Some(false) {
+        let rate = failure.counts.error_rate();
+        // A version that repairs the failures shows in the steps well before it does in the minutes.
+        let is_repaired = incident.is_some_and(|it| self.last_switch_ms > Some(it.opened_ms))
+            && self
+                .live
+                .is_some_and(|it| has_ended(it, series, rate, limit));
+        if has_relapsed == Some(false) || is_repaired {
             return None;
         }
         let earliest_ms = self.minute_after_previous_incident(&failure.symptom);
@@ -227,13 +233,32 @@ impl FleetHealthCheck<'_> {
         };
         let version = version.max(incident.and_then(|_| self.reintroducing_version(&onset)));
         let mut symptom = failure.symptom;
-        let rate = failure.counts.error_rate();
-        let steps = self.live.filter(|_| rate >= OUTAGE_SHARE);
-        let current = steps.and_then(|it| counts_since_recent_onset(it, series, limit, self.now));
-        if let Some(counts) = current.filter(|it| it.error_rate() > rate) {
+        let current = self.counts_since_onset(series, limit, incident);
+        if let Some(counts) = current.filter(|it| rate >= OUTAGE_SHARE && it.error_rate() > rate) {
             symptom.set_counts(counts);
         }
         Some(self.finding(since_ms, version, symptom))
+    }
+
+    /// The counts of failures that began recently, without the successes before them. A follower has no steps, and takes the value
+    /// that the leader has stored.
+    fn counts_since_onset(
+        &self,
+        series: CountedSeries<'_>,
+        limit: f64,
+        incident: Option<&Incident>,
+    ) -> Option<RequestCounts> {
+        if let Some(live) = self.live {
+            return counts_since_recent_onset(live, series, limit, self.now);
+        }
+        let worst = incident
+            .filter(|it| self.now < it.started_ms + 2 * MINUTE_MS)?
+            .worst?;
+        Some(RequestCounts {
+            total: worst.total?,
+            failed: worst.count,
+            ..RequestCounts::default()
+        })
     }
 
     /// Whether a series has failed again since its recovery began. Returns `None` if only the minutes are known, and have failures.

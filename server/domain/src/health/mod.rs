@@ -1,7 +1,8 @@
 //! Detects problems that node liveness alone would hide: 5xx responses, 4xx responses that began with a configuration version, a
 //! drop in traffic, gateways that restart unexpectedly, and nodes that serve but report no statistics. The only inputs are the
-//! statistics, the versions and the stored incidents.
+//! statistics, the versions, the events and the stored incidents.
 
+mod crash_loops;
 mod failing_nodes;
 mod failures;
 mod live_onset;
@@ -13,6 +14,7 @@ mod restarts;
 mod symptom;
 #[cfg(test)]
 mod tests;
+mod traffic_counts;
 mod unserved;
 mod version_timeline;
 
@@ -47,7 +49,7 @@ pub struct HealthLimits {
     pub individual_error_rate: Option<f64>,
     /// Fewer failures than this are treated as noise.
     pub min_errors: u64,
-    /// Number of unexpected restarts of one gateway within ten minutes.
+    /// Number of unexpected restarts of one gateway, or of successive crashes of ephemeral nodes, within ten minutes.
     pub restarts: u64,
 }
 
@@ -146,6 +148,7 @@ pub fn check_health(
         check.check_requests(timeline.as_ref(), &mut report.findings);
         check.check_nodes(&mut report.findings);
         check.check_restarts(&mut report.findings);
+        report.findings.extend(check.check_crash_loop());
         check.check_silent_nodes(&mut report.findings);
         if check.is_healthy(timeline.as_ref(), &report.findings[first_finding..]) {
             report.healthy_fleets.insert(fleet.name.clone());

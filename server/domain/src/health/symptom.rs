@@ -49,6 +49,12 @@ pub enum HealthSymptom {
         /// Whether all nodes in traffic restart that often.
         is_fleet_wide: bool,
     },
+    /// Ephemeral nodes die one after the other.
+    CrashLoop {
+        crashes: u64,
+        /// Whether more than one crash left the fleet without a node in traffic.
+        is_fleet_wide: bool,
+    },
     /// Active nodes that report no statistics.
     Silent { nodes: Vec<NodeId> },
     /// Clients request endpoints that a version removed. `worst` is the most requested one.
@@ -114,6 +120,7 @@ impl HealthSymptom {
                 ..
             } => IncidentValue::share(count, requests),
             Self::Restarts { restarts, .. } => IncidentValue::count(restarts),
+            Self::CrashLoop { crashes, .. } => IncidentValue::count(crashes),
             Self::Silent { ref nodes } => IncidentValue::count(nodes.len() as u64),
             Self::TrafficDrop { before, current } => {
                 IncidentValue::share(before.saturating_sub(current), before)
@@ -179,6 +186,7 @@ impl HealthSymptom {
             ),
             Self::Node { id, .. } => ("node-failing", IncidentSubject::Node(*id)),
             Self::Restarts { id, .. } => ("gateway-restarting", IncidentSubject::Node(*id)),
+            Self::CrashLoop { .. } => ("nodes-crashing", IncidentSubject::Fleet),
             Self::Silent { .. } => ("statistics-silent", IncidentSubject::Fleet),
             Self::RemovedEndpoints { .. } => ("endpoints-gone", IncidentSubject::Fleet),
             Self::Rejected {

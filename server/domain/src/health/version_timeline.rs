@@ -1,31 +1,22 @@
 //! Assesses how each of a fleet's versions served, to find the version that introduced a problem and the one to roll back to. A
 //! version's first minutes are compared with the last minutes of the previous healthy version, because problems that start hours
-//! later have other causes.
+//! later have other causes. If that version served too briefly, or there is none, the minutes before the publication stand in,
+//! whichever versions served then.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::unserved::MIN_ABANDONED_SHARE;
-use super::{
-    FleetHealthCheck, HealthLimits,
-    recent_counts::{FailureClass, RequestCounts},
-};
+use super::recent_counts::RequestCounts;
+use super::traffic_counts::{JUDGED_MINUTES, TrafficCounts};
+use super::{FleetHealthCheck, HealthLimits};
 use crate::series::{
     HOUR_MS, MINUTE_MS, PackedWindow, SeriesKind, SeriesName, TieredWindowKey, WindowTier,
     align_down,
 };
 use crate::{Millis, NodeState, VersionRecord, VersionStatus};
 
-/// How many minutes of statistics, at the start and at the end of a version's time in service, are used to assess its health.
-const JUDGED_MINUTES: u64 = 5;
 /// Maximum number of versions to examine, within the retention of per-minute statistics.
 const MAX_VERSIONS: usize = 12;
 const LOOKBACK_MS: u64 = 24 * HOUR_MS;
-/// Traffic is steady if each examined minute has at least this many requests. It has dropped if the busiest minute under a new
-/// version has at most a tenth of the requests of the quietest minute before.
-const MIN_STEADY_REQUESTS: u64 = 20;
-const TRAFFIC_DROP_FACTOR: u64 = 10;
-
 /// The kinds of incidents about requests that get a 5xx response or none.
 const FAILURE_KINDS: [&str; 3] = ["requests-failing", "endpoint-failing", "endpoint-hanging"];
 
@@ -36,16 +27,19 @@ pub(super) struct ServingPeriod<'a> {
     pub version: &'a VersionRecord,
     first: Vec<PackedWindow>,
     last: Vec<PackedWindow>,
+    /// The minutes before the publication.
+    preceding: Vec<PackedWindow>,
+    /// The two minutes after the publication, even if another version followed within them.
+    following: Vec<PackedWindow>,
     /// Whether requests failed in this period, but no incident attributes that to this version or an earlier one.
     has_unrelated_failures: bool,
 }
 
-/// Requests and backend calls, summed over several minutes.
-pub(super) struct TrafficCounts<'a> {
-    covered_ms: u64,
-    /// The number of requests in each minute.
-    minutes: Vec<u64>,
-    series: BTreeMap<SeriesName<'a>, RequestCounts>,
+/// The traffic around one version's publication.
+struct VersionTraffic<'a> {
+    period: &'a ServingPeriod<'a>,
+    preceding: TrafficCounts<'a>,
+    first: TrafficCounts<'a>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,9 +55,8 @@ pub(super) struct VersionTimeline<'a> {
     limits: &'a HealthLimits,
     /// The traffic of the last healthy version before the current one.
     baseline: Option<TrafficCounts<'a>>,
-    /// The versions after the last healthy one, oldest first, each with the traffic of its first minutes. The current version is
-    /// the last.
-    later: Vec<(&'a VersionRecord, TrafficCounts<'a>)>,
+    /// The versions after the last healthy one, oldest first. The current version is the last.
+    later: Vec<VersionTraffic<'a>>,
     /// The most recent minutes of the current version.
     pub recent: TrafficCounts<'a>,
     /// The last healthy version whose content differs from the newest version's, or else one that is not known to be unhealthy.
@@ -92,12 +85,21 @@ impl FleetHealthCheck<'_> {
                 version,
                 first,
                 last: self.windows(last, end),
+                preceding: self.windows(
+                    published.saturating_sub(JUDGED_MINUTES * MINUTE_MS),
+                    published,
+                ),
+                following: self.windows(from, from + 2 * MINUTE_MS),
                 has_unrelated_failures: self.has_unrelated_failures(version, &(from..end)),
             });
             end = published;
             if version.published_ms < since || periods.len() == MAX_VERSIONS {
                 break;
             }
+        }
+        // A fleet's first version is never blamed.
+        if let Some(oldest) = periods.last_mut() {
+            oldest.preceding.clear();
         }
         periods.reverse();
         periods
@@ -151,121 +153,51 @@ impl FleetHealthCheck<'_> {
     }
 }
 
-impl<'a> TrafficCounts<'a> {
-    fn from_windows(windows: &'a [PackedWindow]) -> Self {
-        let mut counts = Self {
-            covered_ms: 0,
-            minutes: Vec::new(),
-            series: BTreeMap::new(),
-        };
-        for window in windows {
-            counts.covered_ms += window.header().covered_ms;
-            let mut requests = 0;
-            for series in window.series() {
-                let count = RequestCounts::from_series(&series);
-                if series.kind == SeriesKind::Total {
-                    requests = count.total;
-                }
-                *counts.series.entry(series.key()).or_default() += count;
-            }
-            counts.minutes.push(requests);
+impl<'a> VersionTraffic<'a> {
+    fn new(period: &'a ServingPeriod<'a>) -> Self {
+        Self {
+            period,
+            preceding: TrafficCounts::from_windows(&period.preceding),
+            first: TrafficCounts::from_windows(&period.first),
         }
-        counts
     }
 
-    pub fn get(&self, name: SeriesName<'_>) -> RequestCounts {
-        self.series.get(&name).copied().unwrap_or_default()
-    }
-
-    pub fn endpoints(&self) -> impl Iterator<Item = SeriesName<'a>> {
-        let names = self.series.keys().copied();
-        names.filter(|(kind, first, _)| *kind == SeriesKind::Endpoint && !first.starts_with('('))
-    }
-
-    /// Successful responses per millisecond of sampled time, so that periods of different length are comparable.
-    fn success_rate(&self, count: RequestCounts) -> f64 {
-        count.successful() as f64 / self.covered_ms.max(1) as f64
-    }
-
-    /// Whether many requests that succeeded in `before` now get 4xx. Successes must drop too, because an attacker who guesses
-    /// passwords or paths adds 4xx responses without reducing successes.
-    fn rejects_more(&self, before: &Self, name: SeriesName<'_>, limits: &HealthLimits) -> bool {
-        let Some(limit) = limits.individual_error_rate.filter(|limit| *limit > 0.0) else {
-            return false;
-        };
-        let (now, previous) = (self.get(name), before.get(name));
-        let min_errors = limits.min_errors.max(1);
-        now.rejected >= min_errors
-            && previous.total >= min_errors
-            && now.rejected_share() >= previous.rejected_share() + limit
-            && self.success_rate(now) <= (1.0 - limit) * before.success_rate(previous)
-    }
-
-    /// Whether traffic was steady in `before`, and has since fallen by at least `TRAFFIC_DROP_FACTOR`.
-    fn has_dropped(&self, before: &Self) -> bool {
-        let quietest = before.minutes.iter().min().copied().unwrap_or(0);
-        let busiest = self.minutes.iter().max().copied().unwrap_or(0);
-        let is_steady =
-            before.minutes.len() as u64 >= JUDGED_MINUTES && quietest >= MIN_STEADY_REQUESTS;
-        is_steady && self.minutes.len() > 1 && busiest * TRAFFIC_DROP_FACTOR <= quietest
-    }
-
-    /// Average requests per minute.
-    pub fn per_minute(&self) -> u64 {
-        self.minutes.iter().sum::<u64>() / (self.minutes.len() as u64).max(1)
-    }
-
-    /// The abandoned requests of the endpoints that hang, but did not in `before`.
-    fn newly_abandoned(&self, before: &Self) -> u64 {
-        let hangs = |it: RequestCounts| {
-            it.measured_by(FailureClass::Abandoned).error_rate() >= MIN_ABANDONED_SHARE
-        };
-        let endpoints = self
-            .endpoints()
-            .filter(|it| hangs(self.get(*it)) && !hangs(before.get(*it)));
-        endpoints.map(|it| self.get(it).abandoned).sum()
-    }
-
-    /// With `ignores_failures`, only 4xx responses and a drop in traffic count against the version.
+    /// Judges `counts`, which are of this version. With `ignores_failures`, only 4xx responses and a drop in traffic count.
     fn judge(
         &self,
-        before: Option<&Self>,
+        counts: &TrafficCounts<'_>,
+        baseline: Option<&TrafficCounts<'_>>,
         limits: &HealthLimits,
         ignores_failures: bool,
     ) -> VersionHealth {
-        let mut total = self.get(TOTAL);
-        total.failed += before.map_or(0, |it| self.newly_abandoned(it));
+        let mut total = counts.get(TOTAL);
+        total.failed += baseline.map_or(0, |it| counts.newly_abandoned(it));
         if ignores_failures {
             total.failed = 0;
         }
-        if before.is_some_and(|before| self.has_dropped(before)) {
+        if counts.has_dropped(&self.preceding) || baseline.is_some_and(|it| counts.has_dropped(it))
+        {
             return VersionHealth::Unhealthy;
         }
         if total.total == 0 {
             return VersionHealth::Unknown;
         }
-        let Some(before) = before else {
-            return if limits.is_exceeded(total, limits.fleet_error_rate)
-                || total.rejected * 2 > total.total
-            {
-                VersionHealth::Unknown
-            } else {
-                VersionHealth::Healthy
-            };
+        let rejects_more = |name| match baseline.filter(|it| it.has_requests(name, limits)) {
+            Some(baseline) => counts.rejects_more(baseline, name, limits),
+            None => counts.rejects_more(&self.preceding, name, limits),
         };
-        let rejected = self.endpoints();
-        let rejected = rejected.filter(|name| self.rejects_more(before, *name, limits));
-        let rejected: u64 = rejected.map(|name| self.get(name).rejected).sum();
+        let rejected = counts.endpoints().filter(|name| rejects_more(*name));
+        let rejected: u64 = rejected.map(|name| counts.get(name).rejected).sum();
         let as_failed = RequestCounts {
             failed: total.failed + rejected,
             ..total
         };
-        if limits.is_exceeded(as_failed, limits.fleet_error_rate)
-            || self.rejects_more(before, TOTAL, limits)
-        {
-            VersionHealth::Unhealthy
-        } else {
-            VersionHealth::Healthy
+        let is_bad = limits.is_exceeded(as_failed, limits.fleet_error_rate) || rejects_more(TOTAL);
+        match (is_bad, baseline) {
+            (true, Some(_)) => VersionHealth::Unhealthy,
+            (true, None) => VersionHealth::Unknown,
+            (false, None) if total.rejected * 2 > total.total => VersionHealth::Unknown,
+            (false, _) => VersionHealth::Healthy,
         }
     }
 }
@@ -278,37 +210,34 @@ impl<'a> VersionTimeline<'a> {
         let (mut baseline, mut later) = (None, Vec::new());
         let (mut healthy, mut unhealthy) = (Vec::new(), Vec::new());
         for period in former {
-            let (first, last) = (
-                TrafficCounts::from_windows(&period.first),
-                TrafficCounts::from_windows(&period.last),
-            );
-            let verdicts = [&last, &first]
-                .map(|it| it.judge(baseline.as_ref(), limits, period.has_unrelated_failures));
-            match verdicts {
-                [VersionHealth::Healthy, _] | [_, VersionHealth::Healthy] => {
-                    let is_last = verdicts[0] == VersionHealth::Healthy;
-                    baseline = Some(if is_last { last } else { first });
-                    later.clear();
-                    healthy.push(period.version);
-                }
-                [VersionHealth::Unknown, VersionHealth::Unknown] => {}
-                _ => {
-                    later.push((period.version, first));
-                    unhealthy.push(period.version.number);
-                }
+            let traffic = VersionTraffic::new(period);
+            let last = TrafficCounts::from_windows(&period.last);
+            let verdicts = [&last, &traffic.first].map(|it| {
+                traffic.judge(it, baseline.as_ref(), limits, period.has_unrelated_failures)
+            });
+            if verdicts.contains(&VersionHealth::Healthy) {
+                let is_last = verdicts[0] == VersionHealth::Healthy;
+                baseline = Some(if is_last { last } else { traffic.first });
+                later.clear();
+                healthy.push(period.version);
+                continue;
             }
+            if verdicts.contains(&VersionHealth::Unhealthy) {
+                unhealthy.push(period.version.number);
+            }
+            later.push(traffic);
         }
-        let (first, recent) = (
-            TrafficCounts::from_windows(&current.first),
-            TrafficCounts::from_windows(&current.last),
-        );
-        let verdicts = [&first, &recent].map(|it| it.judge(baseline.as_ref(), limits, false));
-        match first.judge(baseline.as_ref(), limits, current.has_unrelated_failures) {
+        let traffic = VersionTraffic::new(current);
+        let recent = TrafficCounts::from_windows(&current.last);
+        let judge =
+            |it, ignores_failures| traffic.judge(it, baseline.as_ref(), limits, ignores_failures);
+        let verdicts = [&traffic.first, &recent].map(|it| judge(it, false));
+        match judge(&traffic.first, current.has_unrelated_failures) {
             VersionHealth::Healthy => healthy.push(current.version),
             VersionHealth::Unhealthy => unhealthy.push(current.version.number),
             VersionHealth::Unknown => {}
         }
-        later.push((current.version, first));
+        later.push(traffic);
         Some(Self {
             limits,
             baseline,
@@ -322,44 +251,56 @@ impl<'a> VersionTimeline<'a> {
 
     /// Number of the version that currently serves.
     pub fn current_version(&self) -> u64 {
-        self.later.last().map_or(0, |(version, _)| version.number)
+        self.later.last().map_or(0, |it| it.period.version.number)
     }
 
-    /// The series' counts under the last healthy version.
+    /// The series' counts before its 4xx responses began.
     pub fn baseline_of(&self, name: SeriesName<'_>) -> RequestCounts {
-        self.baseline
-            .as_ref()
-            .map(|it| it.get(name))
-            .unwrap_or_default()
+        let reference = self.before_rejections(name);
+        reference.map(|it| it.0.get(name)).unwrap_or_default()
     }
 
-    /// The first version under which this series' requests got 4xx, although they succeeded under the last healthy version.
+    /// The traffic that a series' 4xx responses are compared with, and the versions after it.
+    fn before_rejections(
+        &self,
+        name: SeriesName<'_>,
+    ) -> Option<(&TrafficCounts<'a>, &[VersionTraffic<'a>])> {
+        let baseline = self.baseline.as_ref();
+        if let Some(baseline) = baseline.filter(|it| it.has_requests(name, self.limits)) {
+            return Some((baseline, &self.later));
+        }
+        let mut later = self.later.iter();
+        let index =
+            later.position(|it| self.recent.rejects_more(&it.preceding, name, self.limits))?;
+        Some((&self.later[index].preceding, &self.later[index..]))
+    }
+
+    /// The first version under which this series' requests got 4xx, although they used to succeed.
     pub fn rejected_since(&self, name: SeriesName<'_>) -> Option<u64> {
-        let rejects_more = |counts: &TrafficCounts<'_>, baseline: &TrafficCounts<'_>| {
-            counts.rejects_more(baseline, name, self.limits)
+        let (before, later) = self.before_rejections(name)?;
+        let rejects_more = |it: &TrafficCounts<'_>| it.rejects_more(before, name, self.limits);
+        // Rejections that return after a version has repaired them have another cause.
+        let is_repair = |it: &VersionTraffic<'_>| {
+            it.period.first.len() as u64 == JUDGED_MINUTES
+                && it.first.has_requests(name, self.limits)
+                && !rejects_more(&it.first)
         };
-        rejects_more(&self.recent, self.baseline.as_ref()?)
-            .then(|| self.first_version_where(rejects_more))?
+        let since_repair = later.rsplit(is_repair).next()?;
+        let first = since_repair.iter().find(|it| rejects_more(&it.first))?;
+        rejects_more(&self.recent).then_some(first.period.version.number)
     }
 
     /// The version after whose publication steady traffic dropped, and the requests per minute before the drop.
     pub fn traffic_drop(&self) -> Option<(u64, u64)> {
-        let baseline = self.baseline.as_ref()?;
-        let version = self.first_version_where(TrafficCounts::has_dropped);
-        let version = version.filter(|_| self.recent.has_dropped(baseline))?;
-        Some((version, baseline.per_minute()))
-    }
-
-    fn first_version_where(
-        &self,
-        is_bad: impl Fn(&TrafficCounts<'a>, &TrafficCounts<'a>) -> bool,
-    ) -> Option<u64> {
-        let baseline = self.baseline.as_ref()?;
-        let found = self
-            .later
-            .iter()
-            .find(|(_, counts)| is_bad(counts, baseline));
-        found.map(|(version, _)| version.number)
+        self.later.iter().enumerate().find_map(|(index, it)| {
+            let before = &it.preceding;
+            let has_dropped = self.recent.has_dropped(before)
+                && TrafficCounts::from_windows(&it.period.following).has_dropped(before)
+                && self.later[index..]
+                    .iter()
+                    .all(|it| it.period.first.len() < 2 || it.first.has_dropped(before));
+            has_dropped.then(|| (it.period.version.number, before.per_minute()))
+        })
     }
 }
 

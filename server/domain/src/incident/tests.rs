@@ -1,6 +1,7 @@
 //! Runs the health check and the tracker in virtual time, as the leader does.
 
 mod blame;
+mod crash_loops;
 mod large_outages;
 mod notifications;
 

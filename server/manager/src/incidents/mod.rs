@@ -192,8 +192,7 @@ mod tests {
     };
 
     fn present(group: &TestGroup, alarm: ActiveAlarm) -> api::Incident {
-        let observation = alarm.fleet(&FleetName::default_fleet()).into_observation();
-        let incident = Incident::from_observation(&observation, group.now);
+        let incident = Incident::from_observation(&alarm.into_observation(), group.now);
         IncidentView::stored_only(&group.state, group.now).to_api(&incident)
     }
 
@@ -204,7 +203,9 @@ mod tests {
         group.publish(RolloutOptions::default());
         group.advance_minutes(1);
         for (version, started_ms) in [(None, START), (Some(1), START + 20_000)] {
-            let alarm = ActiveAlarm::new("requests-failing", START, "").version(version);
+            let alarm = ActiveAlarm::new("requests-failing", START, "")
+                .fleet(&FleetName::default_fleet())
+                .version(version);
             assert_eq!(present(&group, alarm).started_at, rfc3339(started_ms));
         }
     }
@@ -225,8 +226,12 @@ mod tests {
             if is_confirmed {
                 group.acknowledge(1, None);
             }
-            let alarm = ActiveAlarm::new("rollout-rolled-back", START, "");
-            let remedies = present(&group, alarm.subject(IncidentSubject::Rollout(1))).remedies;
+            let fleet = FleetName::default_fleet();
+            let id = group.state.latest_rollout(&fleet).expect("a rollout").id;
+            let alarm = ActiveAlarm::new("rollout-rolled-back", START, "")
+                .fleet(&fleet)
+                .subject(IncidentSubject::Rollout(id));
+            let remedies = present(&group, alarm).remedies;
             let actions: Vec<_> = remedies.iter().map(|it| it.action.as_str()).collect();
             assert_eq!(actions, expected);
         }

@@ -53,6 +53,7 @@ pub(super) fn title(incident: &Incident, subject: &str, value: Option<IncidentVa
             "the gateway on {subject} restarted {}",
             plural(value.count, "time")
         ),
+        "nodes-crashing" => format!("nodes of fleet {subject} {} dying", tense("keep", "kept")),
         "statistics-silent" => format!("{nodes} sending no statistics"),
         "nodes-unreachable" => format!("{nodes} unreachable"),
         "nodes-not-ready" => format!("{nodes} not ready"),

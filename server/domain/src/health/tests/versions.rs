@@ -257,6 +257,66 @@ fn a_drop_in_steady_traffic_since_a_version_is_reported() {
 }
 
 #[test]
+fn a_drop_in_traffic_is_reported_however_briefly_the_versions_around_it_served() {
+    for minutes in 1..=6 {
+        let mut group = with_healthy_v1();
+        publish(&mut group, 6, None);
+        serve(&mut group, minutes + 1, &[("/a", 200, 50), ("/b", 200, 10)]);
+        publish(&mut group, 7, None);
+        serve(&mut group, minutes, &[]);
+        publish(&mut group, 8, None);
+        serve(&mut group, 3, &[]);
+        let dropped = HealthSymptom::TrafficDrop {
+            before: 120,
+            current: 0,
+        };
+        assert_eq!(symptoms(&group), [(Some(3), dropped)], "{minutes}");
+    }
+}
+
+#[test]
+fn a_version_is_not_blamed_for_what_began_before_it_or_returned_long_after_its_repair() {
+    let good = [("/a", 200, 50), ("/b", 200, 10)];
+    let mut group = with_healthy_v1();
+    serve(&mut group, 10, &[]);
+    publish(&mut group, 7, None);
+    serve(&mut group, 5, &[]);
+    assert_eq!(symptoms(&group), []);
+
+    for bad in [&[][..], &[("/a", 403, 50), ("/b", 200, 10)]] {
+        let mut group = with_healthy_v1();
+        publish(&mut group, 7, None);
+        serve(&mut group, 4, bad);
+        publish(&mut group, 8, None);
+        serve(&mut group, 20, &good);
+        serve(&mut group, 6, bad);
+        assert_eq!(symptoms(&group), [], "{bad:?}");
+    }
+}
+
+#[test]
+fn rejections_are_reported_if_no_healthy_version_served_the_endpoint_for_a_whole_minute() {
+    let rows = |status| [("/a", 200, 500), ("/c", status, 50)];
+    for mut group in [TestCluster::bootstrapped(), with_healthy_v1()] {
+        for content in [5, 6] {
+            publish(&mut group, content, None);
+            serve(&mut group, 1, &rows(200));
+        }
+        let version = group.state.serving_version(&FleetName::default_fleet()) + 1;
+        // A further version that changes nothing does not make the rejections normal.
+        for content in [7, 8] {
+            publish(&mut group, content, None);
+            serve(&mut group, 8, &rows(429));
+            let all = symptoms(&group);
+            assert!(
+                matches!(all[..], [(Some(it), HealthSymptom::Rejected { .. })] if it == version),
+                "{all:?}"
+            );
+        }
+    }
+}
+
+#[test]
 fn failures_name_the_version_with_which_they_began_if_they_began_with_one() {
     let mut group = with_healthy_v1();
     publish(&mut group, 8, None);

@@ -78,3 +78,18 @@ fn the_successes_from_before_an_outage_do_not_lower_its_share() {
         }
     }
 }
+
+#[test]
+fn a_version_that_repairs_a_busy_endpoint_ends_its_failures_within_three_steps() {
+    for second in (0..60).step_by(10) {
+        let mut leader = SimulatedLeader::new();
+        leader.serve(
+            2 * MINUTE_MS + second * 1_000,
+            traffic(&[("/a", 0, 30), ("/b", 20, 1)]),
+        );
+        leader.publish();
+        leader.serve(3 * STEP_MS, traffic(&[("/a", 30, 0), ("/b", 20, 1)]));
+        let status = leader.only_incident("endpoint-failing").status;
+        assert_ne!(status, IncidentStatus::Active, "at second {second}");
+    }
+}

@@ -199,6 +199,9 @@ fn to_alarm(
             "{}: its gateway restarted {restarts} times in ten minutes without being asked to",
             node_name(state, *id)
         ),
+        HealthSymptom::CrashLoop { crashes, .. } => format!(
+            "fleet {fleet}: {crashes} ephemeral nodes in turn vanished without a goodbye within ten minutes; they may be crashing or running out of memory"
+        ),
         HealthSymptom::Silent { nodes } => {
             let names: Vec<_> = nodes
                 .iter()
@@ -289,7 +292,8 @@ fn is_outage(symptom: &HealthSymptom) -> bool {
             reaches(OUTAGE_SHARE)
         }
         HealthSymptom::Rejected { .. } => reaches(LOCKOUT_SHARE),
-        HealthSymptom::Restarts { is_fleet_wide, .. } => *is_fleet_wide,
+        HealthSymptom::Restarts { is_fleet_wide, .. }
+        | HealthSymptom::CrashLoop { is_fleet_wide, .. } => *is_fleet_wide,
         _ => false,
     }
 }
