@@ -15,7 +15,7 @@ use crate::clock::rfc3339;
 const MAX_STORED_CHARS: usize = 1_000;
 
 /// The kinds that always affect clients or block changes. Other rules decide by themselves.
-const CRITICAL_KINDS: [&str; 13] = [
+const CRITICAL_KINDS: [&str; 12] = [
     "disk-low-majority",
     "disk-stalled",
     "endpoint-failing",
@@ -24,7 +24,6 @@ const CRITICAL_KINDS: [&str; 13] = [
     "epoch-behind",
     "foreign-nodes",
     "no-leader",
-    "node-not-serving",
     "requests-refused",
     "state-diverged",
     "states-differ",

@@ -310,9 +310,8 @@ impl FleetHealthCheck<'_> {
             Some((start, self.state.series(&key)?))
         });
         let windows: Vec<_> = windows.collect();
-        let served = self.served_endpoints();
-        self.check_rejections(timeline, &served, &windows, out);
-        self.check_failures(&served, &windows, out);
+        self.check_rejections(timeline, &self.ordered_endpoints(), &windows, out);
+        self.check_failures(&self.served_endpoints(), &windows, out);
         self.check_unserved(&windows, out);
     }
 

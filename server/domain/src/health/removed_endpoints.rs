@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::live_onset::MIN_EXPECTED_FAILURES;
 use super::{
     FleetHealthCheck, HealthSymptom,
     recent_counts::{CountedSeries, FailureClass, RequestCounts},
@@ -18,8 +19,9 @@ pub type EndpointReader<'a> = dyn Fn(&VersionRecord) -> Option<Arc<EndpointSet>>
 
 /// How many recent versions are searched for a removed endpoint.
 pub const REMOVED_ENDPOINT_VERSIONS: usize = 12;
+const MIN_QUIET_MINUTES: u64 = 2;
 
-/// The endpoints of each version that the fleet's nodes currently serve.
+/// The endpoints of one or more versions.
 pub(super) struct ServedEndpoints(Vec<Arc<EndpointSet>>);
 
 /// Counts the requests for the endpoints that one version removed.
@@ -27,6 +29,9 @@ pub(super) struct ServedEndpoints(Vec<Arc<EndpointSet>>);
 struct RemovedEndpointRequests<'a> {
     total: u64,
     requests: u64,
+    minutes: u64,
+    /// The start of the last minute with such requests.
+    last_minute: Millis,
     by_name: BTreeMap<(&'a str, &'a str), u64>,
 }
 
@@ -46,8 +51,19 @@ impl<'a> RemovedEndpointRequests<'a> {
         is_missed: &dyn Fn((&'a str, &'a str)) -> bool,
     ) -> Self {
         let mut missed = Self::default();
-        let windows = windows.iter().filter(|(start, _)| *start >= from);
-        for series in windows.flat_map(|(_, window)| window.series()) {
+        let has_missed = |window: &'a PackedWindow| {
+            window.series().any(|it| {
+                it.kind == SeriesKind::Endpoint
+                    && is_missed((it.first, it.second))
+                    && RequestCounts::from_series(&it).rejected > 0
+            })
+        };
+        // The minutes since the last such request would lower the share, and so open a lesser incident for a problem that is gone.
+        let windows = windows.iter().skip_while(|it| !has_missed(&it.1));
+        let windows: Vec<_> = windows.filter(|(start, _)| *start >= from).collect();
+        missed.minutes = windows.len() as u64;
+        missed.last_minute = windows.first().map_or(0, |it| it.0);
+        for series in windows.into_iter().flat_map(|(_, window)| window.series()) {
             let (count, name) = (
                 RequestCounts::from_series(&series),
                 (series.first, series.second),
@@ -63,6 +79,13 @@ impl<'a> RemovedEndpointRequests<'a> {
         }
         missed
     }
+
+    /// Whether the clients have been quiet for too long to be chance. `minute` is the start of the current one.
+    fn have_stopped(&self, minute: Millis) -> bool {
+        let quiet_minutes = (minute.saturating_sub(self.last_minute) / MINUTE_MS).saturating_sub(1);
+        quiet_minutes >= MIN_QUIET_MINUTES
+            && (self.requests * quiet_minutes) as f64 >= MIN_EXPECTED_FAILURES * self.minutes as f64
+    }
 }
 
 impl FleetHealthCheck<'_> {
@@ -72,8 +95,16 @@ impl FleetHealthCheck<'_> {
         ServedEndpoints(all.unwrap_or_default())
     }
 
+    /// The endpoints of the version that the fleet as a whole is to serve. A canary, or a node that returns with an old version,
+    /// does not bring back an endpoint that the other nodes lack.
+    pub(super) fn ordered_endpoints(&self) -> ServedEndpoints {
+        ServedEndpoints(Vec::from_iter(
+            self.ordered_version().and_then(self.endpoints),
+        ))
+    }
+
     /// Returns publication time, number and symptom for each version that removed endpoints which are still requested. `windows`
-    /// holds the most recent minutes.
+    /// holds the most recent minutes, newest first.
     pub(super) fn removed_endpoint_findings(
         &self,
         served: &ServedEndpoints,
@@ -108,7 +139,9 @@ impl FleetHealthCheck<'_> {
                 0 => RemovedEndpointRequests::since(published, windows, &is_missed),
                 _ => full_minutes,
             };
-            if !self.should_report(missed.requests, missed.total, version.published_ms) {
+            if missed.have_stopped(self.minute)
+                || !self.should_report(missed.requests, missed.total, version.published_ms)
+            {
                 return None;
             }
             let worst = missed.by_name.iter().max_by_key(|(_, requests)| **requests);
@@ -155,9 +188,11 @@ impl FleetHealthCheck<'_> {
     /// The version that removed the endpoint: it lacks the endpoint, and its predecessor has it.
     fn removed_by(&self, (path, method): (&str, &str)) -> Option<&VersionRecord> {
         let mut first_without = None;
+        let serving = self.state.serving_version(self.fleet);
         let versions = self
             .state
             .versions(self.fleet)
+            .skip_while(|it| it.number > serving)
             .take(REMOVED_ENDPOINT_VERSIONS);
         // Clients cannot have come to depend on an endpoint of a failed rollout, or on one that never worked.
         let is_undone = |it: &VersionRecord| {

@@ -188,7 +188,9 @@ impl HealthSymptom {
             Self::Restarts { id, .. } => ("gateway-restarting", IncidentSubject::Node(*id)),
             Self::CrashLoop { .. } => ("nodes-crashing", IncidentSubject::Fleet),
             Self::Silent { .. } => ("statistics-silent", IncidentSubject::Fleet),
-            Self::RemovedEndpoints { .. } => ("endpoints-gone", IncidentSubject::Fleet),
+            Self::RemovedEndpoints { .. } => {
+                (crate::incident::ENDPOINTS_GONE_KIND, IncidentSubject::Fleet)
+            }
             Self::Rejected {
                 fleet_wide: false,
                 endpoint: Some(name),

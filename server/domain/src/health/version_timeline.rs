@@ -137,7 +137,12 @@ impl FleetHealthCheck<'_> {
         }
     }
 
-    /// The versions that active nodes serve.
+    pub(super) fn ordered_version(&self) -> Option<&VersionRecord> {
+        let number = self.state.serving_version(self.fleet);
+        self.state.version(self.fleet, number).map(AsRef::as_ref)
+    }
+
+    /// The versions that active nodes serve. While there are none, as during a restart, the one that they will get.
     pub(super) fn served_versions(&self) -> Vec<&VersionRecord> {
         let nodes = self.state.nodes_of(self.fleet);
         let nodes = nodes.filter(|node| node.state == NodeState::Active);
@@ -145,6 +150,9 @@ impl FleetHealthCheck<'_> {
             .filter_map(|node| node.applied.as_ref())
             .map(|applied| applied.number)
             .collect();
+        if numbers.is_empty() {
+            return Vec::from_iter(self.ordered_version());
+        }
         numbers.sort_unstable();
         numbers.dedup();
         let versions = numbers.into_iter();

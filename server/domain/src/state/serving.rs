@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::{ApplyTransaction, ClusterState};
 use crate::health::has_failed_after;
+use crate::incident::ENDPOINTS_GONE_KIND;
 use crate::{
     Digest, EventKind, FleetName, Incident, IncidentStatus, IncidentSubject, MINUTE_MS, Millis,
     NodeRecord, NodeState, RecordKey, Rollout, RolloutChange, RolloutPhase, SERVING_LEVEL,
@@ -17,6 +18,8 @@ use crate::{
 
 /// Within this time of a publication, the leader notices that a problem is gone.
 const RECOVERY_DETECTION_MS: u64 = 3 * MINUTE_MS;
+/// A version that restores removed endpoints ends their incident without waiting for statistics.
+const RESTORATION_DETECTION_MS: u64 = 30_000;
 
 /// Whether the incident was going on when `version` was published, and that version or a later one may have ended it.
 fn may_have_ended(
@@ -28,6 +31,22 @@ fn may_have_ended(
     let published_ms = version.published_ms;
     let is_soon = |at: Millis| at < published_ms + RECOVERY_DETECTION_MS;
     let has_earlier_cause = incident.version.is_some_and(|it| it < version.number);
+    if incident.key.kind == ENDPOINTS_GONE_KIND {
+        // An intended removal lasts until its clients give up, whatever is published meanwhile.
+        let at_ms = match incident.status {
+            IncidentStatus::Active => now,
+            IncidentStatus::Recovering { since_ms: at }
+            | IncidentStatus::Ended { at_ms: at, .. } => at,
+        };
+        let versions = state.versions(&version.fleet);
+        let mut since = versions.take_while(|it| it.number >= version.number);
+        let may_have_restored = |it: &Arc<VersionRecord>| {
+            let rollout = state.rollout_of(&it.fleet, it.number);
+            let complete_ms = rollout.map_or(it.published_ms, |it| it.ended_ms.unwrap_or(now));
+            (it.published_ms..complete_ms + RESTORATION_DETECTION_MS).contains(&at_ms)
+        };
+        return has_earlier_cause && since.any(may_have_restored);
+    }
     let is_unexplained = incident.version.is_none()
         && incident.started_ms < published_ms
         && matches!(incident.key.subject, IncidentSubject::Endpoint { .. });

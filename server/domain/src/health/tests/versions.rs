@@ -211,6 +211,47 @@ fn a_few_requests_for_a_removed_endpoint_are_reported_for_an_hour() {
 }
 
 #[test]
+fn requests_for_a_removed_endpoint_keep_their_share_until_they_have_clearly_stopped() {
+    let mut group = with_healthy_v1();
+    publish(&mut group, 3, None);
+    serve(&mut group, 2, &[("/a", 404, 10), ("/b", 200, 40)]);
+    let during = symptoms(&group);
+    assert_eq!(during.len(), 1);
+    serve(&mut group, 1, &[("/b", 200, 40)]);
+    assert_eq!(symptoms(&group), during);
+    serve(&mut group, 1, &[("/b", 200, 40)]);
+    assert_eq!(symptoms(&group), []);
+}
+
+#[test]
+fn an_endpoint_stays_removed_while_no_node_runs_and_when_one_returns_with_an_old_version() {
+    let mut group = with_healthy_v1();
+    let meta = group.state.meta().clone();
+    group.apply(Command::AcknowledgeVersion {
+        node_id: id(2),
+        epoch: meta.epoch,
+        generation: meta.generation,
+        number: 1,
+        digest: Digest([1; 32]),
+        rendered: Digest([1; 32]),
+        refusal: None,
+    });
+    publish(&mut group, 3, None);
+    serve(&mut group, 3, &[("/a", 404, 50), ("/b", 200, 10)]);
+    for node in [1, 2] {
+        group.apply(Command::LeaveNode {
+            node_id: id(node),
+            hold_seat: true,
+        });
+        let all = symptoms(&group);
+        assert!(
+            matches!(all[..], [(Some(2), HealthSymptom::RemovedEndpoints { .. })]),
+            "{all:?}"
+        );
+    }
+}
+
+#[test]
 fn rejections_are_reported_if_a_version_causes_them_and_not_if_an_attacker_does() {
     let mut group = with_healthy_v1();
     publish(&mut group, 5, None);

@@ -449,3 +449,19 @@ fn a_version_that_served_well_stays_cleared_when_its_nodes_stop() {
     let named = Vec::from_iter(leader.health().findings.iter().map(|it| it.version));
     assert_eq!(named, [None; 2]);
 }
+
+#[test]
+fn an_earlier_removal_of_endpoints_withholds_the_remedy_only_if_a_version_may_have_undone_it() {
+    for (lasts_ms, expected) in [(2_000, None), (2 * MINUTE_MS, Some(2))] {
+        let mut leader = SimulatedLeader::new();
+        leader.publish();
+        let mut gone = observation(ENDPOINTS_GONE_KIND, IncidentSeverity::Warning);
+        (gone.key.fleet, gone.version) = (Some(FleetName::default_fleet()), Some(2));
+        leader.observe_for(MINUTE_MS, std::slice::from_ref(&gone));
+        leader.publish();
+        leader.observe_for(lasts_ms, &[gone]);
+        assert_eq!(remedy_for(&leader, 3), expected);
+        leader.observe_for(5 * MINUTE_MS, &[]);
+        assert_eq!(remedy_for(&leader, 3), expected);
+    }
+}

@@ -252,7 +252,8 @@ pub fn not_serving_alarms(
                 ),
             )
             .fleet(fleet)
-            .value(IncidentValue::count(nodes.len() as u64)),
+            .value(IncidentValue::count(nodes.len() as u64))
+            .critical_if(state.undrained_nodes(fleet).all(|it| is_not_ready(it.id))),
         )
     });
     alarms.collect()
@@ -273,12 +274,14 @@ pub fn not_ready_reason(api: &ApiContext) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use krakend_domain::{Command, Digest, FileDrift, GatewayKind, RolloutOptions};
+    use krakend_domain::{
+        Command, Digest, FileDrift, GatewayKind, IncidentSeverity, NodeRegistration, RolloutOptions,
+    };
 
     use super::*;
     use crate::{
         group_metrics::alarm::ManagerAlarm,
-        test_support::{NODE, TestGroup},
+        test_support::{NODE, TestGroup, registration},
     };
 
     /// Returns each alarm's kind and message when the given managers, out of four, report low disk space. The fourth is a
@@ -367,5 +370,12 @@ mod tests {
                 "fleet default: nothing is served by 1 node; node, one refuses v1: a secret is missing"
             ]
         );
+        assert_eq!(alarms[0].observation.severity, IncidentSeverity::Critical);
+        group.apply(Command::RegisterNode(NodeRegistration {
+            node_id: NodeId(Uuid::from_u128(9)),
+            ..registration(GatewayKind::Embedded)
+        }));
+        let alarms = not_serving_alarms(&group.state, |id| id == NODE);
+        assert_eq!(alarms[0].observation.severity, IncidentSeverity::Warning);
     }
 }
