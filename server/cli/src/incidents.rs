@@ -225,6 +225,7 @@ fn format_details(incident: &api::Incident) -> String {
         ("Began with", incident.version.map(|it| format!("v{it}"))),
         ("Now", incident.current.map(format_value)),
         ("Worst", incident.worst.map(format_value)),
+        ("Causes", causes_command(incident)),
         (
             "Acked",
             both(&incident.acknowledged_by, "at", &incident.acknowledged_at),
@@ -243,4 +244,11 @@ fn format_details(incident: &api::Incident) -> String {
             .filter_map(|(label, text)| Some((label, text?)))
             .chain(remedies),
     )
+}
+
+/// The command that lists why the incident's requests fail.
+fn causes_command(incident: &api::Incident) -> Option<String> {
+    let fleet = incident.fleet.as_ref()?;
+    (incident.kind.ends_with("-failing") || incident.kind == "endpoint-hanging")
+        .then(|| format!("`krakend-cluster-manager failures --fleet {fleet}`"))
 }

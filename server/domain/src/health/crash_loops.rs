@@ -45,7 +45,13 @@ impl NodeLifetime {
 impl FleetHealthCheck<'_> {
     pub(super) fn check_crash_loop(&self) -> Option<HealthFinding> {
         let lifetimes = self.recent_lifetimes();
-        let crashes = successive_crashes(&lifetimes);
+        let incident = self.latest_incident(&HealthSymptom::CrashLoop {
+            crashes: 0,
+            is_fleet_wide: false,
+        });
+        let mut crashes = successive_crashes(&lifetimes);
+        // The crashes of an incident that has ended must not open the next one.
+        crashes.retain(|it| incident.and_then(Incident::ended_ms) < Some(it.ended_ms));
         let outages = crashes
             .iter()
             .filter(|crash| !lifetimes.iter().any(|it| it.served_during_crash_of(crash)));
@@ -53,10 +59,7 @@ impl FleetHealthCheck<'_> {
             crashes: crashes.len() as u64,
             is_fleet_wide: outages.count() > 1,
         };
-        let is_open = self
-            .latest_incident(&symptom)
-            .is_some_and(Incident::is_open);
-        let min_crashes = if is_open {
+        let min_crashes = if incident.is_some_and(Incident::is_open) {
             2
         } else {
             self.limits.restarts.max(2)

@@ -1,9 +1,9 @@
 //! Finds the nodes whose requests fail while those of the other nodes do not.
 
 use super::failures::{MAX_FINDINGS_PER_KIND, most_important};
-use super::recent_counts::{MinuteCounts, RequestCounts};
+use super::recent_counts::{MinuteCounts, RequestCounts, sum};
 use super::{FleetHealthCheck, HealthFinding, HealthSymptom};
-use crate::series::{MINUTE_MS, SeriesKind, TieredWindowKey, WindowTier};
+use crate::series::{MINUTE_MS, NO_ROUTE, SeriesKind, TieredWindowKey, WindowTier};
 use crate::{NodeRecord, NodeState, RolloutPhase};
 
 impl FleetHealthCheck<'_> {
@@ -45,11 +45,34 @@ impl FleetHealthCheck<'_> {
             if it.is_open {
                 others.recent().total > 0
             } else {
-                same_minutes.total > 0 && own.error_rate() >= 2.0 * same_minutes.error_rate()
+                same_minutes.total > 0
+                    && own.error_rate() >= 2.0 * same_minutes.error_rate()
+                    && 2 * self.failures_of_dead_endpoints(minutes) < own.failed
             }
         });
         let failing = most_important(failing, MAX_FINDINGS_PER_KIND);
         out.extend(failing.map(|(_, it)| self.finding(self.minute, None, it.symptom)));
+    }
+
+    /// Counts the failures of endpoints that no node served well, in the minutes in which `node` has failures. If only one node gets
+    /// such an endpoint's requests, that does not make it the cause.
+    fn failures_of_dead_endpoints(&self, node: &MinuteCounts) -> u64 {
+        let mut dead = MinuteCounts::default();
+        for start in self.minutes() {
+            let key = TieredWindowKey::for_fleet(WindowTier::FleetMinute, start, self.fleet);
+            let Some(window) = self.state.series(&key) else {
+                continue;
+            };
+            let endpoints = window
+                .series()
+                .filter(|it| it.kind == SeriesKind::Endpoint && it.first != NO_ROUTE);
+            let counts = endpoints.map(|it| RequestCounts::from_series(&it));
+            let counts: Vec<_> = counts
+                .filter(|it| it.failed == it.total && it.failed >= self.limits.min_errors)
+                .collect();
+            dead.set(self.minute - start, sum(counts.iter()));
+        }
+        dead.during_failures_of(node).failed
     }
 
     /// A failed canary differs from the other nodes by its version, and its minutes show that for a while after the rollback.

@@ -12,7 +12,7 @@ use super::recent_counts::{CountedSeries, MinuteCounts, RequestCounts};
 use super::removed_endpoints::ServedEndpoints;
 use super::{FleetHealthCheck, HealthFinding, HealthSymptom, LOOKBACK_MINUTES, OUTAGE_SHARE};
 use crate::series::{MINUTE_MS, NO_ROUTE, PackedWindow, SeriesKind, SeriesName, align_down};
-use crate::{Incident, IncidentStatus, IncidentSubject, Millis};
+use crate::{Incident, IncidentStatus, IncidentSubject, LiveStatisticsSnapshot, Millis};
 
 /// Maximum number of endpoints, of backends and of nodes reported per fleet. Those with an open incident come first.
 pub(super) const MAX_FINDINGS_PER_KIND: usize = 10;
@@ -240,15 +240,18 @@ impl FleetHealthCheck<'_> {
         Some(self.finding(since_ms, version, symptom))
     }
 
-    /// The counts of failures that began recently, without the successes before them. A follower has no steps, and takes the value
-    /// that the leader has stored.
+    /// The counts of failures that began recently, without the successes before them. A follower or a new leader lacks
+    /// the steps, and takes the stored value.
     fn counts_since_onset(
         &self,
         series: CountedSeries<'_>,
         limit: f64,
         incident: Option<&Incident>,
     ) -> Option<RequestCounts> {
-        if let Some(live) = self.live {
+        let has_onset = |live: &&LiveStatisticsSnapshot| {
+            incident.is_none_or(|it| live.complete_from_ms() <= it.opened_ms)
+        };
+        if let Some(live) = self.live.filter(has_onset) {
             return counts_since_recent_onset(live, series, limit, self.now);
         }
         let worst = incident

@@ -17,6 +17,8 @@ const MIN_UNAUTHORIZED_SHARE: f64 = 0.9;
 /// The successes of one minute before the 401 responses must be this many times those since. An attacker who guesses tokens adds
 /// 401 responses without reducing successes.
 const SUCCESS_DROP_FACTOR: u64 = 10;
+/// Long enough for the ten-second statistics to show whether an endpoint responds after its nodes have returned.
+const RETURN_DELAY_MS: u64 = 40_000;
 
 impl FleetHealthCheck<'_> {
     /// `out` has the findings so far, of this fleet and of others.
@@ -45,6 +47,9 @@ impl FleetHealthCheck<'_> {
                     it.is_open || (!is_reported && self.has_lost_successes(*name, limit, it))
                 });
             }
+            if class == FailureClass::Abandoned && self.have_most_nodes_just_returned() {
+                failures.retain(|it| it.1.is_open);
+            }
             self.refine_by_steps(&mut failures, limit);
             let failures = most_important(failures, MAX_FINDINGS_IN_OUTAGE);
             out.extend(
@@ -52,6 +57,15 @@ impl FleetHealthCheck<'_> {
                     .filter_map(|(name, it)| self.with_onset(name, limit, it, &BTreeSet::new())),
             );
         }
+    }
+
+    /// A node that was paused finds connections whose clients have left, which says nothing about the backends.
+    fn have_most_nodes_just_returned(&self) -> bool {
+        let (returned, others): (Vec<_>, Vec<_>) =
+            self.state.undrained_nodes(self.fleet).partition(|it| {
+                it.state_since_ms > it.joined_ms && self.now < it.state_since_ms + RETURN_DELAY_MS
+            });
+        !returned.is_empty() && returned.len() >= others.len()
     }
 
     fn failing_endpoints<'w>(

@@ -27,7 +27,7 @@ impl SimulatedLeader {
         });
     }
 
-    fn set_states(&mut self, number: u128, states: &[NodeState]) {
+    pub(super) fn set_states(&mut self, number: u128, states: &[NodeState]) {
         for to in states {
             let node = self.group.state.node(id(number)).expect("a node");
             self.group.apply(Command::SetNodeState {
@@ -80,6 +80,8 @@ fn containers_that_die_in_turn_are_a_crash_loop_and_an_outage_without_another_no
             assert_eq!(leader.crash_loop(), Some((3, is_alone)));
             leader.serve(7 * MINUTE_MS, traffic(HEALTHY));
             assert!(!leader.only_incident("nodes-crashing").is_open());
+            leader.set_states(13, CRASH);
+            assert_eq!(leader.crash_loop(), None);
         }
     }
 }

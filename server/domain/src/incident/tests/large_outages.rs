@@ -1,6 +1,7 @@
 //! Tests of outages with more failing endpoints than get an incident.
 
 use super::*;
+use crate::NodeState;
 
 /// Four endpoints that fail, and `/pay` with these successes and failures.
 const fn with_pay(good: u64, failed: u64) -> [(&'static str, u64, u64); 5] {
@@ -91,5 +92,36 @@ fn a_version_that_repairs_a_busy_endpoint_ends_its_failures_within_three_steps()
         leader.serve(3 * STEP_MS, traffic(&[("/a", 30, 0), ("/b", 20, 1)]));
         let status = leader.only_incident("endpoint-failing").status;
         assert_ne!(status, IncidentStatus::Active, "at second {second}");
+    }
+}
+
+#[test]
+fn the_clients_that_left_while_the_nodes_were_paused_do_not_make_an_endpoint_hang() {
+    for (later, expected) in [(&[("/a", 10, 0)], 0), (&[("/a", 0, 10)], 1)] {
+        let mut leader = SimulatedLeader::new();
+        leader.serve(3 * MINUTE_MS, traffic(&[("/a", 10, 0)]));
+        leader.set_states(1, &[NodeState::Unreachable]);
+        leader.group.advance(2 * MINUTE_MS);
+        leader.set_states(1, &[NodeState::Active]);
+        let abandoned = |endpoints| Traffic {
+            status: Some(499),
+            ..traffic(endpoints)
+        };
+        leader.serve(STEP_MS, abandoned(&[("/a", 0, 200)]));
+        leader.serve(3 * MINUTE_MS, abandoned(later));
+        assert_eq!(leader.incidents("endpoint-hanging").len(), expected);
+    }
+}
+
+#[test]
+fn a_node_is_not_blamed_for_an_endpoint_that_no_other_node_gets_requests_for() {
+    for (path, expected) in [("/a", 1), ("/b", 0)] {
+        let mut leader = SimulatedLeader::new();
+        for _ in 0..30 {
+            let other = sample(leader.group.now, vec![endpoint(path, &[(200, 20)], &[])]);
+            leader.group.send(2, other);
+            leader.serve(STEP_MS, traffic(&[("/a", 0, 20)]));
+        }
+        assert_eq!(leader.incidents("node-failing").len(), expected, "{path}");
     }
 }
