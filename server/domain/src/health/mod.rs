@@ -2,6 +2,7 @@
 //! drop in traffic, gateways that restart unexpectedly, and nodes that serve but report no statistics. The only inputs are the
 //! statistics, the versions, the events and the stored incidents.
 
+mod canary_onset;
 mod crash_loops;
 mod failing_nodes;
 mod failures;

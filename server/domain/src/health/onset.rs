@@ -9,7 +9,7 @@ use super::{FleetHealthCheck, HealthSymptom};
 use crate::series::{
     LIVE_WINDOW_MS, MINUTE_MS, SeriesKind, SeriesName, TieredWindowKey, WindowTier, align_down,
 };
-use crate::{EventKind, IncidentSubject, Millis, NodeState, VersionRecord};
+use crate::{EventKind, IncidentSubject, Millis, NodeId, NodeState, VersionRecord};
 
 /// How many minutes to look back for the start of failures, and for the traffic before a version.
 const MAX_LOOKBACK_MINUTES: u64 = 60;
@@ -109,6 +109,7 @@ impl FleetHealthCheck<'_> {
         if (onset.has_open_incident && !has_live)
             || onset.since_ms - published > MAX_ONSET_DELAY_MS
             || self.served_well_at_first(onset, version)
+            || self.failed_without_version(onset, version)
             || self.replaced_another_outage(onset.series, version, blamed)
             || (!has_live && self.totals_were_healthy_at_first(onset, version))
         {
@@ -210,7 +211,7 @@ impl FleetHealthCheck<'_> {
         ))
     }
 
-    /// Whether all nodes had served the series well with this version before the failures began.
+    /// Whether the nodes with this version had served the series well before the failures began.
     fn served_well_at_first(&self, onset: &FailureOnset<'_>, version: &VersionRecord) -> bool {
         let switched_ms = self.last_switch_to(version);
         let live = self.live_onset(onset, version);
@@ -257,9 +258,8 @@ impl FleetHealthCheck<'_> {
         })
     }
 
-    /// When the last node switched to the version, or `None` if one never did. A node's record has only its newest version. A node
-    /// that restarts or joins later does not move that time.
-    pub(super) fn last_switch_to(&self, version: &VersionRecord) -> Option<Millis> {
+    /// When each node first applied the version. A node's record has only its newest version.
+    pub(super) fn switch_times(&self, version: &VersionRecord) -> BTreeMap<NodeId, Millis> {
         let events = self.state.events();
         let applied = events
             .take_while(|it| it.time_ms >= version.published_ms)
@@ -268,19 +268,27 @@ impl FleetHealthCheck<'_> {
                     && it.version == Some(version.number)
                     && it.fleet.as_ref() == Some(self.fleet)
             });
-        let earlier: BTreeMap<_, _> = applied.map(|it| (it.subject_id, it.time_ms)).collect();
+        applied
+            .filter_map(|it| Some((NodeId(it.subject_id?), it.time_ms)))
+            .collect()
+    }
+
+    /// When the last node switched to the version, or `None` if one that was ordered to never did. A node that restarts or joins
+    /// later does not move that time.
+    pub(super) fn last_switch_to(&self, version: &VersionRecord) -> Option<Millis> {
+        let earlier = self.switch_times(version);
         let mut last_ms = None;
         let nodes = self.state.nodes_of(self.fleet);
         for node in
             nodes.filter(|it| it.state == NodeState::Active && it.joined_ms <= version.published_ms)
         {
-            match (&node.applied, earlier.get(&Some(node.id.0))) {
+            match (&node.applied, earlier.get(&node.id)) {
                 (_, Some(at_ms)) => last_ms = last_ms.max(Some(*at_ms)),
                 (Some(it), _) if it.number == version.number => {
                     last_ms = last_ms.max(Some(it.at_ms))
                 }
-                (Some(_), None) => return None,
-                (None, None) => {}
+                (Some(_), None) if self.state.order(node).version >= version.number => return None,
+                (_, None) => {}
             }
         }
         last_ms.or_else(|| earlier.into_values().min())

@@ -1,6 +1,7 @@
 //! Runs the health check and the tracker in virtual time, as the leader does.
 
 mod blame;
+mod canaries;
 mod crash_loops;
 mod large_outages;
 mod notifications;
@@ -25,6 +26,8 @@ struct SimulatedLeader {
 struct Traffic {
     /// Successful and failed requests, by endpoint.
     endpoints: &'static [(&'static str, u64, u64)],
+    /// The same for the second node, which by default has no requests.
+    second_node: &'static [(&'static str, u64, u64)],
     failed_backend_calls: u64,
     /// The status of the failed requests, if it is not 500.
     status: Option<u16>,
@@ -82,32 +85,41 @@ impl SimulatedLeader {
         self.live = LiveSeries::new(self.group.now, u64::MAX);
     }
 
-    fn publish(&mut self) {
-        let (fleet, state) = (FleetName::default_fleet(), &self.group.state);
-        let newest = state.newest_version(&fleet).cloned();
-        let number = newest.as_ref().map_or(1, |it| it.number + 1);
-        let digest = Digest([number as u8; 32]);
-        self.group.apply(Command::Publish(VersionPublication {
-            fleet,
+    fn next_publication(&self) -> VersionPublication {
+        let fleet = FleetName::default_fleet();
+        let newest = self.group.state.newest_version(&fleet);
+        let number = newest.map_or(1, |it| it.number as u8 + 1);
+        VersionPublication {
             parent: newest.map(|it| it.digest),
-            digest,
-            body: vec![number as u8].into(),
+            fleet,
+            digest: Digest([number; 32]),
+            body: vec![number].into(),
             size_bytes: 1,
             author: "admin".into(),
             message: String::new(),
-        }));
-        let meta = self.group.state.meta().clone();
-        for node in 1..=2 {
-            self.group.apply(Command::AcknowledgeVersion {
-                node_id: id(node),
-                epoch: meta.epoch,
-                generation: meta.generation,
-                number,
-                digest,
-                rendered: digest,
-                refusal: None,
-            });
         }
+    }
+
+    fn publish(&mut self) {
+        let publication = self.next_publication();
+        let digest = publication.digest;
+        self.group.apply(Command::Publish(publication));
+        for node in 1..=2 {
+            self.acknowledge(node, digest.0[0].into(), digest);
+        }
+    }
+
+    fn acknowledge(&mut self, node: u128, number: u64, digest: Digest) {
+        let meta = self.group.state.meta();
+        self.group.apply(Command::AcknowledgeVersion {
+            node_id: id(node),
+            epoch: meta.epoch,
+            generation: meta.generation,
+            number,
+            digest,
+            rendered: digest,
+            refusal: None,
+        });
     }
 
     fn serve(&mut self, duration_ms: u64, traffic: Traffic) {
@@ -115,31 +127,26 @@ impl SimulatedLeader {
             let start_ms = self.group.now;
             self.group.advance(STEP_MS);
             let status = traffic.status.unwrap_or(500);
-            let rows = traffic.endpoints.iter();
-            let rows = rows.map(|(path, good, failed)| {
-                let latencies = traffic.failure_ms.map(|it| vec![it; *failed as usize]);
-                let statuses = [(200, *good), (status, *failed)];
-                endpoint(path, &statuses, &latencies.unwrap_or_default())
-            });
-            let calls = traffic.failed_backend_calls;
-            let backends = Vec::from_iter((calls > 0).then(|| backend(calls, calls)));
-            let first = StatisticsSample {
-                seq: start_ms,
-                backends,
-                ..sample(start_ms, rows.collect())
-            };
-            let (fleet, stream) = (
-                FleetName::default_fleet(),
-                (id(1), SampleStreamId(uuid::Uuid::nil())),
-            );
-            self.live.add(
-                self.group.now,
-                &fleet,
-                stream,
-                &[LiveSample::from_sample(&first)],
-            );
-            self.group.send(1, first);
-            self.group.send(2, sample(start_ms, Vec::new()));
+            for (node, rows) in [(1, traffic.endpoints), (2, traffic.second_node)] {
+                let rows = rows.iter().map(|(path, good, failed)| {
+                    let latencies = traffic.failure_ms.map(|it| vec![it; *failed as usize]);
+                    let statuses = [(200, *good), (status, *failed)];
+                    endpoint(path, &statuses, &latencies.unwrap_or_default())
+                });
+                let calls = traffic.failed_backend_calls;
+                let backends =
+                    Vec::from_iter((node == 1 && calls > 0).then(|| backend(calls, calls)));
+                let sample = StatisticsSample {
+                    seq: start_ms,
+                    backends,
+                    ..sample(start_ms, rows.collect())
+                };
+                let stream = (id(node), SampleStreamId(uuid::Uuid::nil()));
+                let live = [LiveSample::from_sample(&sample)];
+                self.live
+                    .add(self.group.now, &FleetName::default_fleet(), stream, &live);
+                self.group.send(node, sample);
+            }
             let report = self.health();
             let observations = report.findings.iter().map(|it| IncidentObservation {
                 key: it.symptom.incident_key(&it.fleet),

@@ -115,13 +115,13 @@ fn the_clients_that_left_while_the_nodes_were_paused_do_not_make_an_endpoint_han
 
 #[test]
 fn a_node_is_not_blamed_for_an_endpoint_that_no_other_node_gets_requests_for() {
-    for (path, expected) in [("/a", 1), ("/b", 0)] {
+    for (second_node, expected) in [(&[("/a", 20, 0)], 1), (&[("/b", 20, 0)], 0)] {
         let mut leader = SimulatedLeader::new();
-        for _ in 0..30 {
-            let other = sample(leader.group.now, vec![endpoint(path, &[(200, 20)], &[])]);
-            leader.group.send(2, other);
-            leader.serve(STEP_MS, traffic(&[("/a", 0, 20)]));
-        }
-        assert_eq!(leader.incidents("node-failing").len(), expected, "{path}");
+        let uneven = Traffic {
+            second_node,
+            ..traffic(&[("/a", 0, 20)])
+        };
+        leader.serve(5 * MINUTE_MS, uneven);
+        assert_eq!(leader.incidents("node-failing").len(), expected);
     }
 }
