@@ -184,3 +184,17 @@ pub(super) fn counts_since_recent_onset(
         .into_iter()
         .find(|it| it.failed as f64 >= MIN_EXPECTED_FAILURES)
 }
+
+/// The newest period of at least a minute between two failing intervals.
+pub(super) fn last_pause(
+    live: &LiveStatisticsSnapshot,
+    series: CountedSeries<'_>,
+    limit: f64,
+) -> Option<Range<Millis>> {
+    let failing = live
+        .fleet_windows()
+        .filter(|it| series.counts_in(it.1).error_rate() >= limit);
+    let failing: Vec<_> = failing.map(|it| it.0).collect();
+    let mut pauses = failing.windows(2).map(|it| it[0].end..it[1].start);
+    pauses.rfind(|it| it.start + MINUTE_MS <= it.end)
+}

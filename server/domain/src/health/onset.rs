@@ -1,6 +1,6 @@
 //! Finds when failures began, and whether they began with a version.
 
-use super::live_onset::{LiveOnset, MIN_EXPECTED_FAILURES, MIN_HEALTHY_SERVICE_MS};
+use super::live_onset::{LiveOnset, MIN_EXPECTED_FAILURES, MIN_HEALTHY_SERVICE_MS, last_pause};
 use super::recent_counts::{CountedSeries, ENOUGH_REQUESTS, FailureClass, RequestCounts};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -302,8 +302,25 @@ impl FleetHealthCheck<'_> {
             detected_ms: self.now.min(since_ms + MINUTE_MS),
             ..*first
         };
-        (since_ms > first.detected_ms)
-            .then(|| self.introducing_version(&latest, &BTreeSet::new()))?
+        let by_minutes = (since_ms > first.detected_ms)
+            .then(|| self.introducing_version(&latest, &BTreeSet::new()));
+        by_minutes
+            .flatten()
+            .or_else(|| self.version_that_ended_pause(first))
+    }
+
+    /// A pause of more than a minute need not contain a whole minute of the clock, so only the steps show it.
+    fn version_that_ended_pause(&self, first: &FailureOnset<'_>) -> Option<u64> {
+        let pause = last_pause(self.live?, first.series, first.limit)
+            .filter(|it| it.end > first.detected_ms)?;
+        let latest = FailureOnset {
+            since_ms: align_down(pause.end, MINUTE_MS),
+            detected_ms: self.now.min(pause.end + LIVE_WINDOW_MS),
+            earliest_ms: pause.start.next_multiple_of(MINUTE_MS),
+            ..*first
+        };
+        let number = self.introducing_version(&latest, &BTreeSet::new())?;
+        (self.state.version(self.fleet, number)?.published_ms >= pause.start).then_some(number)
     }
 
     fn lacks_endpoint(&self, version: &VersionRecord, (_, path, method): SeriesName<'_>) -> bool {

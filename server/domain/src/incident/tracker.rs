@@ -88,6 +88,8 @@ impl IncidentTracker {
                 if now.abs_diff(since) >= end_delay_ms(incident) {
                     commands.push(IncidentCommand::BeginRecovery { id });
                     commands.push(IncidentCommand::End { id });
+                    // The rest of the problem has lasted long enough to open its incident without a further delay.
+                    self.present_since.insert(incident.key.clone(), since);
                     continue;
                 }
             }

@@ -125,3 +125,20 @@ fn a_node_is_not_blamed_for_an_endpoint_that_no_other_node_gets_requests_for() {
         assert_eq!(leader.incidents("node-failing").len(), expected);
     }
 }
+
+#[test]
+fn failures_that_return_with_a_version_after_a_minute_name_it_at_any_second() {
+    let (works, fails) = (traffic(&[("/a", 30, 0)]), traffic(&[("/a", 0, 30)]));
+    for second in (0..60).step_by(10) {
+        let mut leader = SimulatedLeader::new();
+        leader.serve(3 * MINUTE_MS, works);
+        leader.serve(2 * MINUTE_MS + second * 1_000, fails);
+        leader.serve(70_000, works);
+        leader.publish();
+        leader.serve(MINUTE_MS, fails);
+        for kind in ["endpoint-failing", "requests-failing"] {
+            let version = leader.incidents(kind).last().and_then(|it| it.version);
+            assert_eq!(version, Some(2), "{kind} at second {second}");
+        }
+    }
+}
