@@ -99,7 +99,17 @@ impl FleetHealthCheck<'_> {
                     .live_onset(onset, it)
                     .is_some_and(|it| it.failed_before())
         })?;
+        // A backend gets no calls under a version that does not use it, so its failures may have skipped that version.
+        let was_replaced = self
+            .served_before(u64::MAX)
+            .any(|it| it.number > version.number && it.published_ms <= onset.detected_ms);
         let version = self.first_in_quick_succession(version);
+        if onset.series.name.0 == SeriesKind::Backend
+            && was_replaced
+            && !blamed.contains(&version.number)
+        {
+            return None;
+        }
         let previous = self.served_before(version.number).next()?;
         let published = align_down(version.published_ms, MINUTE_MS);
         // Only the leader has the ten-second statistics, and not for long. Its decision about an open incident must stand.

@@ -28,6 +28,7 @@ struct Traffic {
     endpoints: &'static [(&'static str, u64, u64)],
     /// The same for the second node, which by default has no requests.
     second_node: &'static [(&'static str, u64, u64)],
+    successful_backend_calls: u64,
     failed_backend_calls: u64,
     /// The status of the failed requests, if it is not 500.
     status: Option<u16>,
@@ -133,9 +134,10 @@ impl SimulatedLeader {
                     let statuses = [(200, *good), (status, *failed)];
                     endpoint(path, &statuses, &latencies.unwrap_or_default())
                 });
-                let calls = traffic.failed_backend_calls;
+                let failed = traffic.failed_backend_calls;
+                let calls = traffic.successful_backend_calls + failed;
                 let backends =
-                    Vec::from_iter((node == 1 && calls > 0).then(|| backend(calls, calls)));
+                    Vec::from_iter((node == 1 && calls > 0).then(|| backend(calls, failed)));
                 let sample = StatisticsSample {
                     seq: start_ms,
                     backends,

@@ -142,3 +142,23 @@ fn failures_that_return_with_a_version_after_a_minute_name_it_at_any_second() {
         }
     }
 }
+
+#[test]
+fn a_version_that_did_not_call_a_backend_is_not_blamed_when_a_later_one_does() {
+    let calls = |successful_backend_calls, failed_backend_calls, endpoints| Traffic {
+        successful_backend_calls,
+        failed_backend_calls,
+        ..traffic(endpoints)
+    };
+    for second in (0..60).step_by(10) {
+        let mut leader = SimulatedLeader::new();
+        leader.serve(3 * MINUTE_MS + second * 1_000, calls(30, 0, HEALTHY));
+        leader.publish();
+        leader.serve(STEP_MS, calls(0, 1, HEALTHY));
+        leader.serve(80_000, traffic(HEALTHY));
+        leader.publish();
+        leader.serve(2 * MINUTE_MS, calls(0, 30, A_FAILS));
+        let version = leader.only_incident("backend-failing").version;
+        assert_ne!(version, Some(2), "at second {second}");
+    }
+}
