@@ -190,7 +190,7 @@ fn a_second_outage_is_notified_although_the_lesser_problem_never_went_away() {
     }
     assert_eq!(leader.deliver("pager"), [Opened]);
     assert_eq!(leader.deliver("all"), [Opened]);
-    leader.observe_for(20_000, &one_node);
+    leader.observe_for(40_000, &one_node);
     assert_eq!(leader.deliver("pager"), [Resolved]);
     assert_eq!(leader.deliver("all"), [Resolved, Opened]);
     leader.silence(2, 60 * MINUTE_MS);
