@@ -191,15 +191,19 @@ async fn upgrade_and_downgrade(earlier: PathBuf, current: PathBuf) -> Result<()>
     raise_level_through_follower(&group, &newest).await?;
     restart_with_binary(&mut group, 2, &earlier).await?;
     // The old binary exits immediately if its state already has the new level. Otherwise the other managers reject it. Either
-    // error names the level.
+    // error names the level. If its log has a command of the new level that it has yet to apply, it stops at that entry instead.
     let log = group.managers[2].log_path();
-    let refusal = format!("feature level {newest}");
+    let level_error = format!("feature level {newest}");
+    let errors = [
+        &level_error,
+        "run the version that wrote it, or a newer one",
+    ];
     until(
-        "who is too old for the level is told so",
+        "the old binary logs that it is too old",
         TIMEOUT,
         || async {
             let log = std::fs::read_to_string(&log)?;
-            Ok(if log.contains(&refusal) {
+            Ok(if errors.iter().any(|it| log.contains(it)) {
                 PollResult::Ready(())
             } else {
                 PollResult::Pending(log.lines().last().unwrap_or_default().to_owned())
