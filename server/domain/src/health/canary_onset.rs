@@ -6,11 +6,12 @@ use super::recent_counts::RequestCounts;
 use crate::VersionRecord;
 use crate::series::{LIVE_WINDOW_MS, align_down};
 
-/// So many of the nodes without the version stand for all of them.
+/// Limits the cost of the comparison in a large fleet.
 const MAX_COMPARED_NODES: usize = 16;
 
 impl FleetHealthCheck<'_> {
-    /// Also true while those nodes' samples are still due, because an incident never drops a version that it has named.
+    /// Whether the nodes without the version failed at least half as often as the fleet. Also true while their samples are still
+    /// due, because an incident never drops a version that it has named.
     pub(super) fn failed_without_version(
         &self,
         onset: &FailureOnset<'_>,

@@ -54,7 +54,7 @@ impl FleetHealthCheck<'_> {
         out.extend(failing.map(|(_, it)| self.finding(self.minute, None, it.symptom)));
     }
 
-    /// Counts the failures of endpoints that no node served well, in the minutes in which `node` has failures. If only one node gets
+    /// Counts the failures of endpoints whose requests all failed, in the minutes in which `node` has failures. If only one node gets
     /// such an endpoint's requests, that does not make it the cause.
     fn failures_of_dead_endpoints(&self, node: &MinuteCounts) -> u64 {
         let mut dead = MinuteCounts::default();

@@ -7,7 +7,7 @@ use super::recent_counts::{FailureClass, RequestCounts};
 use super::unserved::MIN_ABANDONED_SHARE;
 use crate::series::{PackedWindow, SeriesKind, SeriesName};
 
-/// How many minutes of statistics, at the start and at the end of a version's time in service, are used to assess its health.
+/// A version's health is judged by this many minutes at the start and at the end of its time in service.
 pub(super) const JUDGED_MINUTES: u64 = 5;
 /// Traffic is steady if each examined minute has at least this many requests. It has dropped if the busiest minute under a new
 /// version has at most a tenth of the requests of the quietest minute before.

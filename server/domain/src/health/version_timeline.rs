@@ -283,7 +283,7 @@ impl<'a> VersionTimeline<'a> {
         Some((&self.later[index].preceding, &self.later[index..]))
     }
 
-    /// The first version under which this series' requests got 4xx, although they used to succeed.
+    /// The first version under which this series' requests got 4xx, although they succeeded before it.
     pub fn rejected_since(&self, name: SeriesName<'_>) -> Option<u64> {
         let (before, later) = self.before_rejections(name)?;
         let rejects_more = |it: &TrafficCounts<'_>| it.rejects_more(before, name, self.limits);
