@@ -12,7 +12,9 @@ use super::recent_counts::{CountedSeries, MinuteCounts, RequestCounts};
 use super::removed_endpoints::ServedEndpoints;
 use super::{FleetHealthCheck, HealthFinding, HealthSymptom, LOOKBACK_MINUTES, OUTAGE_SHARE};
 use crate::series::{MINUTE_MS, NO_ROUTE, PackedWindow, SeriesKind, SeriesName, align_down};
-use crate::{Incident, IncidentStatus, IncidentSubject, LiveStatisticsSnapshot, Millis};
+use crate::{
+    Incident, IncidentSeverity, IncidentStatus, IncidentSubject, LiveStatisticsSnapshot, Millis,
+};
 
 /// Maximum number of endpoints, of backends and of nodes reported per fleet. Those with an open incident come first.
 pub(super) const MAX_FINDINGS_PER_KIND: usize = 10;
@@ -22,6 +24,8 @@ pub(super) const MAX_FINDINGS_IN_OUTAGE: usize = 3;
 const RECENT_START_MS: u64 = 5 * MINUTE_MS;
 /// The time within which a minute's first samples arrive.
 const SAMPLE_DELAY_MS: u64 = 20_000;
+/// Shorter than the time after which an incident that has become less severe is replaced.
+const QUIET_AFTER_OUTAGE_MS: u64 = 30_000;
 
 /// A symptom of failing requests, before its start and its version are known.
 pub(super) struct Failure {
@@ -203,7 +207,15 @@ impl FleetHealthCheck<'_> {
             && self
                 .live
                 .is_some_and(|it| has_ended(it, series, rate, limit));
-        if has_relapsed == Some(false) || is_repaired {
+        // Successes have only diluted the failures of an outage that is over, so no lesser incident must follow it.
+        let is_diluted = name.0 == SeriesKind::Total
+            && rate < OUTAGE_SHARE
+            && incident.is_some_and(|it| it.severity == IncidentSeverity::Critical)
+            && self.live.is_some_and(|it| {
+                let since_ms = self.now.saturating_sub(QUIET_AFTER_OUTAGE_MS);
+                has_failed_since(it, series, since_ms, limit) == Some(false)
+            });
+        if has_relapsed == Some(false) || is_repaired || is_diluted {
             return None;
         }
         let earliest_ms = self.minute_after_previous_incident(&failure.symptom);

@@ -198,3 +198,20 @@ pub(super) fn last_pause(
     let mut pauses = failing.windows(2).map(|it| it[0].end..it[1].start);
     pauses.rfind(|it| it.start + MINUTE_MS <= it.end)
 }
+
+/// The error rate in as many of the newest intervals as it takes to have `failures`.
+pub(super) fn newest_error_rate(
+    live: &LiveStatisticsSnapshot,
+    series: CountedSeries<'_>,
+    failures: u64,
+) -> f64 {
+    let steps: Vec<_> = live.fleet_windows().collect();
+    let mut counts = RequestCounts::default();
+    for (_, window) in steps.into_iter().rev() {
+        counts += series.counts_in(window);
+        if counts.failed >= failures {
+            return counts.error_rate();
+        }
+    }
+    0.0
+}

@@ -1,6 +1,8 @@
 //! Finds when failures began, and whether they began with a version.
 
-use super::live_onset::{LiveOnset, MIN_EXPECTED_FAILURES, MIN_HEALTHY_SERVICE_MS, last_pause};
+use super::live_onset::{
+    LiveOnset, MIN_EXPECTED_FAILURES, MIN_HEALTHY_SERVICE_MS, last_pause, newest_error_rate,
+};
 use super::recent_counts::{CountedSeries, ENOUGH_REQUESTS, FailureClass, RequestCounts};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,6 +17,7 @@ use crate::{EventKind, IncidentSubject, Millis, NodeId, NodeState, VersionRecord
 const MAX_LOOKBACK_MINUTES: u64 = 60;
 /// Failures that begin later than this after a publication have another cause, even if no request came in between.
 const MAX_ONSET_DELAY_MS: u64 = 10 * MINUTE_MS;
+const MAX_STRAY_ERRORS: u64 = 2;
 
 /// The start of one series' failures.
 pub(super) struct FailureOnset<'a> {
@@ -65,7 +68,8 @@ impl FleetHealthCheck<'_> {
         ended_ms.map_or(0, |it| it.next_multiple_of(MINUTE_MS))
     }
 
-    /// Returns the start of the latest run of minutes in which the series' error rate reached `limit`.
+    /// Returns the start of the latest run of minutes in which the series' error rate reached `limit`, without the stray errors
+    /// before it.
     pub(super) fn onset_ms(
         &self,
         series: CountedSeries<'_>,
@@ -78,7 +82,17 @@ impl FleetHealthCheck<'_> {
         let failing = minutes
             .skip_while(|(_, it)| it.error_rate() < limit)
             .take_while(|(_, it)| it.error_rate() >= limit);
-        failing.last().map_or(self.minute, |(start, _)| start)
+        let mut failing: Vec<_> = failing.collect();
+        // An outage that has just begun shows its rate only in the steps.
+        let newest_rate = self.live.map_or(0.0, |it| {
+            newest_error_rate(it, series, MAX_STRAY_ERRORS + 1)
+        });
+        let rates = failing.iter().map(|it| it.1.error_rate());
+        let outage_rate = rates.fold(newest_rate, f64::max);
+        while failing.len() > 1
+            && (failing.pop_if(|it| are_stray_errors(it.1, outage_rate))).is_some()
+        {}
+        failing.last().map_or(self.minute, |it| it.0)
     }
 
     /// The version that introduced the failures: they began right after its publication, and were far rarer before it. `blamed`
@@ -142,8 +156,9 @@ impl FleetHealthCheck<'_> {
         }
         let is_introduced = match (before.total, onset.series.name.0) {
             (1.., _) => {
-                before.error_rate() < onset.limit
-                    && onset.counts.error_rate() >= 2.0 * before.error_rate()
+                let rate = onset.counts.error_rate();
+                (before.error_rate() < onset.limit && rate >= 2.0 * before.error_rate())
+                    || are_stray_errors(before, rate)
             }
             // No whole minute has passed since the previous incident, or since the first request.
             (0, _)
@@ -185,7 +200,8 @@ impl FleetHealthCheck<'_> {
         version
     }
 
-    /// Whether the version may only have changed how requests fail, as a shorter timeout does for an endpoint that hangs.
+    /// Whether the version may only have changed how requests fail, as a shorter timeout does for an endpoint that hangs, or under
+    /// which name, as a renamed path parameter does.
     fn replaced_another_outage(
         &self,
         series: CountedSeries<'_>,
@@ -198,14 +214,19 @@ impl FleetHealthCheck<'_> {
             it.key.fleet.as_ref() == Some(self.fleet)
                 && it.opened_ms <= version.published_ms
                 && it.overlaps(&publication)
-                && FailureClass::of_endpoint_incident(&it.key.kind)
-                    .is_some_and(|it| it != series.class)
         });
-        incidents.any(|it| match &it.key.subject {
-            IncidentSubject::Endpoint { method, path } if kind == SeriesKind::Endpoint => {
-                (path.as_str(), method.as_str()) == (own_path, own_method)
+        incidents.any(|it| {
+            let Some(class) = FailureClass::of_endpoint_incident(&it.key.kind) else {
+                return false;
+            };
+            match &it.key.subject {
+                IncidentSubject::Endpoint { method, path } if kind == SeriesKind::Endpoint => {
+                    method == own_method
+                        && is_same_route(path, own_path)
+                        && (class != series.class || path != own_path)
+                }
+                _ => class != series.class && !blamed.contains(&version.number),
             }
-            _ => !blamed.contains(&version.number),
         })
     }
 
@@ -337,4 +358,17 @@ impl FleetHealthCheck<'_> {
         (self.endpoints)(version)
             .is_some_and(|it| !it.get(path).is_some_and(|it| it.contains(method)))
     }
+}
+
+/// In a quiet fleet, a single error reaches the limit. It is no part of an outage that has a far higher rate.
+fn are_stray_errors(counts: RequestCounts, outage_rate: f64) -> bool {
+    counts.failed <= MAX_STRAY_ERRORS && counts.error_rate() * 5.0 < outage_rate
+}
+
+/// Whether two paths match the same requests, because they differ at most in the names of their parameters.
+fn is_same_route(first: &str, second: &str) -> bool {
+    fn literals(path: &str) -> impl Iterator<Item = &str> {
+        path.split(['{', '}']).step_by(2)
+    }
+    literals(first).eq(literals(second))
 }

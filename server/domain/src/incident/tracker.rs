@@ -82,14 +82,17 @@ impl IncidentTracker {
             self.episodes.remove(&incident.key);
             // The group's clock can be set back, so measure distances in both directions.
             let observation = observed.remove(&incident.key);
-            if observation.is_some_and(|it| has_become_less_severe(incident, it)) {
+            if let Some(rest) = observation.filter(|it| has_become_less_severe(incident, it)) {
                 let since = lesser_since.get(&id).copied().unwrap_or(now);
                 self.lesser_since.insert(id, since);
                 if now.abs_diff(since) >= end_delay_ms(incident) {
                     commands.push(IncidentCommand::BeginRecovery { id });
                     commands.push(IncidentCommand::End { id });
                     // The rest of the problem has lasted long enough to open its incident without a further delay.
-                    self.present_since.insert(incident.key.clone(), since);
+                    commands.push(IncidentCommand::Observe(IncidentObservation {
+                        since_ms: since,
+                        ..rest.clone()
+                    }));
                     continue;
                 }
             }

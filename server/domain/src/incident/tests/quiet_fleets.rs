@@ -1,0 +1,72 @@
+//! Tests of fleets with so few requests that single errors reach the limits.
+
+use super::*;
+
+const WORKS: &[(&str, u64, u64)] = &[("/a", 5, 0)];
+const FAILS: &[(&str, u64, u64)] = &[("/a", 0, 5)];
+
+fn quiet_until(second: u64) -> SimulatedLeader {
+    let mut leader = SimulatedLeader::new();
+    leader.serve(70 * MINUTE_MS + second * 1_000, traffic(WORKS));
+    leader
+}
+
+#[test]
+fn a_stray_error_neither_starts_a_later_outage_nor_hides_its_version() {
+    for second in (0..60).step_by(10) {
+        let mut leader = quiet_until(second);
+        leader.serve(STEP_MS, traffic(&[("/a", 4, 1)]));
+        leader.serve(MINUTE_MS, traffic(WORKS));
+        let published_ms = leader.group.now;
+        leader.publish();
+        leader.serve(3 * MINUTE_MS, traffic(FAILS));
+        let incident = leader.only_incident("requests-failing");
+        assert_eq!(incident.version, Some(2), "{second}");
+        assert!(incident.started_ms + MINUTE_MS > published_ms, "{second}");
+    }
+}
+
+#[test]
+fn no_warning_follows_a_short_outage() {
+    for second in (0..60).step_by(10) {
+        let mut leader = quiet_until(second);
+        leader.serve(STEP_MS, traffic(&[("/a", 0, 8)]));
+        leader.serve(15 * MINUTE_MS, traffic(WORKS));
+        assert!(!leader.only_incident("requests-failing").is_open());
+    }
+}
+
+#[test]
+fn the_rest_of_an_outage_gets_its_warning_without_a_gap() {
+    for second in (0..60).step_by(10) {
+        let mut leader = quiet_until(second);
+        leader.serve(MINUTE_MS, traffic(FAILS));
+        for _ in 0..30 {
+            leader.serve(STEP_MS, traffic(&[("/a", 24, 1)]));
+            let incidents = leader.incidents("requests-failing");
+            assert!(incidents.iter().any(Incident::is_open), "{second}");
+        }
+        let severities = leader
+            .incidents("requests-failing")
+            .into_iter()
+            .map(|it| it.severity);
+        assert!(severities.eq([IncidentSeverity::Critical, IncidentSeverity::Warning]));
+    }
+}
+
+#[test]
+fn a_version_that_renames_the_parameter_of_a_failing_endpoint_is_not_blamed() {
+    let mut leader = quiet_until(0);
+    for (version, path) in [(1, "/u/{id}"), (2, "/u/{user}")] {
+        let endpoints = EndpointSet::from([(path.into(), ["GET".into()].into())]);
+        leader.endpoints.insert(version, endpoints.into());
+    }
+    leader.serve(3 * MINUTE_MS, traffic(&[("/u/{id}", 0, 5)]));
+    leader.publish();
+    leader.serve(3 * MINUTE_MS, traffic(&[("/u/{user}", 0, 5)]));
+    let incidents = leader.incidents("endpoint-failing");
+    assert_eq!(
+        Vec::from_iter(incidents.iter().map(|it| it.version)),
+        [None; 2]
+    );
+}
