@@ -278,6 +278,7 @@ fn slack_message(
             "Resolved after {}",
             format_duration(ended_ms - stored.started_ms)
         ),
+        (_, _, Some(_)) => format!("Already over, was {}", stored.severity.name()),
         (NotificationEvent::Escalated, ..) => format!("Now {}", stored.severity.name()),
         _ => stored.severity.name().to_uppercase(),
     };
@@ -329,7 +330,7 @@ fn escape_for_slack(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use krakend_domain::{FleetName, IncidentSubject, IncidentValue};
+    use krakend_domain::{FleetName, IncidentStatus, IncidentSubject, IncidentValue};
 
     use super::*;
     use crate::{alarm::ActiveAlarm, notifications::validate};
@@ -341,6 +342,15 @@ mod tests {
     }
 
     fn request(format: &str, path: &str, event: NotificationEvent) -> OutgoingRequest {
+        request_with_status(format, path, event, IncidentStatus::Active)
+    }
+
+    fn request_with_status(
+        format: &str,
+        path: &str,
+        event: NotificationEvent,
+        status: IncidentStatus,
+    ) -> OutgoingRequest {
         let key = (format == "pagerduty").then(|| "k".repeat(32));
         let request = json!({"format": format, "url": "http://a/", "key": key, "dashboard_url": "https://d/"});
         let config = validate(serde_json::from_value(request).unwrap(), None).unwrap();
@@ -353,6 +363,7 @@ mod tests {
         });
         let incident = Incident {
             id: 7,
+            status,
             ..Incident::from_observation(&alarm.observation, 0)
         };
         let state = krakend_domain::ClusterState::default();
@@ -384,6 +395,17 @@ mod tests {
             long["blocks"][1]["text"]["text"],
             format!("Incident 7: {}", "&lt;".repeat(747))
         );
+    }
+
+    #[test]
+    fn a_late_opening_in_slack_says_that_its_incident_is_over() {
+        let ended = IncidentStatus::Ended {
+            at_ms: 1,
+            was_silenced: false,
+        };
+        let message = request_with_status("slack", "/a", NotificationEvent::Opened, ended).body;
+        let text = message["text"].as_str().unwrap();
+        assert!(text.starts_with("Already over, was critical: "), "{text}");
     }
 
     #[test]
