@@ -1,12 +1,14 @@
 //! Tests the causes of backend failures and the samples of requests, on real nodes with both gateways.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::options::find_krakend;
 use jepsen_like_tests::wait::{PollResult, until};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::common;
 use crate::group::{TIMEOUT, assert_problem};
@@ -54,13 +56,19 @@ async fn publish_failing_endpoints(fleet: &TestFleet, closing: &str) -> Result<(
         ("breaker", json!([breaker])),
         ("slow", json!([backend(&healthy, "/slow")])),
         ("fine", json!([backend(&healthy, "/users/1")])),
+        ("upload", json!([backend(&healthy, "/orders/1")])),
     ];
     let logging =
         json!({"telemetry/logging": {"level": "ERROR", "prefix": "[KRAKEND]", "stdout": true}});
     let endpoints = backends.map(|(name, backends)| {
-        let timeout = if name == "timeout" { "200ms" } else { "20s" };
+        let timeout = match name {
+            "timeout" => "200ms",
+            "upload" => "1s",
+            _ => "20s",
+        };
+        let method = if name == "upload" { "POST" } else { "GET" };
         let encoding = if name == "cut" { "no-op" } else { "json" };
-        json!({"output_encoding": encoding, "endpoint": format!("/{name}/{{id}}"), "timeout": timeout, "input_query_strings": ["key"], "backend": backends})
+        json!({"method": method, "output_encoding": encoding, "endpoint": format!("/{name}/{{id}}"), "timeout": timeout, "input_query_strings": ["key"], "backend": backends})
     });
     fleet
         .publish(
@@ -174,6 +182,35 @@ async fn assert_each_cause_is_found(fleet: &TestFleet) -> Result<()> {
     Ok(())
 }
 
+async fn assert_a_stalled_upload_is_the_clients_fault(fleet: &TestFleet) -> Result<()> {
+    let mut client = TcpStream::connect(fleet.pool.public(0)).await?;
+    let head = "POST /upload/ada HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\n{";
+    client.write_all(head.as_bytes()).await?;
+    // A real KrakenD responds only when the body continues.
+    let mut status = [0; 12];
+    let stall = Duration::from_secs(3);
+    if (tokio::time::timeout(stall, client.peek(&mut status)).await).is_err() {
+        client.write_all(b"}").await?;
+    }
+    client.read_exact(&mut status).await?;
+    ensure!(&status == b"HTTP/1.1 500");
+    let sample = wait_for_sample(fleet, "search=upload/ada").await?;
+    ensure!(sample["status"] == 408, "{sample}");
+    let backend = until("the call is counted", TIMEOUT, || async {
+        let statistics = fleet.get("/v1/statistics?range_s=3600").await?;
+        let mut backends = statistics["backends"].as_array().into_iter().flatten();
+        Ok(match backends.find(|it| it["url_pattern"] == "/orders/1") {
+            Some(backend) => PollResult::Ready(backend.clone()),
+            None => PollResult::Pending(statistics["backends"].to_string()),
+        })
+    })
+    .await?;
+    ensure!(backend["errors"] == 0, "{backend}");
+    let failures = fleet.get("/v1/failures?endpoint=/upload/%7Bid%7D").await?;
+    ensure!(failures["failures"] == json!([]), "{failures}");
+    Ok(())
+}
+
 async fn assert_settings_reduce_the_samples(fleet: &TestFleet) -> Result<()> {
     call(fleet, 1, "refused").await?;
     call(fleet, 2, "refused").await?;
@@ -255,6 +292,7 @@ async fn run_all_checks(managers: usize, gateway: &str) -> Result<()> {
     });
     publish_failing_endpoints(&fleet, &closing).await?;
     assert_each_cause_is_found(&fleet).await?;
+    assert_a_stalled_upload_is_the_clients_fault(&fleet).await?;
     assert_settings_reduce_the_samples(&fleet).await?;
     assert_only_the_fleets_operators_see_samples(&fleet).await?;
 

@@ -61,6 +61,7 @@ pub use config::{
 pub use cores::run_on_every_core;
 pub use engine::{ApplyError, EjectedHost, Engine, RouteTable, open_websockets};
 pub use exchange::headers::{GATEWAY_VERSION, gateway_version, remove_connection_options};
+pub use exchange::upload::{OverdueUploadListener, UploadMonitor};
 pub use exchange::{BodyError, GatewayBody};
 pub use header_values::is_event_stream;
 pub use krakend_document::SyntaxVersion;

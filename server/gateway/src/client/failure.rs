@@ -1,11 +1,13 @@
 //! Classifies the errors of backend calls for request samples.
 
+use std::borrow::Cow;
 use std::io;
 
 use super::connect::TlsHandshakeError;
 use super::resolve::DnsLookupError;
 use super::{BackendCallError, HttpExchangeError, format_with_causes};
 use crate::error_chain::find_cause;
+use crate::exchange::RejectionError;
 use crate::samples::{BackendCall, FailureKind, MAX_ERROR_BYTES, printable};
 
 impl BackendCallError {
@@ -46,14 +48,7 @@ impl BackendCallError {
                     Some(rejection.status.as_u16()),
                     String::new(),
                 ),
-                FailureKind::Other => (
-                    FailureKind::Other,
-                    None,
-                    format!(
-                        "the backend's `extra_config` rejected the call with status {}",
-                        rejection.status.as_u16()
-                    ),
-                ),
+                FailureKind::Other => (FailureKind::Other, None, describe_rejection(rejection)),
                 kind => fixed(kind, ""),
             },
             Self::Multiple(errors) => {
@@ -79,6 +74,15 @@ impl BackendCallError {
     }
 }
 
+/// Only a message that is a constant is quoted, because others may contain data of the request.
+fn describe_rejection(rejection: &RejectionError) -> String {
+    let detail = match &rejection.message {
+        Cow::Borrowed(message) if !message.is_empty() => format!(": {message}"),
+        _ => format!(" with status {}", rejection.status.as_u16()),
+    };
+    format!("the backend's `extra_config` rejected the call{detail}")
+}
+
 fn classify_exchange(error: &HttpExchangeError) -> FailureKind {
     let io_error = find_cause::<io::Error>(error);
     if error.is_local_shortage() {
@@ -101,5 +105,19 @@ fn classify_io(error: Option<&io::Error>) -> FailureKind {
         Some(io::ErrorKind::TimedOut) => FailureKind::Timeout,
         Some(io::ErrorKind::InvalidData | io::ErrorKind::InvalidInput) => FailureKind::Undecodable,
         _ => FailureKind::Reset,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rejection_is_quoted_only_if_its_message_is_a_constant() {
+        let describe = |message: Cow<'static, str>| {
+            describe_rejection(&RejectionError::new(http::StatusCode::FORBIDDEN, message))
+        };
+        assert!(describe("there is no token".into()).ends_with(": there is no token"));
+        assert!(describe(String::from("private").into()).ends_with(" with status 403"));
     }
 }

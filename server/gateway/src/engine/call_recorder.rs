@@ -31,6 +31,13 @@ impl<'t> BackendCallRecorder<'t> {
 
     #[inline]
     pub fn finish(mut self, result: &Result<ProxyResponse, BackendCallError>) {
+        if matches!(result, Err(BackendCallError::Timeout))
+            && self.trace.as_ref().is_some_and(|it| it.is_upload_overdue())
+        {
+            // The client is at fault, so the call is not even a slow one.
+            self.trace = None;
+            return;
+        }
         self.outcome = match result {
             // `return_error_details` turns a failure into an incomplete response.
             Ok(response) if !response.is_complete => Some(BackendCallOutcome::Error),

@@ -14,14 +14,16 @@ use crate::client::{BackendCallError, client_message, error_message};
 use crate::config::{AllowList, EndpointConfig, OutputEncoding};
 use crate::encoding::render;
 use crate::exchange::headers::{self, HeaderAllowList, VersionHeaders};
+use crate::exchange::upload::UploadMonitor;
 use crate::exchange::{
-    ClientRequest, GatewayBody, NextProxy, NextResponder, ProxyRequest, ProxyResponse, Responder,
-    escape,
+    ClientBody, ClientRequest, GatewayBody, NextProxy, NextResponder, ProxyRequest, ProxyResponse,
+    Responder, escape,
 };
 use crate::json::LazyJson;
 use crate::layers::websocket::WebSocketOptions;
 use crate::layers::{AccessLogErrors, BuildContext, GatewayLog, log_prefix};
 use crate::offload::Workers;
+use crate::samples::RequestTrace;
 
 /// A response extension that marks a decoded response as lacking some backend's data.
 #[derive(Clone, Copy)]
@@ -104,7 +106,7 @@ impl EndpointResponder {
                 .into_owned(),
             params: client_request.params,
             query,
-            body: client_request.body,
+            body: self.monitor_upload(client_request.body, client_request.trace.as_deref()),
             url: None,
             deadline: tokio::time::Instant::now() + self.timeout,
             progress: None,
@@ -155,6 +157,17 @@ impl EndpointResponder {
             response.extensions_mut().insert(IncompleteResponse);
         }
         self.with_headers(response, proxy_response)
+    }
+
+    fn monitor_upload(&self, body: ClientBody, trace: Option<&RequestTrace>) -> ClientBody {
+        match (body, trace) {
+            (ClientBody::Stream(body), Some(trace)) => {
+                let (monitor, body) = UploadMonitor::wrap(body, self.timeout, ());
+                trace.set_upload(monitor);
+                ClientBody::Stream(body)
+            }
+            (body, _) => body,
+        }
     }
 
     fn switch_protocols(

@@ -26,14 +26,21 @@ pub struct RouteTable {
     /// The endpoints in the configuration's order, followed by the built-in routes.
     routes: Vec<RouteEntry>,
     endpoint_count: usize,
-    /// The stream timeout of each endpoint, by index: see [`RouteTable::stream_timeout`].
-    stream_timeouts: Vec<Option<Duration>>,
+    /// The timeouts of each endpoint, by index.
+    timeouts: Vec<EndpointTimeouts>,
     /// The index of the first endpoint that could not be added.
     first_rejected: Option<usize>,
     redirects_trailing_slash: bool,
     redirects_fixed_path: bool,
     removes_extra_slash: bool,
     reports_method_not_allowed: bool,
+}
+
+#[derive(Clone, Copy)]
+struct EndpointTimeouts {
+    request: Duration,
+    /// See [`RouteTable::stream_timeout`].
+    stream: Option<Duration>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -90,11 +97,14 @@ impl RouteTable {
         });
         let mut table = Self::from_entries(endpoints.collect(), &config.router, before_endpoints);
         let write_timeout = config.write_timeout.filter(|it| !it.is_zero());
-        let stream_timeouts = config.endpoints.iter().map(|it| {
+        let timeouts = config.endpoints.iter().map(|it| {
             let timeout = it.timeout.min(write_timeout.unwrap_or(Duration::MAX));
-            (it.output_encoding == OutputEncoding::NoOp).then_some(timeout)
+            EndpointTimeouts {
+                request: it.timeout,
+                stream: (it.output_encoding == OutputEncoding::NoOp).then_some(timeout),
+            }
         });
-        table.stream_timeouts = stream_timeouts.collect();
+        table.timeouts = timeouts.collect();
         for builtin in after_endpoints {
             table.add_builtin(builtin);
         }
@@ -124,7 +134,7 @@ impl RouteTable {
                 .then(WildcardRoutes::default),
             endpoint_count: endpoints.len(),
             routes: endpoints,
-            stream_timeouts: Vec::new(),
+            timeouts: Vec::new(),
             first_rejected: None,
             redirects_trailing_slash: router.redirect_trailing_slash,
             redirects_fixed_path: router.redirect_fixed_path,
@@ -218,7 +228,14 @@ impl RouteTable {
 
     /// The time after which the response to a request is cut off. `None` unless its endpoint is `no-op`.
     pub fn stream_timeout(&self, method: &str, path: &str) -> Option<Duration> {
-        *self.stream_timeouts.get(self.index_of(method, path)?)?
+        self.timeouts.get(self.index_of(method, path)?)?.stream
+    }
+
+    /// The configured pattern and the `timeout` of a request's endpoint.
+    pub fn endpoint_timeout(&self, method: &str, path: &str) -> Option<(&str, Duration)> {
+        let index = self.index_of(method, path)?;
+        let timeout = self.timeouts.get(index)?.request;
+        Some((&self.routes.get(index)?.pattern, timeout))
     }
 
     fn index_of(&self, method: &str, path: &str) -> Option<usize> {

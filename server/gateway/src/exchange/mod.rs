@@ -11,6 +11,7 @@ pub mod gzip;
 pub mod headers;
 pub mod merge;
 pub mod payload_limit;
+pub mod upload;
 
 pub use body::{BodyError, ClientBody, GatewayBody};
 

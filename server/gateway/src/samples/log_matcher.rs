@@ -15,12 +15,30 @@ const SAME_REQUEST_MS: u64 = 2;
 const MAX_WAITING_SAMPLES: usize = 256;
 const MAX_ERRORS_PER_ENDPOINT: usize = 32;
 
+/// A backend error from the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LoggedFailure {
+    /// The failed call.
+    pub call: BackendCall,
+    /// Whether KrakenD logs the same text when it rejects the client's body. Such an error counts only if it is matched with a
+    /// request that failed.
+    pub is_ambiguous: bool,
+}
+
+/// A sample with the errors from the log.
+#[derive(Debug, PartialEq)]
+pub(super) struct MatchedSample {
+    pub sample: RequestSample,
+    /// The ambiguous errors that this request has confirmed.
+    pub confirmed: Vec<BackendCall>,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct LogMatcher {
     /// Oldest first.
     waiting: VecDeque<RequestSample>,
     /// Each endpoint's newest errors with the times at which they were read.
-    errors: HashMap<String, VecDeque<(u64, BackendCall)>>,
+    errors: HashMap<String, VecDeque<(u64, LoggedFailure)>>,
 }
 
 impl LogMatcher {
@@ -28,16 +46,16 @@ impl LogMatcher {
         self.waiting.push_back(sample);
     }
 
-    pub fn add_error(&mut self, endpoint: &str, call: BackendCall, now_ms: u64) {
+    pub fn add_error(&mut self, endpoint: &str, failure: LoggedFailure, now_ms: u64) {
         let errors = self.errors.entry(endpoint.to_owned()).or_default();
         if errors.len() == MAX_ERRORS_PER_ENDPOINT {
             errors.pop_front();
         }
-        errors.push_back((now_ms, call));
+        errors.push_back((now_ms, failure));
     }
 
     /// Returns the next sample that has waited long enough, with its errors.
-    pub fn pop_matched(&mut self, now_ms: u64) -> Option<RequestSample> {
+    pub fn pop_matched(&mut self, now_ms: u64) -> Option<MatchedSample> {
         let has_waited = self.waiting.front()?.time_ms.abs_diff(now_ms) > MATCH_WINDOW_MS;
         if !has_waited && self.waiting.len() <= MAX_WAITING_SAMPLES {
             return None;
@@ -49,7 +67,8 @@ impl LogMatcher {
             .map(|it| it.0)
             .filter(|it| it.abs_diff(sample.time_ms) <= MATCH_WINDOW_MS);
         let closest_ms = times.min_by_key(|it| it.abs_diff(sample.time_ms));
-        for (_, call) in
+        let mut confirmed = Vec::new();
+        for (_, LoggedFailure { call, is_ambiguous }) in
             errors.filter(|it| closest_ms.is_some_and(|ms| ms.abs_diff(it.0) <= SAME_REQUEST_MS))
         {
             let is_new = sample
@@ -58,9 +77,10 @@ impl LogMatcher {
                 .all(|it| it.failure_key("") != call.failure_key(""));
             if is_new && sample.backends.len() < MAX_CALLS_PER_SAMPLE {
                 sample.backends.push(call.clone());
+                confirmed.extend(is_ambiguous.then(|| call.clone()));
             }
         }
-        Some(sample)
+        Some(MatchedSample { sample, confirmed })
     }
 
     /// Forgets the errors that no request can match any more.

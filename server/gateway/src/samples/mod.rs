@@ -11,6 +11,7 @@ mod types;
 #[cfg(test)]
 mod tests;
 
+pub use log_matcher::LoggedFailure;
 pub use search::{SampleArchive, SampleQuery, SampleSearchResult};
 pub(crate) use trace::RequestOutcome;
 pub use trace::{BackendErrorSource, RequestTrace};
@@ -22,7 +23,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use buffer::SampleBuffer;
-use log_matcher::LogMatcher;
+use log_matcher::{LogMatcher, MatchedSample};
 
 /// Samples and failure counts are deleted after a day.
 const RETENTION_MS: u64 = 24 * 3_600_000;
@@ -61,6 +62,8 @@ pub struct RequestSampler {
 struct SamplerState {
     buffer: SampleBuffer,
     matcher: LogMatcher,
+    /// Whether samples are discarded once they have been matched with the log.
+    is_off: bool,
     /// The failures since the start, indexed by kind.
     totals: [u64; FailureKind::ALL.len()],
 }
@@ -93,9 +96,7 @@ impl RequestSampler {
         for call in &sample.backends {
             state.count_failure(&sample.endpoint, call, now_ms);
         }
-        if self.is_off() {
-            return;
-        }
+        state.is_off = self.is_off();
         sample.backends.truncate(trace::MAX_CALLS_PER_SAMPLE);
         sample.backends.shrink_to_fit();
         if waits_for_log {
@@ -107,17 +108,20 @@ impl RequestSampler {
     }
 
     /// Counts a backend error from a real KrakenD's log, and adds it to the sample of the request that ended at the same time.
-    pub fn record_logged_failure(&self, endpoint: &str, mut call: BackendCall) {
+    pub fn record_logged_failure(&self, endpoint: &str, mut failure: LoggedFailure) {
         if self.options.get().is_none() {
             return;
         }
+        let call = &mut failure.call;
         for text in [&mut call.host, &mut call.url_pattern, &mut call.error] {
             *text = printable(text, MAX_ERROR_BYTES);
         }
         let (now_ms, mut state) = (wall_clock_ms(), self.lock());
         state.store_matched(now_ms);
-        state.count_failure(endpoint, &call, now_ms);
-        state.matcher.add_error(endpoint, call, now_ms);
+        if !failure.is_ambiguous {
+            state.count_failure(endpoint, &failure.call, now_ms);
+        }
+        state.matcher.add_error(endpoint, failure, now_ms);
     }
 
     /// Deletes what is older than the retention time. Must be called periodically.
@@ -164,13 +168,16 @@ impl SamplerState {
     }
 
     fn store(&mut self, sample: RequestSample) {
-        if sample.is_failed() || sample.is_slow {
+        if !self.is_off && (sample.is_failed() || sample.is_slow) {
             self.buffer.insert(sample);
         }
     }
 
     fn store_matched(&mut self, now_ms: u64) {
-        while let Some(sample) = self.matcher.pop_matched(now_ms) {
+        while let Some(MatchedSample { sample, confirmed }) = self.matcher.pop_matched(now_ms) {
+            for call in &confirmed {
+                self.count_failure(&sample.endpoint, call, sample.time_ms);
+            }
             self.store(sample);
         }
     }

@@ -250,27 +250,20 @@ fn failures_are_counted_by_cause_and_minute_and_the_oldest_cause_is_evicted() {
 #[test]
 fn a_sample_takes_the_logged_errors_of_its_endpoint_that_are_closest_in_time() {
     let mut matcher = LogMatcher::default();
-    matcher.add_error("/a", failed_call("earlier", FailureKind::Dns), NOW_MS - 100);
-    matcher.add_error(
-        "/b",
-        failed_call("other endpoint", FailureKind::Dns),
-        NOW_MS,
-    );
-    matcher.add_error(
-        "/c",
-        failed_call("too early", FailureKind::Dns),
-        NOW_MS - 251,
-    );
+    matcher.add_error("/a", logged("earlier", FailureKind::Dns), NOW_MS - 100);
+    matcher.add_error("/b", logged("other endpoint", FailureKind::Dns), NOW_MS);
+    matcher.add_error("/c", logged("too early", FailureKind::Dns), NOW_MS - 251);
     matcher.add_sample(sample("/a", 500, NOW_MS));
     matcher.add_sample(sample("/c", 500, NOW_MS));
     assert_eq!(matcher.pop_matched(NOW_MS + 10), None);
     for host in ["first", "second", "second"] {
-        matcher.add_error("/a", failed_call(host, FailureKind::Refused), NOW_MS + 20);
+        matcher.add_error("/a", logged(host, FailureKind::Refused), NOW_MS + 20);
     }
     let mut hosts = || -> Vec<_> {
         matcher
             .pop_matched(NOW_MS + 300)
             .unwrap()
+            .sample
             .backends
             .into_iter()
             .map(|it| it.host)
@@ -292,4 +285,31 @@ fn a_failure_kind_has_one_name_and_an_unknown_name_is_other() {
         serde_json::from_str::<FailureKind>("\"new\"").unwrap(),
         FailureKind::Other
     );
+}
+
+fn logged(host: &str, kind: FailureKind) -> LoggedFailure {
+    LoggedFailure {
+        call: failed_call(host, kind),
+        is_ambiguous: false,
+    }
+}
+
+#[test]
+fn an_ambiguous_error_counts_only_with_a_failed_request_even_if_samples_are_off() {
+    let sampler = RequestSampler::default();
+    sampler.enable(SampleOptions {
+        detail: SampleDetail::Off,
+        slow_threshold: Duration::MAX,
+    });
+    for endpoint in ["/rejected", "/failed"] {
+        let failure = LoggedFailure {
+            is_ambiguous: true,
+            ..logged("h", FailureKind::Undecodable)
+        };
+        sampler.lock().matcher.add_error(endpoint, failure, NOW_MS);
+    }
+    sampler.record(sample("/rejected", 400, NOW_MS), false);
+    sampler.record(sample("/failed", 500, NOW_MS), true);
+    assert_eq!(sampler.archive().samples, []);
+    assert_eq!(sampler.failure_totals().map(|it| it.1).sum::<u64>(), 1);
 }

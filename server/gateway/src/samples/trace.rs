@@ -10,6 +10,7 @@ use http::{HeaderMap, HeaderValue, Method};
 
 use super::types::{BackendCall, FailureKind, RequestSample, printable};
 use super::{RequestSampler, SampleDetail, SampleOptions, wall_clock_ms};
+use crate::exchange::upload::UploadMonitor;
 use crate::statistics::{BackendSeries, EndpointSeries};
 
 pub(super) const MAX_CALLS_PER_SAMPLE: usize = 4;
@@ -60,6 +61,7 @@ struct Findings {
     response_request_id: Option<HeaderValue>,
     /// The backend whose body is passed through to the client.
     streaming_backend: Option<Arc<BackendSeries>>,
+    upload: Option<Arc<UploadMonitor>>,
 }
 
 #[derive(Debug, Default)]
@@ -128,6 +130,16 @@ impl RequestTrace {
         self.lock().streaming_backend = Some(series.clone());
     }
 
+    pub(crate) fn set_upload(&self, upload: Arc<UploadMonitor>) {
+        self.lock().upload = Some(upload);
+    }
+
+    /// Whether a timeout is the fault of the client's upload.
+    pub(crate) fn is_upload_overdue(&self) -> bool {
+        let findings = self.lock();
+        findings.upload.as_ref().is_some_and(|it| it.is_overdue())
+    }
+
     /// Takes the request id from an error response, for backends that assign it themselves.
     pub(crate) fn read_response_headers(&self, headers: &HeaderMap) {
         self.lock().response_request_id = RequestIds::from_headers(headers).request;
@@ -154,6 +166,7 @@ impl RequestTrace {
             mut calls,
             response_request_id,
             streaming_backend,
+            upload: _,
         } = std::mem::take(&mut *self.lock());
         if outcome.is_cut_off
             && (streaming_backend.is_some() || self.source == BackendErrorSource::KrakendLog)

@@ -1,6 +1,7 @@
 //! Counts each request once, by the same rules for the embedded gateway and in front of a real KrakenD.
 //!
 //! A response that is cut off after its head counts as 502 or 504, because its client has no use for it whatever the head said.
+//! A request that times out over its client's upload counts as 408, although the client gets KrakenD's 500.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,6 +9,7 @@ use std::time::{Duration, Instant};
 use http::{HeaderMap, Method, StatusCode};
 
 use super::EndpointSeries;
+use crate::exchange::upload::UploadMonitor;
 use crate::samples::{RequestOutcome, RequestTrace};
 
 /// The status of a request whose client left before the response, as in nginx.
@@ -80,6 +82,13 @@ impl RequestRecorder {
         self.is_incomplete = true;
     }
 
+    /// Counts the request as 408 if it fails while this upload is overdue.
+    pub fn set_upload(&mut self, upload: Arc<UploadMonitor>) {
+        if let Some(trace) = &self.trace {
+            trace.set_upload(upload);
+        }
+    }
+
     /// Adds bytes of the response's body.
     pub fn add_bytes(&mut self, bytes: usize) {
         self.bytes_sent += bytes as u64;
@@ -130,6 +139,11 @@ impl Drop for RequestRecorder {
         let elapsed = self.started.elapsed();
         if self.timeout.is_some_and(|it| elapsed >= it) {
             self.set_status(StatusCode::GATEWAY_TIMEOUT);
+        }
+        if matches!(self.status, CLIENT_CLOSED_REQUEST | 500)
+            && self.trace.as_ref().is_some_and(|it| it.is_upload_overdue())
+        {
+            self.set_status(StatusCode::REQUEST_TIMEOUT);
         }
         let latency = self.head_latency.unwrap_or(elapsed);
         self.finish_trace(latency);

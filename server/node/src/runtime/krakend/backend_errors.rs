@@ -9,11 +9,12 @@ use std::sync::Arc;
 use krakend_gateway::samples::FailureKind::{
     BreakerOpen, Dns, Other, Refused, Reset, Status, Timeout, Tls, Undecodable,
 };
-use krakend_gateway::samples::{BackendCall, FailureKind, RequestSampler};
+use krakend_gateway::samples::{BackendCall, FailureKind, LoggedFailure, RequestSampler};
 use krakend_redact::without_secrets;
 use serde_json::Value;
 
 use super::document::{BackendName, KrakendDocument};
+use super::upload_timeouts::UploadTimeouts;
 
 /// The errors of Go's HTTP client, by a part of their text. The first match counts.
 const TRANSPORT_ERRORS: [(&str, FailureKind); 26] = [
@@ -71,18 +72,27 @@ struct LoggedEndpoint {
     backends: Vec<BackendName>,
     /// Whether KrakenD logs a backend's error body, which can look like any error.
     logs_bodies: bool,
+    /// Whether a client's invalid JSON gets 400, and is logged like a backend's.
+    has_schema: bool,
+    /// Whether a client's invalid JSON gets 500, and is logged like a backend's.
+    has_graphql_mutation: bool,
 }
 
 /// Passes the backend errors of one KrakenD process to the sampler.
 #[derive(Debug)]
 pub(crate) struct BackendErrorReader {
     sampler: Arc<RequestSampler>,
+    upload_timeouts: Arc<UploadTimeouts>,
     /// By the router's notation, such as `/users/:id`.
     endpoints: HashMap<String, LoggedEndpoint>,
 }
 
 impl BackendErrorReader {
-    pub(super) fn new(document: &KrakendDocument, sampler: Arc<RequestSampler>) -> Self {
+    pub(super) fn new(
+        document: &KrakendDocument,
+        sampler: Arc<RequestSampler>,
+        upload_timeouts: Arc<UploadTimeouts>,
+    ) -> Self {
         let mut endpoints: HashMap<_, LoggedEndpoint> = HashMap::new();
         for (parent, backend) in document.backends() {
             let Some(path) = parent["endpoint"].as_str() else {
@@ -110,18 +120,32 @@ impl BackendErrorReader {
                 .flat_map(|it| it.values());
             endpoint.logs_bodies |=
                 namespaces.any(|it| it["return_error_code"] == Value::Bool(true));
+            endpoint.has_schema |= parent["extra_config"].as_object().is_some_and(|it| {
+                it.keys()
+                    .any(|it| it.ends_with("json-schema") || it.ends_with("jsonschema"))
+            });
+            endpoint.has_graphql_mutation |=
+                (backend["extra_config"].as_object().into_iter().flatten())
+                    .any(|(name, it)| name.ends_with("graphql") && it["type"] == "mutation");
             endpoint.path = path;
         }
-        Self { sampler, endpoints }
+        Self {
+            sampler,
+            upload_timeouts,
+            endpoints,
+        }
     }
 
     pub(super) fn read_line(&self, line: &str) {
-        if let Some((endpoint, call)) = self.parse(line) {
-            self.sampler.record_logged_failure(endpoint, call);
+        if let Some((endpoint, failure)) = self.parse(line)
+            && !(failure.call.failure == Some(Timeout)
+                && self.upload_timeouts.explains_logged_timeout(endpoint))
+        {
+            self.sampler.record_logged_failure(endpoint, failure);
         }
     }
 
-    fn parse(&self, line: &str) -> Option<(&str, BackendCall)> {
+    fn parse(&self, line: &str) -> Option<(&str, LoggedFailure)> {
         let (prefix, message) = line.split_once("[ENDPOINT: ")?;
         // An access log line quotes the client's path, which could imitate an error.
         if prefix.contains("[GIN]") || prefix.contains("[AccessLog]") {
@@ -133,11 +157,15 @@ impl BackendErrorReader {
             .strip_prefix("Error #")
             .and_then(|it| it.split_once(": "));
         let error = numbered.map_or(error, |it| it.1).replace("\\\"", "\"");
-        let call = endpoint
+        let failure = endpoint
             .status_error(&error)
             .or_else(|| endpoint.transport_error(&error))
+            .map(|call| LoggedFailure {
+                call,
+                is_ambiguous: false,
+            })
             .or_else(|| endpoint.bare_error(&error))?;
-        Some((&endpoint.path, call))
+        Some((&endpoint.path, failure))
     }
 }
 
@@ -165,6 +193,14 @@ impl LoggedEndpoint {
     fn transport_error(&self, error: &str) -> Option<BackendCall> {
         let (_, rest) = error.split_once(" \"").filter(|it| !it.0.contains(' '))?;
         let (url, cause) = rest.split_once("\": ")?;
+        // With `auth/client-credentials`, the request for a token has failed, and the backend was not called.
+        if cause.starts_with("oauth2: ") || cause.starts_with("Post \"") {
+            return Some(BackendCall {
+                failure: Some(Other),
+                error: "there is no token for the backend".to_owned(),
+                ..self.call_to(url, None)?
+            });
+        }
         // Quoted text is from the backend's response.
         let cause = cause.split('"').next()?;
         let (text, kind) = TRANSPORT_ERRORS.iter().find(|it| cause.contains(it.0))?;
@@ -175,15 +211,23 @@ impl LoggedEndpoint {
         })
     }
 
-    fn bare_error(&self, error: &str) -> Option<BackendCall> {
+    fn bare_error(&self, error: &str) -> Option<LoggedFailure> {
         let (text, kind) = BARE_ERRORS
             .iter()
             .find(|it| !self.logs_bodies && error.starts_with(it.0))?;
-        Some(BackendCall {
-            failure: Some(*kind),
-            error: (*text).to_owned(),
+        let is_ambiguous = *kind == Undecodable && self.has_schema;
+        let (kind, text) = match kind {
+            Undecodable if self.has_graphql_mutation => {
+                (Other, "invalid JSON from the client or the backend")
+            }
+            _ => (*kind, *text),
+        };
+        let call = BackendCall {
+            failure: Some(kind),
+            error: text.to_owned(),
             ..common_name(self.backends.iter().collect())
-        })
+        };
+        Some(LoggedFailure { call, is_ambiguous })
     }
 
     /// Names the backend that has this URL. An unknown host comes from a redirect, from service discovery, or from a body.
@@ -239,6 +283,7 @@ impl BackendErrorReader {
     pub(super) fn without_endpoints() -> Self {
         Self {
             sampler: Arc::default(),
+            upload_timeouts: Arc::default(),
             endpoints: HashMap::new(),
         }
     }
@@ -255,9 +300,11 @@ mod tests {
         let document = json!({"version": 3, "host": ["h:81"], "endpoints": [
             {"endpoint": "/u/{id}", "backend": [{"url_pattern": "/a/{id}"}, {"url_pattern": "/b"}, {"url_pattern": "/c", "host": ["https://s"]}]},
             {"endpoint": "/body", "backend": [{"url_pattern": "/a", "extra_config": passes_on}]},
+            {"endpoint": "/schema", "extra_config": {"validation/json-schema": {}}, "backend": [{"url_pattern": "/a"}]},
+            {"endpoint": "/graphql", "backend": [{"url_pattern": "/a", "extra_config": {"backend/graphql": {"type": "mutation"}}}]},
         ]});
         let document = KrakendDocument::parse(document.to_string().as_bytes()).expect("a document");
-        BackendErrorReader::new(&document, Arc::default())
+        BackendErrorReader::new(&document, Arc::default(), Arc::default())
     }
 
     #[test]
@@ -283,6 +330,10 @@ mod tests {
                 "invalid status code 503 [GET /a/{{.Id}}]: http://h:81/a/private",
                 ("status", "http://h:81/a/{id}"),
             ),
+            (
+                r#"Get "https://s/c": Post "http://private/token": dial tcp 10.0.0.1:80: connect: connection refused"#,
+                ("other", "https://s/c"),
+            ),
             ("context deadline exceeded", ("timeout", "")),
             ("circuit breaker is open", ("breaker-open", "")),
             ("json: cannot unmarshal private", ("undecodable", "")),
@@ -298,7 +349,7 @@ mod tests {
                 json!({"lvl": "E", "msg": message}).to_string(),
             ] {
                 let reader = reader();
-                let (endpoint, call) = reader.parse(&line).expect(&line);
+                let (endpoint, LoggedFailure { call, .. }) = reader.parse(&line).expect(&line);
                 let backend = format!("{}{}", call.host, call.url_pattern);
                 assert_eq!(
                     (endpoint, (call.failure.unwrap().name(), backend.as_str())),
@@ -307,6 +358,23 @@ mod tests {
                 );
                 assert!(!format!("{call:?}").contains("private"), "{call:?}");
             }
+        }
+    }
+
+    #[test]
+    fn invalid_json_is_not_blamed_on_the_backend_where_the_clients_body_is_decoded() {
+        for (message, expected) in [
+            ("/u/:id] invalid character 'a'", (Undecodable, false)),
+            ("/schema] invalid character 'a'", (Undecodable, true)),
+            ("/schema] context deadline exceeded", (Timeout, false)),
+            ("/graphql] invalid character 'a'", (Other, false)),
+        ] {
+            let (_, failure) = reader().parse(&format!("[ENDPOINT: {message}")).unwrap();
+            assert_eq!(
+                (failure.call.failure.unwrap(), failure.is_ambiguous),
+                expected,
+                "{message}"
+            );
         }
     }
 

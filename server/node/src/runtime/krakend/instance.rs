@@ -18,6 +18,7 @@ use tokio::sync::Notify;
 use super::gateway_process::GatewayProcess;
 use super::listeners::ExtraListener;
 use super::scrape::MetricsScraper;
+use super::upload_timeouts::UploadTimeouts;
 
 /// The request body that the front proxy forwards: the client's body, or an empty one.
 pub(crate) type UpstreamRequestBody = Either<IncomingBody, Empty<Bytes>>;
@@ -49,6 +50,7 @@ pub(crate) struct KrakendInstance {
     pub(crate) health_path: Option<String>,
     pub(crate) expects_health_200: bool,
     pub(super) counters: Option<MetricsScraper>,
+    pub(super) upload_timeouts: Arc<UploadTimeouts>,
     /// The configuration's extra listeners, each with the port on which this process serves it.
     pub(crate) listeners: Vec<(ExtraListener, u16)>,
     connections: ConnectionPool<UpstreamRequestBody>,
@@ -79,6 +81,7 @@ pub(crate) struct KrakendInstanceParts {
     pub(crate) health_path: Option<String>,
     pub(crate) expects_health_200: bool,
     pub(super) counters: Option<MetricsScraper>,
+    pub(super) upload_timeouts: Arc<UploadTimeouts>,
     /// The configuration's extra listeners, each with the port on which this process serves it.
     pub(crate) listeners: Vec<(ExtraListener, u16)>,
 }
@@ -100,6 +103,7 @@ impl KrakendInstance {
             health_path: parts.health_path,
             expects_health_200: parts.expects_health_200,
             counters: parts.counters,
+            upload_timeouts: parts.upload_timeouts,
             listeners: parts.listeners,
             connections: ConnectionPool::local(CONNECT_TIMEOUT, POOL_IDLE_TIMEOUT),
             in_flight: AtomicUsize::new(0),

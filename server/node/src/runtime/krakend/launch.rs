@@ -21,6 +21,7 @@ use super::instance::{KrakendInstance, KrakendInstanceParts};
 use super::log::ProcessOutputTail;
 use super::plugins;
 use super::scrape::MetricsScraper;
+use super::upload_timeouts::UploadTimeouts;
 use crate::runtime::process::is_listening;
 use crate::runtime::{ApplyError, specs};
 
@@ -164,14 +165,16 @@ impl KrakendLauncher {
         let rendered = document.render(counters, &ports);
         let number = self.launch_count.fetch_add(1, Ordering::Relaxed) + 1;
         let file = self.work_dir.join(format!("gateway-{number}.json"));
+        let upload_timeouts = UploadTimeouts::new(document);
+        let errors = source.map(|_| {
+            BackendErrorReader::new(document, self.sampler.clone(), upload_timeouts.clone())
+        });
         let process = GatewayProcess::spawn(
             binary,
             &file,
             &rendered.bytes,
             port,
-            ProcessOutputTail::new(
-                source.map(|_| BackendErrorReader::new(document, self.sampler.clone())),
-            ),
+            ProcessOutputTail::new(errors),
             self.cancel.child_token(),
         )
         .map_err(io("starting the gateway"))?;
@@ -190,6 +193,7 @@ impl KrakendLauncher {
             health_path: document.health_path(),
             expects_health_200: document.expects_health_200(),
             listeners: rendered.listeners,
+            upload_timeouts,
             counters: (rendered.counters)
                 .map(|(source, port)| MetricsScraper::new(source, port, document.backend_names())),
         });

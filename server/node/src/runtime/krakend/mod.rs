@@ -22,6 +22,7 @@ mod relay;
 mod render;
 mod scrape;
 mod supervisor;
+mod upload_timeouts;
 
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};

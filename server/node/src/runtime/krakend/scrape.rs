@@ -11,6 +11,7 @@ use tokio::sync::Mutex;
 use super::counters::{BackendCalls, CounterBaseline, MetricsSource};
 use super::document::BackendName;
 use super::instance::KrakendInstance;
+use super::upload_timeouts::UploadTimeouts;
 
 /// The timeout for a scrape, including the response body.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,16 +59,23 @@ impl MetricsScraper {
         }
     }
 
-    fn record(&self, statistics: &GatewayStatistics, delta: Vec<BackendCalls>) -> u64 {
+    fn record(
+        &self,
+        statistics: &GatewayStatistics,
+        uploads: &UploadTimeouts,
+        delta: Vec<BackendCalls>,
+    ) -> u64 {
         let mut total = 0;
         for delta in delta {
             let name = delta.names.iter().find_map(|name| self.names.get(name));
             let unknown = delta.names.last().map_or("", String::as_str);
             let host = name.map_or("", |n| n.host.as_str());
             let pattern = name.map_or(unknown, |n| n.url_pattern.as_str());
+            let errors = if delta.error { delta.calls } else { 0 };
+            let errors = errors - uploads.take_expected_errors(pattern, errors);
             for index in 0..delta.calls {
                 let latency = delta.latency.estimate(index, delta.calls);
-                statistics.record_backend(host, pattern, delta.error, false, latency);
+                statistics.record_backend(host, pattern, index < errors, false, latency);
             }
             total += delta.calls;
         }
@@ -123,6 +131,7 @@ impl KrakendInstance {
         state.not_before =
             (delay > NEGLIGIBLE_DELAY).then(|| Instant::now() + delay.min(MAX_SCRAPE_DELAY));
         let response = response.ok().flatten().unwrap_or_default();
-        counters.record(statistics, state.baseline.read_deltas(&response))
+        let deltas = state.baseline.read_deltas(&response);
+        counters.record(statistics, &self.upload_timeouts, deltas)
     }
 }

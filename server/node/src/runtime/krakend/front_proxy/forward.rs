@@ -78,7 +78,7 @@ async fn forward(
     let mut body: UpstreamRequestBody = if retry.is_some() {
         Either::Right(Empty::new())
     } else {
-        Either::Left(body)
+        Either::Left(tracker.monitor_upload(instance, &parts, body))
     };
     let started = Instant::now();
     loop {

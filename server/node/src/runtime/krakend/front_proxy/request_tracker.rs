@@ -12,8 +12,8 @@ use http_body_util::{Either, Full};
 use hyper::body::{Body, Frame, SizeHint};
 use krakend_gateway::samples::BackendErrorSource;
 use krakend_gateway::{
-    BodyError, GatewayStatistics, NO_ROUTE, RequestRecorder, ResponseBody, RevocationWatch,
-    is_event_stream,
+    BodyError, GatewayStatistics, IncomingBody, NO_ROUTE, RequestRecorder, ResponseBody,
+    RevocationWatch, UploadMonitor, is_event_stream,
 };
 
 use crate::runtime::krakend::compare::ResponseCapture;
@@ -66,6 +66,24 @@ impl RequestTracker {
             stream_timeout: routes.and_then(|it| it.stream_timeout(name, path)),
             revocation: None,
         }
+    }
+
+    /// Returns the body to forward, which notices if its client uses up the endpoint's timeout.
+    pub(super) fn monitor_upload(
+        &mut self,
+        instance: &KrakendInstance,
+        head: &http::request::Parts,
+        body: IncomingBody,
+    ) -> IncomingBody {
+        let endpoint = (instance.routes.as_ref())
+            .and_then(|it| it.endpoint_timeout(head.method.as_str(), head.uri.path()));
+        let (Some(recorder), Some((endpoint, timeout))) = (&mut self.recorder, endpoint) else {
+            return body;
+        };
+        let listener = instance.upload_timeouts.listener(endpoint);
+        let (monitor, body) = UploadMonitor::wrap(body, timeout, listener);
+        recorder.set_upload(monitor);
+        body
     }
 
     pub(super) fn set_status(&mut self, status: StatusCode) {
