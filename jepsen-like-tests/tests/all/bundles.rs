@@ -14,7 +14,8 @@ use crate::group::TIMEOUT;
 use crate::operator::command;
 use crate::test_fleet::{NODES, TestFleet};
 
-const SECRET: &str = "s3cr3t-of-the-first-day";
+/// Only the part before the slash looks like a secret.
+const SECRET: &str = "aB3dE5fG7hI9jK1lM2nO4pQ6/of-the-first-day";
 
 fn write(dir: &Path, name: &str, text: &str) -> Result<()> {
     let path = dir.join(name);

@@ -178,6 +178,7 @@ fn gossip_storage_and_gateway_know_nothing_of_the_cluster() {
         let helpers = [
             "krakend-document",
             "krakend-limiter",
+            "krakend-log",
             "krakend-redact",
             "krakend-template",
         ];

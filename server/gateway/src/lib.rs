@@ -18,6 +18,7 @@ pub mod schema {
 const MAX_HEADERS: usize = 1_024;
 
 mod access;
+mod backend_labels;
 mod body_buffer;
 mod client;
 mod config;
@@ -49,6 +50,7 @@ mod yield_budget;
 pub use access::{
     AccessStore, KeyDigest, KeyUsage, RevocationWatch, TokenRevokedError, TokenScreen,
 };
+pub use backend_labels::{host_label, url_pattern_label};
 pub use client::{ConnectionPool, HttpExchangeError, RequestBody, ResponseBody};
 pub use config::{
     AllowList, BackendConfig, BackendEncoding, CATCH_ALL, CheckStrictness, ClientIpRules,

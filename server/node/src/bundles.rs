@@ -338,6 +338,8 @@ fn hide_secrets(resolved: ResolvedDocument, manifest: &BundleManifest) -> Resolv
     }
     for (secret, reference) in &resolved.secrets {
         krakend_log::register_secret(secret, reference);
+        // A gateway removes the trailing slash of a host.
+        krakend_log::register_secret(secret.trim_end_matches('/'), reference);
         if let Some(authority) = backend_authority(secret) {
             krakend_log::register_secret(authority, reference);
         }

@@ -68,7 +68,8 @@ impl BackendCallError {
         BackendCall {
             failure: Some(kind),
             status,
-            error: printable(&error, MAX_ERROR_BYTES),
+            // A secret that is cut off would no longer be recognised.
+            error: printable(&krakend_log::redact(&error), MAX_ERROR_BYTES),
             ..BackendCall::default()
         }
     }

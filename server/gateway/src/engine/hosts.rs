@@ -6,10 +6,10 @@ use std::sync::{
 };
 
 use http::{Uri, uri::InvalidUri};
-use krakend_redact::{redact_url_pattern, without_secrets};
 use tokio::time::{Instant, timeout_at};
 
 use super::discovery::{DiscoveredHosts, system_srv_lookup};
+use crate::backend_labels::{host_label, url_pattern_label};
 use crate::client::BackendCallError;
 use crate::config;
 use crate::exchange::ProxyRequest;
@@ -61,8 +61,7 @@ enum HostSource {
 
 impl BackendHosts {
     pub fn new(backend: &config::BackendConfig, statistics: &Arc<GatewayStatistics>) -> Self {
-        // Redact secrets, because more users may read the statistics than the configuration.
-        let pattern = redact_url_pattern(&backend.url_pattern);
+        let pattern = url_pattern_label(&backend.url_pattern);
         let source = match &backend.discovery {
             Some(discovery) => {
                 let statistics = statistics.clone();
@@ -75,7 +74,7 @@ impl BackendHosts {
             }
             None => {
                 let hosts = backend.hosts.iter().map(|address| {
-                    let series = statistics.backend(&without_secrets(address), &pattern);
+                    let series = statistics.backend(&host_label(address), &pattern);
                     BackendHost::new(address.clone(), series)
                 });
                 HostSource::Static(hosts.collect())

@@ -10,13 +10,13 @@ mod retry;
 use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 use std::time::SystemTime;
 
-use krakend_redact::without_secrets;
 use tokio::time::Instant;
 
 pub use response_time::PeakResponseTime;
 pub use retry::RetryState;
 
 use super::hosts::{BackendHost, BackendHosts};
+use crate::backend_labels::host_label;
 use crate::client::HttpClient;
 use crate::config::BackendConfig;
 use crate::exchange::attempt::HostFailure;
@@ -132,7 +132,7 @@ impl HostPool {
         {
             tracing::warn!(
                 "the backend host {} is ejected: {failure}",
-                without_secrets(&host.address)
+                host_label(&host.address)
             );
         }
     }
@@ -142,7 +142,7 @@ impl HostPool {
         let ejected = state
             .ejections(Instant::now())
             .map(|(address, ejection)| EjectedHost {
-                host: without_secrets(address),
+                host: host_label(address),
                 reason: ejection.cause.to_string(),
                 since: ejection.since,
             });
@@ -158,6 +158,6 @@ fn round_robin<T>(mut items: impl Iterator<Item = T> + Clone, cursor: usize) -> 
 fn log_recovery(host: &BackendHost) {
     tracing::info!(
         "the backend host {} has recovered",
-        without_secrets(&host.address)
+        host_label(&host.address)
     );
 }

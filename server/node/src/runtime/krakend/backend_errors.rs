@@ -10,7 +10,7 @@ use krakend_gateway::samples::FailureKind::{
     BreakerOpen, Dns, Other, Refused, Reset, Status, Timeout, Tls, Undecodable,
 };
 use krakend_gateway::samples::{BackendCall, FailureKind, LoggedFailure, RequestSampler};
-use krakend_redact::without_secrets;
+use krakend_gateway::{host_label, url_pattern_label};
 use serde_json::Value;
 
 use super::document::{BackendName, KrakendDocument};
@@ -64,12 +64,21 @@ const BARE_ERRORS: [(&str, FailureKind); 14] = [
     ("rate limit exceded", Other),
 ];
 
+/// One host of one backend.
+#[derive(Debug, PartialEq)]
+struct LoggedBackend {
+    /// The host and port as in the log, where secrets are not redacted.
+    authority: String,
+    /// See [`pattern_path`].
+    path: String,
+    name: BackendName,
+}
+
 /// The backends of all endpoints with one path. The log names no method.
 #[derive(Debug, Default)]
 struct LoggedEndpoint {
     path: String,
-    /// One entry for each host of each backend.
-    backends: Vec<BackendName>,
+    backends: Vec<LoggedBackend>,
     /// Whether KrakenD logs a backend's error body, which can look like any error.
     logs_bodies: bool,
     /// Whether a client's invalid JSON gets 400, and is logged like a backend's.
@@ -102,16 +111,18 @@ impl BackendErrorReader {
             let endpoint = endpoints
                 .entry(path.replace('{', ":").replace('}', ""))
                 .or_default();
-            let url_pattern = krakend_redact::redact_url_pattern(
-                backend["url_pattern"].as_str().unwrap_or_default(),
-            );
+            let url_pattern = backend["url_pattern"].as_str().unwrap_or_default();
             for host in document.hosts_of(backend) {
-                let name = BackendName {
-                    host: without_secrets(&host),
-                    url_pattern: url_pattern.clone(),
+                let logged = LoggedBackend {
+                    authority: authority(&host).to_owned(),
+                    path: pattern_path(url_pattern),
+                    name: BackendName {
+                        host: host_label(&host),
+                        url_pattern: url_pattern_label(url_pattern),
+                    },
                 };
-                if !endpoint.backends.contains(&name) {
-                    endpoint.backends.push(name);
+                if !endpoint.backends.contains(&logged) {
+                    endpoint.backends.push(logged);
                 }
             }
             let mut namespaces = backend["extra_config"]
@@ -235,19 +246,13 @@ impl LoggedEndpoint {
         let mut candidates: Vec<_> = self
             .backends
             .iter()
-            .filter(|it| authority(&it.host) == authority(url))
+            .filter(|it| it.authority == authority(url))
             .collect();
         if candidates.is_empty() {
             return (!self.logs_bodies).then(|| common_name(self.backends.iter().collect()));
         }
-        let path = |pattern: &str| {
-            pattern
-                .split('?')
-                .next()
-                .unwrap_or_default()
-                .to_ascii_lowercase()
-        };
-        let has_pattern = |it: &&BackendName| pattern.map(path) == Some(path(&it.url_pattern));
+        let path = pattern.map(pattern_path);
+        let has_pattern = |it: &&LoggedBackend| path.as_ref() == Some(&it.path);
         if candidates.iter().any(has_pattern) {
             candidates.retain(has_pattern);
         }
@@ -256,11 +261,11 @@ impl LoggedEndpoint {
 }
 
 /// A call with the host and the pattern, each only if all candidates have the same.
-fn common_name(candidates: Vec<&BackendName>) -> BackendCall {
+fn common_name(candidates: Vec<&LoggedBackend>) -> BackendCall {
     let common = |field: fn(&BackendName) -> &String| {
-        let first = candidates.first().map(|it| field(it));
+        let first = candidates.first().map(|it| field(&it.name));
         first
-            .filter(|first| candidates.iter().all(|it| field(it) == *first))
+            .filter(|first| candidates.iter().all(|it| field(&it.name) == *first))
             .cloned()
             .unwrap_or_default()
     };
@@ -269,6 +274,12 @@ fn common_name(candidates: Vec<&BackendName>) -> BackendCall {
         url_pattern: common(|it| &it.url_pattern),
         ..BackendCall::default()
     }
+}
+
+/// A `url_pattern` without its query and in lower case, because KrakenD capitalises parameters.
+fn pattern_path(url_pattern: &str) -> String {
+    let path = url_pattern.split('?').next().unwrap_or_default();
+    path.to_ascii_lowercase()
 }
 
 /// The host and port of a URL.

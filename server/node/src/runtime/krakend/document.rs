@@ -3,8 +3,7 @@
 use std::collections::HashMap;
 
 use krakend_document::{TranslationReport, TranslationTarget, translate};
-use krakend_gateway::{ClientIpRules, coerce_like_krakend};
-use krakend_redact::without_secrets;
+use krakend_gateway::{ClientIpRules, coerce_like_krakend, host_label, url_pattern_label};
 use serde_json::{Map, Value};
 
 use super::{counters::backend_names, front_proxy::tls_termination};
@@ -155,10 +154,10 @@ impl KrakendDocument {
                 continue;
             };
             let text = |key: &str| parent.get(key).and_then(Value::as_str).unwrap_or_default();
-            let host = without_secrets(&self.host_of(backend));
+            let host = host_label(&self.host_of(backend));
             for name in backend_names(text("method"), text("endpoint"), pattern) {
                 let entry = names.entry(name).or_insert_with(|| BackendName {
-                    url_pattern: krakend_redact::redact_url_pattern(pattern),
+                    url_pattern: url_pattern_label(pattern),
                     host: host.clone(),
                 });
                 if entry.host != host {

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use krakend_gateway::OverdueUploadListener;
+use krakend_gateway::{OverdueUploadListener, url_pattern_label};
 
 use super::document::KrakendDocument;
 
@@ -73,7 +73,7 @@ impl UploadTimeouts {
             {
                 let path = format!("/{}", path.strip_prefix('/').unwrap_or(path));
                 let patterns = timeouts.patterns.entry(path).or_default();
-                patterns.push(krakend_redact::redact_url_pattern(pattern));
+                patterns.push(url_pattern_label(pattern));
             }
         }
         Arc::new(timeouts)
