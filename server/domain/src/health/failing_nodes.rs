@@ -45,7 +45,9 @@ impl FleetHealthCheck<'_> {
             if it.is_open {
                 others.recent().total > 0
             } else {
-                same_minutes.total > 0
+                // A node that the limit on findings held back may have recovered since.
+                !minutes.has_recovered(self.limits.individual_error_rate.unwrap_or(1.0), 0)
+                    && same_minutes.total > 0
                     && own.error_rate() >= 2.0 * same_minutes.error_rate()
                     && 2 * self.failures_of_dead_endpoints(minutes) < own.failed
             }

@@ -148,15 +148,10 @@ impl FleetHealthCheck<'_> {
         limit: f64,
     ) {
         let Some(live) = self.live else { return };
-        let fleet = HealthSymptom::Fleet {
-            requests: 0,
-            failed: 0,
-            worst: None,
+        let Some((_, first)) = failures.first() else {
+            return;
         };
-        let lookback = self.now.saturating_sub(LOOKBACK_MINUTES * MINUTE_MS)..Millis::MAX;
-        let had_outage = self
-            .latest_incident(&fleet)
-            .is_some_and(|it| it.overlaps(&lookback));
+        let had_outage = self.had_outage(&first.symptom);
         let newest_ms = live.fleet_windows().last().map_or(0, |it| it.0.start);
         failures.retain(|(name, failure)| {
             let (name, class) = (*name, failure.symptom.failure_class());
@@ -177,6 +172,23 @@ impl FleetHealthCheck<'_> {
                 *start_ms = first.map_or(*start_ms, |it| it.0.start);
             }
         }
+    }
+
+    /// Whether the whole fleet failed recently, or so many subjects had this symptom that the limit may have held back others.
+    fn had_outage(&self, symptom: &HealthSymptom) -> bool {
+        let lookback = self.now.saturating_sub(LOOKBACK_MINUTES * MINUTE_MS)..Millis::MAX;
+        let fleet = HealthSymptom::Fleet {
+            requests: 0,
+            failed: 0,
+            worst: None,
+        };
+        let key = symptom.incident_key(self.fleet);
+        let similar = self.state.incidents().filter(|it| {
+            (&it.key.kind, &it.key.fleet) == (&key.kind, &key.fleet) && it.overlaps(&lookback)
+        });
+        self.latest_incident(&fleet)
+            .is_some_and(|it| it.overlaps(&lookback))
+            || similar.count() >= MAX_FINDINGS_IN_OUTAGE
     }
 
     /// Adds a failure's start, and the version that introduced it. `blamed` has the versions of the fleet's other failures. Returns

@@ -278,3 +278,17 @@ fn the_fleets_finding_names_the_endpoint_that_fails_now() {
     };
     assert_eq!(worst, Some(("/now".into(), "GET".into())));
 }
+
+#[test]
+fn a_node_that_has_recovered_without_an_incident_is_not_reported() {
+    let mut group = TestCluster::bootstrapped();
+    let mut is_reported = Vec::new();
+    for (good, failed) in [(0, 30), (10, 0)] {
+        group.advance(MINUTE_MS);
+        group.send(1, sample(group.now, vec![responses("/a", 5_000, 0)]));
+        group.send(2, sample(group.now, vec![responses("/a", good, failed)]));
+        let symptoms = symptoms(&group);
+        is_reported.push((symptoms.iter()).any(|it| matches!(it, HealthSymptom::Node { .. })));
+    }
+    assert_eq!(is_reported, [true, false]);
+}

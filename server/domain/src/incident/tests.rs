@@ -287,3 +287,13 @@ fn the_oldest_ended_incident_is_pruned_and_an_open_one_never() {
     let oldest = leader.group.state.incidents().rev().take(2);
     assert_eq!(oldest.map(|it| it.id).collect::<Vec<_>>(), [1, 3]);
 }
+
+#[test]
+fn the_incident_of_a_removed_fleet_ends_without_waiting_for_a_relapse() {
+    let mut leader = SimulatedLeader::new();
+    let mut problem = observation("requests-failing", IncidentSeverity::Critical);
+    problem.key.fleet = Some("removed".parse().unwrap());
+    leader.observe(&[problem]);
+    leader.observe_for(10_000, &[]);
+    assert!(!leader.only_incident("requests-failing").is_open());
+}

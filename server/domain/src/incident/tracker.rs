@@ -113,7 +113,13 @@ impl IncidentTracker {
                 (None, _) if is_warming_up => None,
                 (None, IncidentStatus::Recovering { since_ms }) => {
                     // Nothing was observed without a leader, and the nodes deliver the statistics of that time late.
-                    let delay_ms = end_delay_ms(incident);
+                    let is_fleet_removed =
+                        (incident.key.fleet.as_ref()).is_some_and(|it| state.fleet(it).is_none());
+                    let delay_ms = if is_fleet_removed {
+                        0
+                    } else {
+                        end_delay_ms(incident)
+                    };
                     let is_due = now.abs_diff(since_ms) >= delay_ms
                         && now.abs_diff(self.created_ms) >= delay_ms.min(FLEET_END_DELAY_MS);
                     is_due.then_some(IncidentCommand::End { id })

@@ -223,6 +223,17 @@ fn failing_requests_take_precedence_while_any_node_is_active() {
 }
 
 #[test]
+fn the_loss_of_all_ephemeral_nodes_takes_precedence_over_failing_requests() {
+    let mut status = status();
+    status.incidents = vec![
+        failing_requests(),
+        node_incident("no-nodes", Severity::Critical),
+    ];
+    let incident = evaluate(&status, &[node("a")]).incident;
+    assert_eq!(incident.unwrap().kind, "no-nodes");
+}
+
+#[test]
 fn only_an_active_incident_of_this_fleet_or_the_group_changes_the_verdict() {
     let later = Some("2026-11-18T00:00:00Z".to_owned());
     for (incident, expected) in [

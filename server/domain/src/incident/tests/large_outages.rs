@@ -162,3 +162,35 @@ fn a_version_that_did_not_call_a_backend_is_not_blamed_when_a_later_one_does() {
         assert_ne!(version, Some(2), "at second {second}");
     }
 }
+
+#[test]
+fn quiet_endpoints_that_the_limit_held_back_open_nothing_after_their_recovery() {
+    /// A busy endpoint, and twelve with these successes and failures.
+    const fn endpoints(good: u64, failed: u64) -> [(&'static str, u64, u64); 13] {
+        let paths = [
+            "/1", "/2", "/3", "/4", "/5", "/6", "/7", "/8", "/9", "/10", "/11", "/12",
+        ];
+        let mut all = [("/busy", 5_000, 0); 13];
+        let mut index = 0;
+        while index < paths.len() {
+            all[index] = (paths[index], good, failed);
+            index += 1;
+        }
+        all
+    }
+    const WORK: &[(&str, u64, u64)] = &endpoints(2, 0);
+    const FAIL: &[(&str, u64, u64)] = &endpoints(0, 2);
+    for (status, kind, expected) in [(499, "endpoint-hanging", 3), (500, "endpoint-failing", 10)] {
+        for second in [0, 20, 40] {
+            let mut leader = SimulatedLeader::new();
+            leader.serve(30_000 + second * 1_000, traffic(WORK));
+            let outage = Traffic {
+                status: Some(status),
+                ..traffic(FAIL)
+            };
+            leader.serve(170_000, outage);
+            leader.serve(4 * MINUTE_MS, traffic(WORK));
+            assert_eq!(leader.incidents(kind).len(), expected, "{kind} {second}");
+        }
+    }
+}
