@@ -249,6 +249,13 @@ fn format_details(incident: &api::Incident) -> String {
 /// The command that lists why the incident's requests fail.
 fn causes_command(incident: &api::Incident) -> Option<String> {
     let fleet = incident.fleet.as_ref()?;
-    (incident.kind.ends_with("-failing") || incident.kind == "endpoint-hanging")
-        .then(|| format!("`krakend-cluster-manager failures --fleet {fleet}`"))
+    let command = match incident.kind.as_str() {
+        // No call has failed, so only the samples show the slow backend.
+        "endpoint-hanging" => "requests --status 499",
+        kind if kind.ends_with("-failing") => "failures",
+        _ => return None,
+    };
+    Some(format!(
+        "`krakend-cluster-manager {command} --fleet {fleet}`"
+    ))
 }

@@ -56,8 +56,9 @@ pub struct RequestsArgs {
 
 impl FailuresArgs {
     pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
+        let fleet = self.fleet.clone();
         let list: api::BackendFailureReport = self.get(client, "/v1/failures", Vec::new()).await?;
-        output.print(&list, format_failures)
+        output.print(&list, |it| format_failures(it, &fleet))
     }
 
     async fn get<T: DeserializeOwned>(
@@ -91,15 +92,18 @@ impl RequestsArgs {
             ("search", self.search),
             ("limit", Some(self.limit.to_string())),
         ];
+        let fleet = self.scope.fleet.clone();
         let list: api::RequestSearchResult = self.scope.get(client, "/v1/requests", query).await?;
-        output.print(&list, format_requests)
+        output.print(&list, |it| format_requests(it, &fleet))
     }
 }
 
-fn format_requests(list: &api::RequestSearchResult) -> String {
+fn format_requests(list: &api::RequestSearchResult, fleet: &str) -> String {
     let mut lines: Vec<_> = list.requests.iter().rev().map(format_request).collect();
     if lines.is_empty() {
-        lines.push("No failed or slow request matches".into());
+        lines.push(format!(
+            "No failed or slow request matches in fleet {fleet}"
+        ));
     }
     if list.has_more {
         lines.push("Older requests match too: narrow the search, or raise --limit".into());
@@ -156,7 +160,7 @@ fn details(call: &api::BackendCall) -> String {
         .unwrap_or_default()
 }
 
-fn format_failures(list: &api::BackendFailureReport) -> String {
+fn format_failures(list: &api::BackendFailureReport, fleet: &str) -> String {
     let mut table = table(&["calls", "endpoint", "backend", "nodes", "last", "cause"]);
     for it in &list.failures {
         let cause = format!("{}{}", it.call.title, details(&it.call));
@@ -170,7 +174,7 @@ fn format_failures(list: &api::BackendFailureReport) -> String {
         ]);
     }
     let text = if list.failures.is_empty() {
-        "No failed call to a backend matches".into()
+        format!("No failed call to a backend matches in fleet {fleet}")
     } else {
         table.to_string()
     };
