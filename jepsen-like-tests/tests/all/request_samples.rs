@@ -55,7 +55,7 @@ async fn publish_failing_endpoints(fleet: &TestFleet, closing: &str) -> Result<(
         ),
         ("breaker", json!([breaker])),
         ("slow", json!([backend(&healthy, "/slow")])),
-        ("fine", json!([backend(&healthy, "/users/1")])),
+        ("fine", json!([backend(&healthy, "/documents/{id}")])),
         ("upload", json!([backend(&healthy, "/orders/1")])),
     ];
     let logging =
@@ -211,6 +211,24 @@ async fn assert_a_stalled_upload_is_the_clients_fault(fleet: &TestFleet) -> Resu
     Ok(())
 }
 
+async fn assert_other_faults_of_clients_are_no_server_errors(fleet: &TestFleet) -> Result<()> {
+    let response = HttpRequest::get("/fine/a%0Ab")
+        .send(fleet.pool.public(0), TIMEOUT)
+        .await?;
+    ensure!(response.status == 500);
+    let sample = wait_for_sample(fleet, "search=fine/a%250Ab").await?;
+    ensure!(sample["status"] == 400, "{sample}");
+
+    let mut client = TcpStream::connect(fleet.pool.public(0)).await?;
+    let head = "POST /upload/left HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\n{";
+    client.write_all(head.as_bytes()).await?;
+    tokio::time::sleep(Duration::from_millis(600)).await;
+    drop(client);
+    let sample = wait_for_sample(fleet, "search=upload/left").await?;
+    ensure!(sample["status"] == 408, "{sample}");
+    Ok(())
+}
+
 async fn assert_settings_reduce_the_samples(fleet: &TestFleet) -> Result<()> {
     call(fleet, 1, "refused").await?;
     call(fleet, 2, "refused").await?;
@@ -293,6 +311,7 @@ async fn run_all_checks(managers: usize, gateway: &str) -> Result<()> {
     publish_failing_endpoints(&fleet, &closing).await?;
     assert_each_cause_is_found(&fleet).await?;
     assert_a_stalled_upload_is_the_clients_fault(&fleet).await?;
+    assert_other_faults_of_clients_are_no_server_errors(&fleet).await?;
     assert_settings_reduce_the_samples(&fleet).await?;
     assert_only_the_fleets_operators_see_samples(&fleet).await?;
 

@@ -20,6 +20,13 @@ pub fn decode(path: &str) -> Option<Cow<'_, str>> {
     }
 }
 
+/// Whether a path can still be part of a URL after decoding. KrakenD fills decoded parameters into its backends' URLs, and fails
+/// on a control character or a stray `%`.
+pub fn is_valid_when_decoded(path: &str) -> bool {
+    decode(path)
+        .is_some_and(|it| !it.bytes().any(|it| it.is_ascii_control()) && decode(&it).is_some())
+}
+
 /// Decodes the letters, digits and `-._~` of a path, which keeps its meaning (RFC 3986, 6.2.2.2).
 pub fn decode_unreserved(path: &str) -> String {
     let mut parts = path.split('%');

@@ -64,9 +64,17 @@ impl UploadMonitor {
 
     /// Whether the timeout is nearly used up, and the request has spent at least half of its time waiting for the client.
     pub(crate) fn is_overdue(&self) -> bool {
-        let (elapsed, wait) = (self.started.elapsed(), self.lock());
-        let waited = wait.total + wait.since.map_or(Duration::ZERO, |it| it.elapsed());
-        is_overdue(waited, elapsed, self.timeout)
+        is_overdue(self.waited(), self.started.elapsed(), self.timeout)
+    }
+
+    /// Whether the request has spent at least half of its time waiting for the client.
+    pub(crate) fn is_slow(&self) -> bool {
+        is_overdue(self.waited(), self.started.elapsed(), Duration::ZERO)
+    }
+
+    fn waited(&self) -> Duration {
+        let wait = self.lock();
+        wait.total + wait.since.map_or(Duration::ZERO, |it| it.elapsed())
     }
 
     fn lock(&self) -> MutexGuard<'_, ClientWait> {

@@ -6,10 +6,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use http::uri::PathAndQuery;
-use http::{HeaderMap, HeaderValue, Method};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
 
 use super::types::{BackendCall, FailureKind, RequestSample, printable};
 use super::{RequestSampler, SampleDetail, SampleOptions, wall_clock_ms};
+use crate::exchange::escape;
 use crate::exchange::upload::UploadMonitor;
 use crate::statistics::{BackendSeries, EndpointSeries};
 
@@ -138,6 +139,24 @@ impl RequestTrace {
     pub(crate) fn is_upload_overdue(&self) -> bool {
         let findings = self.lock();
         findings.upload.as_ref().is_some_and(|it| it.is_overdue())
+    }
+
+    /// The status under which a request counts that has ended with 499 or 500 through its client's fault.
+    #[cold]
+    pub(crate) fn client_fault_status(&self, status: u16) -> Option<StatusCode> {
+        let findings = self.lock();
+        let upload = findings.upload.as_ref();
+        if status != StatusCode::INTERNAL_SERVER_ERROR {
+            return upload
+                .filter(|it| it.is_slow())
+                .map(|_| StatusCode::REQUEST_TIMEOUT);
+        }
+        if upload.is_some_and(|it| it.is_overdue()) {
+            return Some(StatusCode::REQUEST_TIMEOUT);
+        }
+        let path = self.target.as_ref()?.path();
+        (findings.calls.is_empty() && !escape::is_valid_when_decoded(path))
+            .then_some(StatusCode::BAD_REQUEST)
     }
 
     /// Takes the request id from an error response, for backends that assign it themselves.

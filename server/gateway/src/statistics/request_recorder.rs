@@ -1,7 +1,7 @@
 //! Counts each request once, by the same rules for the embedded gateway and in front of a real KrakenD.
 //!
 //! A response that is cut off after its head counts as 502 or 504, because its client has no use for it whatever the head said.
-//! A request that times out over its client's upload counts as 408, although the client gets KrakenD's 500.
+//! KrakenD also responds with 500 to some faults of a client, which count as 400 or 408 so that no client can open an incident.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -82,7 +82,7 @@ impl RequestRecorder {
         self.is_incomplete = true;
     }
 
-    /// Counts the request as 408 if it fails while this upload is overdue.
+    /// Counts the request as 408 if it fails over this upload.
     pub fn set_upload(&mut self, upload: Arc<UploadMonitor>) {
         if let Some(trace) = &self.trace {
             trace.set_upload(upload);
@@ -141,9 +141,10 @@ impl Drop for RequestRecorder {
             self.set_status(StatusCode::GATEWAY_TIMEOUT);
         }
         if matches!(self.status, CLIENT_CLOSED_REQUEST | 500)
-            && self.trace.as_ref().is_some_and(|it| it.is_upload_overdue())
+            && let Some(trace) = &self.trace
+            && let Some(status) = trace.client_fault_status(self.status)
         {
-            self.set_status(StatusCode::REQUEST_TIMEOUT);
+            self.set_status(status);
         }
         let latency = self.head_latency.unwrap_or(elapsed);
         self.finish_trace(latency);
