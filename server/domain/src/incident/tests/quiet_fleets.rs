@@ -29,10 +29,13 @@ fn a_stray_error_neither_starts_a_later_outage_nor_hides_its_version() {
 #[test]
 fn no_warning_follows_a_short_outage() {
     for second in (0..60).step_by(10) {
-        let mut leader = quiet_until(second);
-        leader.serve(STEP_MS, traffic(&[("/a", 0, 8)]));
-        leader.serve(15 * MINUTE_MS, traffic(WORKS));
-        assert!(!leader.only_incident("requests-failing").is_open());
+        let mut leader = SimulatedLeader::new();
+        leader.serve(15 * MINUTE_MS + second * 1_000, Traffic::default());
+        leader.serve(STEP_MS, traffic(&[("/a", 0, 5)]));
+        leader.serve(15 * MINUTE_MS, traffic(&[("/a", 25, 0)]));
+        let incident = leader.only_incident("requests-failing");
+        assert_eq!(incident.severity, IncidentSeverity::Critical);
+        assert!(!incident.is_open());
     }
 }
 
