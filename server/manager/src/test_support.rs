@@ -97,6 +97,12 @@ impl TestGroup {
 
     /// Rolls out v2 to the node, and fails the rollout. The node has not applied the rollback yet.
     pub fn fail_rollout(&mut self, reason: RolloutReason) {
+        self.begin_rollback(reason);
+        self.advance_rollout(RolloutStep::FinishRollback);
+    }
+
+    /// Like [`Self::fail_rollout`], but the rollout still waits for the node to go back.
+    pub fn begin_rollback(&mut self, reason: RolloutReason) {
         self.publish(RolloutOptions::default());
         self.acknowledge(1, None);
         let mut options = RolloutOptions::default();
@@ -106,7 +112,6 @@ impl TestGroup {
         self.advance_rollout(RolloutStep::Switch(vec![NODE]));
         self.acknowledge(2, None);
         self.advance_rollout(RolloutStep::Fail(reason, None));
-        self.advance_rollout(RolloutStep::FinishRollback);
     }
 
     fn advance_rollout(&mut self, step: RolloutStep) {

@@ -65,9 +65,9 @@ const MANAGER_ENDPOINTS: [(&str, &str); 14] = [
 pub enum DebugCommand {
     /// Collect state, metrics, settings and logs of all reachable managers and nodes into a .tar.gz
     ///
-    /// Secrets are removed: tokens, keys, licences, passwords and credentials in URLs. The archive lists the configuration
-    /// versions, but does not include their documents. It has the nodes' own log lines, but not their gateways', which quote clients'
-    /// requests and backends' responses; `nodes log` shows those.
+    /// Secrets are removed: tokens, keys, licences, passwords and credentials in URLs. In a backend's path, only what looks
+    /// generated is recognised. The archive lists the configuration versions, but does not include their documents. It has the
+    /// nodes' own log lines, but not their gateways', which quote clients' requests and backends' responses; `nodes log` shows those.
     Bundle {
         /// File to write; `-` writes to standard output [default: krakend-cluster-<time>.tar.gz]
         file: Option<PathBuf>,

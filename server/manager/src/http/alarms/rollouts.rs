@@ -14,6 +14,8 @@ use crate::{alarm::ActiveAlarm, http::handlers::staged::rollout_view};
 /// Long enough for the leader to evaluate the rules several times.
 const REPLACED_FAILURE_MS: u64 = 10_000;
 const RETURNED_NODE_DELAY_MS: u64 = 30_000;
+/// A rollback is the remedy, so it is critical only if it takes this long.
+const SLOW_ROLLBACK_MS: u64 = 30_000;
 
 /// Returns at most one alarm per fleet, for its latest rollout.
 pub fn alarms(state: &ClusterState, now: Millis) -> Vec<ActiveAlarm> {
@@ -144,13 +146,15 @@ fn rollout_alarm(state: &ClusterState, rollout: &Rollout, now: Millis) -> Option
     };
     let description =
         format!("fleet {fleet}: {subject} by {author} {status}: {reason}{punctuation}");
+    let is_being_repaired =
+        rollout.phase == RolloutPhase::RollingBack && now < rollout.since_ms + SLOW_ROLLBACK_MS;
     let alarm = ActiveAlarm::new(kind, rollout.since_ms, description)
         .fleet(fleet)
         .advice(&format!(" {advice}"));
     Some(
         alarm
             .subject(IncidentSubject::Rollout(rollout.id))
-            .critical_if(affects_clients),
+            .critical_if(affects_clients && !is_being_repaired),
     )
 }
 
@@ -190,13 +194,32 @@ pub fn register_metrics(state: &ClusterState, registry: &mut Registry) {
 
 #[cfg(test)]
 mod tests {
-    use krakend_domain::GatewayKind;
+    use krakend_domain::{GatewayKind, IncidentSeverity, NodeRef};
 
     use super::*;
-    use crate::test_support::TestGroup;
+    use crate::test_support::{NODE, TestGroup};
 
     fn alarm(group: &TestGroup) -> ActiveAlarm {
         alarms(&group.state, group.now).remove(0)
+    }
+
+    #[test]
+    fn a_rollback_is_critical_only_if_it_is_slow() {
+        let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
+        let node = NodeRef {
+            id: NODE,
+            name: "a".into(),
+        };
+        group.begin_rollback(RolloutReason::Restarts { node, restarts: 3 });
+        assert_eq!(
+            alarm(&group).observation.severity,
+            IncidentSeverity::Warning
+        );
+        group.advance_minutes(1);
+        assert_eq!(
+            alarm(&group).observation.severity,
+            IncidentSeverity::Critical
+        );
     }
 
     #[test]
