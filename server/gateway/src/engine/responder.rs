@@ -161,7 +161,7 @@ impl EndpointResponder {
 
     fn monitor_upload(&self, body: ClientBody, trace: Option<&RequestTrace>) -> ClientBody {
         match (body, trace) {
-            (ClientBody::Stream(body), Some(trace)) => {
+            (ClientBody::Stream(body), Some(trace)) if body.may_stall() => {
                 let (monitor, body) = UploadMonitor::wrap(body, self.timeout, ());
                 trace.set_upload(monitor);
                 ClientBody::Stream(body)

@@ -20,6 +20,7 @@ pub struct BodySender(Arc<BodyChannel>);
 struct BodyChannel {
     /// The body's length, if the client declared one.
     length: Option<u64>,
+    has_arrived: bool,
     state: Mutex<BodyChannelState>,
 }
 
@@ -33,10 +34,12 @@ struct BodyChannelState {
     connection_waker: Option<Waker>,
 }
 
-/// Creates both ends of a channel for one body. `length` is the body's length, if it is known.
-pub fn body_channel(length: Option<u64>) -> (BodySender, BodyReceiver) {
+/// Creates both ends of a channel for one body. `length` is the body's length, if it is known, and `buffered_bytes` have been read
+/// from the connection after the head.
+pub fn body_channel(length: Option<u64>, buffered_bytes: usize) -> (BodySender, BodyReceiver) {
     let channel = Arc::new(BodyChannel {
         length,
+        has_arrived: length.is_some_and(|it| it <= buffered_bytes as u64),
         state: Mutex::default(),
     });
     (BodySender(channel.clone()), BodyReceiver(channel))
@@ -99,6 +102,13 @@ impl Drop for BodySender {
     }
 }
 
+impl BodyReceiver {
+    /// Whether the whole body arrived together with the head.
+    pub fn has_arrived(&self) -> bool {
+        self.0.has_arrived
+    }
+}
+
 impl Drop for BodyReceiver {
     fn drop(&mut self) {
         let connection_waker = self.0.lock().connection_waker.take();
@@ -157,7 +167,7 @@ mod tests {
     #[tokio::test]
     async fn a_body_comes_through_and_ends_with_an_error_when_its_client_goes_away() {
         for disconnects in [false, true] {
-            let (sender, receiver) = body_channel(Some(4));
+            let (sender, receiver) = body_channel(Some(4), 0);
             let reading = tokio::spawn(receiver.collect());
             for chunk in ["ab", "cd"] {
                 std::future::poll_fn(|cx| {

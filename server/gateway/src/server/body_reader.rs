@@ -26,7 +26,11 @@ pub(super) struct RequestBodyReader {
 }
 
 impl RequestBodyReader {
-    pub(super) fn new(head: &RequestHead, deadlines: BodyDeadlines) -> (Self, IncomingBody) {
+    pub(super) fn new(
+        head: &RequestHead,
+        buffered_bytes: usize,
+        deadlines: BodyDeadlines,
+    ) -> (Self, IncomingBody) {
         let mut reader = Self {
             decoder: head.body_decoder,
             sender: None,
@@ -36,7 +40,7 @@ impl RequestBodyReader {
         if reader.decoder.is_done() {
             return (reader, IncomingBody::Empty);
         }
-        let (sender, receiver) = http1::body_channel(head.body_decoder.remaining());
+        let (sender, receiver) = http1::body_channel(head.body_decoder.remaining(), buffered_bytes);
         reader.sender = Some(sender);
         (reader, IncomingBody::Http1(receiver))
     }

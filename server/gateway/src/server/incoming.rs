@@ -32,6 +32,17 @@ pub enum IncomingBody {
     Wrapped(Box<dyn WrappedBody>),
 }
 
+impl IncomingBody {
+    /// Whether reading the body may have to wait for the client.
+    pub fn may_stall(&self) -> bool {
+        match self {
+            IncomingBody::Empty => false,
+            IncomingBody::Http1(receiver) => !receiver.has_arrived(),
+            IncomingBody::Wrapped(_) => true,
+        }
+    }
+}
+
 impl Body for IncomingBody {
     type Data = Bytes;
     type Error = io::Error;

@@ -76,6 +76,7 @@ impl RequestTracker {
         body: IncomingBody,
     ) -> IncomingBody {
         let endpoint = (instance.routes.as_ref())
+            .filter(|_| body.may_stall())
             .and_then(|it| it.endpoint_timeout(head.method.as_str(), head.uri.path()));
         let (Some(recorder), Some((endpoint, timeout))) = (&mut self.recorder, endpoint) else {
             return body;
