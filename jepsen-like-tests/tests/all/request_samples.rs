@@ -63,7 +63,7 @@ async fn publish_failing_endpoints(fleet: &TestFleet, closing: &str) -> Result<(
     let endpoints = backends.map(|(name, backends)| {
         let timeout = match name {
             "timeout" => "200ms",
-            "upload" => "1s",
+            "upload" => "4s",
             _ => "20s",
         };
         let method = if name == "upload" { "POST" } else { "GET" };
@@ -188,7 +188,7 @@ async fn assert_a_stalled_upload_is_the_clients_fault(fleet: &TestFleet) -> Resu
     client.write_all(head.as_bytes()).await?;
     // A real KrakenD responds only when the body continues.
     let mut status = [0; 12];
-    let stall = Duration::from_secs(3);
+    let stall = Duration::from_secs(7);
     if (tokio::time::timeout(stall, client.peek(&mut status)).await).is_err() {
         client.write_all(b"}").await?;
     }
@@ -222,7 +222,8 @@ async fn assert_other_faults_of_clients_are_no_server_errors(fleet: &TestFleet) 
     let mut client = TcpStream::connect(fleet.pool.public(0)).await?;
     let head = "POST /upload/left HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\n{";
     client.write_all(head.as_bytes()).await?;
-    tokio::time::sleep(Duration::from_millis(600)).await;
+    // The stall is the input. It is long, so that it is most of the request on a busy machine too.
+    tokio::time::sleep(Duration::from_secs(3)).await;
     drop(client);
     let sample = wait_for_sample(fleet, "search=upload/left").await?;
     ensure!(sample["status"] == 408, "{sample}");
