@@ -1,7 +1,7 @@
 //! Names backends for statistics, samples and incidents, which more users may read than the configuration.
 //!
 //! The secrets that this process has filled in are replaced first. The heuristics may hide only a part of such a value, and its
-//! rest would then no longer be recognised.
+//! rest does not match the registered secret.
 
 /// The label of a backend's host.
 pub fn host_label(host: &str) -> String {

@@ -68,7 +68,7 @@ impl BackendCallError {
         BackendCall {
             failure: Some(kind),
             status,
-            // A secret that is cut off would no longer be recognised.
+            // Redact first, because a truncated secret does not match the registered one.
             error: printable(&krakend_log::redact(&error), MAX_ERROR_BYTES),
             ..BackendCall::default()
         }

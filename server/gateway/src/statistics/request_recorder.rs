@@ -1,7 +1,7 @@
 //! Counts each request once, by the same rules for the embedded gateway and in front of a real KrakenD.
 //!
 //! A response that is cut off after its head counts as 502 or 504, because its client has no use for it whatever the head said.
-//! KrakenD also responds with 500 to some faults of a client, which count as 400 or 408 so that no client can open an incident.
+//! KrakenD also responds with 500 to some faults of a client, which count as 400 or 408 because no server has failed.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
