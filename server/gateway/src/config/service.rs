@@ -72,7 +72,7 @@ pub fn read(linter: &mut ConfigLinter, value: &Value) -> Option<ServiceConfig> {
         port: read_port(linter, &root),
         listen_ip: read_listen_ip(linter, &root),
         read_header_timeout: linter.duration(&root, "read_header_timeout"),
-        write_timeout: linter.duration(&root, "write_timeout"),
+        write_timeout: (linter.duration(&root, "write_timeout")).filter(|it| !it.is_zero()),
         max_shutdown_wait: linter.duration(&root, "max_shutdown_wait_time"),
         is_secure,
         transport: transport::read(linter, &root),

@@ -308,7 +308,8 @@ impl RequestRouter {
             Some(series) => series.clone(),
             None => self.statistics.endpoint(CATCH_ALL, method.as_str()),
         };
-        let recorder = RequestRecorder::new(series, started, request.trace.clone());
+        let mut recorder = RequestRecorder::new(series, started, request.trace.clone());
+        recorder.set_timeout(self.config.write_timeout);
         let checked = params
             .iter()
             .filter(|_| self.config.router.checks_parameters);

@@ -28,6 +28,7 @@ pub struct RouteTable {
     endpoint_count: usize,
     /// The timeouts of each endpoint, by index.
     timeouts: Vec<EndpointTimeouts>,
+    write_timeout: Option<Duration>,
     /// The index of the first endpoint that could not be added.
     first_rejected: Option<usize>,
     redirects_trailing_slash: bool,
@@ -96,7 +97,7 @@ impl RouteTable {
             route: it.route.clone(),
         });
         let mut table = Self::from_entries(endpoints.collect(), &config.router, before_endpoints);
-        let write_timeout = config.write_timeout.filter(|it| !it.is_zero());
+        let write_timeout = config.write_timeout;
         let timeouts = config.endpoints.iter().map(|it| {
             let timeout = it.timeout.min(write_timeout.unwrap_or(Duration::MAX));
             EndpointTimeouts {
@@ -105,6 +106,7 @@ impl RouteTable {
             }
         });
         table.timeouts = timeouts.collect();
+        table.write_timeout = write_timeout;
         for builtin in after_endpoints {
             table.add_builtin(builtin);
         }
@@ -135,6 +137,7 @@ impl RouteTable {
             endpoint_count: endpoints.len(),
             routes: endpoints,
             timeouts: Vec::new(),
+            write_timeout: None,
             first_rejected: None,
             redirects_trailing_slash: router.redirect_trailing_slash,
             redirects_fixed_path: router.redirect_fixed_path,
@@ -229,6 +232,11 @@ impl RouteTable {
     /// The time after which the response to a request is cut off. `None` unless its endpoint is `no-op`.
     pub fn stream_timeout(&self, method: &str, path: &str) -> Option<Duration> {
         self.timeouts.get(self.index_of(method, path)?)?.stream
+    }
+
+    /// The time after which the server cuts any response off.
+    pub fn write_timeout(&self) -> Option<Duration> {
+        self.write_timeout
     }
 
     /// The configured pattern and the `timeout` of a request's endpoint.

@@ -152,7 +152,6 @@ impl GatewayBody {
             return;
         };
         let endpoint_timeout = deadline.map(|it| it.into_std().duration_since(recorder.started()));
-        let write_timeout = write_timeout.filter(|it| !it.is_zero());
         let timeout = endpoint_timeout.into_iter().chain(write_timeout).min();
         recorder.set_timeout(timeout);
         if is_event_stream {

@@ -141,7 +141,7 @@ impl RequestTrace {
         findings.upload.as_ref().is_some_and(|it| it.is_overdue())
     }
 
-    /// The status under which a request counts that has ended with 499 or 500 through its client's fault.
+    /// The status under which a request counts that has ended with 499, 500 or a timeout through its client's fault.
     #[cold]
     pub(crate) fn client_fault_status(&self, status: u16) -> Option<StatusCode> {
         let findings = self.lock();
@@ -179,8 +179,10 @@ impl RequestTrace {
 
     #[cold]
     fn record_sample(&self, series: &EndpointSeries, outcome: RequestOutcome, is_slow: bool) {
-        let may_be_logged = self.source == BackendErrorSource::KrakendLog
-            && (outcome.status == 500 || outcome.is_incomplete);
+        // A 504 without a head is a 500 that came after `write_timeout`.
+        let is_error = matches!(outcome.status, 500 | 504) && !outcome.is_cut_off;
+        let may_be_logged =
+            self.source == BackendErrorSource::KrakendLog && (is_error || outcome.is_incomplete);
         let Findings {
             mut calls,
             response_request_id,

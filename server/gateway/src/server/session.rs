@@ -46,6 +46,14 @@ pub(super) struct ClientTimeouts {
     pub(super) response: Option<Duration>,
 }
 
+/// Sets a request's write deadline, unless it is set already. Call this after polling the handler: the handler's own clock must
+/// start first, or it could take a response that is cut off at the deadline for one that has ended in time.
+pub(super) fn start_write_timeout(deadline: &mut Option<Instant>, timeout: Option<Duration>) {
+    if deadline.is_none() {
+        *deadline = timeout.map(|it| Instant::now() + it);
+    }
+}
+
 pub(super) struct Http1Session<S> {
     pub(super) stream: S,
     /// Bytes that have been received but not yet parsed.
@@ -257,10 +265,7 @@ impl<S: ClientStream> Http1Session<S> {
         client: &ClientConnection<H>,
         head: RequestHead,
     ) -> io::Result<bool> {
-        let write_deadline = self
-            .timeouts
-            .response
-            .map(|timeout| Instant::now() + timeout);
+        let mut write_deadline = None;
         let request_started = self.request_started.take();
         let read_deadline = self.timeouts.request;
         let read_deadline =
@@ -273,7 +278,9 @@ impl<S: ClientStream> Http1Session<S> {
         let mut probe = HalfCloseProbe::default();
         let response = poll_fn(|cx| {
             loop {
-                if let Poll::Ready(response) = handling.as_mut().poll(cx) {
+                let polled = handling.as_mut().poll(cx);
+                start_write_timeout(&mut write_deadline, self.timeouts.response);
+                if let Poll::Ready(response) = polled {
                     return Poll::Ready(io::Result::Ok(response));
                 }
                 // Keep reading the request body, because the handler may be waiting for it.

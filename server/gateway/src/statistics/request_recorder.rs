@@ -95,7 +95,7 @@ impl RequestRecorder {
     }
 
     /// Counts the request as 504 if it is dropped this long after its arrival.
-    pub(crate) fn set_timeout(&mut self, timeout: Option<Duration>) {
+    pub fn set_timeout(&mut self, timeout: Option<Duration>) {
         self.timeout = timeout;
     }
 
@@ -137,10 +137,11 @@ impl Drop for RequestRecorder {
             return self.series.add_bytes(self.bytes_sent);
         }
         let elapsed = self.started.elapsed();
-        if self.timeout.is_some_and(|it| elapsed >= it) {
+        let is_timed_out = self.timeout.is_some_and(|it| elapsed >= it);
+        if is_timed_out {
             self.set_status(StatusCode::GATEWAY_TIMEOUT);
         }
-        if matches!(self.status, CLIENT_CLOSED_REQUEST | 500)
+        if (is_timed_out || matches!(self.status, CLIENT_CLOSED_REQUEST | 500))
             && let Some(trace) = &self.trace
             && let Some(status) = trace.client_fault_status(self.status)
         {

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use krakend_gateway::samples::{SampleDetail, SampleOptions};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -12,6 +13,12 @@ use crate::runtime_support::{TestRuntime, eventually};
 
 const GET: &str = "GET /a HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
 const POST: &str = "POST /a HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
+/// The preface, an empty SETTINGS frame, and a HEADERS frame for `GET /a`.
+const HTTP2_GET: &str = concat!(
+    "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
+    "\0\0\0\x04\0\0\0\0\0",
+    "\0\0\x12\x01\x05\0\0\0\x01\x02\x03GET\x06\x04http\x04\x02/a\x01\x01x",
+);
 const CHUNKED: &str = "Transfer-Encoding: chunked";
 const EVENTS: &str = "Transfer-Encoding: chunked\r\nContent-Type: text/event-stream";
 const CONTENT_LENGTH: &str = "Content-Length: 100000000";
@@ -66,6 +73,10 @@ async fn assert_counted(backend: SocketAddr, mut root: Value, request: &str, sta
     for kind in gateways() {
         let running = TestRuntime::start(kind.clone()).await;
         let runtime = &running.runtime;
+        runtime.sampler().enable(SampleOptions {
+            detail: SampleDetail::Full,
+            slow_threshold: Duration::MAX,
+        });
         runtime.apply(root.to_string().as_bytes()).await.unwrap();
         let mut client = TcpStream::connect(runtime.local_addr()).await.unwrap();
         client.write_all(request.as_bytes()).await.unwrap();
@@ -100,6 +111,30 @@ async fn a_stream_that_the_write_timeout_cuts_off_counts_as_504() {
     let backend = backend(EVENTS, LARGE_BYTES, BackendBehavior::Repeat).await;
     let root = json!({"timeout": "1h", "write_timeout": "2s"});
     assert_counted(backend, root, POST, 504).await;
+}
+
+#[tokio::test]
+async fn a_stalled_response_that_the_write_timeout_cuts_off_counts_as_504() {
+    let backend = backend(CONTENT_LENGTH, LARGE_BYTES, BackendBehavior::Stall).await;
+    let root = json!({"timeout": "1h", "write_timeout": "1s"});
+    assert_counted(backend, root, GET, 504).await;
+}
+
+#[tokio::test]
+async fn a_request_that_the_write_timeout_ends_before_its_response_counts_as_504() {
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    for request in [POST, HTTP2_GET] {
+        let root = json!({"timeout": "1500ms", "write_timeout": "500ms", "use_h2c": true});
+        assert_counted(silent.local_addr().unwrap(), root, request, 504).await;
+    }
+}
+
+#[tokio::test]
+async fn an_upload_that_stalls_beyond_the_write_timeout_is_the_client_s_error() {
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let request = format!("POST /a HTTP/1.1\r\nHost: x\r\n{CONTENT_LENGTH}\r\n\r\na");
+    let root = json!({"timeout": "2s", "write_timeout": "1s", "read_timeout": "3s"});
+    assert_counted(silent.local_addr().unwrap(), root, &request, 408).await;
 }
 
 #[tokio::test]

@@ -34,6 +34,7 @@ use super::activity::ActiveRequestGuard;
 use super::connection::{ClientConnection, ServerSignals, drive, is_endless_stream};
 use super::incoming::BodyDeadlines;
 use super::large_heads::MAX_ORDINARY_HEAD_BYTES;
+use super::session::start_write_timeout;
 use super::{IncomingBody, PortSettings, RequestHandler};
 use crate::memory_budget::MemoryReservation;
 use request_body::{ConnectionUploads, Http2RequestBody};
@@ -120,19 +121,20 @@ struct StreamExecutor {
 
 impl<F: Future + Send + 'static> Executor<F> for StreamExecutor {
     fn execute(&self, stream: F) {
-        let write_deadline = self.write_timeout.map(|it| Instant::now() + it);
-        let running = run_until_deadline(stream, write_deadline);
+        let running = run_until_deadline(stream, self.write_timeout);
         tokio::spawn(SEND_DEADLINE.scope(Cell::new(None), running));
     }
 }
 
-async fn run_until_deadline(stream: impl Future, write_deadline: Option<Instant>) {
+async fn run_until_deadline(stream: impl Future, write_timeout: Option<Duration>) {
     let mut stream = pin!(stream);
+    let mut write_deadline = None;
     let mut timer: Option<Pin<Box<Sleep>>> = None;
     poll_fn(|cx| {
         if stream.as_mut().poll(cx).is_ready() {
             return Poll::Ready(());
         }
+        start_write_timeout(&mut write_deadline, write_timeout);
         let deadlines = [write_deadline, SEND_DEADLINE.with(Cell::get)];
         let Some(deadline) = deadlines.into_iter().flatten().min() else {
             return Poll::Pending;

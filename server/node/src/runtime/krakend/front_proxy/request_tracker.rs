@@ -60,8 +60,12 @@ impl RequestTracker {
                 None => statistics.begin_request(NO_ROUTE, name, trace),
             }
         };
+        let mut recorder = (health_path != Some(path)).then(begin);
+        if let Some(recorder) = &mut recorder {
+            recorder.set_timeout(routes.and_then(|it| it.write_timeout()));
+        }
         Self {
-            recorder: (health_path != Some(path)).then(begin),
+            recorder,
             method: method.clone(),
             stream_timeout: routes.and_then(|it| it.stream_timeout(name, path)),
             revocation: None,
