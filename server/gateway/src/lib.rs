@@ -21,6 +21,7 @@ mod access;
 mod backend_labels;
 mod body_buffer;
 mod client;
+mod client_wait;
 mod config;
 mod content_coding;
 mod cores;

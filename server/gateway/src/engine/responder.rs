@@ -162,7 +162,7 @@ impl EndpointResponder {
     fn monitor_upload(&self, body: ClientBody, trace: Option<&RequestTrace>) -> ClientBody {
         match (body, trace) {
             (ClientBody::Stream(body), Some(trace)) if body.may_stall() => {
-                let (monitor, body) = UploadMonitor::wrap(body, self.timeout, ());
+                let (monitor, body) = UploadMonitor::start(body, self.timeout, None);
                 trace.set_upload(monitor);
                 ClientBody::Stream(body)
             }

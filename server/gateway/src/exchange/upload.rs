@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 use tokio::time::Instant;
 
+use crate::client_wait::{ClientWait, SharedClientWait};
 use crate::server::IncomingBody;
 
 /// An upload is overdue after this share of the endpoint's timeout. It is below the 85 % after which a merge of several backends
@@ -18,67 +19,55 @@ use crate::server::IncomingBody;
 const OVERDUE_SHARE: f64 = 0.8;
 
 /// The waiting time of one request body.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct UploadMonitor {
     started: Instant,
     timeout: Duration,
-    wait: Mutex<ClientWait>,
-}
-
-#[derive(Debug, Default)]
-struct ClientWait {
-    /// The sum of the waits that have ended.
-    total: Duration,
-    since: Option<Instant>,
+    wait: Arc<dyn SharedClientWait>,
 }
 
 /// Is notified whenever an overdue upload continues or ends, before the body's reader sees that.
-pub trait OverdueUploadListener: Debug + Send + Sync + Unpin + 'static {
+pub trait OverdueUploadListener: Debug + Send + Sync {
     /// Handles one notification.
     fn on_overdue(&mut self);
 }
 
-impl OverdueUploadListener for () {
-    fn on_overdue(&mut self) {}
-}
-
 impl UploadMonitor {
     /// Starts to monitor a request that arrives now at an endpoint with this timeout. Returns the body to use instead.
-    pub fn wrap(
+    pub fn start(
         body: IncomingBody,
         timeout: Duration,
-        listener: impl OverdueUploadListener,
-    ) -> (Arc<Self>, IncomingBody) {
-        let monitor = Arc::new(Self {
-            started: Instant::now(),
+        listener: Option<Box<dyn OverdueUploadListener>>,
+    ) -> (Self, IncomingBody) {
+        let started = Instant::now();
+        let new_monitor = |wait| Self {
+            started,
             timeout,
-            wait: Mutex::default(),
-        });
+            wait,
+        };
+        // The channel has a lock and an allocation already, so it times waits for a fraction of a wrapper's cost.
+        if let (IncomingBody::Http1(receiver), None) = (&body, &listener) {
+            return (new_monitor(receiver.time_waits()), body);
+        }
+        let wait = Arc::new(Mutex::new(ClientWait::default()));
+        let monitor = new_monitor(wait.clone());
         let body = MonitoredBody {
             inner: body,
-            monitor: monitor.clone(),
-            listener,
+            wait,
+            is_waiting: false,
+            listener: listener.map(|it| (it, monitor.clone())),
         };
         (monitor, IncomingBody::Wrapped(Box::new(body)))
     }
 
     /// Whether the timeout is nearly used up, and the request has spent at least half of its time waiting for the client.
     pub(crate) fn is_overdue(&self) -> bool {
-        is_overdue(self.waited(), self.started.elapsed(), self.timeout)
+        is_overdue(self.wait.total(), self.started.elapsed(), self.timeout)
     }
 
     /// Whether the request has spent at least half of its time waiting for the client.
     pub(crate) fn is_slow(&self) -> bool {
-        is_overdue(self.waited(), self.started.elapsed(), Duration::ZERO)
-    }
-
-    fn waited(&self) -> Duration {
-        let wait = self.lock();
-        wait.total + wait.since.map_or(Duration::ZERO, |it| it.elapsed())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, ClientWait> {
-        self.wait.lock().unwrap_or_else(PoisonError::into_inner)
+        is_overdue(self.wait.total(), self.started.elapsed(), Duration::ZERO)
     }
 }
 
@@ -87,27 +76,33 @@ fn is_overdue(waited: Duration, elapsed: Duration, timeout: Duration) -> bool {
 }
 
 #[derive(Debug)]
-struct MonitoredBody<L: OverdueUploadListener> {
+struct MonitoredBody {
     inner: IncomingBody,
-    monitor: Arc<UploadMonitor>,
-    listener: L,
+    wait: Arc<Mutex<ClientWait>>,
+    is_waiting: bool,
+    listener: Option<(Box<dyn OverdueUploadListener>, UploadMonitor)>,
 }
 
-impl<L: OverdueUploadListener> MonitoredBody<L> {
-    fn end_wait(&mut self) {
-        let mut wait = self.monitor.lock();
-        let Some(since) = wait.since.take() else {
+impl MonitoredBody {
+    fn set_waiting(&mut self, is_waiting: bool) {
+        if std::mem::replace(&mut self.is_waiting, is_waiting) == is_waiting {
             return;
-        };
-        wait.total += since.elapsed();
+        }
+        let mut wait = self.wait.lock().unwrap_or_else(PoisonError::into_inner);
+        if is_waiting {
+            return wait.begin();
+        }
+        wait.end();
         drop(wait);
-        if self.monitor.is_overdue() {
-            self.listener.on_overdue();
+        if let Some((listener, monitor)) = &mut self.listener
+            && monitor.is_overdue()
+        {
+            listener.on_overdue();
         }
     }
 }
 
-impl<L: OverdueUploadListener> Body for MonitoredBody<L> {
+impl Body for MonitoredBody {
     type Data = Bytes;
     type Error = io::Error;
 
@@ -116,11 +111,7 @@ impl<L: OverdueUploadListener> Body for MonitoredBody<L> {
         cx: &mut Context<'_>,
     ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         let polled = Pin::new(&mut self.inner).poll_frame(cx);
-        if polled.is_pending() {
-            self.monitor.lock().since.get_or_insert_with(Instant::now);
-        } else {
-            self.end_wait();
-        }
+        self.set_waiting(polled.is_pending());
         polled
     }
 
@@ -133,15 +124,50 @@ impl<L: OverdueUploadListener> Body for MonitoredBody<L> {
     }
 }
 
-impl<L: OverdueUploadListener> Drop for MonitoredBody<L> {
+impl Drop for MonitoredBody {
     fn drop(&mut self) {
-        self.end_wait();
+        self.set_waiting(false);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::task::Waker;
+
     use super::*;
+    use crate::http1::body_channel;
+
+    #[test]
+    fn a_wait_lasts_until_data_the_end_or_the_drop_of_the_body() {
+        for is_wrapped in [false, true] {
+            for has_ended in [false, true] {
+                let (sender, receiver) = body_channel(None, 0);
+                let mut body = IncomingBody::Http1(receiver);
+                if is_wrapped {
+                    body = IncomingBody::Wrapped(Box::new(body));
+                }
+                let (monitor, mut body) = UploadMonitor::start(body, Duration::MAX, None);
+                let is_waiting = || {
+                    let before = monitor.wait.total();
+                    std::thread::sleep(Duration::from_millis(1));
+                    monitor.wait.total() > before
+                };
+                let mut cx = Context::from_waker(Waker::noop());
+                let mut is_ready = || Pin::new(&mut body).poll_frame(&mut cx).is_ready();
+                assert!(!is_waiting());
+                assert!(!is_ready() && is_waiting());
+                sender.send("a".into());
+                assert!(is_ready() && !is_waiting());
+                assert!(!is_ready() && is_waiting());
+                if has_ended {
+                    sender.end(Ok(()));
+                    assert!(is_ready() && !is_waiting());
+                }
+                drop(body);
+                assert!(!is_waiting() && sender.is_receiver_dropped());
+            }
+        }
+    }
 
     #[test]
     fn an_upload_is_overdue_only_if_it_took_most_of_the_timeout() {

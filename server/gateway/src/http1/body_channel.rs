@@ -2,11 +2,15 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
+
+use crate::client_wait::{ClientWait, SharedClientWait};
 
 /// The reader's end of the body channel.
 #[derive(Debug)]
@@ -21,6 +25,7 @@ struct BodyChannel {
     /// The body's length, if the client declared one.
     length: Option<u64>,
     has_arrived: bool,
+    is_receiver_dropped: AtomicBool,
     state: Mutex<BodyChannelState>,
 }
 
@@ -30,6 +35,8 @@ struct BodyChannelState {
     end: Option<io::Result<()>>,
     bytes_read: u64,
     wants_data: bool,
+    /// `None` unless the waits are timed.
+    wait: Option<ClientWait>,
     reader_waker: Option<Waker>,
     connection_waker: Option<Waker>,
 }
@@ -40,6 +47,7 @@ pub fn body_channel(length: Option<u64>, buffered_bytes: usize) -> (BodySender, 
     let channel = Arc::new(BodyChannel {
         length,
         has_arrived: length.is_some_and(|it| it <= buffered_bytes as u64),
+        is_receiver_dropped: AtomicBool::new(false),
         state: Mutex::default(),
     });
     (BodySender(channel.clone()), BodyReceiver(channel))
@@ -48,6 +56,20 @@ pub fn body_channel(length: Option<u64>, buffered_bytes: usize) -> (BodySender, 
 impl BodyChannel {
     fn lock(&self) -> MutexGuard<'_, BodyChannelState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl SharedClientWait for BodyChannel {
+    fn total(&self) -> Duration {
+        (self.lock().wait.as_ref()).map_or(Duration::ZERO, ClientWait::total)
+    }
+}
+
+impl BodyChannelState {
+    fn end_wait(&mut self) {
+        if let Some(wait) = &mut self.wait {
+            wait.end();
+        }
     }
 }
 
@@ -69,7 +91,7 @@ impl BodySender {
 
     /// Whether the reader has dropped its end of the channel.
     pub fn is_receiver_dropped(&self) -> bool {
-        Arc::strong_count(&self.0) == 1
+        self.0.is_receiver_dropped.load(Ordering::Acquire)
     }
 
     /// Passes the next chunk to the waiting reader.
@@ -107,11 +129,21 @@ impl BodyReceiver {
     pub fn has_arrived(&self) -> bool {
         self.0.has_arrived
     }
+
+    /// Times the reader's waits from now on.
+    pub(crate) fn time_waits(&self) -> Arc<dyn SharedClientWait> {
+        self.0.lock().wait = Some(ClientWait::default());
+        self.0.clone()
+    }
 }
 
 impl Drop for BodyReceiver {
     fn drop(&mut self) {
-        let connection_waker = self.0.lock().connection_waker.take();
+        self.0.is_receiver_dropped.store(true, Ordering::Release);
+        let mut state = self.0.lock();
+        state.end_wait();
+        let connection_waker = state.connection_waker.take();
+        drop(state);
         connection_waker.into_iter().for_each(Waker::wake);
     }
 }
@@ -126,15 +158,20 @@ impl Body for BodyReceiver {
     ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         let mut state = self.0.lock();
         if let Some(chunk) = state.chunk.take() {
+            state.end_wait();
             state.bytes_read += chunk.len() as u64;
             return Poll::Ready(Some(Ok(Frame::data(chunk))));
         }
         match &mut state.end {
             Some(end) => {
                 let end = std::mem::replace(end, Ok(()));
+                state.end_wait();
                 return Poll::Ready(end.err().map(Err));
             }
             None => state.wants_data = true,
+        }
+        if let Some(wait) = &mut state.wait {
+            wait.begin();
         }
         state.reader_waker = Some(cx.waker().clone());
         if let Some(connection_waker) = state.connection_waker.take() {

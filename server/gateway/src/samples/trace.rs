@@ -62,7 +62,7 @@ struct Findings {
     response_request_id: Option<HeaderValue>,
     /// The backend whose body is passed through to the client.
     streaming_backend: Option<Arc<BackendSeries>>,
-    upload: Option<Arc<UploadMonitor>>,
+    upload: Option<UploadMonitor>,
 }
 
 #[derive(Debug, Default)]
@@ -131,7 +131,7 @@ impl RequestTrace {
         self.lock().streaming_backend = Some(series.clone());
     }
 
-    pub(crate) fn set_upload(&self, upload: Arc<UploadMonitor>) {
+    pub(crate) fn set_upload(&self, upload: UploadMonitor) {
         self.lock().upload = Some(upload);
     }
 

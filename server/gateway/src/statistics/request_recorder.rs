@@ -83,7 +83,7 @@ impl RequestRecorder {
     }
 
     /// Counts the request as 408 if it fails over this upload.
-    pub fn set_upload(&mut self, upload: Arc<UploadMonitor>) {
+    pub fn set_upload(&mut self, upload: UploadMonitor) {
         if let Some(trace) = &self.trace {
             trace.set_upload(upload);
         }

@@ -86,7 +86,7 @@ impl RequestTracker {
             return body;
         };
         let listener = instance.upload_timeouts.listener(endpoint);
-        let (monitor, body) = UploadMonitor::wrap(body, timeout, listener);
+        let (monitor, body) = UploadMonitor::start(body, timeout, Some(Box::new(listener)));
         recorder.set_upload(monitor);
         body
     }
