@@ -51,6 +51,8 @@ impl KrakendDocument {
         tls_termination::render(&mut root);
         root.insert("listen_ip".into(), json!("127.0.0.1"));
         root.insert("idle_timeout".into(), json!(IDLE_TIMEOUT));
+        // The front proxy enforces `read_timeout` with a 408. KrakenD's own timer would race it with a 500.
+        root.retain(|key, _| !key.eq_ignore_ascii_case("read_timeout"));
         let extra = object_at(&mut root, "extra_config");
 
         let mut spare = ports.iter().copied();
@@ -226,7 +228,7 @@ mod tests {
 
     #[test]
     fn rendering_moves_the_listeners_and_keeps_the_rest() {
-        let source = br#"{"version":3,"name":"n","extra_config":{
+        let source = br#"{"version":3,"name":"n","Read_Timeout":"2s","extra_config":{
             "telemetry/metrics":{"listen_address":":8090","proxy_disabled":true},
             "telemetry/opentelemetry":{"exporters":{"Prometheus":[{"name":"mine","port":9000}]}},
             "router":{"health_path":"/up"}}}"#;
@@ -251,6 +253,7 @@ mod tests {
                 {"name": EXPORTER_NAME, "port": 4003, "host": "127.0.0.1"}]}})
         );
         assert_eq!(file["name"], "n");
+        assert_eq!(file.get("Read_Timeout"), None);
         assert_eq!(extra["router"]["health_path"], "/up");
         assert_eq!(extra["router"]["trusted_proxies"], json!(["127.0.0.1"]));
     }
@@ -274,7 +277,7 @@ mod tests {
             br#"{"version":3,"tls":{"public_key":"a","private_key":"b"},"extra_config":{"security/http":{"ssl_redirect":true}}}"#,
             br#"{"version":3,"listen_ip":"10.0.0.1","extra_config":{}}"#,
             br#"{"version":3,"extra_config":{"github_com/devopsfaith/krakend-metrics":{"listen_address":":8090","proxy_disabled":true}}}"#,
-            br#"{"version":3,"idle_timeout":"5s","extra_config":{"router":{"health_path":"/up","trusted_proxies":["10.0.0.0/8"]}}}"#,
+            br#"{"version":3,"idle_timeout":"5s","read_timeout":"2s","extra_config":{"router":{"health_path":"/up","trusted_proxies":["10.0.0.0/8"]}}}"#,
             br#"{"version":3,"extra_config":{"telemetry/opentelemetry":{"exporters":{"prometheus":[{"name":"mine"}]}}}}"#,
         ];
         for source in sources {
