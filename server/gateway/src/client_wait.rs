@@ -7,11 +7,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The waits of one request body.
-#[derive(Debug, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ClientWait {
     /// The sum of the waits that have ended.
     total: Duration,
     since: Option<Instant>,
+    last_ended: Option<Instant>,
 }
 
 impl ClientWait {
@@ -23,7 +24,7 @@ impl ClientWait {
     /// Ends the current wait, if there is one.
     pub(crate) fn end(&mut self) {
         if let Some(since) = self.since.take() {
-            self.total += since.elapsed();
+            self.total += *self.last_ended.insert(Instant::now()) - since;
         }
     }
 
@@ -31,16 +32,22 @@ impl ClientWait {
     pub(crate) fn total(&self) -> Duration {
         self.total + self.since.map_or(Duration::ZERO, |it| it.elapsed())
     }
+
+    /// The time since the last wait ended. Zero during a wait, and before the first.
+    pub(crate) fn time_since_end(&self) -> Duration {
+        let last_ended = self.last_ended.filter(|_| self.since.is_none());
+        last_ended.map_or(Duration::ZERO, |it| it.elapsed())
+    }
 }
 
 /// Shares a body's [`ClientWait`] with others than its reader.
 pub(crate) trait SharedClientWait: Debug + Send + Sync {
-    /// See [`ClientWait::total`].
-    fn total(&self) -> Duration;
+    /// A copy of the waits so far.
+    fn snapshot(&self) -> ClientWait;
 }
 
 impl SharedClientWait for Mutex<ClientWait> {
-    fn total(&self) -> Duration {
-        self.lock().unwrap_or_else(PoisonError::into_inner).total()
+    fn snapshot(&self) -> ClientWait {
+        *self.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

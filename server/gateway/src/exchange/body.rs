@@ -164,6 +164,7 @@ impl GatewayBody {
         let Some(recorder) = &mut self.0.recorder else {
             return;
         };
+        recorder.end_body_stall();
         match frame {
             // The recorder changes this status to 504 if the timeout has expired.
             Some(Err(_)) => return recorder.set_status(StatusCode::BAD_GATEWAY),
@@ -173,6 +174,13 @@ impl GatewayBody {
         // The server may not poll again after the last frame: count now, before the client can see the end.
         if is_complete {
             self.0.recorder = None;
+        }
+    }
+
+    fn record_stall(&mut self) {
+        let has_length = hyper::body::Body::size_hint(self).exact().is_some();
+        if let Some(recorder) = &mut self.0.recorder {
+            recorder.begin_body_stall(has_length);
         }
     }
 
@@ -232,7 +240,10 @@ impl hyper::body::Body for GatewayBody {
         };
         if let Poll::Ready(frame) = &polled {
             this.record_frame(frame.as_ref());
-        } else if let Some(watch) = &mut this.0.revocation {
+            return polled;
+        }
+        this.record_stall();
+        if let Some(watch) = &mut this.0.revocation {
             return watch
                 .poll_revoked(cx)
                 .map(|()| Some(Err(BodyError::Revoked)));

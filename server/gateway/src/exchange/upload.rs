@@ -60,19 +60,42 @@ impl UploadMonitor {
         (monitor, IncomingBody::Wrapped(Box::new(body)))
     }
 
-    /// Whether the timeout is nearly used up, and the request has spent at least half of its time waiting for the client.
+    /// Whether the upload is slow, and the timeout is nearly used up.
     pub(crate) fn is_overdue(&self) -> bool {
-        is_overdue(self.wait.total(), self.started.elapsed(), self.timeout)
+        self.timing().is_overdue(self.timeout)
     }
 
-    /// Whether the request has spent at least half of its time waiting for the client.
+    /// Whether the request's duration so far is due to its client.
     pub(crate) fn is_slow(&self) -> bool {
-        is_overdue(self.wait.total(), self.started.elapsed(), Duration::ZERO)
+        self.timing().is_slow()
+    }
+
+    fn timing(&self) -> UploadTiming {
+        let wait = self.wait.snapshot();
+        UploadTiming {
+            waited: wait.total(),
+            since_last_wait: wait.time_since_end(),
+            elapsed: self.started.elapsed(),
+        }
     }
 }
 
-fn is_overdue(waited: Duration, elapsed: Duration, timeout: Duration) -> bool {
-    elapsed.as_secs_f64() >= timeout.as_secs_f64() * OVERDUE_SHARE && waited >= elapsed / 2
+struct UploadTiming {
+    waited: Duration,
+    since_last_wait: Duration,
+    elapsed: Duration,
+}
+
+impl UploadTiming {
+    /// A backend that had the body for the last fifth of the time is responsible, or slow uploads would hide its hang.
+    fn is_slow(&self) -> bool {
+        self.waited >= self.elapsed / 2
+            && self.since_last_wait <= self.elapsed.mul_f64(1.0 - OVERDUE_SHARE)
+    }
+
+    fn is_overdue(&self, timeout: Duration) -> bool {
+        self.elapsed >= timeout.mul_f64(OVERDUE_SHARE) && self.is_slow()
+    }
 }
 
 #[derive(Debug)]
@@ -148,9 +171,9 @@ mod tests {
                 }
                 let (monitor, mut body) = UploadMonitor::start(body, Duration::MAX, None);
                 let is_waiting = || {
-                    let before = monitor.wait.total();
+                    let before = monitor.timing().waited;
                     std::thread::sleep(Duration::from_millis(1));
-                    monitor.wait.total() > before
+                    monitor.timing().waited > before
                 };
                 let mut cx = Context::from_waker(Waker::noop());
                 let mut is_ready = || Pin::new(&mut body).poll_frame(&mut cx).is_ready();
@@ -172,10 +195,18 @@ mod tests {
     #[test]
     fn an_upload_is_overdue_only_if_it_took_most_of_the_timeout() {
         let s = Duration::from_secs;
-        let is_overdue = |waited, elapsed| is_overdue(s(waited), s(elapsed), s(10));
-        assert!(is_overdue(10, 10));
-        assert!(is_overdue(6, 10));
-        assert!(!is_overdue(7, 7), "there is time left");
-        assert!(!is_overdue(4, 10), "the backend took longer");
+        let is_overdue = |waited, since_last_wait, elapsed| {
+            let timing = UploadTiming {
+                waited: s(waited),
+                since_last_wait: s(since_last_wait),
+                elapsed: s(elapsed),
+            };
+            timing.is_overdue(s(10))
+        };
+        assert!(is_overdue(10, 0, 10));
+        assert!(is_overdue(6, 1, 10));
+        assert!(!is_overdue(7, 0, 7), "there is time left");
+        assert!(!is_overdue(4, 0, 10), "the backend read slowly");
+        assert!(!is_overdue(6, 4, 10), "the backend had time to respond");
     }
 }

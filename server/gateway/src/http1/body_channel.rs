@@ -5,7 +5,6 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
@@ -60,8 +59,8 @@ impl BodyChannel {
 }
 
 impl SharedClientWait for BodyChannel {
-    fn total(&self) -> Duration {
-        (self.lock().wait.as_ref()).map_or(Duration::ZERO, ClientWait::total)
+    fn snapshot(&self) -> ClientWait {
+        self.lock().wait.unwrap_or_default()
     }
 }
 

@@ -14,6 +14,9 @@ use crate::samples::{RequestOutcome, RequestTrace};
 
 /// The status of a request whose client left before the response, as in nginx.
 const CLIENT_CLOSED_REQUEST: u16 = 499;
+/// A client that leaves after waiting this long for a backend's body has given up on it. One that leaves sooner may only have
+/// wanted the head, or a part.
+const MIN_BODY_STALL: Duration = Duration::from_millis(250);
 /// An event stream with at least this timeout is treated as a subscription: it is expected to end by timing out, after which its
 /// client reconnects.
 const MIN_SUBSCRIPTION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -29,6 +32,8 @@ pub struct RequestRecorder {
     head_status: Option<u16>,
     is_incomplete: bool,
     bytes_sent: u64,
+    /// Since when the client has been waiting for a part of the body that the backend owes it.
+    body_stalled_since: Option<Instant>,
     /// The time to the response head. It is used as the latency of an event stream, whose total duration says nothing about the
     /// gateway.
     head_latency: Option<Duration>,
@@ -52,6 +57,7 @@ impl RequestRecorder {
             head_status: None,
             is_incomplete: false,
             bytes_sent: 0,
+            body_stalled_since: None,
             head_latency: None,
             timeout: None,
             is_request_counted: false,
@@ -92,6 +98,19 @@ impl RequestRecorder {
     /// Adds bytes of the response's body.
     pub fn add_bytes(&mut self, bytes: usize) {
         self.bytes_sent += bytes as u64;
+    }
+
+    /// Records that the backend has no data ready. A pause in a body without a declared length counts only before its first byte,
+    /// because such a body may be a stream that its client is expected to leave.
+    pub fn begin_body_stall(&mut self, has_length: bool) {
+        if has_length || self.bytes_sent == 0 {
+            self.body_stalled_since.get_or_insert_with(Instant::now);
+        }
+    }
+
+    /// Records that the body has continued, ended or failed.
+    pub fn end_body_stall(&mut self) {
+        self.body_stalled_since = None;
     }
 
     /// Counts the request as 504 if it is dropped this long after its arrival.
@@ -140,6 +159,10 @@ impl Drop for RequestRecorder {
         let is_timed_out = self.timeout.is_some_and(|it| elapsed >= it);
         if is_timed_out {
             self.set_status(StatusCode::GATEWAY_TIMEOUT);
+        } else if self.status < 400
+            && (self.body_stalled_since).is_some_and(|it| it.elapsed() >= MIN_BODY_STALL)
+        {
+            self.status = CLIENT_CLOSED_REQUEST;
         }
         if (is_timed_out || matches!(self.status, CLIENT_CLOSED_REQUEST | 500))
             && let Some(trace) = &self.trace

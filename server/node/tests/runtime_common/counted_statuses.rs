@@ -41,7 +41,10 @@ async fn backend(
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
-        let chunk = format!("{chunk_bytes:x}\r\n{}\r\n", "a".repeat(chunk_bytes));
+        let chunk = match chunk_bytes {
+            0 => String::new(),
+            _ => format!("{chunk_bytes:x}\r\n{}\r\n", "a".repeat(chunk_bytes)),
+        };
         while let Ok((mut stream, _)) = listener.accept().await {
             let _ = stream.read(&mut [0; 4_096]).await;
             let start = format!("HTTP/1.1 200 OK\r\n{headers}\r\n\r\n{chunk}");
@@ -60,9 +63,26 @@ async fn backend(
     address
 }
 
-/// Sends one request to a `no-op` endpoint of each gateway, reads the response until the request is counted, and asserts the
-/// counted status.
-async fn assert_counted(backend: SocketAddr, mut root: Value, request: &str, status: u16) {
+/// Sends one request, reads the response until the request is counted, and asserts the counted status.
+async fn assert_counted(backend: SocketAddr, root: Value, request: &str, status: u16) {
+    let client = |mut stream: TcpStream| {
+        let request = request.to_owned();
+        async move {
+            stream.write_all(request.as_bytes()).await.unwrap();
+            let _ = stream.read_to_end(&mut Vec::new()).await;
+        }
+    };
+    assert_client_counted(backend, root, client, status, request).await;
+}
+
+/// Runs `client` against a `no-op` endpoint of each gateway until its request is counted, and asserts the counted status.
+async fn assert_client_counted<F: Future<Output = ()> + Send + 'static>(
+    backend: SocketAddr,
+    mut root: Value,
+    client: impl Fn(TcpStream) -> F,
+    status: u16,
+    case: &str,
+) {
     root["version"] = 3.into();
     root["endpoints"] = ["GET", "POST"]
         .map(|method| {
@@ -78,18 +98,17 @@ async fn assert_counted(backend: SocketAddr, mut root: Value, request: &str, sta
             slow_threshold: Duration::MAX,
         });
         runtime.apply(root.to_string().as_bytes()).await.unwrap();
-        let mut client = TcpStream::connect(runtime.local_addr()).await.unwrap();
-        client.write_all(request.as_bytes()).await.unwrap();
-        let reading = tokio::spawn(async move { client.read_to_end(&mut Vec::new()).await });
+        let stream = TcpStream::connect(runtime.local_addr()).await.unwrap();
+        let client = tokio::spawn(client(stream));
         let mut rows = Vec::new();
         eventually("the request is counted", async || {
             rows = runtime.take_statistics().await.endpoints;
             !rows.is_empty()
         })
         .await;
-        reading.abort();
+        client.abort();
         runtime.shutdown(Duration::from_secs(2)).await;
-        assert_eq!(rows[0].status, [(status, 1)].into(), "{kind:?}: {request}");
+        assert_eq!(rows[0].status, [(status, 1)].into(), "{kind:?}: {case}");
     }
 }
 
@@ -135,6 +154,47 @@ async fn an_upload_that_stalls_beyond_the_write_timeout_is_the_client_s_error() 
     let request = format!("POST /a HTTP/1.1\r\nHost: x\r\n{CONTENT_LENGTH}\r\n\r\na");
     let root = json!({"timeout": "2s", "write_timeout": "1s", "read_timeout": "3s"});
     assert_counted(silent.local_addr().unwrap(), root, &request, 408).await;
+}
+
+/// Reads for a while, and then resets the connection.
+async fn give_up(mut stream: TcpStream, after: Duration) {
+    let _ = tokio::time::timeout(after, stream.read_to_end(&mut Vec::new())).await;
+    stream.set_zero_linger().unwrap();
+}
+
+#[tokio::test]
+async fn a_client_that_gives_up_on_a_stalled_body_counts_as_499_unless_it_may_be_a_stream() {
+    for (headers, bytes, status) in [
+        (CONTENT_LENGTH, 0, 499),
+        (CHUNKED, 0, 499),
+        (CONTENT_LENGTH, LARGE_BYTES, 499),
+        (CHUNKED, LARGE_BYTES, 200),
+    ] {
+        let backend = backend(headers, bytes, BackendBehavior::Stall).await;
+        let client = |mut stream: TcpStream| async move {
+            stream.write_all(GET.as_bytes()).await.unwrap();
+            if bytes > 0 {
+                stream.read_u8().await.unwrap();
+            }
+            give_up(stream, Duration::from_millis(1_500)).await;
+        };
+        let case = format!("{headers}, {bytes} bytes");
+        assert_client_counted(backend, json!({"timeout": "1h"}), client, status, &case).await;
+    }
+}
+
+#[tokio::test]
+async fn a_slow_upload_does_not_hide_a_backend_that_hangs_after_it() {
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let client = |mut stream: TcpStream| async move {
+        let head = "POST /a HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\n";
+        stream.write_all(head.as_bytes()).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(2_400)).await;
+        stream.write_all(b"a").await.unwrap();
+        give_up(stream, Duration::from_secs(2)).await;
+    };
+    let (backend, root) = (silent.local_addr().unwrap(), json!({"timeout": "1h"}));
+    assert_client_counted(backend, root, client, 499, "").await;
 }
 
 #[tokio::test]

@@ -198,6 +198,12 @@ impl Body for TrackedBody {
             return Poll::Ready(Some(Err(io::Error::other(BodyError::Revoked))));
         }
         let has_waited = std::mem::replace(&mut self.was_pending, polled.is_pending());
+        let has_length = !self.is_chunked;
+        match &mut self.tracker.recorder {
+            Some(recorder) if polled.is_pending() => recorder.begin_body_stall(has_length),
+            Some(recorder) => recorder.end_body_stall(),
+            None => {}
+        }
         if matches!(polled, Poll::Ready(Some(Err(_)))) {
             self.tracker.set_status(StatusCode::BAD_GATEWAY);
             self.tracker.check_timeout();
