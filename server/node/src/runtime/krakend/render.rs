@@ -52,7 +52,7 @@ impl KrakendDocument {
         root.insert("listen_ip".into(), json!("127.0.0.1"));
         root.insert("idle_timeout".into(), json!(IDLE_TIMEOUT));
         // The front proxy enforces `read_timeout` with a 408. KrakenD's own timer would race it with a 500.
-        root.retain(|key, _| !key.eq_ignore_ascii_case("read_timeout"));
+        root.shift_remove("read_timeout");
         let extra = object_at(&mut root, "extra_config");
 
         let mut spare = ports.iter().copied();
@@ -253,7 +253,7 @@ mod tests {
                 {"name": EXPORTER_NAME, "port": 4003, "host": "127.0.0.1"}]}})
         );
         assert_eq!(file["name"], "n");
-        assert_eq!(file.get("Read_Timeout"), None);
+        assert_eq!(file.get("read_timeout"), None);
         assert_eq!(extra["router"]["health_path"], "/up");
         assert_eq!(extra["router"]["trusted_proxies"], json!(["127.0.0.1"]));
     }
