@@ -374,7 +374,9 @@ async fn a_fleet_is_created_changed_and_removed(
     page.wait_for_element("confirm-name").await?;
     page.paste("confirm-name", "staging").await?;
     page.click("confirm").await?;
-    page.wait_for_match(".side .fleet", "^default").await?;
+    // The drop-down becomes plain text once only one fleet is left.
+    page.wait_for_match(".side .fleet strong", "^default")
+        .await?;
     ensure!(staging().await? == Value::Null);
     Ok(())
 }
