@@ -46,6 +46,7 @@ mod exactly_once;
 mod failover;
 mod faults;
 mod full_disk;
+mod gateway_certificates;
 mod gateway_comparison;
 mod gateway_process;
 mod haproxy;

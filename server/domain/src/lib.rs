@@ -86,7 +86,8 @@ pub use node::{
 };
 pub use node_operations::{ActiveDrain, DrainOrder, FileDrift};
 pub use node_profile::{
-    EjectedHost, LimiterStatus, MAX_EJECTED_HOSTS, NodeCapability, NodeProfile, PROFILE_LEVEL,
+    CertificateValidity, EjectedHost, LimiterStatus, MAX_EJECTED_HOSTS, NodeCapability,
+    NodeProfile, PROFILE_LEVEL,
 };
 pub use notification::{
     DeliveredState, DeliveryFailure, Destination, DestinationConfig, MAX_DESTINATIONS,

@@ -25,6 +25,15 @@ pub struct NodeProfile {
     /// The UDP port of the node's rate limiter, on its gossip address. It is 0 if the node has none.
     pub limiter_port: u16,
     pub limiter_status: LimiterStatus,
+    /// Of the certificates on the node's public port, the one that expires first.
+    pub gateway_certificate: Option<CertificateValidity>,
+}
+
+/// The period in which a certificate is valid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CertificateValidity {
+    pub not_before_ms: crate::Millis,
+    pub not_after_ms: crate::Millis,
 }
 
 /// Whether a node shares its rate limits with its fleet. Append variants at the end: the position is the stored format.

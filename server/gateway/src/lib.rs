@@ -72,8 +72,8 @@ pub use layers::{LOG_TARGET, RevokeError};
 pub use limits::{LimitedClient, LimitedClients, SharedLimiter};
 pub use memory_budget::{BufferLimits, buffered_bytes};
 pub use server::{
-    BindError, ConnectionLimits, IncomingBody, PortSettings, RequestBodyError, RequestHandler,
-    Server, ShutdownOutcome, TlsSettings, TrustedNetwork, dual_stack, listen,
+    BindError, CertificateValidity, ConnectionLimits, IncomingBody, PortSettings, RequestBodyError,
+    RequestHandler, Server, ShutdownOutcome, TlsSettings, TrustedNetwork, dual_stack, listen,
 };
 pub use statistics::{
     BackendStatistics, EndpointStatistics, GatewayStatistics, MAX_SERIES, NO_ROUTE, OTHER,

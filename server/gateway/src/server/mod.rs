@@ -23,7 +23,7 @@ pub use http2::{HeadTranscoder, TranscodeStep};
 pub use incoming::{IncomingBody, RequestBodyError};
 pub use proxy_protocol::TrustedNetwork;
 pub use settings::PortSettings;
-pub use tls::TlsSettings;
+pub use tls::{CertificateValidity, TlsSettings};
 pub(crate) use upgrade::{OnUpgrade, UpgradedConnection, UpgradedStream};
 
 use crate::cores;
@@ -219,6 +219,11 @@ impl Server {
     /// for clients, open connections get no further response.
     pub fn set_port_settings(&self, settings: PortSettings) {
         self.settings.send_replace(Arc::new(settings));
+    }
+
+    /// The validity of the served certificate that expires first. `None` without TLS.
+    pub fn certificate_validity(&self) -> Option<CertificateValidity> {
+        self.settings.borrow().tls.as_ref()?.validity
     }
 
     /// Reloads the certificates from their files. On an error, the previous ones stay in use.

@@ -1,7 +1,7 @@
 //! The title and the area of each kind of incident.
 
 use krakend_domain::{
-    Incident, IncidentKey, IncidentStatus, IncidentSubject, IncidentValue, plural,
+    Incident, IncidentKey, IncidentSeverity, IncidentStatus, IncidentSubject, IncidentValue, plural,
 };
 
 pub(super) fn percent(value: IncidentValue) -> Option<f64> {
@@ -60,6 +60,13 @@ pub(super) fn title(incident: &Incident, subject: &str, value: Option<IncidentVa
         "node-not-serving" => format!("{nodes} serving nothing"),
         "version-refused" => format!("{} refused a version", plural(value.count, "node")),
         "backend-host-ejected" => format!("{} ejected", plural(value.count, "backend host")),
+        "gateway-certificate-expiring" => {
+            let state = match incident.severity {
+                IncidentSeverity::Critical => tense("has expired", "had expired"),
+                _ => tense("expires soon", "was about to expire"),
+            };
+            format!("a TLS certificate of fleet {subject} {state}")
+        }
         "rollout-awaiting-approval" => format!(
             "the rollout of {subject} {} for approval",
             tense("waits", "waited")

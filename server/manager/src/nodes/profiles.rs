@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use krakend_bundle::MANIFEST_KEY;
 use krakend_document::{FLEET_PROTECTIONS, SyntaxVersion, for_each_namespace};
 use krakend_domain::{
-    Command, EjectedHost, LimiterStatus, MAX_EJECTED_HOSTS, NodeCapability, NodeId, NodeProfile,
-    PROFILE_LEVEL,
+    CertificateValidity, Command, EjectedHost, LimiterStatus, MAX_EJECTED_HOSTS, NodeCapability,
+    NodeId, NodeProfile, PROFILE_LEVEL,
 };
 use krakend_proto::node::{self as wire, Heartbeat, Hello};
 use serde_json::Value;
@@ -33,6 +33,7 @@ pub fn from_hello(hello: &Hello) -> NodeProfile {
     NodeProfile {
         ephemeral: hello.ephemeral,
         ejected_hosts: Vec::new(),
+        gateway_certificate: None,
         limiter_port: hello.limiter_port.try_into().unwrap_or(0),
         limiter_status: limiter_status(hello.limiter_status()),
         capabilities: capabilities
@@ -59,6 +60,10 @@ pub fn update(profile: &mut NodeProfile, heartbeat: &Heartbeat) {
     });
     profile.ejected_hosts = hosts.collect();
     profile.limiter_status = limiter_status(heartbeat.limiter_status());
+    profile.gateway_certificate = heartbeat.gateway_certificate.map(|it| CertificateValidity {
+        not_before_ms: it.not_before_ms,
+        not_after_ms: it.not_after_ms,
+    });
 }
 
 /// Proposes the profile unless it is stored. Called with each heartbeat, because the feature level may be raised meanwhile.

@@ -297,6 +297,10 @@ impl GatewayRuntime for EngineHost {
         ejected
     }
 
+    fn certificate_validity(&self) -> Option<krakend_gateway::CertificateValidity> {
+        self.port.certificate_validity()
+    }
+
     async fn take_statistics(&self) -> StatisticsSnapshot {
         if let Some(krakend) = self.active_krakend() {
             krakend.collect().await;

@@ -9,7 +9,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use krakend_bundle::TestSpec;
 use krakend_gateway::samples::RequestSampler;
-use krakend_gateway::{AccessStore, EjectedHost, SharedLimiter, StatisticsSnapshot};
+use krakend_gateway::{
+    AccessStore, CertificateValidity, EjectedHost, SharedLimiter, StatisticsSnapshot,
+};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::sync::mpsc;
@@ -173,6 +175,9 @@ pub trait GatewayRuntime: Send + Sync {
 
     /// The backend hosts that the embedded gateway has ejected.
     fn ejected_hosts(&self) -> Vec<EjectedHost>;
+
+    /// The validity of the public port's certificate that expires first. `None` without TLS.
+    fn certificate_validity(&self) -> Option<CertificateValidity>;
 
     /// The API keys and revocations that both engines enforce.
     fn access(&self) -> &Arc<AccessStore>;

@@ -183,6 +183,10 @@ impl<H: RequestHandler> PublicPort<H> {
         }
     }
 
+    pub(super) fn certificate_validity(&self) -> Option<krakend_gateway::CertificateValidity> {
+        self.state().server.as_ref()?.certificate_validity()
+    }
+
     /// Reloads the certificates of the current configuration.
     pub(super) async fn reload_certificates(&self) -> Result<(), ApplyError> {
         let reloading = self

@@ -363,11 +363,16 @@ impl ManagerSession<'_> {
         let sent_ms = self.node.lease.boot_ms();
         match state.term {
             Some(_) => {
+                let certificate = self.node.runtime.certificate_validity();
                 let heartbeat = wire::Heartbeat {
                     ready,
                     sent_ms,
                     ejected_hosts: ejected_hosts(self.node.runtime.ejected_hosts()),
                     limiter_status: self.node.limiter.status().into(),
+                    gateway_certificate: certificate.map(|it| wire::CertificateValidity {
+                        not_before_ms: it.not_before_ms,
+                        not_after_ms: it.not_after_ms,
+                    }),
                     ..Default::default()
                 };
                 state.send(Outbound::Heartbeat(heartbeat))

@@ -8,16 +8,39 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{RootCertStore, ServerConfig};
+use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::client_verifier::ClientVerifier;
 use super::settings::{ClientCaSettings, KeyPairFiles, TlsSettings};
 use crate::tls::{self, FileChangeStamps, TlsError, load_certificates, message_with_path};
+
+/// The period in which a certificate is valid, in Unix milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CertificateValidity {
+    /// Its start.
+    pub not_before_ms: u64,
+    /// Its end.
+    pub not_after_ms: u64,
+}
+
+impl CertificateValidity {
+    fn of(key: &CertifiedKey) -> Option<Self> {
+        let (_, parsed) = X509Certificate::from_der(key.end_entity_cert().ok()?).ok()?;
+        let to_ms = |seconds: i64| u64::try_from(seconds).unwrap_or(0).saturating_mul(1_000);
+        Some(Self {
+            not_before_ms: to_ms(parsed.validity().not_before.timestamp()),
+            not_after_ms: to_ms(parsed.validity().not_after.timestamp()),
+        })
+    }
+}
 
 /// A port's TLS settings, together with the loaded contents of the files that they name.
 #[derive(Clone, Debug)]
 pub struct LoadedServerTls {
     settings: TlsSettings,
     pub(in crate::server) config: Arc<ServerConfig>,
+    /// Of the certificate that expires first.
+    pub(in crate::server) validity: Option<CertificateValidity>,
     stamps: FileChangeStamps,
     /// The contents of `ca_certs`.
     client_cas: Vec<CertificateDer<'static>>,
@@ -29,10 +52,16 @@ impl LoadedServerTls {
         // Record the files' versions before reading them, so that a file that changes meanwhile is reloaded later.
         let stamps = stamps(&settings);
         let client_cas = client_cas(&settings)?;
-        let config = Arc::new(server_config(&settings, &client_cas)?);
+        let provider = settings.protocols.provider();
+        let keys = settings.keys.iter().map(|it| load_key_pair(it, &provider));
+        let keys: Vec<_> = keys.collect::<Result<_, _>>()?;
+        let validities = keys.iter().filter_map(|it| CertificateValidity::of(it));
+        let validity = validities.min_by_key(|it| it.not_after_ms);
+        let config = Arc::new(server_config(&settings, keys, &client_cas)?);
         Ok(Self {
             settings,
             config,
+            validity,
             stamps,
             client_cas,
         })
@@ -66,14 +95,11 @@ fn stamps(settings: &TlsSettings) -> FileChangeStamps {
 
 fn server_config(
     settings: &TlsSettings,
+    keys: Vec<Arc<CertifiedKey>>,
     client_cas: &[CertificateDer<'static>],
 ) -> Result<ServerConfig, TlsError> {
     let provider = settings.protocols.provider();
-    let keys = settings
-        .keys
-        .iter()
-        .map(|pair| load_key_pair(pair, &provider));
-    let certificates = ServerCertResolver(keys.collect::<Result<_, _>>()?);
+    let certificates = ServerCertResolver(keys);
     let to_error = |error: rustls::Error| TlsError::new("tls", error.to_string());
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&settings.protocols.versions())

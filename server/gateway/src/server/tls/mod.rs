@@ -4,5 +4,5 @@ mod client_verifier;
 mod files;
 mod settings;
 
-pub use files::LoadedServerTls;
+pub use files::{CertificateValidity, LoadedServerTls};
 pub use settings::TlsSettings;

@@ -6,6 +6,7 @@ mod conditions;
 pub mod duplicate_ids;
 pub mod ejected_hosts;
 mod empty_fleets;
+mod gateway_certificates;
 pub mod health;
 pub mod rollouts;
 
@@ -69,6 +70,10 @@ pub fn all_alarms(api: &ApiContext, view: &StateView) -> Vec<ActiveAlarm> {
     alarms.extend(gossip_blocked_alarm(&view.state));
     alarms.extend(drift_alarm(&view.state));
     alarms.extend(ejected_hosts::alarms(&view.state));
+    alarms.extend(gateway_certificates::alarms(
+        state,
+        clock::group_time_ms(state),
+    ));
     alarms.extend(access::alarms(state, clock::group_time_ms(state)));
     alarms.extend(not_serving_alarms(&view.state, |id| {
         api.nodes.sessions.info(id).is_some_and(|it| !it.ready)

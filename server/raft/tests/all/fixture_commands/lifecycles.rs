@@ -191,6 +191,10 @@ pub fn level_12_steps() -> Vec<FixtureStep> {
         ephemeral: false,
         limiter_port: 7002,
         limiter_status: krakend_domain::LimiterStatus::CutOff,
+        gateway_certificate: Some(krakend_domain::CertificateValidity {
+            not_before_ms: 1,
+            not_after_ms: 2,
+        }),
         ejected_hosts: vec![krakend_domain::EjectedHost {
             host: "http://10.0.0.1:8000".into(),
             reason: "no connection".into(),
