@@ -67,6 +67,10 @@ pub struct TestFleet {
     seat_samples: Arc<Mutex<Vec<SeatCountSample>>>,
     leases: Arc<Mutex<LeaseObservations>>,
     executed_faults: Arc<Mutex<Vec<ExecutedNodeFault>>>,
+    /// Ends the fault plans, and cuts their current faults short.
+    faults_stop: CancellationToken,
+    /// Each running plan holds a read lock.
+    running_plans: Arc<tokio::sync::RwLock<()>>,
 }
 
 /// A node fault that was injected, and when.
@@ -160,6 +164,8 @@ impl TestFleet {
             seat_samples: Arc::default(),
             leases: Arc::default(),
             executed_faults: Arc::default(),
+            faults_stop: CancellationToken::new(),
+            running_plans: Arc::default(),
         })
     }
 
@@ -178,9 +184,9 @@ impl TestFleet {
         };
         let losses = with_packet_loss.then(|| plan_packet_loss(self.seed, scope));
         for steps in [Some(plan(self.seed, scope)), losses].into_iter().flatten() {
-            let (faults, cancel) = (self.clone(), stop.clone());
+            let faults = self.clone();
             tasks.spawn(async move {
-                if let Err(error) = faults.run_plan(steps, scope.time_ms, clock, &cancel).await {
+                if let Err(error) = faults.run_plan(steps, scope.time_ms, clock).await {
                     eprintln!("the faults of nodes ended: {error:#}");
                 }
             });
@@ -201,8 +207,8 @@ impl TestFleet {
         steps: Vec<ScheduledNodeFault>,
         time_ms: u64,
         clock: RunClock,
-        stop: &CancellationToken,
     ) -> Result<()> {
+        let (_running, stop) = (self.running_plans.read().await, &self.faults_stop);
         let started = clock.now_ns();
         for ScheduledNodeFault { at_ms, fault } in steps {
             let elapsed_ms = (clock.now_ns() - started) / 1_000_000;
@@ -227,7 +233,10 @@ impl TestFleet {
     }
 
     async fn execute(&self, fault: &NodeFault) -> Result<()> {
-        let sleep = |ms: &u64| tokio::time::sleep(Duration::from_millis(*ms));
+        let sleep = async |ms: &u64| {
+            let stopped = self.faults_stop.cancelled();
+            let _ = tokio::time::timeout(Duration::from_millis(*ms), stopped).await;
+        };
         match fault {
             NodeFault::Kill { nodes, ms } => {
                 self.kill(nodes).await?;
@@ -356,11 +365,14 @@ impl TestFleet {
         tokio::task::spawn_blocking(move || network.set_packet_loss(&hosts, percent)).await?
     }
 
-    /// Undoes all faults, so that every node is connected and running.
+    /// Ends the fault plans and undoes all faults, so that every node is connected and running.
     ///
     /// # Errors
     /// A system call or command fails.
     pub async fn heal(&self) -> Result<()> {
+        // A fault that ended later would restart the nodes that a check has killed.
+        self.faults_stop.cancel();
+        drop(self.running_plans.write().await);
         self.cut(&[]).await?;
         let all: Vec<_> = (0..NODE_COUNT).collect();
         self.set_packet_loss(&all, 0).await?;
