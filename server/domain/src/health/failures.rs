@@ -8,10 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::live_onset::{counts_since_recent_onset, has_ended, has_failed_since};
 use super::onset::FailureOnset;
-use super::recent_counts::{CountedSeries, MinuteCounts, RequestCounts};
+use super::recent_counts::{CountedSeries, FailureClass, MinuteCounts, RequestCounts};
 use super::removed_endpoints::ServedEndpoints;
 use super::{FleetHealthCheck, HealthFinding, HealthSymptom, LOOKBACK_MINUTES, OUTAGE_SHARE};
-use crate::series::{MINUTE_MS, NO_ROUTE, PackedWindow, SeriesKind, SeriesName, align_down};
+use crate::series::{
+    LIVE_WINDOW_MS, MINUTE_MS, NO_ROUTE, PackedWindow, SeriesKind, SeriesName, align_down,
+};
 use crate::{
     Incident, IncidentSeverity, IncidentStatus, IncidentSubject, LiveStatisticsSnapshot, Millis,
 };
@@ -26,6 +28,8 @@ const RECENT_START_MS: u64 = 5 * MINUTE_MS;
 const SAMPLE_DELAY_MS: u64 = 20_000;
 /// Shorter than the time after which an incident that has become less severe is replaced.
 const QUIET_AFTER_OUTAGE_MS: u64 = 30_000;
+/// The fleet's finding names the endpoint with the most failures in this period.
+const WORST_ENDPOINT_PERIOD_MS: u64 = 2 * LIVE_WINDOW_MS;
 
 /// A symptom of failing requests, before its start and its version are known.
 pub(super) struct Failure {
@@ -55,9 +59,30 @@ impl FleetHealthCheck<'_> {
             }
         }
         let of_kind = |kind| series.iter().filter(move |(name, _)| name.0 == kind);
+        // The minutes still have the failures of an endpoint that has been repaired, so the newest steps decide first.
+        let newest = self.live.map(|it| {
+            let since_ms = self.now.saturating_sub(WORST_ENDPOINT_PERIOD_MS);
+            it.sum_in_period(
+                &(align_down(since_ms, LIVE_WINDOW_MS)..self.now + LIVE_WINDOW_MS),
+                None,
+            )
+        });
+        let newest_failures = |name| {
+            let class = FailureClass::ServerError;
+            (newest.as_ref()).map(|it| CountedSeries { name, class }.counts_in(it).failed)
+        };
         let worst = of_kind(SeriesKind::Endpoint)
-            .map(|(name, it)| ((it.latest().failed, it.recent().failed), name))
-            .filter(|((_, failed), _)| *failed > 0)
+            .filter(|(_, it)| it.recent().failed > 0)
+            .map(|(name, it)| {
+                (
+                    (
+                        newest_failures(*name),
+                        it.latest().failed,
+                        it.recent().failed,
+                    ),
+                    name,
+                )
+            })
             .max();
         let worst = worst.map(|(_, (_, path, method))| ((*path).to_owned(), (*method).to_owned()));
         let mut failures: Vec<_> = of_kind(SeriesKind::Total)
@@ -220,9 +245,10 @@ impl FleetHealthCheck<'_> {
                 .live
                 .is_some_and(|it| has_ended(it, series, rate, limit));
         // Successes have only diluted the failures of an outage that is over, so no lesser incident must follow it.
+        let is_critical = incident.is_some_and(|it| it.severity == IncidentSeverity::Critical);
         let is_diluted = name.0 == SeriesKind::Total
             && rate < OUTAGE_SHARE
-            && incident.is_some_and(|it| it.severity == IncidentSeverity::Critical)
+            && is_critical
             && self.live.is_some_and(|it| {
                 let since_ms = self.now.saturating_sub(QUIET_AFTER_OUTAGE_MS);
                 has_failed_since(it, series, since_ms, limit) == Some(false)
@@ -258,7 +284,9 @@ impl FleetHealthCheck<'_> {
         let version = version.max(incident.and_then(|_| self.reintroducing_version(&onset)));
         let mut symptom = failure.symptom;
         let current = self.counts_since_onset(series, limit, incident);
-        if let Some(counts) = current.filter(|it| rate >= OUTAGE_SHARE && it.error_rate() > rate) {
+        if let Some(counts) =
+            current.filter(|it| it.error_rate() > rate && (rate >= OUTAGE_SHARE || is_critical))
+        {
             symptom.set_counts(counts);
         }
         Some(self.finding(since_ms, version, symptom))

@@ -194,3 +194,35 @@ fn quiet_endpoints_that_the_limit_held_back_open_nothing_after_their_recovery() 
         }
     }
 }
+
+#[test]
+fn a_second_outage_is_described_by_its_own_endpoint_and_share() {
+    for gap_s in [40, 70, 100] {
+        let mut leader = SimulatedLeader::new();
+        leader.serve(3 * MINUTE_MS, traffic(&[("/a", 24, 0), ("/b", 24, 0)]));
+        leader.serve(MINUTE_MS, traffic(&[("/a", 0, 24), ("/b", 24, 0)]));
+        leader.serve(gap_s * 1_000, traffic(&[("/a", 24, 0), ("/b", 24, 0)]));
+        for step in 0..6 {
+            leader.serve(STEP_MS, traffic(&[("/a", 24, 0), ("/b", 0, 24)]));
+            let latest = leader
+                .incidents("requests-failing")
+                .pop()
+                .expect("an incident");
+            let is_outage = latest.is_open() && latest.severity == IncidentSeverity::Critical;
+            for finding in leader.health().findings {
+                if let HealthSymptom::Fleet {
+                    requests,
+                    failed,
+                    worst,
+                } = finding.symptom
+                {
+                    assert_eq!(worst.expect("an endpoint").0, "/b", "{gap_s} {step}");
+                    assert!(
+                        !is_outage || 10 * failed >= requests,
+                        "{gap_s} {step}: {failed} of {requests}"
+                    );
+                }
+            }
+        }
+    }
+}
