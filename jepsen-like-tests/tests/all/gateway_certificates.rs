@@ -38,7 +38,7 @@ async fn an_expired_certificate_is_critical_until_its_file_is_renewed() -> Resul
     let mut document = fleet.document("tls");
     document["tls"] = json!({"public_key": certificate_file, "private_key": key_file});
     fleet.publish(&document, "--wait --yes", 0).await?;
-    let title = "A TLS certificate of fleet default has expired";
+    let title = "A TLS certificate of fleet default has expired or is not yet valid";
     wait_for_incident(&fleet, |it| {
         it["severity"] == "critical" && it["title"] == title
     })

@@ -61,11 +61,11 @@ pub use health::{
 pub use idempotency::IdempotencyRecord;
 pub use ids::{Digest, DigestError, FleetName, FleetNameError, ManagerId, NodeId, TokenId};
 pub use incident::{
-    INCIDENT_LEVEL, Incident, IncidentAcknowledgement, IncidentCommand, IncidentKey,
-    IncidentObservation, IncidentSeverity, IncidentSilence, IncidentStatus, IncidentSubject,
-    IncidentTracker, IncidentValue, LIMITS_PARTITIONED_KIND, MANAGER_UNREACHABLE_KIND,
-    MAX_INCIDENTS, MAX_OPEN_INCIDENTS, NO_LEADER_KIND, NODES_NOT_READY_KIND,
-    NODES_UNREACHABLE_KIND,
+    GATEWAY_CERTIFICATE_KIND, INCIDENT_LEVEL, Incident, IncidentAcknowledgement, IncidentCommand,
+    IncidentKey, IncidentObservation, IncidentSeverity, IncidentSilence, IncidentStatus,
+    IncidentSubject, IncidentTracker, IncidentValue, LIMITS_PARTITIONED_KIND,
+    MANAGER_UNREACHABLE_KIND, MAX_INCIDENTS, MAX_OPEN_INCIDENTS, NO_LEADER_KIND,
+    NODES_NOT_READY_KIND, NODES_UNREACHABLE_KIND,
 };
 pub use keyring::{GossipKeyId, GossipKeyRecord, GossipKeyring};
 pub use license::{

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::{MINUTE_MS, Millis};
+
 /// The feature level from which node profiles are stored, so that a configuration version may require a capability that nodes
 /// announce in their profile.
 pub const PROFILE_LEVEL: u32 = 12;
@@ -32,8 +34,27 @@ pub struct NodeProfile {
 /// The period in which a certificate is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateValidity {
-    pub not_before_ms: crate::Millis,
-    pub not_after_ms: crate::Millis,
+    pub not_before_ms: Millis,
+    pub not_after_ms: Millis,
+}
+
+impl CertificateValidity {
+    const MAX_WARNING_PERIOD_MS: u64 = 14 * 24 * 60 * MINUTE_MS;
+    /// Renewal is overdue in the last sixth of a certificate's life, because certbot and cert-manager renew in the last third.
+    const LIFETIME_DIVISOR: u64 = 6;
+    /// An issuer's clock may be ahead of the manager's.
+    const CLOCK_MARGIN_MS: u64 = MINUTE_MS;
+
+    pub fn is_valid_at(&self, time_ms: Millis) -> bool {
+        (self.not_before_ms.saturating_sub(Self::CLOCK_MARGIN_MS)..=self.not_after_ms)
+            .contains(&time_ms)
+    }
+
+    /// When the certificate's renewal becomes overdue.
+    pub fn overdue_from_ms(&self) -> Millis {
+        let lifetime_ms = self.not_after_ms.saturating_sub(self.not_before_ms);
+        self.not_after_ms - (lifetime_ms / Self::LIFETIME_DIVISOR).min(Self::MAX_WARNING_PERIOD_MS)
+    }
 }
 
 /// Whether a node shares its rate limits with its fleet. Append variants at the end: the position is the stored format.
@@ -53,7 +74,7 @@ pub struct EjectedHost {
     pub host: String,
     pub reason: String,
     /// The time of the ejection, by the node's clock.
-    pub since_ms: crate::Millis,
+    pub since_ms: Millis,
 }
 
 /// A node feature that a version may require, and that nodes of release 0.1 lack.

@@ -7,6 +7,7 @@ mod advertise;
 mod alarm;
 pub mod app;
 mod backups;
+mod bundled_certificates;
 pub mod cli;
 mod clock;
 mod control;

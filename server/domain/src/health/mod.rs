@@ -6,7 +6,9 @@ mod canary_onset;
 mod crash_loops;
 mod failing_nodes;
 mod failures;
+mod handshakes;
 mod live_onset;
+mod lockouts;
 mod onset;
 mod recent_counts;
 mod rejections;
@@ -311,7 +313,20 @@ impl FleetHealthCheck<'_> {
             Some((start, self.state.series(&key)?))
         });
         let windows: Vec<_> = windows.collect();
+        let first_finding = out.len();
         self.check_rejections(timeline, &self.ordered_endpoints(), &windows, out);
+        let is_fleet_wide = |it: &HealthFinding| {
+            matches!(
+                it.symptom,
+                HealthSymptom::Rejected {
+                    fleet_wide: true,
+                    ..
+                }
+            )
+        };
+        if !out[first_finding..].iter().any(is_fleet_wide) {
+            out.extend(self.check_handshakes());
+        }
         self.check_failures(&self.served_endpoints(), &windows, out);
         self.check_unserved(&windows, out);
     }

@@ -135,6 +135,7 @@ impl FleetHealthCheck<'_> {
             || self.served_well_at_first(onset, version)
             || self.failed_without_version(onset, version)
             || self.replaced_another_outage(onset.series, version, blamed)
+            || self.ended_lockout(version)
             || (!has_live && self.totals_were_healthy_at_first(onset, version))
         {
             return None;

@@ -1,5 +1,6 @@
 //! Finds 4xx responses and drops in traffic that began with a version.
 
+use super::handshakes::HANDSHAKES;
 use super::recent_counts::{CountedSeries, FailureClass, RequestCounts};
 use super::removed_endpoints::ServedEndpoints;
 use super::version_timeline::{TOTAL, VersionTimeline};
@@ -42,7 +43,9 @@ impl FleetHealthCheck<'_> {
             let version = self.state.version(self.fleet, number);
             version.map_or(self.minute, |version| version.published_ms)
         };
-        if let Some((version, before)) = timeline.traffic_drop() {
+        if let Some((version, before)) = timeline.traffic_drop()
+            && !self.has_certificate_failed_since(since(version))
+        {
             let current = timeline.recent.per_minute();
             let symptom = HealthSymptom::TrafficDrop { before, current };
             out.push(self.finding(since(version), Some(version), symptom));
@@ -64,10 +67,16 @@ impl FleetHealthCheck<'_> {
         // Attribute the fleet's 4xx to removed endpoints if those account for at least half. Their count can be too low, because
         // a restarted node of an earlier release does not know the names of removed endpoints.
         let is_due_to_removal = missed * 2 >= timeline.recent.get(TOTAL).rejected;
-        let fleet_wide = rejected_since(TOTAL).filter(|_| missed == 0 || !is_due_to_removal);
+        let fleet_wide = rejected_since(TOTAL)
+            .filter(|_| missed == 0 || !is_due_to_removal)
+            .filter(|_| !self.are_rejections_due_to_certificate(&timeline.recent));
         if let Some(version) = fleet_wide {
             rejected.truncate(1);
-            let worst = rejected.first().map(|(_, name, _)| *name);
+            let is_lockout =
+                2 * timeline.recent.get(HANDSHAKES).rejected > timeline.recent.get(TOTAL).rejected;
+            let worst = is_lockout
+                .then_some(HANDSHAKES)
+                .or(rejected.first().map(|(_, name, _)| *name));
             rejected = vec![(version, worst.unwrap_or(TOTAL), timeline.recent.get(TOTAL))];
         } else if let Some(recovering) = self.open_rejection_incident(TOTAL) {
             // The fleet's share falls below its limit first, but an endpoint's may be about to follow.

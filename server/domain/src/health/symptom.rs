@@ -64,7 +64,7 @@ pub enum HealthSymptom {
         worst: (String, String),
     },
     /// Since a configuration version was published, requests to the whole fleet or to one endpoint get 4xx responses that they
-    /// did not get before.
+    /// did not get before. Failed TLS handshakes count as such responses without a route, and need no version.
     Rejected {
         fleet_wide: bool,
         /// The affected endpoint, or the worst one if the whole fleet is affected.

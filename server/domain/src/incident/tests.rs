@@ -4,6 +4,7 @@ mod blame;
 mod canaries;
 mod crash_loops;
 mod large_outages;
+mod lockouts;
 mod notifications;
 mod quiet_fleets;
 mod simulated_leader;

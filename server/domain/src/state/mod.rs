@@ -16,6 +16,7 @@ mod fleet_rules;
 mod fleets;
 mod former_nodes;
 mod forming;
+mod gateway_certificates;
 mod idempotent;
 mod incidents;
 mod judge;

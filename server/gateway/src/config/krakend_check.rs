@@ -89,19 +89,26 @@ impl ConfigReport {
     /// Adds a warning that no KrakenD was available to check the document.
     #[must_use]
     pub fn warn_krakend_check_skipped(mut self, reason: &str) -> Self {
+        let message = format!(
+            "{reason}, so only the built-in check ran; a gateway may still refuse this version and keep its current one"
+        );
+        self.warn_about_document("krakend-not-asked", message);
+        self
+    }
+
+    /// Adds a warning that has no position in the document.
+    pub fn warn_about_document(&mut self, code: &'static str, message: String) {
         self.add(Finding {
             severity: FindingSeverity::Warning,
-            code: "krakend-not-asked",
+            code,
             pointer: String::new(),
             line: 1,
             column: 1,
-            message: format!(
-                "{reason}, so only the built-in check ran; a gateway may still refuse this version and keep its current one"
-            ),
-drops_protection: false, is_unknown_option: false,
-subject: String::new(),
+            message,
+            drops_protection: false,
+            is_unknown_option: false,
+            subject: String::new(),
         });
-        self
     }
 
     fn for_each_finding(&mut self, mut change: impl FnMut(&mut Finding)) {

@@ -6,6 +6,7 @@ use krakend_domain::{
 };
 
 use super::IncidentView;
+use crate::bundled_certificates::safe_version_before;
 
 impl IncidentView<'_> {
     pub(super) fn remedies(&self, incident: &Incident) -> Vec<IncidentRemedy> {
@@ -42,9 +43,7 @@ impl IncidentView<'_> {
 
     /// A rollback is offered only while the fleet serves the version with which the problem began, or a later one that builds on it.
     fn rollback(&self, fleet: &FleetName, incident: &Incident) -> Option<IncidentRemedy> {
-        let version = self
-            .state
-            .version_before(fleet, incident.version?, self.now)?;
+        let version = safe_version_before(self.state, fleet, incident.version?, self.now)?;
         let fleet_flag = if *fleet == FleetName::default_fleet() {
             String::new()
         } else {

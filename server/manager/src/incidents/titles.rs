@@ -62,7 +62,10 @@ pub(super) fn title(incident: &Incident, subject: &str, value: Option<IncidentVa
         "backend-host-ejected" => format!("{} ejected", plural(value.count, "backend host")),
         "gateway-certificate-expiring" => {
             let state = match incident.severity {
-                IncidentSeverity::Critical => tense("has expired", "had expired"),
+                IncidentSeverity::Critical => tense(
+                    "has expired or is not yet valid",
+                    "had expired or was not yet valid",
+                ),
                 _ => tense("expires soon", "was about to expire"),
             };
             format!("a TLS certificate of fleet {subject} {state}")

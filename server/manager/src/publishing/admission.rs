@@ -18,6 +18,8 @@ use super::{
     AdmissionContext, AdmissionError, PublishError, edition::require_enforcement, validate_document,
 };
 use crate::{
+    bundled_certificates::warn_of_invalid_certificates,
+    clock,
     document::{parse_manifest, raw_document},
     nodes::required_capabilities,
 };
@@ -49,6 +51,15 @@ pub async fn admit<C: AdmissionContext>(
         let state = Box::pin(context.latest_view()).await?.state;
         let (fleet, body) = (fleet.clone(), body.clone());
         report = spawn_blocking(move || with_removed_routes(report, &state, &fleet, &body)).await?;
+    }
+    if parse_manifest(body)?.is_some_and(|it| !it.files.is_empty()) {
+        let state = Box::pin(context.latest_view()).await?.state;
+        let (fleet, body) = (fleet.clone(), body.clone());
+        report = spawn_blocking(move || {
+            warn_of_invalid_certificates(&mut report, &state, &fleet, &body, clock::now_ms());
+            report
+        })
+        .await?;
     }
     Ok((report, digest))
 }

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::*;
+use crate::EndpointSample;
+use crate::series::{NO_ROUTE, OTHER_SERIES};
 
 pub(super) const STEP_MS: u64 = 10_000;
 
@@ -13,6 +15,8 @@ pub(super) struct SimulatedLeader {
     pub live: LiveSeries,
     /// By version. The documents of the others cannot be read.
     pub endpoints: BTreeMap<u64, Arc<EndpointSet>>,
+    /// The current results of the manager's rules beside the health check.
+    pub other_observations: Vec<IncidentObservation>,
 }
 
 /// The traffic of ten seconds.
@@ -28,6 +32,8 @@ pub(super) struct Traffic {
     pub status: Option<u16>,
     /// The latency of the failed requests. Others have none.
     pub failure_ms: Option<f64>,
+    /// The failed TLS handshakes of the first node.
+    pub failed_handshakes: u64,
 }
 
 pub(super) fn traffic(endpoints: &'static [(&'static str, u64, u64)]) -> Traffic {
@@ -47,6 +53,7 @@ impl SimulatedLeader {
             tracker: IncidentTracker::new(0),
             live: LiveSeries::new(group.now, u64::MAX),
             endpoints: BTreeMap::new(),
+            other_observations: Vec::new(),
             group,
         };
         leader.publish();
@@ -129,6 +136,12 @@ impl SimulatedLeader {
                     let statuses = [(200, *good), (status, *failed)];
                     endpoint(path, &statuses, &latencies.unwrap_or_default())
                 });
+                let handshakes =
+                    (node == 1 && traffic.failed_handshakes > 0).then(|| EndpointSample {
+                        method: OTHER_SERIES.into(),
+                        ..endpoint(NO_ROUTE, &[(400, traffic.failed_handshakes)], &[])
+                    });
+                let rows = rows.chain(handshakes);
                 let failed = traffic.failed_backend_calls;
                 let calls = traffic.successful_backend_calls + failed;
                 let backends =
@@ -152,6 +165,7 @@ impl SimulatedLeader {
                 version: it.version,
                 ..observation("", severity(&it.symptom))
             });
+            let observations = observations.chain(self.other_observations.clone());
             self.observe(&observations.collect::<Vec<_>>());
         }
     }

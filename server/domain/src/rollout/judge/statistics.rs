@@ -240,6 +240,11 @@ impl<'a> JudgeTargetStatistics<'a> {
         }
     }
 
+    pub fn old_requests(&self) -> u64 {
+        let packed = self.all.iter().flat_map(|it| &it.old);
+        packed.map(|it| count_responses(it, |_| true)).sum()
+    }
+
     pub fn new_requests(&self) -> u64 {
         let packed = self.all.iter().flat_map(|it| &it.new);
         packed.map(|it| count_responses(it, |_| true)).sum()

@@ -11,6 +11,7 @@ mod life_cycle;
 mod membership;
 mod planning;
 mod properties;
+mod renewals;
 mod serving;
 mod shared_backends;
 mod traffic;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use rustls::client::verify_server_name;
 use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
@@ -24,8 +25,13 @@ pub struct CertificateValidity {
 }
 
 impl CertificateValidity {
-    fn of(key: &CertifiedKey) -> Option<Self> {
-        let (_, parsed) = X509Certificate::from_der(key.end_entity_cert().ok()?).ok()?;
+    /// Reads the first certificate of a PEM file. Returns `None` if it has none.
+    pub fn from_pem(pem: &[u8]) -> Option<Self> {
+        Self::from_der(&CertificateDer::from_pem_slice(pem).ok()?)
+    }
+
+    fn from_der(certificate: &[u8]) -> Option<Self> {
+        let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
         let to_ms = |seconds: i64| u64::try_from(seconds).unwrap_or(0).saturating_mul(1_000);
         Some(Self {
             not_before_ms: to_ms(parsed.validity().not_before.timestamp()),
@@ -55,7 +61,9 @@ impl LoadedServerTls {
         let provider = settings.protocols.provider();
         let keys = settings.keys.iter().map(|it| load_key_pair(it, &provider));
         let keys: Vec<_> = keys.collect::<Result<_, _>>()?;
-        let validities = keys.iter().filter_map(|it| CertificateValidity::of(it));
+        let validities = keys
+            .iter()
+            .filter_map(|it| CertificateValidity::from_der(it.end_entity_cert().ok()?));
         let validity = validities.min_by_key(|it| it.not_after_ms);
         let config = Arc::new(server_config(&settings, keys, &client_cas)?);
         Ok(Self {

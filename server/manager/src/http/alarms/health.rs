@@ -13,7 +13,10 @@ use krakend_domain::{
 };
 use krakend_gateway::NO_ROUTE;
 
-use crate::{alarm::ActiveAlarm, clock, endpoints::EndpointCache, http::ApiContext};
+use crate::{
+    alarm::ActiveAlarm, bundled_certificates::safe_version_before, clock, endpoints::EndpointCache,
+    http::ApiContext,
+};
 
 const RECENT_REJECTION_MS: u64 = 2 * krakend_domain::MINUTE_MS;
 /// An alarm is raised when the export of statistics lags by this much.
@@ -77,7 +80,7 @@ fn with_snapshot<T>(api: &ApiContext, state: &ClusterState, select: fn(&HealthSn
             .map(|it| {
                 let target = it
                     .version
-                    .and_then(|number| state.version_before(&it.fleet, number, now));
+                    .and_then(|number| safe_version_before(state, &it.fleet, number, now));
                 let mut alarm = to_alarm(state, it, target);
                 let limits = api
                     .nodes
@@ -224,6 +227,15 @@ fn to_alarm(
                 "fleet {fleet}: {share} requests are for endpoints that are gone, most for {method} {path}"
             )
         }
+        HealthSymptom::Rejected {
+            endpoint: Some((path, _)),
+            requests,
+            rejected,
+            ..
+        } if path == NO_ROUTE => format!(
+            "fleet {fleet}: {} requests fail in their TLS handshake, or use a protocol that the port does not; check the certificate's names and chain, and those of the clients",
+            format_share(*rejected, *requests)
+        ),
         HealthSymptom::Rejected {
             fleet_wide: whole,
             endpoint,

@@ -27,7 +27,8 @@ use super::{
     tokens::parse_json,
 };
 use crate::{
-    diff,
+    bundled_certificates::warn_of_invalid_certificates,
+    clock, diff,
     document::{parse_document, raw_document},
     http::{
         ApiContext,
@@ -312,12 +313,21 @@ async fn prepare_rollback(
     }
     // Validate the old version again, because the fleet's gateways may have changed or the checks become stricter. The exception
     // is the version that a staged rollout started from: rolling back to it is always allowed.
-    let (warnings, digest) = if state.rollback_target(fleet) == Some(old.number) {
+    let (mut warnings, digest) = if state.rollback_target(fleet) == Some(old.number) {
         (ConfigReport::default(), old.digest)
     } else {
         let context = HttpPublishContext::new(api, headers);
         validate_document(&context, fleet, &raw_document(old)?).await?
     };
+    if state.files_of(fleet, old.number).is_some() {
+        warn_of_invalid_certificates(
+            &mut warnings,
+            &state,
+            fleet,
+            &raw_document(old)?,
+            clock::now_ms(),
+        );
+    }
     let publication = VersionPublication {
         fleet: fleet.clone(),
         parent,

@@ -1,0 +1,71 @@
+//! Accounts for lockouts, in which clients fail before they reach an endpoint, as in a handshake with an expired certificate. The
+//! statistics of a lockout have hardly any 5xx responses, but do not show that the endpoints worked.
+
+use super::FleetHealthCheck;
+use super::recent_counts::{CountedSeries, FailureClass, sum};
+use super::traffic_counts::{JUDGED_MINUTES, TrafficCounts};
+use super::version_timeline::TOTAL;
+use crate::incident::REQUESTS_REFUSED_KIND;
+use crate::series::{LIVE_WINDOW_MS, MINUTE_MS, align_down};
+use crate::{IncidentStatus, Millis, VersionRecord};
+
+/// The fleet's requests of this period before a publication show whether it was locked out.
+const LOCKOUT_SAMPLE_MS: u64 = 2 * LIVE_WINDOW_MS;
+
+impl FleetHealthCheck<'_> {
+    /// Whether the version let clients in again. Failures that show then may have begun at any time of the lockout.
+    pub(super) fn ended_lockout(&self, version: &VersionRecord) -> bool {
+        let publication = version.published_ms..version.published_ms + 1;
+        let was_refusing = self.state.incidents().any(|it| {
+            it.key.kind == REQUESTS_REFUSED_KIND
+                && it.key.fleet.as_ref() == Some(self.fleet)
+                && it.opened_ms <= version.published_ms
+                && it.overlaps(&publication)
+        });
+        let mut outages = self.state.certificate_outages(self.fleet, publication);
+        let mut switched = (self.state.undrained_nodes(self.fleet)).filter(|it| {
+            it.applied
+                .as_ref()
+                .is_some_and(|it| it.number >= version.number)
+        });
+        let was_renewed = outages.next().is_some()
+            && switched.any(|it| !self.state.has_invalid_certificate(it.id, self.now));
+        (was_refusing || was_renewed) && !self.admitted_most_requests_before(version.published_ms)
+    }
+
+    fn admitted_most_requests_before(&self, time_ms: Millis) -> bool {
+        let totals = CountedSeries {
+            name: TOTAL,
+            class: FailureClass::ServerError,
+        };
+        let end_ms = align_down(time_ms, LIVE_WINDOW_MS);
+        let period = end_ms.saturating_sub(LOCKOUT_SAMPLE_MS)..end_ms;
+        let counts = match self.live.filter(|it| it.complete_from_ms() <= period.start) {
+            Some(live) => totals.counts_in(&live.sum_in_period(&period, None)),
+            None => {
+                let minute = align_down(time_ms, MINUTE_MS).saturating_sub(MINUTE_MS);
+                self.counts_in_minute(totals, minute)
+            }
+        };
+        2 * counts.rejected < counts.total
+    }
+
+    /// Whether the fleet's 4xx responses are mostly handshakes with a certificate that has its own incident.
+    pub(super) fn are_rejections_due_to_certificate(&self, recent: &TrafficCounts<'_>) -> bool {
+        let period = self.minute.saturating_sub(JUDGED_MINUTES * MINUTE_MS)..Millis::MAX;
+        let routed: Vec<_> = recent.endpoints().map(|it| recent.get(it)).collect();
+        2 * sum(routed.iter()).rejected < recent.get(TOTAL).rejected
+            && (self.state.certificate_outages(self.fleet, period).next()).is_some()
+    }
+
+    /// Whether a certificate became invalid at about `time_ms`, or later. Some clients then close their connection without an alert,
+    /// so that the traffic seems to fall.
+    pub(super) fn has_certificate_failed_since(&self, time_ms: Millis) -> bool {
+        let since_ms = time_ms.saturating_sub(MINUTE_MS);
+        let nodes = self.state.undrained_nodes(self.fleet);
+        let mut certificates = nodes.filter_map(|it| self.state.gateway_certificate(it.id));
+        let mut outages = (self.state).certificate_outages(self.fleet, since_ms..Millis::MAX);
+        certificates.any(|it| (since_ms..self.now).contains(&it.not_after_ms))
+            || outages.any(|it| it.opened_ms >= since_ms || it.status != IncidentStatus::Active)
+    }
+}

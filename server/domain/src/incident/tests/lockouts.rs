@@ -1,0 +1,165 @@
+//! Tests of the incidents during and after a period in which clients fail in their TLS handshake.
+
+use super::*;
+use crate::{CertificateValidity, NodeProfile};
+
+const B_FAILS: &[(&str, u64, u64)] = &[("/a", 100, 0), ("/b", 0, 100)];
+const BOTH_WORK: &[(&str, u64, u64)] = &[("/a", 100, 0), ("/b", 100, 0)];
+
+fn with_failed_handshakes(
+    failed_handshakes: u64,
+    endpoints: &'static [(&'static str, u64, u64)],
+) -> Traffic {
+    Traffic {
+        failed_handshakes,
+        ..traffic(endpoints)
+    }
+}
+
+impl SimulatedLeader {
+    fn healthy_until(second: u64) -> Self {
+        let mut leader = Self::new();
+        leader.serve(6 * MINUTE_MS + second * 1_000, traffic(BOTH_WORK));
+        leader
+    }
+
+    /// Gives both nodes a certificate that has just expired or a valid one, and reports it as the manager's rule does.
+    fn set_certificate_expired(&mut self, is_expired: bool) {
+        let not_after_ms = if is_expired {
+            self.group.now - 1
+        } else {
+            Millis::MAX
+        };
+        for node in 1..=2 {
+            let certificate = CertificateValidity {
+                not_before_ms: 0,
+                not_after_ms,
+            };
+            let profile = NodeProfile {
+                gateway_certificate: Some(certificate),
+                ..NodeProfile::default()
+            };
+            self.group.apply(Command::SetNodeProfile {
+                node_id: id(node),
+                profile,
+            });
+        }
+        let mut expiry = observation(GATEWAY_CERTIFICATE_KIND, IncidentSeverity::Critical);
+        (expiry.key.fleet, expiry.key.subject) =
+            (Some(FleetName::default_fleet()), IncidentSubject::Fleet);
+        self.other_observations = Vec::from_iter(is_expired.then_some(expiry));
+        if is_expired {
+            self.observe(&self.other_observations.clone());
+        }
+    }
+
+    fn kinds_and_versions(&self) -> Vec<(&str, Option<u64>)> {
+        let incidents = self.group.state.incidents().rev();
+        incidents
+            .map(|it| (it.key.kind.as_str(), it.version))
+            .collect()
+    }
+}
+
+#[test]
+fn an_expiry_soon_after_a_version_opens_no_incident_that_names_the_version() {
+    // Clients that close without an alert are not counted.
+    for (second, handshakes) in [(0, 200), (30, 200), (50, 200), (30, 0)] {
+        let mut leader = SimulatedLeader::healthy_until(second);
+        leader.publish();
+        leader.serve(20_000, traffic(BOTH_WORK));
+        leader.set_certificate_expired(true);
+        leader.serve(4 * MINUTE_MS, with_failed_handshakes(handshakes, &[]));
+        leader.set_certificate_expired(false);
+        leader.serve(7 * MINUTE_MS, traffic(BOTH_WORK));
+        let expected = [(GATEWAY_CERTIFICATE_KIND, None)];
+        assert_eq!(
+            leader.kinds_and_versions(),
+            expected,
+            "{second} {handshakes}"
+        );
+    }
+}
+
+#[test]
+fn a_renewal_is_not_blamed_for_the_failures_that_the_expiry_hid() {
+    for (lockout_s, handshakes) in [(30, 200), (150, 200), (150, 0)] {
+        let mut leader = SimulatedLeader::healthy_until(0);
+        leader.set_certificate_expired(true);
+        leader.serve(lockout_s * 1_000, with_failed_handshakes(handshakes, &[]));
+        leader.publish();
+        leader.set_certificate_expired(false);
+        leader.serve(3 * MINUTE_MS, traffic(B_FAILS));
+        for kind in ["requests-failing", "endpoint-failing"] {
+            assert_eq!(
+                leader.only_incident(kind).version,
+                None,
+                "{kind} {lockout_s} {handshakes}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_version_is_blamed_as_usual_if_clients_ignore_the_expiry() {
+    for is_renewal in [false, true] {
+        let mut leader = SimulatedLeader::healthy_until(0);
+        leader.set_certificate_expired(true);
+        leader.serve(3 * MINUTE_MS, traffic(BOTH_WORK));
+        leader.publish();
+        leader.set_certificate_expired(!is_renewal);
+        leader.serve(3 * MINUTE_MS, traffic(B_FAILS));
+        assert_eq!(leader.only_incident("endpoint-failing").version, Some(2));
+    }
+}
+
+#[test]
+fn failing_handshakes_are_one_incident_that_names_a_version_only_if_they_began_with_it() {
+    for second in (0..60).step_by(10) {
+        for version in [None, Some(2)] {
+            let mut leader = SimulatedLeader::healthy_until(second);
+            if version.is_some() {
+                leader.publish();
+            }
+            leader.serve(90_000, with_failed_handshakes(200, &[]));
+            let expected = [(REQUESTS_REFUSED_KIND, version)];
+            assert_eq!(leader.kinds_and_versions(), expected, "{second}");
+            leader.fail_over();
+            leader.serve(15 * MINUTE_MS, with_failed_handshakes(200, &[]));
+            assert_eq!(
+                leader.only_incident(REQUESTS_REFUSED_KIND).status,
+                IncidentStatus::Active
+            );
+            leader.serve(3 * MINUTE_MS, traffic(BOTH_WORK));
+            assert!(
+                !leader.only_incident(REQUESTS_REFUSED_KIND).is_open(),
+                "{second}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_renewal_with_which_the_handshakes_still_fail_does_not_end_the_outage() {
+    let mut leader = SimulatedLeader::healthy_until(0);
+    leader.set_certificate_expired(true);
+    leader.serve(20 * MINUTE_MS, with_failed_handshakes(200, &[]));
+    leader.set_certificate_expired(false);
+    leader.serve(90_000, with_failed_handshakes(200, &[]));
+    let expected = [
+        (GATEWAY_CERTIFICATE_KIND, None),
+        (REQUESTS_REFUSED_KIND, None),
+    ];
+    assert_eq!(leader.kinds_and_versions(), expected);
+}
+
+#[test]
+fn a_scanner_s_handshakes_open_nothing() {
+    const FEW: &[(&str, u64, u64)] = &[("/a", 5, 0)];
+    for endpoints in [FEW, &[]] {
+        let mut leader = SimulatedLeader::new();
+        leader.serve(5 * MINUTE_MS, traffic(endpoints));
+        leader.serve(15 * MINUTE_MS, with_failed_handshakes(500, endpoints));
+        assert_eq!(leader.kinds_and_versions(), []);
+    }
+}
