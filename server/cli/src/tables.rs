@@ -182,7 +182,8 @@ pub fn versions(list: &api::VersionList) -> String {
     text
 }
 
-pub fn published(published: &api::Published) -> String {
+/// `note` continues the first line.
+pub fn published(published: &api::Published, note: &str) -> String {
     let (number, digest) = (published.number, &published.digest);
     let mut text = if published.unchanged {
         format!("unchanged: v{number} ({digest}) is the newest and has this content")
@@ -192,6 +193,7 @@ pub fn published(published: &api::Published) -> String {
             published.index
         )
     };
+    text.push_str(note);
     for warning in findings(&published.warnings, &published.summary) {
         text.push('\n');
         text.push_str(&warning);

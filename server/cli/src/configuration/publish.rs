@@ -204,7 +204,7 @@ pub async fn print_report(
             diff_against_replaced(client, fleet, published.number, after.show_secrets).await;
     }
     output.print(published, |published| {
-        let mut lines = vec![format!("{}{note}", tables::published(published))];
+        let mut lines = vec![tables::published(published, note)];
         lines.extend(report.diff.as_ref().map(format_diff_summary));
         lines.extend(
             report
