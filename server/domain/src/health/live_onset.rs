@@ -173,13 +173,14 @@ pub(super) fn counts_since_recent_onset(
     let steps = live
         .fleet_windows()
         .filter(|it| it.0.end + MAX_DISTANCE_MS > now);
-    let steps: Vec<_> = steps
-        .map(|it| series.counts_in(it.1))
-        .filter(|it| it.total > 0)
-        .collect();
-    let last_healthy = steps.iter().rposition(|it| it.error_rate() < limit / 2.0)?;
+    let mut steps: Vec<_> = steps.map(|it| series.counts_in(it.1)).collect();
+    // After a time without requests, a quiet series' minutes reach back even further for their successes.
+    let after_pause = (steps.first()?.total == 0).then_some(0);
+    steps.retain(|it| it.total > 0);
+    let last_healthy = steps.iter().rposition(|it| it.error_rate() < limit / 2.0);
+    let first_failing = last_healthy.map(|it| it + 1).or(after_pause)?;
     // The first failing interval has successes too, so it counts only while the later ones have too few failures.
-    let failing = &steps[last_healthy + 1..];
+    let failing = &steps[first_failing..];
     [sum(failing.iter().skip(1)), sum(failing.iter())]
         .into_iter()
         .find(|it| it.failed as f64 >= MIN_EXPECTED_FAILURES)

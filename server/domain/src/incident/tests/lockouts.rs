@@ -163,3 +163,18 @@ fn a_scanner_s_handshakes_open_nothing() {
         assert_eq!(leader.kinds_and_versions(), []);
     }
 }
+
+#[test]
+fn an_outage_after_a_lockout_is_not_diluted_by_the_successes_before_it() {
+    let mut leader = SimulatedLeader::new();
+    leader.serve(5 * MINUTE_MS, traffic(&[("/a", 20, 0)]));
+    leader.set_certificate_expired(true);
+    leader.serve(3 * MINUTE_MS, with_failed_handshakes(20, &[]));
+    leader.set_certificate_expired(false);
+    leader.serve(3 * STEP_MS, traffic(&[("/a", 0, 20)]));
+    let worst = leader
+        .only_incident("endpoint-failing")
+        .worst
+        .expect("a value");
+    assert_eq!(Some(worst.count), worst.total);
+}
