@@ -1,6 +1,7 @@
 //! Tests of fleets with so few requests that single errors reach the limits.
 
 use super::*;
+use crate::HealthFinding;
 
 const WORKS: &[(&str, u64, u64)] = &[("/a", 5, 0)];
 const FAILS: &[(&str, u64, u64)] = &[("/a", 0, 5)];
@@ -72,4 +73,29 @@ fn a_version_that_renames_the_parameter_of_a_failing_endpoint_is_not_blamed() {
         Vec::from_iter(incidents.iter().map(|it| it.version)),
         [None; 2]
     );
+}
+
+#[test]
+fn a_node_whose_traffic_begins_with_a_backend_s_outage_is_not_blamed_for_it() {
+    const A_IS_DOWN: &[(&str, u64, u64)] = &[("/a", 0, 20), ("/b", 20, 0)];
+    for second in (0..60).step_by(10) {
+        let mut leader = SimulatedLeader::new();
+        leader.serve(
+            3 * MINUTE_MS + second * 1_000,
+            traffic(&[("/a", 20, 0), ("/b", 20, 0)]),
+        );
+        for step in 0..12 {
+            let both = Traffic {
+                second_node: A_IS_DOWN,
+                ..traffic(A_IS_DOWN)
+            };
+            leader.serve(STEP_MS, both);
+            let is_about_node =
+                |it: &HealthFinding| matches!(it.symptom, HealthSymptom::Node { .. });
+            assert!(
+                !leader.health().findings.iter().any(is_about_node),
+                "{second} {step}"
+            );
+        }
+    }
 }
