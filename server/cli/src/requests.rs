@@ -39,7 +39,7 @@ pub struct RequestsArgs {
     #[arg(long)]
     method: Option<String>,
     /// Only this status
-    #[arg(long)]
+    #[arg(long, value_parser = parse_status)]
     status: Option<u16>,
     /// Only this request id or trace id
     #[arg(long, value_name = "ID")]
@@ -52,6 +52,10 @@ pub struct RequestsArgs {
     limit: u32,
     #[command(flatten)]
     scope: FailuresArgs,
+}
+
+fn parse_status(text: &str) -> Result<u16, &'static str> {
+    (text.parse()).map_err(|_| "expected one status, such as 502; --failed lists all failures")
 }
 
 impl FailuresArgs {

@@ -176,7 +176,7 @@ fn to_alarm(
         } => {
             let share = format_share(*unauthorized, *requests);
             format!(
-                "{method} {path}: {share} requests get 401 where requests used to succeed, in fleet {fleet}; the key server may be down, or its keys may have changed"
+                "{method} {path}: {share} requests get 401 where requests used to succeed, in fleet {fleet}; the key server may be down or have other keys, or a backend may reject the credentials"
             )
         }
         HealthSymptom::Backend {
