@@ -16,7 +16,7 @@ const MIN_REQUESTS: u64 = 20;
 /// Each of these minutes before the failures must have had [`TRAFFIC_DROP_FACTOR`] times as many admitted requests as a minute has now.
 const STEADY_MINUTES: u64 = 3;
 const TRAFFIC_DROP_FACTOR: u64 = 5;
-/// Within this time of a publication, the rule about 4xx responses reports the failures together with their version.
+/// Within this time of a version that changes the listener, the rule about 4xx responses reports the failures together with their version.
 const VERSION_RULE_DELAY_MS: u64 = 2 * MINUTE_MS;
 /// The failures continue an incident about an invalid certificate that ended at most this long ago.
 const MAX_CONTINUATION_GAP_MS: u64 = 5 * MINUTE_MS;
@@ -52,11 +52,33 @@ impl FleetHealthCheck<'_> {
             return Some(self.finding(from_ms, None, symptom(counts)));
         }
         let since_ms = self.failing_since(MIN_SHARE_TO_STAY_OPEN);
-        let has_new_version = self
-            .last_switch_ms
-            .is_some_and(|it| self.now < it + VERSION_RULE_DELAY_MS);
-        (!has_new_version && self.has_lost_admitted_requests(since_ms))
+        (self.has_lost_admitted_requests(since_ms) && !self.has_new_listener())
             .then(|| self.finding(since_ms, None, symptom(counts)))
+    }
+
+    fn has_new_listener(&self) -> bool {
+        let is_recent = |time_ms: Millis| self.now < time_ms + VERSION_RULE_DELAY_MS;
+        let versions = self
+            .state
+            .versions(self.fleet)
+            .filter(|it| self.was_served(it));
+        // A staged version switches its last nodes long after its publication.
+        let recent = versions
+            .enumerate()
+            .take_while(|(index, it)| *index == 0 || is_recent(it.published_ms));
+        self.last_switch_ms.is_some_and(is_recent)
+            && recent
+                .last()
+                .is_some_and(|(_, it)| self.has_listener_changed_since(it.number))
+    }
+
+    /// Whether this version or a later one may have changed which handshakes succeed, so that a rollback can help.
+    pub(super) fn has_listener_changed_since(&self, number: u64) -> bool {
+        let replaced = self
+            .state
+            .version(self.fleet, self.state.replaced_version(self.fleet, number));
+        let versions = replaced.zip(self.served_versions().pop());
+        versions.is_some_and(|(old, new)| (self.listeners_differ)(old, new))
     }
 
     /// Whether the steady traffic from before `onset_ms` is clearly missing.

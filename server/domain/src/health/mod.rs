@@ -28,7 +28,7 @@ use crate::series::{
 };
 use crate::{
     ClusterState, EventKind, FleetName, Incident, IncidentKey, IncidentSubject,
-    LiveStatisticsSnapshot, Millis, NodeState,
+    LiveStatisticsSnapshot, Millis, NodeState, VersionRecord,
 };
 use recent_counts::{CountedSeries, FailureClass, RequestCounts};
 pub use removed_endpoints::{EndpointReader, EndpointSet, REMOVED_ENDPOINT_VERSIONS};
@@ -102,11 +102,15 @@ pub struct HealthReport {
 /// Returns a fleet's ten-second statistics, which only the leader has.
 pub type LiveStatisticsReader<'a> = dyn Fn(&FleetName) -> Option<LiveStatisticsSnapshot> + 'a;
 
+/// Whether two versions may reject different TLS handshakes.
+pub type ListenerComparator<'a> = dyn Fn(&VersionRecord, &VersionRecord) -> bool + 'a;
+
 /// Checks the health of every fleet.
 pub fn check_health(
     state: &ClusterState,
     limits: &HealthLimits,
     endpoints: &EndpointReader<'_>,
+    listeners_differ: &ListenerComparator<'_>,
     live: &LiveStatisticsReader<'_>,
     now: Millis,
 ) -> HealthReport {
@@ -126,6 +130,7 @@ pub fn check_health(
             state,
             limits,
             endpoints,
+            listeners_differ,
             fleet: &fleet.name,
             minute: align_down(now, MINUTE_MS),
             now,
@@ -256,6 +261,7 @@ struct FleetHealthCheck<'a> {
     state: &'a ClusterState,
     limits: &'a HealthLimits,
     endpoints: &'a EndpointReader<'a>,
+    listeners_differ: &'a ListenerComparator<'a>,
     fleet: &'a FleetName,
     /// Start of the current, incomplete minute.
     minute: Millis,

@@ -67,13 +67,14 @@ impl FleetHealthCheck<'_> {
         // Attribute the fleet's 4xx to removed endpoints if those account for at least half. Their count can be too low, because
         // a restarted node of an earlier release does not know the names of removed endpoints.
         let is_due_to_removal = missed * 2 >= timeline.recent.get(TOTAL).rejected;
+        let is_lockout =
+            2 * timeline.recent.get(HANDSHAKES).rejected > timeline.recent.get(TOTAL).rejected;
         let fleet_wide = rejected_since(TOTAL)
+            .filter(|it| !is_lockout || self.has_listener_changed_since(*it))
             .filter(|_| missed == 0 || !is_due_to_removal)
             .filter(|_| !self.are_rejections_due_to_certificate(&timeline.recent));
         if let Some(version) = fleet_wide {
             rejected.truncate(1);
-            let is_lockout =
-                2 * timeline.recent.get(HANDSHAKES).rejected > timeline.recent.get(TOTAL).rejected;
             let worst = is_lockout
                 .then_some(HANDSHAKES)
                 .or(rejected.first().map(|(_, name, _)| *name));

@@ -9,7 +9,15 @@ use crate::{Command, EndpointSample, StatisticsSample};
 
 /// The findings when the versions' documents cannot be read.
 fn findings(group: &TestCluster, limits: &HealthLimits) -> Vec<HealthFinding> {
-    check_health(&group.state, limits, &|_| None, &|_| None, group.now).findings
+    check_health(
+        &group.state,
+        limits,
+        &|_| None,
+        &|_, _| true,
+        &|_| None,
+        group.now,
+    )
+    .findings
 }
 
 /// The symptoms of the current findings under the default limits.

@@ -100,6 +100,12 @@ impl ChangeImpact {
         exact.or_else(any_method).unwrap_or(&UNKNOWN_IMPACT)
     }
 
+    /// See [`EndpointImpact::listener_changed`].
+    pub fn changes_listener(&self) -> bool {
+        self.for_endpoint(crate::series::NO_ROUTE, "")
+            .listener_changed
+    }
+
     /// Each endpoint's [`EndpointImpact::alias_path`], by path and method.
     pub(super) fn aliases(&self) -> BTreeMap<(&str, &str), &str> {
         let aliases = self.0.iter().filter_map(|((path, method), impact)| {

@@ -20,7 +20,14 @@ fn endpoints(version: &VersionRecord) -> Option<Arc<EndpointSet>> {
 
 fn health(group: &TestCluster) -> HealthReport {
     let limits = HealthLimits::default();
-    check_health(&group.state, &limits, &endpoints, &|_| None, group.now)
+    check_health(
+        &group.state,
+        &limits,
+        &endpoints,
+        &|_, _| true,
+        &|_| None,
+        group.now,
+    )
 }
 
 /// Each finding's symptom, with the version that introduced it.

@@ -66,6 +66,7 @@ fn an_expiry_soon_after_a_version_opens_no_incident_that_names_the_version() {
     // Clients that close without an alert are not counted.
     for (second, handshakes) in [(0, 200), (30, 200), (50, 200), (30, 0)] {
         let mut leader = SimulatedLeader::healthy_until(second);
+        leader.tls_changes.push(2);
         leader.publish();
         leader.serve(20_000, traffic(BOTH_WORK));
         leader.set_certificate_expired(true);
@@ -114,11 +115,12 @@ fn a_version_is_blamed_as_usual_if_clients_ignore_the_expiry() {
 }
 
 #[test]
-fn failing_handshakes_are_one_incident_that_names_a_version_only_if_they_began_with_it() {
+fn failing_handshakes_are_one_incident_that_names_a_version_only_if_it_changed_the_listener() {
     for second in (0..60).step_by(10) {
-        for version in [None, Some(2)] {
+        for (is_published, version) in [(false, None), (true, None), (true, Some(2))] {
             let mut leader = SimulatedLeader::healthy_until(second);
-            if version.is_some() {
+            leader.tls_changes.extend(version);
+            if is_published {
                 leader.publish();
             }
             leader.serve(90_000, with_failed_handshakes(200, &[]));

@@ -15,6 +15,8 @@ pub(super) struct SimulatedLeader {
     pub live: LiveSeries,
     /// By version. The documents of the others cannot be read.
     pub endpoints: BTreeMap<u64, Arc<EndpointSet>>,
+    /// The versions that change the `tls` section.
+    pub tls_changes: Vec<u64>,
     /// The current results of the manager's rules beside the health check.
     pub other_observations: Vec<IncidentObservation>,
 }
@@ -53,6 +55,7 @@ impl SimulatedLeader {
             tracker: IncidentTracker::new(0),
             live: LiveSeries::new(group.now, u64::MAX),
             endpoints: BTreeMap::new(),
+            tls_changes: Vec::new(),
             other_observations: Vec::new(),
             group,
         };
@@ -176,6 +179,11 @@ impl SimulatedLeader {
             &self.group.state,
             &HealthLimits::default(),
             &|it| self.endpoints.get(&it.number).cloned(),
+            &|old, new| {
+                self.tls_changes
+                    .iter()
+                    .any(|it| (old.number + 1..=new.number).contains(it))
+            },
             &live,
             self.group.now,
         )

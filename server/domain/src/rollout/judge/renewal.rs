@@ -4,7 +4,6 @@
 use super::target::JudgeTarget;
 use super::{JudgeInput, JudgeVerdict, processes};
 use crate::rollout::FindingKind;
-use crate::series::NO_ROUTE;
 
 pub(super) fn ends_certificate_outage(
     input: &JudgeInput<'_>,
@@ -13,7 +12,7 @@ pub(super) fn ends_certificate_outage(
     let (state, rollout) = (input.state, input.rollout);
     let start = rollout.started_ms..rollout.started_ms + 1;
     let is_valid = |id| !state.has_invalid_certificate(id, input.until_ms);
-    input.impact.for_endpoint(NO_ROUTE, "").listener_changed
+    input.impact.changes_listener()
         && (state.certificate_outages(&rollout.fleet, start).next()).is_some()
         && input.new_nodes.iter().all(|it| is_valid(it.node.id))
         && !do_old_nodes_serve(endpoints)

@@ -110,7 +110,14 @@ fn a_halted_canary_is_not_reported_as_a_failing_node_but_another_node_is() {
         });
         assert_eq!(world.rollout().phase, RolloutPhase::Halted);
         let limits = crate::HealthLimits::default();
-        let health = crate::check_health(&world.state, &limits, &|_| None, &|_| None, world.now);
+        let health = crate::check_health(
+            &world.state,
+            &limits,
+            &|_| None,
+            &|_, _| true,
+            &|_| None,
+            world.now,
+        );
         let nodes = health
             .findings
             .iter()

@@ -29,6 +29,7 @@ impl TestFleet {
             &self.state,
             &HealthLimits::default(),
             &|_| None,
+            &|_, _| true,
             &|_| None,
             self.now,
         );

@@ -9,12 +9,15 @@ use std::{
 
 use krakend_domain::{
     ClusterState, FleetName, HealthFinding, HealthSymptom, MINUTE_MS, NodeId, OUTAGE_SHARE,
-    WindowTier, check_health,
+    RolloutChange, WindowTier, check_health,
 };
 use krakend_gateway::NO_ROUTE;
 
 use crate::{
-    alarm::ActiveAlarm, bundled_certificates::safe_version_before, clock, endpoints::EndpointCache,
+    alarm::ActiveAlarm,
+    bundled_certificates::safe_version_before,
+    clock,
+    endpoints::{EndpointCache, impact},
     http::ApiContext,
 };
 
@@ -73,8 +76,17 @@ fn with_snapshot<T>(api: &ApiContext, state: &ClusterState, select: fn(&HealthSn
         let now = clock::now_ms();
         let endpoints = RefCell::new(std::mem::take(&mut cached.endpoints));
         let endpoints_of = |version: &_| endpoints.borrow_mut().get(version);
+        let listeners_differ =
+            |old: &_, new: &_| impact(old, new, RolloutChange::Version).changes_listener();
         let live = |fleet: &_| api.nodes.sessions.live_statistics.steps_of(fleet);
-        let health = check_health(state, &api.settings.health, &endpoints_of, &live, now);
+        let health = check_health(
+            state,
+            &api.settings.health,
+            &endpoints_of,
+            &listeners_differ,
+            &live,
+            now,
+        );
         let findings = health.findings.iter();
         let mut alarms: Vec<_> = findings
             .map(|it| {
