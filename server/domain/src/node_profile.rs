@@ -43,7 +43,7 @@ impl CertificateValidity {
     /// Renewal is overdue in the last sixth of a certificate's life, because certbot and cert-manager renew in the last third.
     const LIFETIME_DIVISOR: u64 = 6;
     /// An issuer's clock may be ahead of the manager's.
-    const CLOCK_MARGIN_MS: u64 = MINUTE_MS;
+    const CLOCK_MARGIN_MS: u64 = 5_000;
 
     pub fn is_valid_at(&self, time_ms: Millis) -> bool {
         (self.not_before_ms.saturating_sub(Self::CLOCK_MARGIN_MS)..=self.not_after_ms)

@@ -16,6 +16,7 @@ const MIN_REQUESTS: u64 = 20;
 /// Each of these minutes before the failures must have had [`TRAFFIC_DROP_FACTOR`] times as many admitted requests as a minute has now.
 const STEADY_MINUTES: u64 = 3;
 const TRAFFIC_DROP_FACTOR: u64 = 5;
+const MAX_BASELINE_AGE_MINUTES: u64 = 60;
 /// Within this time of a version that changes the listener, the rule about 4xx responses reports the failures together with their version.
 const VERSION_RULE_DELAY_MS: u64 = 2 * MINUTE_MS;
 /// The failures continue an incident about an invalid certificate that ended at most this long ago.
@@ -48,12 +49,35 @@ impl FleetHealthCheck<'_> {
         if counts.total < MIN_REQUESTS || counts.rejected_share() < MIN_SHARE_TO_OPEN {
             return None;
         }
+        if !self.have_failures_risen(from_ms) {
+            return None;
+        }
         if outage.is_some() {
             return Some(self.finding(from_ms, None, symptom(counts)));
         }
         let since_ms = self.failing_since(MIN_SHARE_TO_STAY_OPEN);
         (self.has_lost_admitted_requests(since_ms) && !self.has_new_listener())
             .then(|| self.finding(since_ms, None, symptom(counts)))
+    }
+
+    /// Whether clearly more handshakes fail than in the last minutes in which most requests were admitted. A probe that always failed
+    /// is all that is left when the clients pause.
+    fn have_failures_risen(&self, from_ms: Millis) -> bool {
+        let starts = (1..=MAX_BASELINE_AGE_MINUTES)
+            .map_while(|age| self.minute.checked_sub(age * MINUTE_MS));
+        let healthy = starts
+            .map(|it| self.handshakes_in_minute(it))
+            .filter(|it| it.total > 0 && it.rejected_share() < MIN_SHARE_TO_STAY_OPEN);
+        let usual = healthy
+            .take(STEADY_MINUTES as usize)
+            .map(|it| it.rejected)
+            .min();
+        let newest = self
+            .minutes()
+            .take(2)
+            .filter(|it| *it >= from_ms)
+            .map(|it| self.handshakes_in_minute(it).rejected);
+        newest.max() >= usual.map(|it| 2 * it + self.limits.min_errors)
     }
 
     fn has_new_listener(&self) -> bool {

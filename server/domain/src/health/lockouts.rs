@@ -5,9 +5,9 @@ use super::FleetHealthCheck;
 use super::recent_counts::{CountedSeries, FailureClass, sum};
 use super::traffic_counts::{JUDGED_MINUTES, TrafficCounts};
 use super::version_timeline::TOTAL;
-use crate::incident::REQUESTS_REFUSED_KIND;
+use crate::incident::{NO_NODES_KIND, NODES_UNREACHABLE_KIND, REQUESTS_REFUSED_KIND};
 use crate::series::{LIVE_WINDOW_MS, MINUTE_MS, align_down};
-use crate::{IncidentStatus, Millis, VersionRecord};
+use crate::{IncidentSeverity, Millis, VersionRecord};
 
 /// The fleet's requests of this period before a publication show whether it was locked out.
 const LOCKOUT_SAMPLE_MS: u64 = 2 * LIVE_WINDOW_MS;
@@ -58,14 +58,23 @@ impl FleetHealthCheck<'_> {
             && (self.state.certificate_outages(self.fleet, period).next()).is_some()
     }
 
-    /// Whether a certificate became invalid at about `time_ms`, or later. Some clients then close their connection without an alert,
-    /// so that the traffic seems to fall.
-    pub(super) fn has_certificate_failed_since(&self, time_ms: Millis) -> bool {
+    /// Whether the fleet lost all its nodes, or a valid certificate, at about `time_ms` or later. Either explains a drop in traffic,
+    /// because some clients reject a certificate by closing their connection, which is not counted.
+    pub(super) fn had_lockout_since(&self, time_ms: Millis) -> bool {
         let since_ms = time_ms.saturating_sub(MINUTE_MS);
-        let nodes = self.state.undrained_nodes(self.fleet);
-        let mut certificates = nodes.filter_map(|it| self.state.gateway_certificate(it.id));
-        let mut outages = (self.state).certificate_outages(self.fleet, since_ms..Millis::MAX);
-        certificates.any(|it| (since_ms..self.now).contains(&it.not_after_ms))
-            || outages.any(|it| it.opened_ms >= since_ms || it.status != IncidentStatus::Active)
+        let period = since_ms..Millis::MAX;
+        let lost_nodes = self.state.incidents().any(|it| {
+            [NO_NODES_KIND, NODES_UNREACHABLE_KIND].contains(&it.key.kind.as_str())
+                && it.severity == IncidentSeverity::Critical
+                && it.key.fleet.as_ref() == Some(self.fleet)
+                && it.overlaps(&period)
+        });
+        let mut nodes = self.state.undrained_nodes(self.fleet).peekable();
+        let is_empty = nodes.peek().is_none();
+        let had_expired_earlier = nodes.all(|it| {
+            (self.state.gateway_certificate(it.id)).is_some_and(|it| it.not_after_ms < since_ms)
+        });
+        let mut outages = self.state.certificate_outages(self.fleet, period);
+        is_empty || lost_nodes || (!had_expired_earlier && outages.next().is_some())
     }
 }

@@ -3,10 +3,12 @@
 use super::handshakes::HANDSHAKES;
 use super::recent_counts::{CountedSeries, FailureClass, RequestCounts};
 use super::removed_endpoints::ServedEndpoints;
+use super::traffic_counts::TRAFFIC_DROP_FACTOR;
 use super::version_timeline::{TOTAL, VersionTimeline};
 use super::{FleetHealthCheck, HealthFinding, HealthSymptom};
-use crate::series::{MINUTE_MS, PackedWindow, SeriesName, align_down};
-use crate::{Incident, Millis};
+use crate::incident::{REQUESTS_REFUSED_KIND, TRAFFIC_FALLEN_KIND};
+use crate::series::{MINUTE_MS, PackedWindow, SeriesKind, SeriesName, align_down};
+use crate::{Incident, IncidentStatus, IncidentSubject, Millis};
 
 /// Maximum number of endpoints with new 4xx responses that are reported per fleet, worst first.
 const MAX_REJECTING_ENDPOINTS: usize = 3;
@@ -18,6 +20,8 @@ const REQUESTS_TO_RECOVER: u64 = 40;
 const EARLIER_SHARE: f64 = 0.7;
 /// A little less than the share of one step in a minute.
 const STEP_SHARE: f64 = 0.15;
+/// Within this time of a publication, the timeline has two whole minutes of the version.
+const TIMELINE_DELAY_MS: u64 = 3 * MINUTE_MS;
 
 impl FleetHealthCheck<'_> {
     /// Adds findings for 4xx responses and for drops in traffic that began with a configuration version.
@@ -44,7 +48,7 @@ impl FleetHealthCheck<'_> {
             version.map_or(self.minute, |version| version.published_ms)
         };
         if let Some((version, before)) = timeline.traffic_drop()
-            && !self.has_certificate_failed_since(since(version))
+            && (self.active_traffic_drop().is_some() || !self.had_lockout_since(since(version)))
         {
             let current = timeline.recent.per_minute();
             let symptom = HealthSymptom::TrafficDrop { before, current };
@@ -94,6 +98,83 @@ impl FleetHealthCheck<'_> {
             };
             out.push(self.finding(since(version), Some(version), symptom));
         }
+        self.continue_after_publication(timeline, served, out);
+    }
+
+    fn active_traffic_drop(&self) -> Option<&Incident> {
+        let symptom = HealthSymptom::TrafficDrop {
+            before: 0,
+            current: 0,
+        };
+        self.latest_incident(&symptom)
+            .filter(|it| it.status == IncidentStatus::Active)
+    }
+
+    /// The timeline knows nothing of a new version until it has whole minutes. Until then, the newest requests decide whether the
+    /// active incidents go on, or a publication that repairs nothing would end them.
+    fn continue_after_publication(
+        &self,
+        timeline: &VersionTimeline<'_>,
+        served: &ServedEndpoints,
+        out: &mut Vec<HealthFinding>,
+    ) {
+        let current = self.state.version(self.fleet, timeline.current_version());
+        if current.is_none_or(|it| self.now >= it.published_ms + TIMELINE_DELAY_MS) {
+            return;
+        }
+        let active = self.state.open_incidents().filter(|it| {
+            it.status == IncidentStatus::Active
+                && it.key.fleet.as_ref() == Some(self.fleet)
+                && it.version.is_some_and(|it| it < timeline.current_version())
+        });
+        for incident in active {
+            let is_reported = out
+                .iter()
+                .any(|it| it.symptom.incident_key(&it.fleet) == incident.key);
+            let symptom = match (incident.key.kind.as_str(), &incident.key.subject) {
+                _ if is_reported => None,
+                (TRAFFIC_FALLEN_KIND, _) => self.continued_drop(incident),
+                (REQUESTS_REFUSED_KIND, _) => self.continued_rejections(timeline, TOTAL),
+                ("endpoint-refusing", IncidentSubject::Endpoint { method, path })
+                    if served.contains((path, method)) =>
+                {
+                    self.continued_rejections(timeline, (SeriesKind::Endpoint, path, method))
+                }
+                _ => None,
+            };
+            out.extend(symptom.map(|it| self.finding(incident.started_ms, incident.version, it)));
+        }
+    }
+
+    fn continued_drop(&self, incident: &Incident) -> Option<HealthSymptom> {
+        let before = incident.worst?.total?;
+        let minutes = self.minutes().take(2);
+        let current = minutes
+            .map(|it| self.counts_in_minute(rejections_of(TOTAL), it).total)
+            .max()?;
+        (current * TRAFFIC_DROP_FACTOR <= before)
+            .then_some(HealthSymptom::TrafficDrop { before, current })
+    }
+
+    fn continued_rejections(
+        &self,
+        timeline: &VersionTimeline<'_>,
+        name: SeriesName<'_>,
+    ) -> Option<HealthSymptom> {
+        let counts = self
+            .newest_counts(name, REQUESTS_TO_OPEN)
+            .filter(|_| self.is_still_rejecting(timeline, name))?;
+        let handshakes =
+            (name == TOTAL).then(|| self.counts_in_minute(rejections_of(HANDSHAKES), self.minute));
+        let all = self.counts_in_minute(rejections_of(TOTAL), self.minute);
+        let is_lockout = handshakes.is_some_and(|it| 2 * it.rejected > all.rejected);
+        let (_, path, method) = if is_lockout { HANDSHAKES } else { name };
+        Some(HealthSymptom::Rejected {
+            fleet_wide: name == TOTAL,
+            endpoint: (!path.is_empty()).then(|| (path.to_owned(), method.to_owned())),
+            requests: counts.total,
+            rejected: counts.rejected,
+        })
     }
 
     /// The open incident about the 4xx responses of an endpoint, or of the fleet.
@@ -164,17 +245,20 @@ impl FleetHealthCheck<'_> {
             Some(_) => (REQUESTS_TO_RECOVER, limit / 2.0),
             None => (REQUESTS_TO_OPEN, limit),
         };
+        self.newest_counts(name, requests).is_none_or(|it| {
+            it.rejected_share() >= timeline.baseline_of(name).rejected_share() + margin
+        })
+    }
+
+    /// Sums as many of the newest steps, or else minutes, as it takes to have `requests`.
+    fn newest_counts(&self, name: SeriesName<'_>, requests: u64) -> Option<RequestCounts> {
         let series = rejections_of(name);
         let steps = self.live.into_iter().flat_map(|it| it.fleet_windows());
         let steps: Vec<_> = steps.map(|it| series.counts_in(it.1)).collect();
         let minutes = self
             .minutes_with_requests(series, self.minute)
             .map(|it| it.1);
-        let newest = sum_of_first(steps.into_iter().rev(), requests)
-            .or_else(|| sum_of_first(minutes, requests));
-        newest.is_none_or(|it| {
-            it.rejected_share() >= timeline.baseline_of(name).rejected_share() + margin
-        })
+        sum_of_first(steps.into_iter().rev(), requests).or_else(|| sum_of_first(minutes, requests))
     }
 }
 

@@ -200,7 +200,9 @@ impl HealthSymptom {
                 crate::incident::REQUESTS_REFUSED_KIND,
                 IncidentSubject::Fleet,
             ),
-            Self::TrafficDrop { .. } => ("traffic-fallen", IncidentSubject::Fleet),
+            Self::TrafficDrop { .. } => {
+                (crate::incident::TRAFFIC_FALLEN_KIND, IncidentSubject::Fleet)
+            }
         };
         IncidentKey {
             kind: kind.into(),

@@ -30,6 +30,8 @@ pub const MANAGER_UNREACHABLE_KIND: &str = "manager-unreachable";
 pub const REQUESTS_REFUSED_KIND: &str = "requests-refused";
 pub const ENDPOINTS_GONE_KIND: &str = "endpoints-gone";
 pub const GATEWAY_CERTIFICATE_KIND: &str = "gateway-certificate-expiring";
+pub const TRAFFIC_FALLEN_KIND: &str = "traffic-fallen";
+pub const NO_NODES_KIND: &str = "no-nodes";
 pub const NODES_UNREACHABLE_KIND: &str = "nodes-unreachable";
 pub const NODES_NOT_READY_KIND: &str = "nodes-not-ready";
 

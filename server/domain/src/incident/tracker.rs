@@ -6,7 +6,7 @@ use std::ops::Range;
 use super::{
     Incident, IncidentCommand, IncidentKey, IncidentObservation, IncidentSeverity, IncidentStatus,
     IncidentSubject, LIMITS_PARTITIONED_KIND, MANAGER_UNREACHABLE_KIND, MAX_OPEN_INCIDENTS,
-    NODES_NOT_READY_KIND, NODES_UNREACHABLE_KIND,
+    NO_NODES_KIND, NODES_NOT_READY_KIND, NODES_UNREACHABLE_KIND,
 };
 use crate::{ClusterState, MINUTE_MS, Millis};
 
@@ -23,7 +23,7 @@ const TRANSIENT_KINDS: [&str; 7] = [
     MANAGER_UNREACHABLE_KIND,
     NODES_UNREACHABLE_KIND,
     NODES_NOT_READY_KIND,
-    "no-nodes",
+    NO_NODES_KIND,
     "node-failing",
     "statistics-silent",
 ];

@@ -278,7 +278,7 @@ async fn watch_certificates(settings: Arc<watch::Sender<Arc<PortSettings>>>) {
         // The certificate and the key are replaced one after the other, so log an error only if it persists at the next poll.
         if let (Some(error), true) = (&error, error == previous_error) {
             tracing::error!(
-                "the renewed certificates cannot be used, those before are shown on: {error}"
+                "the renewed certificates cannot be used, so the previous ones stay in use: {error}"
             );
         }
         previous_error = error;

@@ -66,7 +66,7 @@ pub(super) fn title(incident: &Incident, subject: &str, value: Option<IncidentVa
                     "has expired or is not yet valid",
                     "had expired or was not yet valid",
                 ),
-                _ => tense("expires soon", "was about to expire"),
+                _ => tense("needs renewal", "needed renewal"),
             };
             format!("a TLS certificate of fleet {subject} {state}")
         }

@@ -16,6 +16,13 @@ fn with_failed_handshakes(
     }
 }
 
+fn fleet_observation(kind: &str, severity: IncidentSeverity) -> IncidentObservation {
+    let mut observation = observation(kind, severity);
+    observation.key.fleet = Some(FleetName::default_fleet());
+    observation.key.subject = IncidentSubject::Fleet;
+    observation
+}
+
 impl SimulatedLeader {
     fn healthy_until(second: u64) -> Self {
         let mut leader = Self::new();
@@ -44,9 +51,7 @@ impl SimulatedLeader {
                 profile,
             });
         }
-        let mut expiry = observation(GATEWAY_CERTIFICATE_KIND, IncidentSeverity::Critical);
-        (expiry.key.fleet, expiry.key.subject) =
-            (Some(FleetName::default_fleet()), IncidentSubject::Fleet);
+        let expiry = fleet_observation(GATEWAY_CERTIFICATE_KIND, IncidentSeverity::Critical);
         self.other_observations = Vec::from_iter(is_expired.then_some(expiry));
         if is_expired {
             self.observe(&self.other_observations.clone());
@@ -153,6 +158,71 @@ fn a_renewal_with_which_the_handshakes_still_fail_does_not_end_the_outage() {
         (REQUESTS_REFUSED_KIND, None),
     ];
     assert_eq!(leader.kinds_and_versions(), expected);
+}
+
+#[test]
+fn a_probe_that_always_failed_opens_nothing_when_the_clients_pause() {
+    for second in (0..60).step_by(10) {
+        let mut leader = SimulatedLeader::new();
+        leader.serve(
+            5 * MINUTE_MS + second * 1_000,
+            with_failed_handshakes(5, BOTH_WORK),
+        );
+        leader.serve(15 * MINUTE_MS, with_failed_handshakes(5, &[]));
+        assert_eq!(leader.kinds_and_versions(), [], "{second}");
+    }
+}
+
+#[test]
+fn a_version_that_repairs_nothing_ends_no_outage() {
+    let rejecting = |endpoints| Traffic {
+        status: Some(403),
+        ..traffic(endpoints)
+    };
+    for (kind, outage) in [
+        (TRAFFIC_FALLEN_KIND, Traffic::default()),
+        (REQUESTS_REFUSED_KIND, with_failed_handshakes(200, &[])),
+        (REQUESTS_REFUSED_KIND, rejecting(B_FAILS)),
+        (
+            "endpoint-refusing",
+            rejecting(&[("/a", 1_000, 0), ("/b", 0, 100)]),
+        ),
+    ] {
+        for second in [0, 30, 50] {
+            let mut leader = SimulatedLeader::healthy_until(second);
+            leader.tls_changes.push(2);
+            leader.publish();
+            leader.serve(4 * MINUTE_MS, outage);
+            leader.publish();
+            for step in 0..30 {
+                leader.serve(STEP_MS, outage);
+                let status = leader.only_incident(kind).status;
+                assert_eq!(status, IncidentStatus::Active, "{kind} {second} {step}");
+            }
+            leader.publish();
+            leader.serve(90_000, traffic(BOTH_WORK));
+            assert!(!leader.only_incident(kind).is_open(), "{kind} {second}");
+        }
+    }
+}
+
+#[test]
+fn a_drop_in_traffic_that_another_outage_explains_names_no_version() {
+    for kind in [NO_NODES_KIND, GATEWAY_CERTIFICATE_KIND] {
+        let mut leader = SimulatedLeader::healthy_until(0);
+        let mut outage = fleet_observation(kind, IncidentSeverity::Warning);
+        // A certificate's incident is a warning long before the expiry, and is still active just after the renewal.
+        leader.other_observations.push(outage.clone());
+        leader.serve(3 * MINUTE_MS, traffic(BOTH_WORK));
+        leader.publish();
+        outage.severity = IncidentSeverity::Critical;
+        leader.other_observations = vec![outage];
+        leader.serve(4 * MINUTE_MS, Traffic::default());
+        leader.other_observations.clear();
+        leader.serve(20_000, Traffic::default());
+        leader.serve(3 * MINUTE_MS, traffic(BOTH_WORK));
+        assert_eq!(leader.kinds_and_versions(), [(kind, None)]);
+    }
 }
 
 #[test]

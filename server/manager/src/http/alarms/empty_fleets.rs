@@ -1,14 +1,13 @@
 //! Finds fleets whose last node was stopped, removed, drained or, if ephemeral, lost while clients were using it.
 
 use krakend_domain::{
-    ClusterState, FleetName, HOUR_MS, IncidentSeverity, Millis, NODES_NOT_READY_KIND, NodeId,
-    NodeRecord, NodeState, had_traffic_before,
+    ClusterState, FleetName, HOUR_MS, IncidentSeverity, Millis, NO_NODES_KIND,
+    NODES_NOT_READY_KIND, NodeId, NodeRecord, NodeState, TRAFFIC_FALLEN_KIND, had_traffic_before,
 };
 
 use super::NODE_NOT_SERVING_KIND;
 use crate::alarm::ActiveAlarm;
 
-const KIND: &str = "no-nodes";
 /// A fleet that has been empty for this long is taken to be meant so.
 const MAX_DURATION_MS: u64 = 24 * HOUR_MS;
 
@@ -19,7 +18,7 @@ pub fn no_nodes(
     is_not_ready: impl Fn(NodeId) -> bool,
 ) -> Option<ActiveAlarm> {
     let mut open = state.open_incidents();
-    let open = open.find(|it| it.key.kind == KIND && it.key.fleet.as_ref() == Some(fleet));
+    let open = open.find(|it| it.key.kind == NO_NODES_KIND && it.key.fleet.as_ref() == Some(fleet));
     let left_ms = |node: &NodeRecord| match node.state {
         NodeState::Removed => Some(node.state_since_ms),
         // A new node ends the outage only when it serves.
@@ -40,7 +39,7 @@ pub fn no_nodes(
         Some(open) => (open.started_ms, open.description.clone()),
         None => find_departure(state, fleet, last, now)?,
     };
-    let alarm = ActiveAlarm::new(KIND, since_ms, description);
+    let alarm = ActiveAlarm::new(NO_NODES_KIND, since_ms, description);
     (now.saturating_sub(since_ms) < MAX_DURATION_MS)
         .then(|| alarm.fleet(fleet).severity(IncidentSeverity::Critical))
 }
@@ -62,7 +61,12 @@ fn find_departure(
         .filter(|_| node.state != NodeState::Active && state.is_ephemeral(node.id));
     // Nodes that could not serve had no traffic, and their outage does not end when they leave.
     let outages = state.open_incidents().filter(|it| {
-        [NODE_NOT_SERVING_KIND, NODES_NOT_READY_KIND].contains(&it.key.kind.as_str())
+        [
+            NODE_NOT_SERVING_KIND,
+            NODES_NOT_READY_KIND,
+            TRAFFIC_FALLEN_KIND,
+        ]
+        .contains(&it.key.kind.as_str())
             && it.key.fleet.as_ref() == Some(fleet)
     });
     let mut times = std::iter::once(left_ms)
@@ -77,14 +81,18 @@ fn find_departure(
         "{}, the last node of fleet {fleet} in traffic, {departure} while the fleet had clients",
         node.name
     );
-    times
-        .any(|it| had_traffic_before(state, fleet, it))
-        .then_some((left_ms, description))
+    // Clients that reject a certificate may not be counted at all.
+    let mut lockouts = state.certificate_outages(fleet, left_ms..left_ms + 1);
+    (times.any(|it| had_traffic_before(state, fleet, it))
+        || lockouts.any(|it| it.is_open() && state.silence(it, now).is_none()))
+    .then_some((left_ms, description))
 }
 
 #[cfg(test)]
 mod tests {
-    use krakend_domain::{Command, GatewayKind, NodeProfile, RolloutOptions};
+    use krakend_domain::{
+        Command, GATEWAY_CERTIFICATE_KIND, GatewayKind, NodeProfile, RolloutOptions,
+    };
 
     use super::*;
     use crate::test_support::{NODE, TestGroup, registration};
@@ -197,5 +205,21 @@ mod tests {
         group.advance_minutes(2);
         assert!(group.state.node(NODE).is_none());
         assert!(find(&group).is_some());
+    }
+
+    #[test]
+    fn stopping_the_nodes_does_not_end_the_outage_of_an_expired_certificate() {
+        for is_expired in [false, true] {
+            let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
+            let alarm = ActiveAlarm::new(GATEWAY_CERTIFICATE_KIND, group.now, "");
+            group.open_incident(
+                alarm
+                    .fleet(&FleetName::default_fleet())
+                    .critical_if(is_expired),
+            );
+            group.advance_minutes(10);
+            group.set_node_state(NodeState::Removed);
+            assert_eq!(find(&group).is_some(), is_expired);
+        }
     }
 }
