@@ -27,8 +27,10 @@ impl FleetHealthCheck<'_> {
         self.limits.individual_error_rate.filter(|it| *it > 0.0)?;
         let latest = self.latest_incident(&symptom(RequestCounts::default()));
         let period = self.now.saturating_sub(MAX_CONTINUATION_GAP_MS)..Millis::MAX;
-        let outage = self.state.certificate_outages(self.fleet, period).next();
         let open = latest.filter(|it| it.is_open() && it.version.is_none());
+        let since_ms = self.failing_since(MIN_SHARE_TO_STAY_OPEN);
+        let outage = (self.state.certificate_outages(self.fleet, period).next())
+            .filter(|_| open.is_none() && !self.had_only_older_expiry(since_ms));
         // The failures that another incident has reported must not open this one.
         let mut others = latest.filter(|_| open.is_none()).into_iter().chain(outage);
         let from_ms = others.try_fold(0, |from_ms, it| Some(recovered_ms(it)?.max(from_ms)))?;
@@ -55,7 +57,6 @@ impl FleetHealthCheck<'_> {
         if outage.is_some() {
             return Some(self.finding(from_ms, None, symptom(counts)));
         }
-        let since_ms = self.failing_since(MIN_SHARE_TO_STAY_OPEN);
         (self.has_lost_admitted_requests(since_ms) && !self.has_new_listener())
             .then(|| self.finding(since_ms, None, symptom(counts)))
     }

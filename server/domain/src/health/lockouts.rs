@@ -50,12 +50,20 @@ impl FleetHealthCheck<'_> {
         2 * counts.rejected < counts.total
     }
 
-    /// Whether the fleet's 4xx responses are mostly handshakes with a certificate that has its own incident.
-    pub(super) fn are_rejections_due_to_certificate(&self, recent: &TrafficCounts<'_>) -> bool {
-        let period = self.minute.saturating_sub(JUDGED_MINUTES * MINUTE_MS)..Millis::MAX;
+    /// Whether the fleet's 4xx responses are mostly handshakes with a certificate that has its own incident. `published_ms` is
+    /// the time of the suspected version.
+    pub(super) fn are_rejections_due_to_certificate(
+        &self,
+        recent: &TrafficCounts<'_>,
+        published_ms: Millis,
+    ) -> bool {
+        let since_ms = self.minute.saturating_sub(JUDGED_MINUTES * MINUTE_MS);
         let routed: Vec<_> = recent.endpoints().map(|it| recent.get(it)).collect();
+        let mut outages = self
+            .state
+            .certificate_outages(self.fleet, since_ms..Millis::MAX);
         2 * sum(routed.iter()).rejected < recent.get(TOTAL).rejected
-            && (self.state.certificate_outages(self.fleet, period).next()).is_some()
+            && outages.any(|it| it.version.is_some() || !self.had_only_older_expiry(published_ms))
     }
 
     /// Whether the fleet lost all its nodes, or a valid certificate, at about `time_ms` or later. Either explains a drop in traffic,
@@ -69,12 +77,18 @@ impl FleetHealthCheck<'_> {
                 && it.key.fleet.as_ref() == Some(self.fleet)
                 && it.overlaps(&period)
         });
-        let mut nodes = self.state.undrained_nodes(self.fleet).peekable();
-        let is_empty = nodes.peek().is_none();
-        let had_expired_earlier = nodes.all(|it| {
-            (self.state.gateway_certificate(it.id)).is_some_and(|it| it.not_after_ms < since_ms)
-        });
+        let is_empty = self.state.undrained_nodes(self.fleet).next().is_none();
         let mut outages = self.state.certificate_outages(self.fleet, period);
-        is_empty || lost_nodes || (!had_expired_earlier && outages.next().is_some())
+        is_empty || lost_nodes || (outages.next().is_some() && !self.had_only_older_expiry(time_ms))
+    }
+
+    /// Whether the nodes have invalid certificates, but all expired well before `time_ms`. Their incident does not explain failures
+    /// that began then: the clients ignore these certificates, or use another one of the port.
+    pub(super) fn had_only_older_expiry(&self, time_ms: Millis) -> bool {
+        let nodes = self.state.undrained_nodes(self.fleet);
+        let certificates = nodes.filter_map(|it| self.state.gateway_certificate(it.id));
+        let invalid = certificates.filter(|it| !it.is_valid_at(self.now));
+        (invalid.map(|it| it.not_after_ms).max())
+            .is_some_and(|it| it < time_ms.saturating_sub(MINUTE_MS))
     }
 }

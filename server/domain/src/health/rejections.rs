@@ -76,7 +76,7 @@ impl FleetHealthCheck<'_> {
         let fleet_wide = rejected_since(TOTAL)
             .filter(|it| !is_lockout || self.has_listener_changed_since(*it))
             .filter(|_| missed == 0 || !is_due_to_removal)
-            .filter(|_| !self.are_rejections_due_to_certificate(&timeline.recent));
+            .filter(|it| !self.are_rejections_due_to_certificate(&timeline.recent, since(*it)));
         if let Some(version) = fleet_wide {
             rejected.truncate(1);
             let worst = is_lockout

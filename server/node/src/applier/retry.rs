@@ -5,7 +5,7 @@ use std::sync::{Arc, PoisonError};
 
 use super::{OrderApplier, RETRY_INTERVAL};
 
-/// A version that cannot start because a secret or a file is missing on this machine.
+/// A version that cannot start because a secret or a file is missing or broken on this machine.
 #[derive(Clone)]
 pub(super) struct IncompleteVersion {
     document: Arc<Vec<u8>>,
@@ -37,14 +37,15 @@ impl OrderApplier {
         }));
     }
 
-    /// Returns when the inputs of an incomplete version have arrived, and never if there is none.
+    /// Returns when the inputs of an incomplete version have changed, and never if there is none.
     pub(super) async fn wait_for_inputs(&self) {
         loop {
             let Some(incomplete) = self.incomplete() else {
                 return std::future::pending().await;
             };
             tokio::time::sleep(RETRY_INTERVAL).await;
-            if self.input_error(&incomplete.document).is_none() {
+            // Another error is progress too, and may be about a file that the gateway can do without.
+            if self.input_error(&incomplete.document) != Some(incomplete.error) {
                 self.state().refused = None;
                 return self.set_incomplete(None);
             }
@@ -52,11 +53,10 @@ impl OrderApplier {
     }
 
     fn input_error(&self, document: &Arc<Vec<u8>>) -> Option<String> {
-        let engine = self.runtime.kind().engine();
         let error = match self.bundles.resolved_version(document) {
             Ok(resolved) => self
                 .runtime
-                .check_files(engine, resolved.document())
+                .check_local_inputs(resolved.document())
                 .err()?
                 .to_string(),
             Err(refusal) => refusal.to_string(),

@@ -161,6 +161,13 @@ impl GatewayRuntime for EngineHost {
         }
     }
 
+    fn check_local_inputs(&self, document: &[u8]) -> Result<(), ApplyError> {
+        let document = &self.options.overrides.apply(document);
+        self.port.check(document)?;
+        run_blocking(|| preflight::require_files(document))?;
+        Ok(run_blocking(|| preflight::require_valid_files(document))?)
+    }
+
     async fn dry_run(&self, engine: EngineKind, document: &[u8]) -> Result<(), ApplyError> {
         let document = &self.options.overrides.apply(document);
         let krakend = self.resolve_engine(engine).await?;

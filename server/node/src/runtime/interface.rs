@@ -155,6 +155,12 @@ pub trait GatewayRuntime: Send + Sync {
     /// The error lists the files that are missing or broken.
     fn check_files(&self, engine: EngineKind, document: &[u8]) -> Result<(), ConfigRefusedError>;
 
+    /// Checks every file on this machine that `document` references, including the port's certificates. Starts no gateway.
+    ///
+    /// # Errors
+    /// The error names the files that are missing or broken.
+    fn check_local_inputs(&self, document: &[u8]) -> Result<(), ApplyError>;
+
     /// Tests whether `engine` could serve `document`, without affecting traffic. This covers the engine's check, a trial start,
     /// plugins, certificates, files and ports.
     ///

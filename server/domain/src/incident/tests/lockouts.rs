@@ -75,7 +75,7 @@ fn an_expiry_soon_after_a_version_opens_no_incident_that_names_the_version() {
         leader.publish();
         leader.serve(20_000, traffic(BOTH_WORK));
         leader.set_certificate_expired(true);
-        leader.serve(4 * MINUTE_MS, with_failed_handshakes(handshakes, &[]));
+        leader.serve(15 * MINUTE_MS, with_failed_handshakes(handshakes, &[]));
         leader.set_certificate_expired(false);
         leader.serve(7 * MINUTE_MS, traffic(BOTH_WORK));
         let expected = [(GATEWAY_CERTIFICATE_KIND, None)];
@@ -158,6 +158,25 @@ fn a_renewal_with_which_the_handshakes_still_fail_does_not_end_the_outage() {
         (REQUESTS_REFUSED_KIND, None),
     ];
     assert_eq!(leader.kinds_and_versions(), expected);
+}
+
+#[test]
+fn an_expired_certificate_that_no_client_minds_hides_no_later_lockout() {
+    for version in [None, Some(2)] {
+        let mut leader = SimulatedLeader::healthy_until(30);
+        leader.set_certificate_expired(true);
+        leader.serve(4 * MINUTE_MS, traffic(BOTH_WORK));
+        if version.is_some() {
+            leader.tls_changes.push(2);
+            leader.publish();
+        }
+        leader.serve(15 * MINUTE_MS, with_failed_handshakes(200, &[]));
+        let incident = leader.only_incident(REQUESTS_REFUSED_KIND);
+        assert_eq!(
+            (incident.status, incident.version),
+            (IncidentStatus::Active, version)
+        );
+    }
 }
 
 #[test]
