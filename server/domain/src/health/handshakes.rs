@@ -5,7 +5,7 @@ use super::recent_counts::{CountedSeries, FailureClass, RequestCounts};
 use super::version_timeline::TOTAL;
 use super::{FleetHealthCheck, HealthFinding, HealthSymptom};
 use crate::series::{LIVE_WINDOW_MS, MINUTE_MS, NO_ROUTE, OTHER_SERIES, SeriesKind, SeriesName};
-use crate::{Incident, IncidentStatus, Millis};
+use crate::{IncidentStatus, Millis};
 
 /// A rejected handshake counts as a request that has neither a route nor a known method.
 pub(super) const HANDSHAKES: SeriesName<'static> = (SeriesKind::Endpoint, NO_ROUTE, OTHER_SERIES);
@@ -33,7 +33,7 @@ impl FleetHealthCheck<'_> {
             .filter(|_| open.is_none() && !self.had_only_older_expiry(since_ms));
         // The failures that another incident has reported must not open this one.
         let mut others = latest.filter(|_| open.is_none()).into_iter().chain(outage);
-        let from_ms = others.try_fold(0, |from_ms, it| Some(recovered_ms(it)?.max(from_ms)))?;
+        let from_ms = others.try_fold(0, |from_ms, it| Some(it.recovered_ms()?.max(from_ms)))?;
         let mut counts = RequestCounts::default();
         for start in self.minutes().take_while(|it| *it >= from_ms) {
             if counts.total < MIN_REQUESTS {
@@ -157,15 +157,5 @@ fn symptom(counts: RequestCounts) -> HealthSymptom {
         endpoint: Some((HANDSHAKES.1.to_owned(), HANDSHAKES.2.to_owned())),
         requests: counts.total,
         rejected: counts.rejected,
-    }
-}
-
-/// When the incident's problem was gone, or `None` while it is active.
-fn recovered_ms(incident: &Incident) -> Option<Millis> {
-    match incident.status {
-        IncidentStatus::Active => None,
-        IncidentStatus::Recovering { since_ms: at_ms } | IncidentStatus::Ended { at_ms, .. } => {
-            Some(at_ms)
-        }
     }
 }

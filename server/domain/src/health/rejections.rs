@@ -48,11 +48,16 @@ impl FleetHealthCheck<'_> {
             version.map_or(self.minute, |version| version.published_ms)
         };
         if let Some((version, before)) = timeline.traffic_drop()
-            && (self.active_traffic_drop().is_some() || !self.had_lockout_since(since(version)))
+            && (self
+                .active_traffic_drop()
+                .is_some_and(|it| it.version.is_some())
+                || !self.had_lockout_since(since(version)))
         {
             let current = timeline.recent.per_minute();
             let symptom = HealthSymptom::TrafficDrop { before, current };
             out.push(self.finding(since(version), Some(version), symptom));
+        } else {
+            out.extend(self.check_traffic_after_renewal());
         }
         let endpoints = timeline.recent.endpoints();
         let endpoints = endpoints.filter(|(_, path, method)| served.contains((path, method)));
@@ -101,7 +106,7 @@ impl FleetHealthCheck<'_> {
         self.continue_after_publication(timeline, served, out);
     }
 
-    fn active_traffic_drop(&self) -> Option<&Incident> {
+    pub(super) fn active_traffic_drop(&self) -> Option<&Incident> {
         let symptom = HealthSymptom::TrafficDrop {
             before: 0,
             current: 0,
@@ -146,7 +151,7 @@ impl FleetHealthCheck<'_> {
         }
     }
 
-    fn continued_drop(&self, incident: &Incident) -> Option<HealthSymptom> {
+    pub(super) fn continued_drop(&self, incident: &Incident) -> Option<HealthSymptom> {
         let before = incident.worst?.total?;
         let minutes = self.minutes().take(2);
         let current = minutes

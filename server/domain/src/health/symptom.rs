@@ -72,7 +72,8 @@ pub enum HealthSymptom {
         requests: u64,
         rejected: u64,
     },
-    /// Steady traffic dropped sharply after a configuration version was published. Both values are requests per minute.
+    /// Steady traffic dropped sharply after a configuration version was published, or with an invalid certificate.
+    /// Both values are requests per minute.
     TrafficDrop { before: u64, current: u64 },
 }
 

@@ -11,7 +11,7 @@ use crate::series::{PackedWindow, SeriesKind, SeriesName};
 pub(super) const JUDGED_MINUTES: u64 = 5;
 /// Traffic is steady if each examined minute has at least this many requests. It has dropped if the busiest minute under a new
 /// version has at most a tenth of the requests of the quietest minute before.
-const MIN_STEADY_REQUESTS: u64 = 20;
+pub(super) const MIN_STEADY_REQUESTS: u64 = 20;
 pub(super) const TRAFFIC_DROP_FACTOR: u64 = 10;
 
 /// Requests and backend calls, summed over several minutes.

@@ -245,6 +245,15 @@ impl Incident {
         }
     }
 
+    /// When the problem was gone, or `None` while the incident is active.
+    pub fn recovered_ms(&self) -> Option<Millis> {
+        match self.status {
+            IncidentStatus::Active => None,
+            IncidentStatus::Recovering { since_ms: at_ms }
+            | IncidentStatus::Ended { at_ms, .. } => Some(at_ms),
+        }
+    }
+
     pub fn overlaps(&self, range: &Range<Millis>) -> bool {
         self.started_ms < range.end && self.ended_ms().is_none_or(|it| it >= range.start)
     }

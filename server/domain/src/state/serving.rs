@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::{ApplyTransaction, ClusterState};
 use crate::health::has_failed_after;
-use crate::incident::ENDPOINTS_GONE_KIND;
+use crate::incident::{ENDPOINTS_GONE_KIND, REQUESTS_REFUSED_KIND, TRAFFIC_FALLEN_KIND};
 use crate::{
     Digest, EventKind, FleetName, Incident, IncidentStatus, IncidentSubject, MINUTE_MS, Millis,
     NodeRecord, NodeState, RecordKey, Rollout, RolloutChange, RolloutPhase, SERVING_LEVEL,
@@ -33,11 +33,7 @@ fn may_have_ended(
     let has_earlier_cause = incident.version.is_some_and(|it| it < version.number);
     if incident.key.kind == ENDPOINTS_GONE_KIND {
         // An intended removal lasts until its clients give up, whatever is published meanwhile.
-        let at_ms = match incident.status {
-            IncidentStatus::Active => now,
-            IncidentStatus::Recovering { since_ms: at }
-            | IncidentStatus::Ended { at_ms: at, .. } => at,
-        };
+        let at_ms = incident.recovered_ms().unwrap_or(now);
         let versions = state.versions(&version.fleet);
         let mut since = versions.take_while(|it| it.number >= version.number);
         let may_have_restored = |it: &Arc<VersionRecord>| {
@@ -49,7 +45,8 @@ fn may_have_ended(
     }
     let is_unexplained = incident.version.is_none()
         && incident.started_ms < published_ms
-        && matches!(incident.key.subject, IncidentSubject::Endpoint { .. });
+        && (matches!(incident.key.subject, IncidentSubject::Endpoint { .. })
+            || [REQUESTS_REFUSED_KIND, TRAFFIC_FALLEN_KIND].contains(&incident.key.kind.as_str()));
     match incident.status {
         IncidentStatus::Active => {
             let may_be_over = || !has_failed_after(state, incident, published_ms, now);

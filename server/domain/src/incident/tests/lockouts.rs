@@ -180,6 +180,37 @@ fn an_expired_certificate_that_no_client_minds_hides_no_later_lockout() {
 }
 
 #[test]
+fn traffic_that_does_not_return_after_a_renewal_is_an_outage() {
+    for second in [0, 30, 50] {
+        let mut leader = SimulatedLeader::healthy_until(second);
+        leader.set_certificate_expired(true);
+        leader.serve(3 * MINUTE_MS, Traffic::default());
+        leader.publish();
+        leader.set_certificate_expired(false);
+        leader.serve(70 * MINUTE_MS, Traffic::default());
+        let incident = leader.only_incident(TRAFFIC_FALLEN_KIND);
+        assert_eq!(
+            (incident.status, incident.version),
+            (IncidentStatus::Active, None)
+        );
+        leader.serve(2 * MINUTE_MS, traffic(BOTH_WORK));
+        assert!(!leader.only_incident(TRAFFIC_FALLEN_KIND).is_open());
+    }
+}
+
+#[test]
+fn no_rollback_is_offered_to_a_version_whose_handshakes_failed() {
+    let mut leader = SimulatedLeader::healthy_until(0);
+    leader.serve(3 * MINUTE_MS, with_failed_handshakes(200, &[]));
+    leader.publish();
+    for _ in 0..30 {
+        leader.serve(STEP_MS, traffic(B_FAILS));
+        let (state, fleet) = (&leader.group.state, FleetName::default_fleet());
+        assert_eq!(state.version_before(&fleet, 2, leader.group.now), None);
+    }
+}
+
+#[test]
 fn a_probe_that_always_failed_opens_nothing_when_the_clients_pause() {
     for second in (0..60).step_by(10) {
         let mut leader = SimulatedLeader::new();
