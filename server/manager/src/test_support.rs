@@ -103,6 +103,12 @@ impl TestGroup {
 
     /// Like [`Self::fail_rollout`], but the rollout still waits for the node to go back.
     pub fn begin_rollback(&mut self, reason: RolloutReason) {
+        self.switch_canary();
+        self.advance_rollout(RolloutStep::Fail(reason, None));
+    }
+
+    /// Publishes v1, and rolls out v2 to the node as its canary.
+    pub fn switch_canary(&mut self) {
         self.publish(RolloutOptions::default());
         self.acknowledge(1, None);
         let mut options = RolloutOptions::default();
@@ -111,10 +117,9 @@ impl TestGroup {
         self.advance_rollout(RolloutStep::Begin);
         self.advance_rollout(RolloutStep::Switch(vec![NODE]));
         self.acknowledge(2, None);
-        self.advance_rollout(RolloutStep::Fail(reason, None));
     }
 
-    fn advance_rollout(&mut self, step: RolloutStep) {
+    pub fn advance_rollout(&mut self, step: RolloutStep) {
         let fleet = FleetName::default_fleet();
         let rollout = self.state.latest_rollout(&fleet).expect("a rollout");
         self.apply(Command::AdvanceRollout {

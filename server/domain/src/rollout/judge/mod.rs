@@ -12,10 +12,10 @@ mod assessment;
 mod client_errors;
 mod comparison;
 mod latency;
+mod lockout;
 mod outage;
 mod overload;
 mod processes;
-mod renewal;
 mod shared_backends;
 mod significance;
 mod statistics;
@@ -162,7 +162,7 @@ pub(super) fn judge(input: &JudgeInput<'_>) -> RolloutJudgement {
     let totals = totals.unwrap_or_default().1;
     let [new, old, past] = totals.metrics();
     let min_requests = input.options.settings.min_requests();
-    let is_renewal = renewal::ends_certificate_outage(input, &endpoints);
+    let ends_lockout = lockout::may_end_lockout(input, &endpoints);
     let has_baseline = old.requests + past.requests >= MIN_BASELINE.min(min_requests);
     let findings = collect_findings(input, &endpoints, &totals, has_baseline);
     // Count only routed requests towards the minimum. Unrouted ones come from scanners and misdirected probes, and say nothing
@@ -174,16 +174,16 @@ pub(super) fn judge(input: &JudgeInput<'_>) -> RolloutJudgement {
     let lacks_old_nodes = input.history.spans_versions
         && old.requests < MIN_BASELINE.min(min_requests)
         && !input.rollout.is_watched();
-    let quiet = judged < min_requests || (!is_renewal && (!has_baseline || lacks_old_nodes));
-    let verdict = if is_renewal && !input.intervals.is_empty() {
-        renewal::verdict(input, quiet)
+    let quiet = judged < min_requests || (!ends_lockout && (!has_baseline || lacks_old_nodes));
+    let verdict = if ends_lockout && !input.intervals.is_empty() {
+        lockout::verdict(input, quiet)
     } else {
         verdict(input, &endpoints, &findings, quiet)
     };
     let mut notes = findings.notes;
     if let Some(reason) = findings
         .suspected
-        .filter(|_| findings.confirmed.is_none() && !is_renewal)
+        .filter(|_| findings.confirmed.is_none() && !ends_lockout)
     {
         notes.insert(0, JudgeNote::Suspected(reason));
     }

@@ -5,20 +5,40 @@ use super::*;
 use crate::series::NO_ROUTE;
 use crate::{
     GATEWAY_CERTIFICATE_KIND, IncidentCommand, IncidentKey, IncidentObservation, IncidentSeverity,
-    IncidentSubject,
+    IncidentSubject, TRAFFIC_FALLEN_KIND,
 };
 
 #[test]
 fn a_renewal_is_rolled_back_for_failing_requests_only_if_the_old_nodes_serve_their_clients() {
     let locked_out = TestTraffic::new(&[(NO_ROUTE, 400, 200)]);
-    for (nodes, while_expired, phase, reason) in [
-        (1, locked_out.clone(), RolloutPhase::Complete, ""),
-        (3, locked_out, RolloutPhase::Complete, ""),
+    for (nodes, while_expired, phase, reason, kind) in [
+        (
+            1,
+            locked_out.clone(),
+            RolloutPhase::Complete,
+            "",
+            GATEWAY_CERTIFICATE_KIND,
+        ),
+        (
+            3,
+            TestTraffic::new(&[]),
+            RolloutPhase::Complete,
+            "",
+            TRAFFIC_FALLEN_KIND,
+        ),
+        (
+            3,
+            locked_out,
+            RolloutPhase::Complete,
+            "",
+            GATEWAY_CERTIFICATE_KIND,
+        ),
         (
             3,
             with_status(500, 0),
             RolloutPhase::RolledBack,
             "endpoint GET /orders",
+            GATEWAY_CERTIFICATE_KIND,
         ),
     ] {
         let mut world = TestFleet::new(nodes, Some(canary_of_one()));
@@ -26,7 +46,7 @@ fn a_renewal_is_rolled_back_for_failing_requests_only_if_the_old_nodes_serve_the
         world.apply_ok(Command::Incident(Box::new(IncidentCommand::Observe(
             IncidentObservation {
                 key: IncidentKey {
-                    kind: GATEWAY_CERTIFICATE_KIND.into(),
+                    kind: kind.into(),
                     fleet: Some(fleet()),
                     subject: IncidentSubject::Fleet,
                 },

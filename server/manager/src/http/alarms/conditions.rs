@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use krakend_domain::{
     ClusterState, FleetName, IncidentSeverity, IncidentSubject, IncidentValue, LicenseState,
-    MANAGER_UNREACHABLE_KIND, MINUTE_MS, Millis, NODES_NOT_READY_KIND, NODES_UNREACHABLE_KIND,
-    NodeId, NodeRecord, NodeState, RolloutPhase, format_date, plural,
+    LowTrafficAction, MANAGER_UNREACHABLE_KIND, MINUTE_MS, Millis, NODES_NOT_READY_KIND,
+    NODES_UNREACHABLE_KIND, NodeId, NodeRecord, NodeState, RolloutPhase, format_date, plural,
 };
 use krakend_raft::StateView;
 
@@ -138,11 +138,16 @@ fn unready_nodes(
 }
 
 fn awaited_approval(state: &ClusterState, fleet: &FleetName) -> Option<ActiveAlarm> {
-    let rollout = state
-        .latest_rollout(fleet)
-        .filter(|it| it.phase == RolloutPhase::AwaitingApproval)?;
+    let rollout = state.latest_rollout(fleet)?;
+    let waits_when_quiet =
+        rollout.rules.when_quiet == LowTrafficAction::Wait && !rollout.is_paused();
+    let reason = match rollout.phase {
+        RolloutPhase::AwaitingApproval => "",
+        _ if waits_when_quiet && rollout.waits_for_traffic() => ", or for requests to judge it by",
+        _ => return None,
+    };
     let description = format!(
-        "fleet {fleet}: {} by {} waits for approval",
+        "fleet {fleet}: {} by {} waits for approval{reason}",
         rollout.subject(),
         rollout.author
     );
@@ -201,4 +206,28 @@ fn failing_destinations(state: &ClusterState, now: Millis) -> impl Iterator<Item
         );
         Some(alarm.subject(IncidentSubject::Destination(name.clone())))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use krakend_domain::{GatewayKind, RolloutStep, TrafficComparison};
+
+    use super::*;
+    use crate::test_support::TestGroup;
+
+    #[test]
+    fn a_rollout_that_cannot_be_judged_awaits_approval() {
+        let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
+        group.switch_canary();
+        group.advance_rollout(RolloutStep::Verify);
+        let fleet = FleetName::default_fleet();
+        assert!(awaited_approval(&group.state, &fleet).is_none());
+        group.advance_rollout(RolloutStep::Report(TrafficComparison {
+            since_ms: group.now,
+            until_ms: group.now + 60 * MINUTE_MS,
+            quiet: true,
+            ..TrafficComparison::default()
+        }));
+        assert!(awaited_approval(&group.state, &fleet).is_some());
+    }
 }

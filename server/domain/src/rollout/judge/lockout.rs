@@ -1,19 +1,31 @@
-//! Detects a change that replaces an invalid certificate. Its baselines are worthless: the old nodes serve nobody, and the traffic
-//! from before the expiry lacks the backend failures that have begun since. A rollback would lock all clients out again.
+//! Detects a change that lets clients in again, as one that replaces an invalid certificate does. Its baselines are worthless: the
+//! old nodes serve nobody, and the earlier traffic lacks the backend failures that have begun since. A rollback would lock all
+//! clients out again.
 
 use super::target::JudgeTarget;
 use super::{JudgeInput, JudgeVerdict, processes};
+use crate::incident::{REQUESTS_REFUSED_KIND, TRAFFIC_FALLEN_KIND};
 use crate::rollout::FindingKind;
 
-pub(super) fn ends_certificate_outage(
-    input: &JudgeInput<'_>,
-    endpoints: &[JudgeTarget<'_>],
-) -> bool {
+pub(super) fn may_end_lockout(input: &JudgeInput<'_>, endpoints: &[JudgeTarget<'_>]) -> bool {
     let (state, rollout) = (input.state, input.rollout);
     let start = rollout.started_ms..rollout.started_ms + 1;
+    let had_incident = |kind| {
+        state.incidents().any(|it| {
+            it.key.kind == kind
+                && it.key.fleet.as_ref() == Some(&rollout.fleet)
+                && it.opened_ms <= rollout.started_ms
+                && it.overlaps(&start)
+        })
+    };
+    let had_failing_handshakes = had_incident(REQUESTS_REFUSED_KIND)
+        || (state
+            .certificate_outages(&rollout.fleet, start.clone())
+            .next())
+        .is_some();
     let is_valid = |id| !state.has_invalid_certificate(id, input.until_ms);
-    input.impact.changes_listener()
-        && (state.certificate_outages(&rollout.fleet, start).next()).is_some()
+    (had_incident(TRAFFIC_FALLEN_KIND)
+        || (had_failing_handshakes && input.impact.changes_listener()))
         && input.new_nodes.iter().all(|it| is_valid(it.node.id))
         && !do_old_nodes_serve(endpoints)
 }
