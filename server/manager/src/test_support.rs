@@ -68,7 +68,7 @@ impl TestGroup {
             parent: newest.map(|it| it.digest),
             digest: Digest([newest.map_or(1, |it| it.number as u8 + 1); 32]),
             fleet,
-            body: "{}".into(),
+            body: crate::document::compress(b"{}").expect("compressed").into(),
             size_bytes: 2,
             author: "admin".into(),
             message: String::new(),

@@ -115,6 +115,10 @@ impl ApplyTransaction<'_> {
             }
         }
         let keeps_refusal = self.state.is_fallback(&before, *number);
+        // A node that restarts without a file refuses the order that it had applied, and acknowledges it again once the file is back.
+        let withdraws_refusal = self.state.tracks_serving()
+            && before.refusal_of(*number).is_some()
+            && self.state.order(&before).generation <= *generation;
         let mut node = self.node_mut(*node_id)?;
         let last = node.applied.as_ref();
         if is_stale {
@@ -145,7 +149,7 @@ impl ApplyTransaction<'_> {
         let is_duplicate = last.is_some_and(|applied| {
             (applied.epoch, applied.generation) == order && applied.rendered == *rendered
         });
-        if is_duplicate {
+        if is_duplicate && !withdraws_refusal {
             return Ok(CommandOutput::Unchanged);
         }
         node.refusal.take_if(|_| !keeps_refusal);

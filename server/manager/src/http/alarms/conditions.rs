@@ -105,11 +105,19 @@ fn refused_version(state: &ClusterState, fleet: &FleetName) -> Option<ActiveAlar
     let (node, first) = refusals.iter().min_by_key(|(_, it)| it.at_ms)?;
     let description = format!("{} refuses v{}: {}", node.name, first.number, first.text);
     let value = IncidentValue::share(refusals.len() as u64, active.len() as u64);
+    // A node that has served the version, or that joined later, lacks something of its own, which no rollback supplies.
+    let published_ms = state.version(fleet, first.number).map(|it| it.published_ms);
+    let began_with_version = refusals.iter().any(|(node, refusal)| {
+        node.applied
+            .as_ref()
+            .is_none_or(|it| it.number != refusal.number)
+            && Some(node.joined_ms) <= published_ms
+    });
     Some(
         ActiveAlarm::new("version-refused", first.at_ms, description)
             .fleet(fleet)
             .value(value)
-            .version(Some(first.number)),
+            .version(began_with_version.then_some(first.number)),
     )
 }
 
@@ -210,10 +218,29 @@ fn failing_destinations(state: &ClusterState, now: Millis) -> impl Iterator<Item
 
 #[cfg(test)]
 mod tests {
-    use krakend_domain::{GatewayKind, RolloutStep, TrafficComparison};
+    use krakend_domain::{GatewayKind, RolloutOptions, RolloutStep, TrafficComparison};
 
     use super::*;
     use crate::test_support::TestGroup;
+
+    #[test]
+    fn a_refusal_after_a_restart_names_no_version_and_ends_when_the_node_serves_again() {
+        for has_served in [false, true] {
+            let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
+            let named_version = |group: &TestGroup| {
+                refused_version(&group.state, &FleetName::default_fleet())
+                    .map(|it| it.observation.version)
+            };
+            group.publish(RolloutOptions::default());
+            if has_served {
+                group.acknowledge(1, None);
+            }
+            group.acknowledge(1, Some("no such file"));
+            assert_eq!(named_version(&group), Some((!has_served).then_some(1)));
+            group.acknowledge(1, None);
+            assert_eq!(named_version(&group), None);
+        }
+    }
 
     #[test]
     fn a_rollout_that_cannot_be_judged_awaits_approval() {

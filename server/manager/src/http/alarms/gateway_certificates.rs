@@ -3,11 +3,12 @@
 
 use krakend_domain::{
     CertificateValidity, ClusterState, FleetName, GATEWAY_CERTIFICATE_KIND, IncidentStatus,
-    IncidentValue, MINUTE_MS, Millis, NodeRecord, NodeState, plural,
+    IncidentValue, MINUTE_MS, Millis, NodeRecord, NodeState, RolloutChange, plural,
 };
 
 use crate::alarm::ActiveAlarm;
 use crate::bundled_certificates::describe_validity;
+use crate::endpoints::impact;
 
 /// One alarm for each fleet in which an active node's certificate is overdue or not valid.
 pub fn alarms(state: &ClusterState, now: Millis) -> Vec<ActiveAlarm> {
@@ -59,7 +60,8 @@ fn fleet_alarm(state: &ClusterState, fleet: &FleetName, now: Millis) -> Option<A
     Some(alarm.advice("; renew the files that the configuration's tls names"))
 }
 
-/// The version to which the node has just switched, if its certificate was invalid by then, and the fleet's previous ones were not.
+/// The version to which the node has just switched, if it changes the listener, its certificate was invalid by then, and the
+/// fleet's previous ones were not.
 fn introducing_version(
     state: &ClusterState,
     node: &NodeRecord,
@@ -67,12 +69,18 @@ fn introducing_version(
     now: Millis,
 ) -> Option<u64> {
     let applied = node.applied.as_ref()?;
-    let published_ms = state.version(&node.fleet, applied.number)?.published_ms;
+    let version = state.version(&node.fleet, applied.number)?;
+    let replaced = state.version(
+        &node.fleet,
+        state.replaced_version(&node.fleet, applied.number),
+    );
+    let published_ms = version.published_ms;
     let mut outages = state.certificate_outages(&node.fleet, published_ms..published_ms + 1);
     let is_introduced = node.joined_ms < published_ms
         && now < applied.at_ms + MINUTE_MS
         && !certificate.is_valid_at(applied.at_ms)
-        && outages.all(|it| it.status != IncidentStatus::Active);
+        && outages.all(|it| it.status != IncidentStatus::Active)
+        && replaced.is_none_or(|it| impact(it, version, RolloutChange::Version).changes_listener());
     is_introduced.then_some(applied.number)
 }
 
@@ -115,13 +123,19 @@ mod tests {
 
     #[test]
     fn a_version_is_named_only_if_it_brought_a_certificate_that_was_not_valid() {
-        for (not_before_s, not_after_s, expected) in
-            [(-900, -5, Some(1)), (300, 900, Some(1)), (-900, 5, None)]
-        {
+        for (versions, not_before_s, not_after_s, expected) in [
+            (1, -900, -5, Some(1)),
+            (1, 300, 900, Some(1)),
+            (1, -900, 5, None),
+            (2, -900, -5, None),
+        ] {
             let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
             group.now += MINUTE_MS;
-            group.publish(RolloutOptions::default());
-            group.acknowledge(1, None);
+            // A second version has the same listener as the first.
+            for number in 1..=versions {
+                group.publish(RolloutOptions::default());
+                group.acknowledge(number, None);
+            }
             let after = |seconds: i64| group.now.saturating_add_signed(seconds * 1_000);
             let profile = NodeProfile {
                 gateway_certificate: Some(CertificateValidity {
