@@ -13,9 +13,10 @@ pub(super) const HANDSHAKES: SeriesName<'static> = (SeriesKind::Endpoint, NO_ROU
 const MIN_SHARE_TO_OPEN: f64 = 0.9;
 const MIN_SHARE_TO_STAY_OPEN: f64 = 0.5;
 const MIN_REQUESTS: u64 = 20;
-/// Each of these minutes before the failures must have had [`TRAFFIC_DROP_FACTOR`] times as many admitted requests as a minute has now.
+/// The usual traffic is that of the quietest of this many minutes before the failures.
 const STEADY_MINUTES: u64 = 3;
-const TRAFFIC_DROP_FACTOR: u64 = 5;
+/// The admitted requests must have fallen by this factor.
+const ADMITTED_DROP_FACTOR: u64 = 5;
 const MAX_BASELINE_AGE_MINUTES: u64 = 60;
 /// Within this time of a version that changes the listener, the rule about 4xx responses reports the failures together with their version.
 const VERSION_RULE_DELAY_MS: u64 = 2 * MINUTE_MS;
@@ -126,7 +127,7 @@ impl FleetHealthCheck<'_> {
         // The samples of the newest step are still due.
         let sampled_ms = (self.now - since_ms).saturating_sub(LIVE_WINDOW_MS);
         let expected = before.min().unwrap_or(0) * sampled_ms / MINUTE_MS;
-        expected >= (TRAFFIC_DROP_FACTOR * actual).max(2 * self.limits.min_errors)
+        expected >= (ADMITTED_DROP_FACTOR * actual).max(2 * self.limits.min_errors)
     }
 
     /// The fleet's requests, of which the failed handshakes are the rejected ones.

@@ -31,8 +31,7 @@ impl FleetHealthCheck<'_> {
         let was_refusing = self.state.incidents().any(|it| {
             it.key.kind == REQUESTS_REFUSED_KIND
                 && it.key.fleet.as_ref() == Some(self.fleet)
-                && it.opened_ms <= version.published_ms
-                && it.overlaps(&publication)
+                && it.was_open_at(version.published_ms)
         });
         let mut outages = self.state.certificate_outages(self.fleet, publication);
         let mut switched = (self.state.undrained_nodes(self.fleet)).filter(|it| {

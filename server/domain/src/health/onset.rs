@@ -210,11 +210,8 @@ impl FleetHealthCheck<'_> {
         blamed: &BTreeSet<u64>,
     ) -> bool {
         let (kind, own_path, own_method) = series.name;
-        let publication = version.published_ms..version.published_ms + 1;
         let mut incidents = self.state.incidents().filter(|it| {
-            it.key.fleet.as_ref() == Some(self.fleet)
-                && it.opened_ms <= version.published_ms
-                && it.overlaps(&publication)
+            it.key.fleet.as_ref() == Some(self.fleet) && it.was_open_at(version.published_ms)
         });
         incidents.any(|it| {
             let Some(class) = FailureClass::of_endpoint_incident(&it.key.kind) else {

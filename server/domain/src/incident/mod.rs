@@ -258,6 +258,11 @@ impl Incident {
         self.started_ms < range.end && self.ended_ms().is_none_or(|it| it >= range.start)
     }
 
+    /// Whether the incident had been detected by then, and had not ended.
+    pub fn was_open_at(&self, time_ms: Millis) -> bool {
+        self.opened_ms <= time_ms && self.overlaps(&(time_ms..time_ms + 1))
+    }
+
     pub fn is_open(&self) -> bool {
         self.ended_ms().is_none()
     }

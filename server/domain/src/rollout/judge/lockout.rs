@@ -14,15 +14,11 @@ pub(super) fn may_end_lockout(input: &JudgeInput<'_>, endpoints: &[JudgeTarget<'
         state.incidents().any(|it| {
             it.key.kind == kind
                 && it.key.fleet.as_ref() == Some(&rollout.fleet)
-                && it.opened_ms <= rollout.started_ms
-                && it.overlaps(&start)
+                && it.was_open_at(rollout.started_ms)
         })
     };
     let had_failing_handshakes = had_incident(REQUESTS_REFUSED_KIND)
-        || (state
-            .certificate_outages(&rollout.fleet, start.clone())
-            .next())
-        .is_some();
+        || (state.certificate_outages(&rollout.fleet, start).next()).is_some();
     let is_valid = |id| !state.has_invalid_certificate(id, input.until_ms);
     (had_incident(TRAFFIC_FALLEN_KIND)
         || (had_failing_handshakes && input.impact.changes_listener()))
