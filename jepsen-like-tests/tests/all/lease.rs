@@ -66,7 +66,7 @@ async fn nodes_without_managers_stay_a_cluster_then_degrade_and_come_back_by_the
     ensure!(output.contains("free: the lease has ended"), "{output}");
     ensure!(output.contains("Serves      v1"), "{output}");
     // A restarted node stays in the free version and keeps serving.
-    pool.restart(2).await?;
+    pool.restart_from_store(2).await?;
     pool.wait_for_mode("free", TIMEOUT).await?;
     pool.assert_serving(2).await?;
     for index in 0..3 {
@@ -299,7 +299,7 @@ async fn a_node_with_corrupt_files_serves_and_rejoins() -> Result<()> {
     pool.kill(0).await?;
     pool.corrupt_file(0, "node.json")?;
     pool.corrupt_file(0, "lease.json")?;
-    pool.restart(0).await?;
+    pool.restart_from_store(0).await?;
     pool.assert_serving(0).await?;
     pool.wait_for_log(0, "restoring it from its copy").await?;
     pool.wait_for_log(0, "the lease on disk is not accepted")
@@ -311,7 +311,7 @@ async fn a_node_with_corrupt_files_serves_and_rejoins() -> Result<()> {
     pool.kill(0).await?;
     pool.corrupt_file(0, "node.json")?;
     pool.corrupt_file(0, "node.copy.json")?;
-    pool.restart(0).await?;
+    pool.restart_from_store(0).await?;
     pool.assert_serving(0).await?;
     pool.wait_for_log(0, "has to enrol again").await?;
     pool.wait_for_mode("cluster", TIMEOUT * 2).await

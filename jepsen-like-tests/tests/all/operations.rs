@@ -111,7 +111,7 @@ async fn a_node_is_drained_and_restarted_through_any_manager_and_stays_drained_o
     // The drained state survives both on the node's disk and at the next leader.
     group.kill(leader).await?;
     pool.kill(0).await?;
-    pool.restart(0).await?;
+    pool.restart_from_store(0).await?;
     ensure!(
         health(public).await? != 200,
         "drained before any manager is asked"

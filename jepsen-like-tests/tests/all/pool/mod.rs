@@ -277,6 +277,25 @@ impl NodePool {
         .map(drop)
     }
 
+    /// Restarts a node and waits until its gateway has started from the stored version, which happens after the API responds.
+    pub async fn restart_from_store(&mut self, index: usize) -> Result<()> {
+        let log = self.nodes[index].dir.join("log");
+        let count_starts = || -> Result<usize> {
+            let content = std::fs::read_to_string(&log)?;
+            Ok(content.matches("from the local store").count())
+        };
+        let before = count_starts()?;
+        self.restart(index).await?;
+        until("the node serves its stored version", TIMEOUT, || async {
+            Ok(if count_starts()? > before {
+                PollResult::Ready(())
+            } else {
+                PollResult::Pending(self.status(index).await?.to_string())
+            })
+        })
+        .await
+    }
+
     pub async fn kill(&mut self, index: usize) -> Result<()> {
         let process = self.nodes[index].process.take();
         process.context("it does not run")?.kill().await
