@@ -102,7 +102,7 @@ impl FleetHealthCheck<'_> {
     }
 
     /// A failed canary differs from the other nodes by its version, and its minutes show that for a while after the rollback.
-    fn is_explained_by_rollout(&self, node: &NodeRecord) -> bool {
+    pub(super) fn is_explained_by_rollout(&self, node: &NodeRecord) -> bool {
         let rollout = self.state.latest_rollout(self.fleet);
         rollout.is_some_and(|it| match it.phase {
             RolloutPhase::Halted => {

@@ -1,11 +1,15 @@
-//! Finds a fleet whose clients fail in their TLS handshake although no version is to blame, as after a renewal that lacks the
-//! intermediate certificate.
+//! Finds a fleet or a node whose clients fail in their TLS handshake although no version is to blame, as after a renewal that lacks
+//! the intermediate certificate.
 
-use super::recent_counts::{CountedSeries, FailureClass, RequestCounts};
+use super::failures::MAX_FINDINGS_PER_KIND;
+use super::recent_counts::{CountedSeries, FailureClass, RequestCounts, sum};
 use super::version_timeline::TOTAL;
 use super::{FleetHealthCheck, HealthFinding, HealthSymptom};
-use crate::series::{LIVE_WINDOW_MS, MINUTE_MS, NO_ROUTE, OTHER_SERIES, SeriesKind, SeriesName};
-use crate::{IncidentStatus, Millis};
+use crate::series::{
+    LIVE_WINDOW_MS, MINUTE_MS, NO_ROUTE, OTHER_SERIES, SeriesKind, SeriesName, TieredWindowKey,
+    WindowTier,
+};
+use crate::{IncidentStatus, Millis, NodeId, NodeRecord};
 
 /// A rejected handshake counts as a request that has neither a route nor a known method.
 pub(super) const HANDSHAKES: SeriesName<'static> = (SeriesKind::Endpoint, NO_ROUTE, OTHER_SERIES);
@@ -20,55 +24,128 @@ const ADMITTED_DROP_FACTOR: u64 = 5;
 const MAX_BASELINE_AGE_MINUTES: u64 = 60;
 /// Within this time of a version that changes the listener, the rule about 4xx responses reports the failures together with their version.
 const VERSION_RULE_DELAY_MS: u64 = 2 * MINUTE_MS;
-/// The failures continue an incident about an invalid certificate that ended at most this long ago.
+/// The failures continue an incident about an invalid certificate, or about the whole fleet, that ended at most this long ago.
 const MAX_CONTINUATION_GAP_MS: u64 = 5 * MINUTE_MS;
 
+/// Whose handshakes are judged.
+#[derive(Clone, Copy)]
+enum Scope<'a> {
+    Fleet,
+    Node(&'a NodeRecord),
+}
+
 impl FleetHealthCheck<'_> {
-    pub(super) fn check_handshakes(&self) -> Option<HealthFinding> {
+    pub(super) fn check_fleet_handshakes(&self) -> Option<HealthFinding> {
+        self.check_handshakes(Scope::Fleet)
+    }
+
+    pub(super) fn check_node_handshakes(&self, out: &mut Vec<HealthFinding>) {
+        let has_incident = |node: &NodeRecord| {
+            let symptom = symptom(Scope::Node(node), RequestCounts::default());
+            self.latest_incident(&symptom)
+                .is_some_and(|it| it.is_open())
+        };
+        // A node's totals are much cheaper to read than its series of handshakes.
+        let rejects_most = |node: &NodeRecord| {
+            let minutes = self.minutes().map(|it| self.node_totals(node.id, it));
+            newest_counts(minutes).rejected_share() >= MIN_SHARE_TO_OPEN
+        };
+        let (open, others): (Vec<_>, Vec<_>) =
+            (self.state.undrained_nodes(self.fleet)).partition(|it| has_incident(it));
+        let suspects = others
+            .into_iter()
+            .filter(|it| rejects_most(it))
+            .take(MAX_FINDINGS_PER_KIND);
+        let findings = (open.into_iter().chain(suspects))
+            .filter_map(|it| self.check_handshakes(Scope::Node(it)));
+        out.extend(findings.take(MAX_FINDINGS_PER_KIND));
+    }
+
+    fn check_handshakes(&self, scope: Scope<'_>) -> Option<HealthFinding> {
         self.limits.individual_error_rate.filter(|it| *it > 0.0)?;
-        let latest = self.latest_incident(&symptom(RequestCounts::default()));
-        let period = self.now.saturating_sub(MAX_CONTINUATION_GAP_MS)..Millis::MAX;
-        let open = latest.filter(|it| it.is_open() && it.version.is_none());
-        let since_ms = self.failing_since(MIN_SHARE_TO_STAY_OPEN);
-        let outage = (self.state.certificate_outages(self.fleet, period).next())
-            .filter(|_| open.is_none() && !self.had_only_older_expiry(since_ms));
-        // The failures that another incident has reported must not open this one.
-        let mut others = latest.filter(|_| open.is_none()).into_iter().chain(outage);
-        let from_ms = others.try_fold(0, |from_ms, it| Some(it.recovered_ms()?.max(from_ms)))?;
-        let mut counts = RequestCounts::default();
-        for start in self.minutes().take_while(|it| *it >= from_ms) {
-            if counts.total < MIN_REQUESTS {
-                counts += self.handshakes_in_minute(start);
-            }
-        }
-        if let Some(incident) = open {
+        let latest_of = |scope| self.latest_incident(&symptom(scope, RequestCounts::default()));
+        let latest = latest_of(scope);
+        let counts_from = |from_ms| {
+            let minutes = self.minutes().take_while(|it| *it >= from_ms);
+            newest_counts(minutes.map(|it| self.handshakes_in_minute(scope, it)))
+        };
+        if let Some(incident) = latest.filter(|it| it.is_open() && it.version.is_none()) {
             let min_share = match incident.status {
                 IncidentStatus::Active => MIN_SHARE_TO_STAY_OPEN,
                 _ => MIN_SHARE_TO_OPEN,
             };
-            let finding = self.finding(incident.started_ms, None, symptom(counts));
+            let counts = counts_from(0);
+            let finding = self.finding(incident.started_ms, None, symptom(scope, counts));
             return (counts.rejected_share() >= min_share).then_some(finding);
         }
-        if counts.total < MIN_REQUESTS || counts.rejected_share() < MIN_SHARE_TO_OPEN {
+        let period = self.now.saturating_sub(MAX_CONTINUATION_GAP_MS)..Millis::MAX;
+        let since_ms = self.failing_since(scope, MIN_SHARE_TO_STAY_OPEN);
+        let fleet_incident = latest_of(Scope::Fleet)
+            .filter(|it| matches!(scope, Scope::Node(_)) && it.overlaps(&period));
+        let outage = (self.state.certificate_outages(self.fleet, period).next())
+            .filter(|_| !self.had_only_older_expiry(since_ms));
+        // The failures that another incident has reported must not open this one.
+        let mut others = [latest, outage, fleet_incident].into_iter().flatten();
+        let from_ms = others.try_fold(0, |from_ms, it| Some(it.recovered_ms()?.max(from_ms)))?;
+        let counts = counts_from(from_ms);
+        if counts.total < MIN_REQUESTS
+            || counts.rejected_share() < MIN_SHARE_TO_OPEN
+            || !self.have_failures_risen(scope, from_ms)
+        {
             return None;
         }
-        if !self.have_failures_risen(from_ms) {
-            return None;
-        }
-        if outage.is_some() {
-            return Some(self.finding(from_ms, None, symptom(counts)));
-        }
-        (self.has_lost_admitted_requests(since_ms) && !self.has_new_listener())
-            .then(|| self.finding(since_ms, None, symptom(counts)))
+        let is_continuation = outage.or(fleet_incident).is_some();
+        let has_lost_clients = is_continuation || self.has_lost_admitted_requests(scope, since_ms);
+        let is_reported = match scope {
+            Scope::Fleet => has_lost_clients && (is_continuation || !self.has_new_listener()),
+            Scope::Node(node) => self.differs_from_peers(node, from_ms, has_lost_clients),
+        };
+        let since_ms = if is_continuation { from_ms } else { since_ms };
+        is_reported.then(|| self.finding(since_ms, None, symptom(scope, counts)))
+    }
+
+    /// Whether a node with the same version admits its clients. A node that has lost none, such as a new one, must also reject about as
+    /// many requests as that peer admits, or a probe would be enough.
+    fn differs_from_peers(
+        &self,
+        node: &NodeRecord,
+        from_ms: Millis,
+        has_lost_clients: bool,
+    ) -> bool {
+        let since_ms = self
+            .failing_since(Scope::Node(node), MIN_SHARE_TO_OPEN)
+            .max(from_ms);
+        let totals_of = |id| {
+            let minutes = self.minutes().take_while(|it| *it >= since_ms);
+            sum(minutes
+                .map(|it| self.node_totals(id, it))
+                .collect::<Vec<_>>()
+                .iter())
+        };
+        let own = totals_of(node.id);
+        let version = |it: &NodeRecord| it.applied.as_ref().map(|it| it.number);
+        let peers = self.state.undrained_nodes(self.fleet);
+        let mut healthy = (peers.filter(|it| version(it) == version(node)))
+            .map(|it| totals_of(it.id))
+            .filter(|it| {
+                admitted(*it) >= 2 * self.limits.min_errors
+                    && it.rejected_share() < MIN_SHARE_TO_STAY_OPEN
+            });
+        let lacks_share_of = |peer: RequestCounts| {
+            ADMITTED_DROP_FACTOR * admitted(own) <= admitted(peer)
+                && own.rejected >= admitted(peer) / 2 + 2 * peer.rejected
+        };
+        !self.is_explained_by_rollout(node)
+            && healthy.any(|it| has_lost_clients || lacks_share_of(it))
     }
 
     /// Whether clearly more handshakes fail than in the last minutes in which most requests were admitted. A probe that always failed
     /// is all that is left when the clients pause.
-    fn have_failures_risen(&self, from_ms: Millis) -> bool {
+    fn have_failures_risen(&self, scope: Scope<'_>, from_ms: Millis) -> bool {
         let starts = (1..=MAX_BASELINE_AGE_MINUTES)
             .map_while(|age| self.minute.checked_sub(age * MINUTE_MS));
         let healthy = starts
-            .map(|it| self.handshakes_in_minute(it))
+            .map(|it| self.handshakes_in_minute(scope, it))
             .filter(|it| it.total > 0 && it.rejected_share() < MIN_SHARE_TO_STAY_OPEN);
         let usual = healthy
             .take(STEADY_MINUTES as usize)
@@ -78,7 +155,7 @@ impl FleetHealthCheck<'_> {
             .minutes()
             .take(2)
             .filter(|it| *it >= from_ms)
-            .map(|it| self.handshakes_in_minute(it).rejected);
+            .map(|it| self.handshakes_in_minute(scope, it).rejected);
         newest.max() >= usual.map(|it| 2 * it + self.limits.min_errors)
     }
 
@@ -108,10 +185,9 @@ impl FleetHealthCheck<'_> {
     }
 
     /// Whether the steady traffic from before `onset_ms` is clearly missing.
-    fn has_lost_admitted_requests(&self, onset_ms: Millis) -> bool {
-        let admitted = |it: RequestCounts| it.total - it.rejected;
+    fn has_lost_admitted_requests(&self, scope: Scope<'_>, onset_ms: Millis) -> bool {
         let before = (1..=STEADY_MINUTES)
-            .map(|age| self.handshakes_in_minute(onset_ms.saturating_sub(age * MINUTE_MS)));
+            .map(|age| self.handshakes_in_minute(scope, onset_ms.saturating_sub(age * MINUTE_MS)));
         let before = before.map(|it| {
             if it.rejected_share() < MIN_SHARE_TO_STAY_OPEN {
                 admitted(it)
@@ -119,10 +195,10 @@ impl FleetHealthCheck<'_> {
                 0
             }
         });
-        let since_ms = self.failing_since(MIN_SHARE_TO_OPEN);
+        let since_ms = self.failing_since(scope, MIN_SHARE_TO_OPEN);
         let minutes = self.minutes().take_while(|it| *it >= since_ms);
         let actual: u64 = minutes
-            .map(|it| admitted(self.handshakes_in_minute(it)))
+            .map(|it| admitted(self.handshakes_in_minute(scope, it)))
             .sum();
         // The samples of the newest step are still due.
         let sampled_ms = (self.now - since_ms).saturating_sub(LIVE_WINDOW_MS);
@@ -130,11 +206,34 @@ impl FleetHealthCheck<'_> {
         expected >= (ADMITTED_DROP_FACTOR * actual).max(2 * self.limits.min_errors)
     }
 
-    /// The fleet's requests, of which the failed handshakes are the rejected ones.
-    fn handshakes_in_minute(&self, start: Millis) -> RequestCounts {
-        let class = FailureClass::ServerError;
-        let [all, handshakes] = [TOTAL, HANDSHAKES]
-            .map(|name| self.counts_in_minute(CountedSeries { name, class }, start));
+    fn node_totals(&self, id: NodeId, start: Millis) -> RequestCounts {
+        let key = TieredWindowKey::for_node(WindowTier::NodeMinute, start, self.fleet, id);
+        let [totals] = self.counts_in_window(&key, [TOTAL]);
+        totals
+    }
+
+    fn counts_in_window<const N: usize>(
+        &self,
+        key: &TieredWindowKey,
+        names: [SeriesName<'_>; N],
+    ) -> [RequestCounts; N] {
+        let (window, class) = (self.state.series(key), FailureClass::ServerError);
+        names.map(|name| {
+            (window.as_ref()).map_or_else(Default::default, |it| {
+                CountedSeries { name, class }.counts_in(it)
+            })
+        })
+    }
+
+    /// All requests, of which the failed handshakes are the rejected ones.
+    fn handshakes_in_minute(&self, scope: Scope<'_>, start: Millis) -> RequestCounts {
+        let key = match scope {
+            Scope::Fleet => TieredWindowKey::for_fleet(WindowTier::FleetMinute, start, self.fleet),
+            Scope::Node(node) => {
+                TieredWindowKey::for_node(WindowTier::NodeDetail, start, self.fleet, node.id)
+            }
+        };
+        let [all, handshakes] = self.counts_in_window(&key, [TOTAL, HANDSHAKES]);
         RequestCounts {
             total: all.total.max(handshakes.rejected),
             rejected: handshakes.rejected,
@@ -143,8 +242,10 @@ impl FleetHealthCheck<'_> {
     }
 
     /// The start of the latest run of minutes in which at least this share of the requests failed in their handshake.
-    fn failing_since(&self, share: f64) -> Millis {
-        let minutes = self.minutes().map(|it| (it, self.handshakes_in_minute(it)));
+    fn failing_since(&self, scope: Scope<'_>, share: f64) -> Millis {
+        let minutes = self
+            .minutes()
+            .map(|it| (it, self.handshakes_in_minute(scope, it)));
         let failing = minutes
             .filter(|it| it.1.total > 0)
             .take_while(|it| it.1.rejected_share() >= share);
@@ -152,11 +253,34 @@ impl FleetHealthCheck<'_> {
     }
 }
 
-fn symptom(counts: RequestCounts) -> HealthSymptom {
-    HealthSymptom::Rejected {
-        fleet_wide: true,
-        endpoint: Some((HANDSHAKES.1.to_owned(), HANDSHAKES.2.to_owned())),
-        requests: counts.total,
-        rejected: counts.rejected,
+fn admitted(counts: RequestCounts) -> u64 {
+    counts.total - counts.rejected
+}
+
+/// Sums as many of the newest minutes as it takes to have `MIN_REQUESTS`.
+fn newest_counts(mut minutes: impl Iterator<Item = RequestCounts>) -> RequestCounts {
+    let mut counts = RequestCounts::default();
+    while counts.total < MIN_REQUESTS
+        && let Some(minute) = minutes.next()
+    {
+        counts += minute;
+    }
+    counts
+}
+
+fn symptom(scope: Scope<'_>, counts: RequestCounts) -> HealthSymptom {
+    let (requests, rejected) = (counts.total, counts.rejected);
+    match scope {
+        Scope::Fleet => HealthSymptom::Rejected {
+            fleet_wide: true,
+            endpoint: Some((HANDSHAKES.1.to_owned(), HANDSHAKES.2.to_owned())),
+            requests,
+            rejected,
+        },
+        Scope::Node(node) => HealthSymptom::NodeHandshakes {
+            id: node.id,
+            requests,
+            rejected,
+        },
     }
 }

@@ -155,6 +155,7 @@ pub fn check_health(
         let first_finding = report.findings.len();
         check.check_requests(timeline.as_ref(), &mut report.findings);
         check.check_nodes(&mut report.findings);
+        check.check_node_handshakes(&mut report.findings);
         check.check_restarts(&mut report.findings);
         report.findings.extend(check.check_crash_loop());
         check.check_silent_nodes(&mut report.findings);
@@ -331,7 +332,7 @@ impl FleetHealthCheck<'_> {
             )
         };
         if !out[first_finding..].iter().any(is_fleet_wide) {
-            out.extend(self.check_handshakes());
+            out.extend(self.check_fleet_handshakes());
         }
         self.check_failures(&self.served_endpoints(), &windows, out);
         self.check_unserved(&windows, out);

@@ -42,6 +42,12 @@ pub enum HealthSymptom {
         requests: u64,
         failed: u64,
     },
+    /// The clients of one node fail in their TLS handshake, while those of other nodes do not.
+    NodeHandshakes {
+        id: NodeId,
+        requests: u64,
+        rejected: u64,
+    },
     /// The gateway of a node has crashed and restarted, by itself or with the node.
     Restarts {
         id: NodeId,
@@ -115,6 +121,11 @@ impl HealthSymptom {
                 missed: count,
                 ..
             }
+            | Self::NodeHandshakes {
+                requests,
+                rejected: count,
+                ..
+            }
             | Self::Rejected {
                 requests,
                 rejected: count,
@@ -186,6 +197,10 @@ impl HealthSymptom {
                 },
             ),
             Self::Node { id, .. } => ("node-failing", IncidentSubject::Node(*id)),
+            Self::NodeHandshakes { id, .. } => (
+                crate::incident::NODE_REFUSING_KIND,
+                IncidentSubject::Node(*id),
+            ),
             Self::Restarts { id, .. } => ("gateway-restarting", IncidentSubject::Node(*id)),
             Self::CrashLoop { .. } => ("nodes-crashing", IncidentSubject::Fleet),
             Self::Silent { .. } => ("statistics-silent", IncidentSubject::Fleet),

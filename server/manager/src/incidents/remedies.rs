@@ -20,7 +20,10 @@ impl IncidentView<'_> {
         };
         match (incident.key.kind.as_str(), &incident.key.subject) {
             (_, IncidentSubject::Rollout(id)) => self.rollout_remedies(fleet, *id),
-            ("node-failing" | "gateway-restarting", IncidentSubject::Node(id)) => {
+            (
+                kind @ ("node-failing" | "node-refusing" | "gateway-restarting"),
+                IncidentSubject::Node(id),
+            ) => {
                 let command = |action| {
                     format!(
                         "krakend-cluster-manager nodes {action} {}",
@@ -32,10 +35,10 @@ impl IncidentView<'_> {
                     && self.state.undrained_nodes(fleet).any(|it| it.id != *id);
                 let drain = (has_others && self.state.draining(*id).is_none())
                     .then(|| remedy("drain", "Drain the node", command("drain")));
-                drain
-                    .into_iter()
-                    .chain([remedy("restart", "Restart its gateway", command("restart"))])
-                    .collect()
+                // A node reloads its certificates by itself.
+                let restart = (kind != "node-refusing")
+                    .then(|| remedy("restart", "Restart its gateway", command("restart")));
+                drain.into_iter().chain(restart).collect()
             }
             _ => self.rollback(fleet, incident).into_iter().collect(),
         }

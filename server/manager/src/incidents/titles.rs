@@ -49,6 +49,7 @@ pub(super) fn title(incident: &Incident, subject: &str, value: Option<IncidentVa
         ),
         "backend-failing" => format!("{share} calls to {subject} {fail}"),
         "node-failing" => format!("{share} requests on {subject} {fail}"),
+        "node-refusing" => format!("{share} requests on {subject} {fail} in their TLS handshake"),
         "gateway-restarting" => format!(
             "the gateway on {subject} restarted {}",
             plural(value.count, "time")

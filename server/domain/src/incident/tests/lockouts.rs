@@ -300,3 +300,84 @@ fn an_outage_after_a_lockout_is_not_diluted_by_the_successes_before_it() {
         .expect("a value");
     assert_eq!(Some(worst.count), worst.total);
 }
+
+/// For each node, whether it admits clients, and its failed handshakes in a step.
+fn on_both_nodes(first: (bool, u64), second: (bool, u64)) -> Traffic {
+    let endpoints = |admits| if admits { BOTH_WORK } else { &[] };
+    Traffic {
+        second_node: endpoints(second.0),
+        second_node_failed_handshakes: second.1,
+        ..with_failed_handshakes(first.1, endpoints(first.0))
+    }
+}
+
+const ADMITS: (bool, u64) = (true, 0);
+const REJECTS: (bool, u64) = (false, 200);
+
+#[test]
+fn one_node_whose_handshakes_fail_is_named() {
+    // The node may be new, and a balancer may leave it only its probes.
+    for (before, during) in [
+        (ADMITS, REJECTS),
+        ((false, 0), REJECTS),
+        (ADMITS, (false, 5)),
+    ] {
+        for second in [0, 30, 50] {
+            let mut leader = SimulatedLeader::new();
+            leader.serve(
+                5 * MINUTE_MS + second * 1_000,
+                on_both_nodes(ADMITS, before),
+            );
+            leader.serve(3 * MINUTE_MS, on_both_nodes(ADMITS, during));
+            assert_eq!(
+                leader.kinds_and_versions(),
+                [(NODE_REFUSING_KIND, None)],
+                "{before:?} {during:?} {second}"
+            );
+            leader.fail_over();
+            leader.serve(15 * MINUTE_MS, on_both_nodes(ADMITS, during));
+            let incident = leader.only_incident(NODE_REFUSING_KIND);
+            assert_eq!(
+                (incident.status, incident.key.subject),
+                (IncidentStatus::Active, IncidentSubject::Node(id(2)))
+            );
+            leader.serve(3 * MINUTE_MS, on_both_nodes(ADMITS, ADMITS));
+            assert!(!leader.only_incident(NODE_REFUSING_KIND).is_open());
+        }
+    }
+}
+
+#[test]
+fn no_node_is_named_for_a_scanner_or_for_a_probe() {
+    for (before, during) in [(ADMITS, (true, 5_000)), ((false, 0), (false, 5))] {
+        let mut leader = SimulatedLeader::new();
+        leader.serve(5 * MINUTE_MS, on_both_nodes(ADMITS, before));
+        leader.serve(15 * MINUTE_MS, on_both_nodes(ADMITS, during));
+        assert_eq!(leader.kinds_and_versions(), [], "{during:?}");
+    }
+}
+
+#[test]
+fn a_node_is_named_after_the_fleet_s_lockout_only_if_its_repair_is_missing() {
+    for is_expiry in [false, true] {
+        for (second, after) in [
+            (0, ADMITS),
+            (40, ADMITS),
+            (0, (false, 100)),
+            (40, (false, 100)),
+        ] {
+            let mut leader = SimulatedLeader::new();
+            leader.serve(
+                5 * MINUTE_MS + second * 1_000,
+                on_both_nodes(ADMITS, ADMITS),
+            );
+            leader.set_certificate_expired(is_expiry);
+            leader.serve(15 * MINUTE_MS, on_both_nodes(REJECTS, REJECTS));
+            assert_eq!(leader.kinds_and_versions().len(), 1);
+            leader.set_certificate_expired(false);
+            leader.serve(5 * MINUTE_MS, on_both_nodes(ADMITS, after));
+            let named = leader.incidents(NODE_REFUSING_KIND).len();
+            assert_eq!(named, usize::from(after != ADMITS), "{is_expiry} {second}");
+        }
+    }
+}

@@ -36,6 +36,7 @@ pub(super) struct Traffic {
     pub failure_ms: Option<f64>,
     /// The failed TLS handshakes of the first node.
     pub failed_handshakes: u64,
+    pub second_node_failed_handshakes: u64,
 }
 
 pub(super) fn traffic(endpoints: &'static [(&'static str, u64, u64)]) -> Traffic {
@@ -133,17 +134,23 @@ impl SimulatedLeader {
             let start_ms = self.group.now;
             self.group.advance(STEP_MS);
             let status = traffic.status.unwrap_or(500);
-            for (node, rows) in [(1, traffic.endpoints), (2, traffic.second_node)] {
+            for (node, rows, failed_handshakes) in [
+                (1, traffic.endpoints, traffic.failed_handshakes),
+                (
+                    2,
+                    traffic.second_node,
+                    traffic.second_node_failed_handshakes,
+                ),
+            ] {
                 let rows = rows.iter().map(|(path, good, failed)| {
                     let latencies = traffic.failure_ms.map(|it| vec![it; *failed as usize]);
                     let statuses = [(200, *good), (status, *failed)];
                     endpoint(path, &statuses, &latencies.unwrap_or_default())
                 });
-                let handshakes =
-                    (node == 1 && traffic.failed_handshakes > 0).then(|| EndpointSample {
-                        method: OTHER_SERIES.into(),
-                        ..endpoint(NO_ROUTE, &[(400, traffic.failed_handshakes)], &[])
-                    });
+                let handshakes = (failed_handshakes > 0).then(|| EndpointSample {
+                    method: OTHER_SERIES.into(),
+                    ..endpoint(NO_ROUTE, &[(400, failed_handshakes)], &[])
+                });
                 let rows = rows.chain(handshakes);
                 let failed = traffic.failed_backend_calls;
                 let calls = traffic.successful_backend_calls + failed;

@@ -210,6 +210,15 @@ fn to_alarm(
             );
             format!("{name}: {share}, unlike on other nodes of fleet {fleet}")
         }
+        HealthSymptom::NodeHandshakes {
+            id,
+            requests,
+            rejected,
+        } => format!(
+            "{}: {} requests fail in their TLS handshake, unlike on other nodes of fleet {fleet}; check the names and chain of its certificate, and the authorities that it trusts",
+            node_name(state, *id),
+            format_share(*rejected, *requests)
+        ),
         HealthSymptom::Restarts { id, restarts, .. } => format!(
             "{}: its gateway restarted {restarts} times in ten minutes without being asked to",
             node_name(state, *id)
