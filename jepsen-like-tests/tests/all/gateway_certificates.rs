@@ -1,6 +1,6 @@
 //! The incidents about a certificate on the gateways' public port.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use jepsen_like_tests::wait::{PollResult, until};
 use serde_json::{Value, json};
 
@@ -50,7 +50,21 @@ async fn an_expired_certificate_is_critical_until_its_file_is_renewed() -> Resul
     })
     .await?;
     issue(2120)?;
-    wait_for_incident(&fleet, CERTIFICATE_KIND, |it| it["status"] == "recovering").await
+    wait_for_incident(&fleet, CERTIFICATE_KIND, |it| it["status"] == "recovering").await?;
+    // A relative path bundles the certificate, and the diff that precedes a rollback then warns of it.
+    issue(2020)?;
+    document["tls"]["public_key"] = "cert.pem".into();
+    std::fs::write(dir.path().join("krakend.json"), document.to_string())?;
+    fleet
+        .run(&format!("config publish {} --yes", dir.path().display()), 0)
+        .await?;
+    let diff = fleet.get("/v1/fleets/default/diff").await?;
+    let warnings = diff["certificate_warnings"].to_string();
+    ensure!(
+        warnings.contains("cert.pem expired at 2020-01-01"),
+        "{diff}"
+    );
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -174,6 +174,9 @@ pub struct ConfigurationDiff {
     /// The protections whose options differ, and which may have become weaker.
     #[serde(default)]
     pub changed_protections: Vec<String>,
+    /// One sentence for each bundled certificate of the newer document that is not valid now.
+    #[serde(default)]
+    pub certificate_warnings: Vec<String>,
 }
 
 /// Response of `GET /v1/fleets/{fleet}/embedded-features`.

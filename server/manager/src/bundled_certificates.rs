@@ -44,7 +44,6 @@ pub fn safe_version_before(
         .then_some(target)
 }
 
-/// Adds a warning for each stored certificate that the document's gateways would present, and that is not valid now.
 pub fn warn_of_invalid_certificates(
     report: &mut ConfigReport,
     state: &ClusterState,
@@ -52,11 +51,23 @@ pub fn warn_of_invalid_certificates(
     document: &[u8],
     now: Millis,
 ) {
+    for message in certificate_warnings(state, fleet, document, now) {
+        report.warn_about_document("invalid-certificate", message);
+    }
+}
+
+/// A warning for each stored certificate that the document's gateways would present, and that is not valid now.
+pub fn certificate_warnings(
+    state: &ClusterState,
+    fleet: &FleetName,
+    document: &[u8],
+    now: Millis,
+) -> Vec<String> {
     let (Ok(Some(manifest)), Ok(mut root)) = (
         parse_manifest(document),
         serde_json::from_slice::<Value>(document),
     ) else {
-        return;
+        return Vec::new();
     };
     let mut paths = std::collections::BTreeSet::new();
     for_each_file(&mut root, &mut |path, key| {
@@ -64,16 +75,15 @@ pub fn warn_of_invalid_certificates(
             paths.insert(path.clone());
         }
     });
-    for (path, file) in manifest.files.iter().filter(|it| paths.contains(it.0)) {
-        let validity = (file.sha256.parse().ok()).and_then(|it| read_validity(state, fleet, &it));
-        if let Some(validity) = validity.filter(|it| !it.is_valid_at(now)) {
-            let message = format!(
-                "the bundled certificate {path} {}, so every peer that verifies it fails; publish a valid one",
-                describe_validity(&validity, now)
-            );
-            report.warn_about_document("invalid-certificate", message);
-        }
-    }
+    let presented = manifest.files.iter().filter(|it| paths.contains(it.0));
+    let warnings = presented.filter_map(|(path, file)| {
+        let validity = read_validity(state, fleet, &file.sha256.parse().ok()?).filter(|it| !it.is_valid_at(now))?;
+        Some(format!(
+            "the bundled certificate {path} {}, so every peer that verifies it fails; publish a valid one",
+            describe_validity(&validity, now)
+        ))
+    });
+    warnings.collect()
 }
 
 /// For example, `expired at 2026-01-01T00:00:00.000Z`.

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{placeholder, redact_json};
+use super::{placeholder, redact_json, without_secrets};
 
 /// Pairs of a configuration fragment, in which `S` marks the secret's position, and the secret.
 fn secrets() -> Vec<(Value, &'static str)> {
@@ -180,4 +180,10 @@ fn a_url_pattern_keeps_only_plain_query_values() {
     );
     let without_values = crate::redact_url_pattern("/a?wsdl&Zx81kQ");
     assert_eq!(without_values, "/a?wsdl&(hidden secret)");
+}
+
+#[test]
+fn an_error_about_a_key_file_keeps_its_path() {
+    let error = "tls.keys[0].private_key: /etc/krakend/key.pem: No such file or directory";
+    assert_eq!(without_secrets(error), error);
 }

@@ -191,7 +191,9 @@ impl TextRedactor<'_> {
             _ if has_secret_prefix(word) => true,
             NextWordHint::Secret if self.is_expression(following) => is_last && is_suspicious(word),
             NextWordHint::Secret => {
-                is_last && !is_keyword_or_reference(word) && !is_key_file_path(word)
+                is_last
+                    && !is_keyword_or_reference(word)
+                    && !is_key_file_path(word.trim_end_matches(':'))
             }
             NextWordHint::MaybeSecret => is_last && !word.contains('/') && is_suspicious(word),
             NextWordHint::Prose => is_last && !is_prose(word),

@@ -33,7 +33,7 @@ pub fn outdated_source(source: u64, current: u64) -> Option<(String, String)> {
     Some((lead, rest))
 }
 
-/// The protections that a version drops, and those that it may weaken. The list is never cut, because any entry may be the one that matters.
+/// A version's invalid certificates, the protections that it drops, and those that it may weaken. The list is never cut, because any entry may be the one that matters.
 #[must_use]
 pub fn protection_lines(diff: &ConfigurationDiff) -> Vec<(String, String)> {
     let lost = diff
@@ -46,7 +46,9 @@ pub fn protection_lines(diff: &ConfigurationDiff) -> Vec<(String, String)> {
             format!("it changes {it}."),
         )
     });
-    lost.chain(changed).collect()
+    let certificates = (diff.certificate_warnings.iter())
+        .map(|it| ("Invalid certificate:".to_owned(), format!("{it}.")));
+    certificates.chain(lost).chain(changed).collect()
 }
 
 /// The added and changed parts, with the settings of the whole service first and new endpoints last. Removed endpoints have a warning of their own.
@@ -126,11 +128,12 @@ mod tests {
         changes.extend(vec![change; 13]);
         let diff = json!({
             "fleet": "", "from": 1, "to": 0, "endpoints_added": 0, "endpoints_changed": 9, "endpoints_removed": 0,
-            "changes": changes, "unified": "", "lost_protections": vec!["a check"; 13],
+            "changes": changes, "unified": "", "lost_protections": vec!["a check"; 13], "certificate_warnings": ["it expired"],
         });
         let diff = serde_json::from_value(diff).expect("a diff");
         let lost: Vec<_> = protection_lines(&diff).into_iter().map(|it| it.1).collect();
-        assert_eq!(lost, ["it drops a check."; 13]);
+        assert_eq!(lost[0], "it expired.");
+        assert_eq!(lost[1..], ["it drops a check."; 13]);
         let lines = change_lines(&diff);
         assert_eq!(lines[0].1.chars().count(), MAX_DETAIL_CHARS + 1);
         assert_eq!(lines[13].1, "And 3 others.");

@@ -78,6 +78,7 @@ mod tests {
             declarable: Vec::new(),
             lost_protections: Vec::new(),
             changed_protections: Vec::new(),
+            certificate_warnings: Vec::new(),
             fleet: "default".to_owned(),
             from: 1,
             to: 2,

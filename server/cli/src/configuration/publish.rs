@@ -344,6 +344,7 @@ mod tests {
             declarable: Vec::new(),
             lost_protections: Vec::new(),
             changed_protections: Vec::new(),
+            certificate_warnings: Vec::new(),
         };
         let text = format_diff_summary(&diff);
         let lines: Vec<_> = text.lines().collect();

@@ -183,6 +183,7 @@ mod tests {
             declarable: Vec::new(),
             lost_protections: Vec::new(),
             changed_protections: Vec::new(),
+            certificate_warnings: Vec::new(),
         };
         let rows = ["/kept", "/orders"].map(|path| api::EndpointTotals {
             endpoint: path.into(),

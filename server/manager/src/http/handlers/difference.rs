@@ -27,7 +27,7 @@ use super::{
     tokens::parse_json,
 };
 use crate::{
-    bundled_certificates::warn_of_invalid_certificates,
+    bundled_certificates::{certificate_warnings, warn_of_invalid_certificates},
     clock, diff,
     document::{parse_document, raw_document},
     http::{
@@ -176,6 +176,12 @@ struct DiffRequest {
 impl DiffRequest {
     /// Computes the diff. This is slow for large documents.
     fn compare(&self, mut old: Value, mut new: Value) -> api::ConfigurationDiff {
+        let certificate_warnings = certificate_warnings(
+            &self.state,
+            &self.fleet,
+            new.to_string().as_bytes(),
+            clock::now_ms(),
+        );
         let declarable = diff::declarable(&old, &new);
         let protections = diff::protection_changes(&old, &new);
         let files = diff::file_diffs(&old, &new, self.hides_secrets, &|file| self.file_text(file));
@@ -197,6 +203,7 @@ impl DiffRequest {
             files,
             lost_protections: protections.lost,
             changed_protections: protections.changed,
+            certificate_warnings,
             declarable: if self.from == 0 {
                 Vec::new()
             } else {
