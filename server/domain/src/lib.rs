@@ -65,7 +65,7 @@ pub use incident::{
     IncidentKey, IncidentObservation, IncidentSeverity, IncidentSilence, IncidentStatus,
     IncidentSubject, IncidentTracker, IncidentValue, LIMITS_PARTITIONED_KIND,
     MANAGER_UNREACHABLE_KIND, MAX_INCIDENTS, MAX_OPEN_INCIDENTS, NO_LEADER_KIND, NO_NODES_KIND,
-    NODES_NOT_READY_KIND, NODES_UNREACHABLE_KIND, TRAFFIC_FALLEN_KIND,
+    NODE_NOT_SERVING_KIND, NODES_NOT_READY_KIND, NODES_UNREACHABLE_KIND, TRAFFIC_FALLEN_KIND,
 };
 pub use keyring::{GossipKeyId, GossipKeyRecord, GossipKeyring};
 pub use license::{

@@ -363,6 +363,7 @@ impl FleetHealthCheck<'_> {
             HealthSymptom::Backend { .. }
                 | HealthSymptom::Abandoned { .. }
                 | HealthSymptom::Unauthorized { .. }
+                | HealthSymptom::Redirected { .. }
         );
         let is_failing = match open {
             Some(_)

@@ -1,6 +1,8 @@
 //! Finds a fleet or a node whose clients fail in their TLS handshake although no version is to blame, as after a renewal that lacks
 //! the intermediate certificate.
 
+use std::ops::Range;
+
 use super::failures::MAX_FINDINGS_PER_KIND;
 use super::recent_counts::{CountedSeries, FailureClass, RequestCounts, sum};
 use super::version_timeline::TOTAL;
@@ -9,7 +11,9 @@ use crate::series::{
     LIVE_WINDOW_MS, MINUTE_MS, NO_ROUTE, OTHER_SERIES, SeriesKind, SeriesName, TieredWindowKey,
     WindowTier,
 };
-use crate::{IncidentStatus, Millis, NodeId, NodeRecord};
+use crate::{
+    Incident, IncidentSeverity, IncidentStatus, Millis, NODE_NOT_SERVING_KIND, NodeId, NodeRecord,
+};
 
 /// A rejected handshake counts as a request that has neither a route nor a known method.
 pub(super) const HANDSHAKES: SeriesName<'static> = (SeriesKind::Endpoint, NO_ROUTE, OTHER_SERIES);
@@ -82,10 +86,20 @@ impl FleetHealthCheck<'_> {
         let since_ms = self.failing_since(scope, MIN_SHARE_TO_STAY_OPEN);
         let fleet_incident = latest_of(Scope::Fleet)
             .filter(|it| matches!(scope, Scope::Node(_)) && it.overlaps(&period));
-        let outage = (self.state.certificate_outages(self.fleet, period).next())
-            .filter(|_| !self.had_only_older_expiry(since_ms));
+        let outage = (self
+            .state
+            .certificate_outages(self.fleet, period.clone())
+            .next())
+        .filter(|_| !self.had_only_older_expiry(since_ms));
         // The failures that another incident has reported must not open this one.
-        let mut others = [latest, outage, fleet_incident].into_iter().flatten();
+        let mut others = [
+            latest,
+            outage,
+            fleet_incident,
+            self.missing_gateway(scope, &period),
+        ]
+        .into_iter()
+        .flatten();
         let from_ms = others.try_fold(0, |from_ms, it| Some(it.recovered_ms()?.max(from_ms)))?;
         let counts = counts_from(from_ms);
         if counts.total < MIN_REQUESTS
@@ -102,6 +116,19 @@ impl FleetHealthCheck<'_> {
         };
         let since_ms = if is_continuation { from_ms } else { since_ms };
         is_reported.then(|| self.finding(since_ms, None, symptom(scope, counts)))
+    }
+
+    /// The incident about nodes that serve no version. They have no certificate, so all their handshakes fail.
+    fn missing_gateway(&self, scope: Scope<'_>, period: &Range<Millis>) -> Option<&Incident> {
+        let mut incidents = self.state.incidents().map(AsRef::as_ref);
+        let incident = incidents.find(|it: &&Incident| {
+            it.key.kind == NODE_NOT_SERVING_KIND && it.key.fleet.as_ref() == Some(self.fleet)
+        })?;
+        let covers_scope = match scope {
+            Scope::Fleet => incident.severity == IncidentSeverity::Critical,
+            Scope::Node(node) => node.refusal.is_some() || incident.recovered_ms().is_some(),
+        };
+        (covers_scope && incident.overlaps(period)).then_some(incident)
     }
 
     /// Whether a node with the same version admits its clients. A node that has lost none, such as a new one, must also reject about as

@@ -112,7 +112,9 @@ impl FleetHealthCheck<'_> {
             .max()?;
         let earlier =
             (1..=MAX_LOCKOUT_MINUTES).map_while(|age| renewal_minute.checked_sub(age * MINUTE_MS));
-        let earlier: Vec<_> = earlier.map(|it| (it, requests_in(it))).collect();
+        let earlier: Vec<_> = earlier
+            .map(|it| (it, self.counts_in_minute(TOTALS, it).successful()))
+            .collect();
         let min_requests = MIN_STEADY_REQUESTS.max(TRAFFIC_DROP_FACTOR * current);
         let mut runs = earlier.windows(JUDGED_MINUTES as usize);
         let steady = runs

@@ -22,6 +22,8 @@ pub(super) struct RequestCounts {
     pub rejected: u64,
     /// The rejected requests that got 401.
     pub unauthorized: u64,
+    /// Responses with status 3xx, except 304. They count as successful unless they are measured.
+    pub redirected: u64,
     /// Requests whose client left before the response. After [`Self::measured_by`], all that were unserved in another way.
     pub abandoned: u64,
     pub failed: u64,
@@ -46,6 +48,7 @@ impl RequestCounts {
                         500.. => out.failed += count,
                         CLIENT_CLOSED_STATUS => out.abandoned += count,
                         400.. => out.rejected += count,
+                        300.. if id != 304 => out.redirected += count,
                         _ => {}
                     }
                     out.unauthorized += if id == 401 { count } else { 0 };
@@ -65,13 +68,16 @@ impl RequestCounts {
                 self.failed + self.abandoned,
                 self.rejected - self.unauthorized,
             ),
+            FailureClass::Redirected => {
+                (self.redirected, self.failed + self.abandoned, self.rejected)
+            }
         };
         Self {
             total: self.total,
             failed,
             abandoned,
             rejected,
-            unauthorized: 0,
+            ..Self::default()
         }
     }
 
@@ -95,6 +101,7 @@ impl AddAssign for RequestCounts {
         self.total += other.total;
         self.rejected += other.rejected;
         self.unauthorized += other.unauthorized;
+        self.redirected += other.redirected;
         self.abandoned += other.abandoned;
         self.failed += other.failed;
     }
@@ -106,6 +113,7 @@ pub(super) enum FailureClass {
     ServerError,
     Abandoned,
     Unauthorized,
+    Redirected,
 }
 
 impl FailureClass {
@@ -114,6 +122,7 @@ impl FailureClass {
             "endpoint-failing" => Some(Self::ServerError),
             "endpoint-hanging" => Some(Self::Abandoned),
             "endpoint-unauthorized" => Some(Self::Unauthorized),
+            "endpoint-redirecting" => Some(Self::Redirected),
             _ => None,
         }
     }

@@ -53,7 +53,7 @@ impl FleetHealthCheck<'_> {
                 .is_some_and(|it| it.version.is_some())
                 || !self.had_lockout_since(since(version)))
         {
-            let current = timeline.recent.per_minute();
+            let current = timeline.recent.busiest_minute();
             let symptom = HealthSymptom::TrafficDrop { before, current };
             out.push(self.finding(since(version), Some(version), symptom));
         } else {

@@ -30,6 +30,12 @@ pub enum HealthSymptom {
         requests: u64,
         unauthorized: u64,
     },
+    /// Nearly all requests to one endpoint are redirected, although they used to be served.
+    Redirected {
+        name: (String, String),
+        requests: u64,
+        redirected: u64,
+    },
     /// Calls to one backend (host, URL pattern) fail, although the gateway may respond without that backend.
     Backend {
         name: (String, String),
@@ -116,6 +122,11 @@ impl HealthSymptom {
                 unauthorized: count,
                 ..
             }
+            | Self::Redirected {
+                requests,
+                redirected: count,
+                ..
+            }
             | Self::RemovedEndpoints {
                 requests,
                 missed: count,
@@ -160,6 +171,11 @@ impl HealthSymptom {
             requests,
             unauthorized: failed,
             ..
+        }
+        | Self::Redirected {
+            requests,
+            redirected: failed,
+            ..
         } = self
         {
             (*requests, *failed) = (counts.total, counts.failed);
@@ -171,6 +187,7 @@ impl HealthSymptom {
         match self {
             Self::Abandoned { .. } => FailureClass::Abandoned,
             Self::Unauthorized { .. } => FailureClass::Unauthorized,
+            Self::Redirected { .. } => FailureClass::Redirected,
             _ => FailureClass::ServerError,
         }
     }
@@ -186,6 +203,7 @@ impl HealthSymptom {
             Self::Endpoint { name, .. } => ("endpoint-failing", endpoint(name)),
             Self::Abandoned { name, .. } => ("endpoint-hanging", endpoint(name)),
             Self::Unauthorized { name, .. } => ("endpoint-unauthorized", endpoint(name)),
+            Self::Redirected { name, .. } => ("endpoint-redirecting", endpoint(name)),
             Self::Backend {
                 name: (host, url_pattern),
                 ..

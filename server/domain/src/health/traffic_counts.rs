@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use super::HealthLimits;
 use super::recent_counts::{FailureClass, RequestCounts};
 use super::unserved::MIN_ABANDONED_SHARE;
+use super::version_timeline::TOTAL;
 use crate::series::{PackedWindow, SeriesKind, SeriesName};
 
 /// A version's health is judged by this many minutes at the start and at the end of its time in service.
 pub(super) const JUDGED_MINUTES: u64 = 5;
 /// Traffic is steady if each examined minute has at least this many requests. It has dropped if the busiest minute under a new
-/// version has at most a tenth of the requests of the quietest minute before.
+/// version has at most a tenth of the requests of the quietest minute before, and of the usual successes.
 pub(super) const MIN_STEADY_REQUESTS: u64 = 20;
 pub(super) const TRAFFIC_DROP_FACTOR: u64 = 10;
 
@@ -20,6 +21,8 @@ pub(super) struct TrafficCounts<'a> {
     /// The number of requests in each minute.
     minutes: Vec<u64>,
     series: BTreeMap<SeriesName<'a>, RequestCounts>,
+    /// The successes per minute without an outage. Retries and scanners add requests that nobody misses when they stop.
+    pub usual_successes: u64,
 }
 
 impl<'a> TrafficCounts<'a> {
@@ -28,6 +31,7 @@ impl<'a> TrafficCounts<'a> {
             covered_ms: 0,
             minutes: Vec::new(),
             series: BTreeMap::new(),
+            usual_successes: 0,
         };
         for window in windows {
             counts.covered_ms += window.header().covered_ms;
@@ -41,6 +45,7 @@ impl<'a> TrafficCounts<'a> {
             }
             counts.minutes.push(requests);
         }
+        counts.usual_successes = counts.get(TOTAL).successful() / (windows.len() as u64).max(1);
         counts
     }
 
@@ -79,15 +84,23 @@ impl<'a> TrafficCounts<'a> {
     /// Whether traffic was steady in `before`, and has since fallen by at least `TRAFFIC_DROP_FACTOR`.
     pub fn has_dropped(&self, before: &Self) -> bool {
         let quietest = before.minutes.iter().min().copied().unwrap_or(0);
-        let busiest = self.minutes.iter().max().copied().unwrap_or(0);
         let is_steady =
             before.minutes.len() as u64 >= JUDGED_MINUTES && quietest >= MIN_STEADY_REQUESTS;
-        is_steady && self.minutes.len() > 1 && busiest * TRAFFIC_DROP_FACTOR <= quietest
+        is_steady
+            && self.minutes.len() > 1
+            && self.busiest_minute() * TRAFFIC_DROP_FACTOR <= quietest.min(before.usual_successes)
     }
 
-    /// Average requests per minute.
-    pub fn per_minute(&self) -> u64 {
-        self.minutes.iter().sum::<u64>() / (self.minutes.len() as u64).max(1)
+    pub fn busiest_minute(&self) -> u64 {
+        self.minutes.iter().max().copied().unwrap_or(0)
+    }
+
+    /// The usual successes per minute, or the average requests if none succeeded.
+    pub fn usual_per_minute(&self) -> u64 {
+        match self.usual_successes {
+            0 => self.minutes.iter().sum::<u64>() / (self.minutes.len() as u64).max(1),
+            successes => successes,
+        }
     }
 
     /// The abandoned requests of the endpoints that hang, but did not in `before`.

@@ -1,24 +1,26 @@
-//! Finds endpoints that serve nobody although no request counts as failed: their clients give up waiting, or all get 401, as when
-//! the key server is down.
+//! Finds endpoints that serve nobody although no request counts as failed: their clients give up waiting, all get 401 as when
+//! the key server is down, or all are redirected as in a loop.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::failures::{Failure, MAX_FINDINGS_IN_OUTAGE, most_important};
 use super::recent_counts::{CountedSeries, FailureClass, MinuteCounts, RequestCounts};
-use super::{FleetHealthCheck, HealthFinding, HealthSymptom};
-use crate::Millis;
+use super::{FleetHealthCheck, HealthFinding, HealthSymptom, LOOKBACK_MINUTES};
 use crate::incident::REQUESTS_REFUSED_KIND;
-use crate::series::{PackedWindow, SeriesKind, SeriesName};
+use crate::series::{HOUR_MS, MINUTE_MS, PackedWindow, SeriesKind, SeriesName};
+use crate::{FindingKind, Millis};
 
 /// Some clients always leave early, so an endpoint hangs only if at least this share of them do.
 pub(super) const MIN_ABANDONED_SHARE: f64 = 0.5;
-/// Some tokens are always expired, so 401 responses are an outage only from this share.
-const MIN_UNAUTHORIZED_SHARE: f64 = 0.9;
-/// The successes of one minute before the 401 responses must be this many times those since. An attacker who guesses tokens adds
+/// Some tokens are always expired and some redirects are normal, so either is an outage only from this share.
+const MIN_UNSERVED_SHARE: f64 = 0.9;
+/// The successes of one minute before the 401 responses or redirects must be this many times those since. An attacker who guesses tokens adds
 /// 401 responses without reducing successes.
 const SUCCESS_DROP_FACTOR: u64 = 10;
 /// Long enough for the ten-second statistics to show whether an endpoint responds after its nodes have returned.
 const RETURN_DELAY_MS: u64 = 40_000;
+/// Redirects that have lasted this long are taken to be intended.
+const MAX_REDIRECT_DURATION_MS: u64 = 24 * HOUR_MS;
 
 impl FleetHealthCheck<'_> {
     /// `out` has the findings so far, of this fleet and of others.
@@ -37,7 +39,8 @@ impl FleetHealthCheck<'_> {
             .collect();
         for (class, limit) in [
             (FailureClass::Abandoned, MIN_ABANDONED_SHARE),
-            (FailureClass::Unauthorized, MIN_UNAUTHORIZED_SHARE),
+            (FailureClass::Unauthorized, MIN_UNSERVED_SHARE),
+            (FailureClass::Redirected, MIN_UNSERVED_SHARE),
         ] {
             let limit = limit.max(min_share);
             let mut failures = self.failing_endpoints(windows, class, limit);
@@ -45,6 +48,17 @@ impl FleetHealthCheck<'_> {
                 failures.retain(|(name, it)| {
                     let is_reported = reported.iter().any(|it| covers_rejections(it, *name));
                     it.is_open || (!is_reported && self.has_lost_successes(*name, limit, it))
+                });
+            }
+            if class == FailureClass::Redirected {
+                failures.retain(|(name, it)| {
+                    match self.latest_incident(&it.symptom).filter(|it| it.is_open()) {
+                        Some(open) => self.now < open.opened_ms + MAX_REDIRECT_DURATION_MS,
+                        None => {
+                            !self.are_redirects_expected(*name)
+                                && self.has_lost_successes(*name, limit, it)
+                        }
+                    }
                 });
             }
             if class == FailureClass::Abandoned && self.have_most_nodes_just_returned() {
@@ -57,6 +71,24 @@ impl FleetHealthCheck<'_> {
                     .filter_map(|(name, it)| self.with_onset(name, limit, it, &BTreeSet::new())),
             );
         }
+    }
+
+    /// Whether a recent rollout declared the endpoint's redirects as intended, or an operator accepted them.
+    fn are_redirects_expected(&self, (_, path, method): SeriesName<'_>) -> bool {
+        let since_ms = self.now.saturating_sub(LOOKBACK_MINUTES * MINUTE_MS);
+        let rollouts = self
+            .state
+            .versions(self.fleet)
+            .map_while(|it| self.state.rollout_of(self.fleet, it.number));
+        let kind = FindingKind::Redirects;
+        rollouts
+            .take_while(|it| it.ended_ms.is_none_or(|it| it >= since_ms))
+            .any(|it| {
+                self.state
+                    .judge_options(it)
+                    .expects(kind, Some((method, path)))
+                    || it.accepted.iter().any(|it| it.finding_kind() == Some(kind))
+            })
     }
 
     /// A node that was paused finds connections whose clients have left, which says nothing about the backends.
@@ -93,6 +125,11 @@ impl FleetHealthCheck<'_> {
                         requests,
                         unauthorized: count,
                     },
+                    FailureClass::Redirected => HealthSymptom::Redirected {
+                        name,
+                        requests,
+                        redirected: count,
+                    },
                     _ => HealthSymptom::Abandoned {
                         name,
                         requests,
@@ -108,20 +145,20 @@ impl FleetHealthCheck<'_> {
     fn has_lost_successes(&self, name: SeriesName<'_>, limit: f64, failure: &Failure) -> bool {
         let series = CountedSeries {
             name,
-            class: FailureClass::Unauthorized,
+            class: failure.symptom.failure_class(),
         };
         let since_ms = self.onset_ms(series, limit, 0);
         let was_reported = self.state.incidents().any(|it| {
             it.key.kind == REQUESTS_REFUSED_KIND
                 && it.key.fleet.as_ref() == Some(self.fleet)
-                && it.overlaps(&(since_ms..since_ms + crate::MINUTE_MS))
+                && it.overlaps(&(since_ms..since_ms + MINUTE_MS))
         });
         if was_reported {
             return false;
         }
         let minutes = self.minutes_with_requests(series, since_ms).take(3);
         let before = minutes
-            .filter(|it| it.0 + 3 * crate::MINUTE_MS >= since_ms)
+            .filter(|it| it.0 + 3 * MINUTE_MS >= since_ms)
             .map(|it| it.1.successful())
             .max();
         let since = self

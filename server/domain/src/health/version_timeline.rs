@@ -8,17 +8,24 @@ use std::ops::Range;
 use super::recent_counts::RequestCounts;
 use super::traffic_counts::{JUDGED_MINUTES, TrafficCounts};
 use super::{FleetHealthCheck, HealthLimits};
+use crate::incident::{ENDPOINTS_GONE_KIND, REQUESTS_REFUSED_KIND};
 use crate::series::{
     HOUR_MS, MINUTE_MS, PackedWindow, SeriesKind, SeriesName, TieredWindowKey, WindowTier,
     align_down,
 };
-use crate::{Millis, NodeState, VersionRecord, VersionStatus};
+use crate::{IncidentSubject, Millis, NodeState, VersionRecord, VersionStatus};
 
 /// Maximum number of versions to examine, within the retention of per-minute statistics.
 const MAX_VERSIONS: usize = 12;
 const LOOKBACK_MS: u64 = 24 * HOUR_MS;
 /// The kinds of incidents about requests that get a 5xx response or none.
 const FAILURE_KINDS: [&str; 3] = ["requests-failing", "endpoint-failing", "endpoint-hanging"];
+/// The kinds of incidents about a whole fleet whose requests are not served.
+const FLEET_OUTAGE_KINDS: [&str; 3] = [
+    "requests-failing",
+    REQUESTS_REFUSED_KIND,
+    ENDPOINTS_GONE_KIND,
+];
 
 pub(super) const TOTAL: SeriesName<'static> = (SeriesKind::Total, "", "");
 
@@ -29,6 +36,8 @@ pub(super) struct ServingPeriod<'a> {
     last: Vec<PackedWindow>,
     /// The minutes before the publication.
     preceding: Vec<PackedWindow>,
+    /// The minutes before an outage that lasted into the preceding ones, and during which clients may have retried.
+    before_outage: Vec<PackedWindow>,
     /// The two minutes after the publication, even if another version followed within them.
     following: Vec<PackedWindow>,
     /// Whether requests failed in this period, but no incident attributes that to this version or an earlier one.
@@ -89,6 +98,7 @@ impl FleetHealthCheck<'_> {
                     published.saturating_sub(JUDGED_MINUTES * MINUTE_MS),
                     published,
                 ),
+                before_outage: self.windows_before_outage(published),
                 following: self.windows(from, from + 2 * MINUTE_MS),
                 has_unrelated_failures: self.has_unrelated_failures(version, &(from..end)),
             });
@@ -103,6 +113,20 @@ impl FleetHealthCheck<'_> {
         }
         periods.reverse();
         periods
+    }
+
+    fn windows_before_outage(&self, time_ms: Millis) -> Vec<PackedWindow> {
+        let preceding = time_ms.saturating_sub(JUDGED_MINUTES * MINUTE_MS)..time_ms;
+        let outages = self.state.incidents().filter(|it| {
+            it.overlaps(&preceding)
+                && it.key.fleet.as_ref() == Some(self.fleet)
+                && (matches!(it.key.subject, IncidentSubject::Endpoint { .. })
+                    || FLEET_OUTAGE_KINDS.contains(&it.key.kind.as_str()))
+        });
+        let start = outages.map(|it| align_down(it.started_ms, MINUTE_MS)).min();
+        start.map_or_else(Vec::new, |it| {
+            self.windows(it.saturating_sub(JUDGED_MINUTES * MINUTE_MS), it)
+        })
     }
 
     fn has_unrelated_failures(&self, version: &VersionRecord, period: &Range<Millis>) -> bool {
@@ -163,9 +187,14 @@ impl FleetHealthCheck<'_> {
 
 impl<'a> VersionTraffic<'a> {
     fn new(period: &'a ServingPeriod<'a>) -> Self {
+        let mut preceding = TrafficCounts::from_windows(&period.preceding);
+        if !period.before_outage.is_empty() {
+            preceding.usual_successes =
+                TrafficCounts::from_windows(&period.before_outage).usual_successes;
+        }
         Self {
             period,
-            preceding: TrafficCounts::from_windows(&period.preceding),
+            preceding,
             first: TrafficCounts::from_windows(&period.first),
         }
     }
@@ -307,7 +336,7 @@ impl<'a> VersionTimeline<'a> {
                 && self.later[index..]
                     .iter()
                     .all(|it| it.period.first.len() < 2 || it.first.has_dropped(before));
-            has_dropped.then(|| (it.period.version.number, before.per_minute()))
+            has_dropped.then(|| (it.period.version.number, before.usual_per_minute()))
         })
     }
 }

@@ -7,6 +7,7 @@ mod large_outages;
 mod lockouts;
 mod notifications;
 mod quiet_fleets;
+mod redirects_and_retries;
 mod simulated_leader;
 
 use self::simulated_leader::*;

@@ -166,7 +166,7 @@ impl JudgeOptions {
 
     /// Whether a finding of this kind is expected on `endpoint` (method, path). `None` matches only a declaration that names no
     /// endpoint.
-    pub(super) fn expects(&self, kind: FindingKind, endpoint: Option<(&str, &str)>) -> bool {
+    pub(crate) fn expects(&self, kind: FindingKind, endpoint: Option<(&str, &str)>) -> bool {
         let mut of_kind = self.expected.iter().filter(|it| it.kind == kind);
         of_kind.any(|it| match (&it.endpoint, endpoint) {
             (None, _) => true,

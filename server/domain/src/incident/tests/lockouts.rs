@@ -381,3 +381,29 @@ fn a_node_is_named_after_the_fleet_s_lockout_only_if_its_repair_is_missing() {
         }
     }
 }
+
+#[test]
+fn the_end_of_retried_handshakes_is_no_drop_in_traffic() {
+    let mut leader = SimulatedLeader::healthy_until(0);
+    leader.set_certificate_expired(true);
+    leader.serve(7 * MINUTE_MS, with_failed_handshakes(5_000, &[]));
+    leader.set_certificate_expired(false);
+    leader.serve(5 * MINUTE_MS, traffic(BOTH_WORK));
+    assert_eq!(
+        leader.kinds_and_versions(),
+        [(GATEWAY_CERTIFICATE_KIND, None)]
+    );
+}
+
+#[test]
+fn the_handshakes_of_nodes_that_serve_nothing_open_no_second_incident() {
+    let mut leader = SimulatedLeader::healthy_until(30);
+    leader.other_observations = vec![fleet_observation(
+        NODE_NOT_SERVING_KIND,
+        IncidentSeverity::Critical,
+    )];
+    leader.serve(4 * MINUTE_MS, with_failed_handshakes(200, &[]));
+    leader.other_observations.clear();
+    leader.serve(3 * MINUTE_MS, traffic(BOTH_WORK));
+    assert_eq!(leader.kinds_and_versions(), [(NODE_NOT_SERVING_KIND, None)]);
+}

@@ -2,10 +2,10 @@
 
 use krakend_domain::{
     ClusterState, FleetName, HOUR_MS, IncidentSeverity, Millis, NO_NODES_KIND,
-    NODES_NOT_READY_KIND, NodeId, NodeRecord, NodeState, TRAFFIC_FALLEN_KIND, had_traffic_before,
+    NODE_NOT_SERVING_KIND, NODES_NOT_READY_KIND, NodeId, NodeRecord, NodeState,
+    TRAFFIC_FALLEN_KIND, had_traffic_before,
 };
 
-use super::NODE_NOT_SERVING_KIND;
 use crate::alarm::ActiveAlarm;
 
 /// A fleet that has been empty for this long is taken to be meant so.

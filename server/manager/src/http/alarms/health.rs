@@ -191,6 +191,14 @@ fn to_alarm(
                 "{method} {path}: {share} requests get 401 where requests used to succeed, in fleet {fleet}; the key server may be down or have other keys, or a backend may reject the credentials"
             )
         }
+        HealthSymptom::Redirected {
+            name: (path, method),
+            requests,
+            redirected,
+        } => format!(
+            "{method} {path}: {} requests are redirected where requests used to be served, in fleet {fleet}; unless that is intended, look for a loop, as from ssl_redirect behind a balancer that terminates TLS",
+            format_share(*redirected, *requests)
+        ),
         HealthSymptom::Backend {
             name: (host, path),
             requests,

@@ -12,7 +12,9 @@ pub mod rollouts;
 
 use std::collections::BTreeMap;
 
-use krakend_domain::{ClusterState, IncidentValue, NodeId, NodeState, plural};
+use krakend_domain::{
+    ClusterState, IncidentValue, NODE_NOT_SERVING_KIND, NodeId, NodeState, plural,
+};
 use krakend_raft::{AlarmKind, StateView};
 use uuid::Uuid;
 
@@ -21,8 +23,6 @@ use crate::{
     alarm::ActiveAlarm, alarm::AlarmReport, backups, clock, control, epoch, group_metrics,
     incidents::IncidentView,
 };
-
-const NODE_NOT_SERVING_KIND: &str = "node-not-serving";
 
 /// A manager whose alarms are listed.
 struct AlarmManagerInfo {

@@ -1,0 +1,89 @@
+//! Tests of outages that show as redirects, or that multiply the traffic.
+
+use super::*;
+
+const WORKS: &[(&str, u64, u64)] = &[("/a", 10, 0), ("/b", 10, 0)];
+const A_REDIRECTS: &[(&str, u64, u64)] = &[("/a", 0, 200), ("/b", 10, 0)];
+const REDIRECTING_KIND: &str = "endpoint-redirecting";
+
+fn with_status(status: u16, endpoints: &'static [(&'static str, u64, u64)]) -> Traffic {
+    Traffic {
+        status: Some(status),
+        ..traffic(endpoints)
+    }
+}
+
+fn healthy_until(second: u64) -> SimulatedLeader {
+    let mut leader = SimulatedLeader::new();
+    leader.serve(7 * MINUTE_MS + second * 1_000, traffic(WORKS));
+    leader
+}
+
+#[test]
+fn an_endpoint_that_begins_to_redirect_all_requests_is_an_incident() {
+    for (second, version) in [(0, Some(2)), (30, Some(2)), (50, Some(2)), (30, None)] {
+        let mut leader = healthy_until(second);
+        if version.is_some() {
+            leader.publish();
+        }
+        leader.serve(15 * MINUTE_MS, with_status(301, A_REDIRECTS));
+        let incident = leader.only_incident(REDIRECTING_KIND);
+        assert_eq!(
+            (incident.status, incident.version),
+            (IncidentStatus::Active, version),
+            "{second}"
+        );
+        leader.serve(3 * MINUTE_MS, traffic(WORKS));
+        assert!(!leader.only_incident(REDIRECTING_KIND).is_open());
+    }
+}
+
+#[test]
+fn redirects_beside_the_usual_successes_and_304_responses_open_nothing() {
+    const BESIDE: &[(&str, u64, u64)] = &[("/a", 10, 200), ("/login", 0, 100)];
+    for responses in [with_status(302, BESIDE), with_status(304, A_REDIRECTS)] {
+        let mut leader = healthy_until(30);
+        leader.publish();
+        leader.serve(12 * MINUTE_MS, responses);
+        assert_eq!(leader.group.state.incidents().count(), 0);
+    }
+}
+
+#[test]
+fn the_end_of_retries_is_no_drop_in_traffic_but_the_end_of_all_requests_is() {
+    const ALL_FAIL: &[(&str, u64, u64)] = &[("/a", 0, 300), ("/b", 0, 300)];
+    // A client that reloads its page also repeats the requests that work.
+    const A_FAILS: &[(&str, u64, u64)] = &[("/a", 0, 300), ("/b", 300, 0)];
+    for (status, endpoints) in [
+        (500, ALL_FAIL),
+        (500, A_FAILS),
+        (401, ALL_FAIL),
+        (499, A_FAILS),
+        (301, ALL_FAIL),
+    ] {
+        for (after, drops) in [(traffic(WORKS), 0), (Traffic::default(), 1)] {
+            let mut leader = healthy_until(30);
+            leader.publish();
+            leader.serve(7 * MINUTE_MS, with_status(status, endpoints));
+            leader.publish();
+            leader.serve(6 * MINUTE_MS, after);
+            assert_eq!(
+                leader.incidents(TRAFFIC_FALLEN_KIND).len(),
+                drops,
+                "{status} {endpoints:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_end_of_a_scan_is_no_drop_in_traffic() {
+    let mut leader = healthy_until(0);
+    leader.serve(
+        7 * MINUTE_MS,
+        with_status(404, &[("/a", 10, 500), ("/b", 10, 0)]),
+    );
+    leader.publish();
+    leader.serve(6 * MINUTE_MS, traffic(WORKS));
+    assert_eq!(leader.group.state.incidents().count(), 0);
+}
