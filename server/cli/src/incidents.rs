@@ -251,7 +251,7 @@ fn causes_command(incident: &api::Incident) -> Option<String> {
     let fleet = incident.fleet.as_ref()?;
     let command = match incident.kind.as_str() {
         // No call has failed, so only the samples show the slow backend.
-        "endpoint-hanging" => "requests --status 499",
+        "endpoint-hanging" | "node-hanging" => "requests --status 499",
         kind if kind.ends_with("-failing") => "failures",
         _ => return None,
     };

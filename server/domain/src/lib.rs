@@ -55,7 +55,7 @@ pub use command::{
 pub use event::{ClusterEvent, EventKind};
 pub use health::{
     EndpointReader, EndpointSet, HealthFinding, HealthLimits, HealthReport, HealthSymptom,
-    LiveStatisticsReader, OUTAGE_SHARE, REMOVED_ENDPOINT_VERSIONS, check_health,
+    LiveStatisticsReader, OUTAGE_SHARE, REMOVED_ENDPOINT_VERSIONS, Refusal, check_health,
     had_traffic_before,
 };
 pub use idempotency::IdempotencyRecord;

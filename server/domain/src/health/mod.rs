@@ -11,6 +11,8 @@ mod live_onset;
 mod lockouts;
 mod onset;
 mod recent_counts;
+mod refusals;
+mod refusing_nodes;
 mod rejections;
 mod removed_endpoints;
 mod restarts;
@@ -31,6 +33,7 @@ use crate::{
     LiveStatisticsSnapshot, Millis, NodeState, VersionRecord,
 };
 use recent_counts::{CountedSeries, FailureClass, RequestCounts};
+pub use refusals::Refusal;
 pub use removed_endpoints::{EndpointReader, EndpointSet, REMOVED_ENDPOINT_VERSIONS};
 pub use symptom::HealthSymptom;
 use version_timeline::VersionTimeline;
@@ -155,7 +158,7 @@ pub fn check_health(
         let first_finding = report.findings.len();
         check.check_requests(timeline.as_ref(), &mut report.findings);
         check.check_nodes(&mut report.findings);
-        check.check_node_handshakes(&mut report.findings);
+        check.check_refusing_nodes(&mut report.findings);
         check.check_restarts(&mut report.findings);
         report.findings.extend(check.check_crash_loop());
         check.check_silent_nodes(&mut report.findings);
@@ -332,7 +335,7 @@ impl FleetHealthCheck<'_> {
             )
         };
         if !out[first_finding..].iter().any(is_fleet_wide) {
-            out.extend(self.check_fleet_handshakes());
+            out.extend(self.check_handshakes());
         }
         self.check_failures(&self.served_endpoints(), &windows, out);
         self.check_unserved(&windows, out);

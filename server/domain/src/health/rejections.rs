@@ -1,7 +1,7 @@
 //! Finds 4xx responses and drops in traffic that began with a version.
 
-use super::handshakes::HANDSHAKES;
 use super::recent_counts::{CountedSeries, FailureClass, RequestCounts};
+use super::refusals::HANDSHAKES;
 use super::removed_endpoints::ServedEndpoints;
 use super::traffic_counts::TRAFFIC_DROP_FACTOR;
 use super::version_timeline::{TOTAL, VersionTimeline};

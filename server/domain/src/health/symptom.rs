@@ -1,6 +1,7 @@
 //! The kinds of problems that the health check finds.
 
 use super::recent_counts::{FailureClass, RequestCounts};
+use super::refusals::Refusal;
 use crate::{FleetName, IncidentKey, IncidentSubject, IncidentValue, NodeId};
 
 /// The kind of problem that a health check found, with its measurements.
@@ -48,11 +49,12 @@ pub enum HealthSymptom {
         requests: u64,
         failed: u64,
     },
-    /// The clients of one node fail in their TLS handshake, while those of other nodes do not.
-    NodeHandshakes {
+    /// One node leaves requests unserved without a 5xx response, while other nodes serve them.
+    NodeRefusal {
         id: NodeId,
+        refusal: Refusal,
         requests: u64,
-        rejected: u64,
+        refused: u64,
     },
     /// The gateway of a node has crashed and restarted, by itself or with the node.
     Restarts {
@@ -132,9 +134,9 @@ impl HealthSymptom {
                 missed: count,
                 ..
             }
-            | Self::NodeHandshakes {
+            | Self::NodeRefusal {
                 requests,
-                rejected: count,
+                refused: count,
                 ..
             }
             | Self::Rejected {
@@ -215,7 +217,15 @@ impl HealthSymptom {
                 },
             ),
             Self::Node { id, .. } => ("node-failing", IncidentSubject::Node(*id)),
-            Self::NodeHandshakes { id, .. } => (
+            Self::NodeRefusal {
+                id,
+                refusal: Refusal::Abandoned(_),
+                ..
+            } => (
+                crate::incident::NODE_HANGING_KIND,
+                IncidentSubject::Node(*id),
+            ),
+            Self::NodeRefusal { id, .. } => (
                 crate::incident::NODE_REFUSING_KIND,
                 IncidentSubject::Node(*id),
             ),

@@ -27,6 +27,7 @@ pub const MAX_INCIDENTS: usize = 3_000;
 pub const NO_LEADER_KIND: &str = "no-leader";
 pub const LIMITS_PARTITIONED_KIND: &str = "limits-partitioned";
 pub const MANAGER_UNREACHABLE_KIND: &str = "manager-unreachable";
+pub const NODE_HANGING_KIND: &str = "node-hanging";
 pub const NODE_NOT_SERVING_KIND: &str = "node-not-serving";
 pub const NODE_REFUSING_KIND: &str = "node-refusing";
 pub const REQUESTS_REFUSED_KIND: &str = "requests-refused";

@@ -8,6 +8,7 @@ mod lockouts;
 mod notifications;
 mod quiet_fleets;
 mod redirects_and_retries;
+mod refusing_nodes;
 mod simulated_leader;
 
 use self::simulated_leader::*;

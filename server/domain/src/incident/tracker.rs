@@ -6,7 +6,8 @@ use std::ops::Range;
 use super::{
     Incident, IncidentCommand, IncidentKey, IncidentObservation, IncidentSeverity, IncidentStatus,
     IncidentSubject, LIMITS_PARTITIONED_KIND, MANAGER_UNREACHABLE_KIND, MAX_OPEN_INCIDENTS,
-    NO_NODES_KIND, NODE_REFUSING_KIND, NODES_NOT_READY_KIND, NODES_UNREACHABLE_KIND,
+    NO_NODES_KIND, NODE_HANGING_KIND, NODE_REFUSING_KIND, NODES_NOT_READY_KIND,
+    NODES_UNREACHABLE_KIND,
 };
 use crate::{ClusterState, MINUTE_MS, Millis};
 
@@ -18,13 +19,14 @@ const RECOVERY_DELAY_MS: u64 = 4_000;
 const FLEET_END_DELAY_MS: u64 = 45_000;
 /// These kinds open an incident only after `TRANSIENT_DELAY_MS`. An ordinary restart of a manager or a gateway causes most of them.
 /// A node seems to fail alone while the others have not delivered their statistics yet, as after a lost quorum.
-const TRANSIENT_KINDS: [&str; 8] = [
+const TRANSIENT_KINDS: [&str; 9] = [
     LIMITS_PARTITIONED_KIND,
     MANAGER_UNREACHABLE_KIND,
     NODES_UNREACHABLE_KIND,
     NODES_NOT_READY_KIND,
     NO_NODES_KIND,
     "node-failing",
+    NODE_HANGING_KIND,
     NODE_REFUSING_KIND,
     "statistics-silent",
 ];

@@ -21,7 +21,7 @@ impl IncidentView<'_> {
         match (incident.key.kind.as_str(), &incident.key.subject) {
             (_, IncidentSubject::Rollout(id)) => self.rollout_remedies(fleet, *id),
             (
-                kind @ ("node-failing" | "node-refusing" | "gateway-restarting"),
+                kind @ ("node-failing" | "node-refusing" | "node-hanging" | "gateway-restarting"),
                 IncidentSubject::Node(id),
             ) => {
                 let command = |action| {
@@ -35,7 +35,7 @@ impl IncidentView<'_> {
                     && self.state.undrained_nodes(fleet).any(|it| it.id != *id);
                 let drain = (has_others && self.state.draining(*id).is_none())
                     .then(|| remedy("drain", "Drain the node", command("drain")));
-                // A node reloads its certificates by itself.
+                // A node reloads its certificates and keys by itself.
                 let restart = (kind != "node-refusing")
                     .then(|| remedy("restart", "Restart its gateway", command("restart")));
                 drain.into_iter().chain(restart).collect()

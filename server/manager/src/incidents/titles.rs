@@ -50,7 +50,15 @@ pub(super) fn title(incident: &Incident, subject: &str, value: Option<IncidentVa
         ),
         "backend-failing" => format!("{share} calls to {subject} {fail}"),
         "node-failing" => format!("{share} requests on {subject} {fail}"),
-        "node-refusing" => format!("{share} requests on {subject} {fail} in their TLS handshake"),
+        "node-refusing" => format!(
+            "{subject} {} requests that other nodes {}",
+            tense("refuses", "refused"),
+            tense("serve", "served")
+        ),
+        "node-hanging" => format!(
+            "requests on {subject} {} no response in time",
+            tense("get", "got")
+        ),
         "gateway-restarting" => format!(
             "the gateway on {subject} restarted {}",
             plural(value.count, "time")

@@ -8,6 +8,7 @@ pub mod ejected_hosts;
 mod empty_fleets;
 mod gateway_certificates;
 pub mod health;
+mod health_messages;
 pub mod rollouts;
 
 use std::collections::BTreeMap;

@@ -1,0 +1,173 @@
+//! Measures, minute by minute, the requests that a fleet or a node leaves unserved without a 5xx response.
+
+use super::FleetHealthCheck;
+use super::recent_counts::{CountedSeries, FailureClass, RequestCounts};
+use super::version_timeline::TOTAL;
+use crate::series::{
+    LIVE_WINDOW_MS, MINUTE_MS, NO_ROUTE, OTHER_SERIES, PackedWindow, SeriesKind, SeriesName,
+    TieredWindowKey, WindowTier,
+};
+use crate::{Incident, IncidentStatus, Millis, NodeId};
+
+/// A rejected handshake counts as a request that has neither a route nor a known method.
+pub(super) const HANDSHAKES: SeriesName<'static> = (SeriesKind::Endpoint, NO_ROUTE, OTHER_SERIES);
+/// Scanners are refused at any time, so an incident opens only if hardly any other requests are left.
+pub(super) const MIN_SHARE_TO_OPEN: f64 = 0.9;
+pub(super) const MIN_SHARE_TO_STAY_OPEN: f64 = 0.5;
+const MIN_REQUESTS: u64 = 20;
+/// The usual traffic is that of the quietest of this many minutes before the refusals.
+const STEADY_MINUTES: u64 = 3;
+/// The served requests must have fallen by this factor.
+pub(super) const SERVED_DROP_FACTOR: u64 = 5;
+const MAX_BASELINE_AGE_MINUTES: u64 = 60;
+
+/// The way in which requests go unserved.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Refusal {
+    /// Clients fail in their TLS handshake.
+    Handshake,
+    /// The requests to an endpoint (path, method) get 4xx or a redirect.
+    Status((String, String)),
+    /// The clients of an endpoint give up before it responds.
+    Abandoned((String, String)),
+}
+
+impl Refusal {
+    /// Counts the refused requests as rejected, and those that went unserved in another way as failed.
+    pub(super) fn counts_in(&self, window: &PackedWindow) -> RequestCounts {
+        let class = FailureClass::ServerError;
+        let counts_of = |name| CountedSeries { name, class }.counts_in(window);
+        let (Self::Status((path, method)) | Self::Abandoned((path, method))) = self else {
+            let rejected = counts_of(HANDSHAKES).rejected;
+            let total = counts_of(TOTAL).total.max(rejected);
+            return RequestCounts {
+                total,
+                rejected,
+                ..RequestCounts::default()
+            };
+        };
+        let it = counts_of((SeriesKind::Endpoint, path, method));
+        let (rejected, failed) = match self {
+            Self::Abandoned(_) => (it.abandoned, it.failed + it.rejected + it.redirected),
+            _ => (it.rejected + it.redirected, it.failed + it.abandoned),
+        };
+        RequestCounts {
+            total: it.total,
+            rejected,
+            failed,
+            ..RequestCounts::default()
+        }
+    }
+}
+
+/// One kind of refusal in the statistics of a node or, without one, of the fleet.
+#[derive(Clone, Copy)]
+pub(super) struct RefusalSeries<'a> {
+    pub check: &'a FleetHealthCheck<'a>,
+    pub node: Option<NodeId>,
+    pub refusal: &'a Refusal,
+}
+
+impl RefusalSeries<'_> {
+    fn in_minute(&self, start: Millis) -> RequestCounts {
+        let fleet = self.check.fleet;
+        let key = match self.node {
+            Some(id) => TieredWindowKey::for_node(WindowTier::NodeDetail, start, fleet, id),
+            None => TieredWindowKey::for_fleet(WindowTier::FleetMinute, start, fleet),
+        };
+        let window = self.check.state.series(&key);
+        window.map_or_else(Default::default, |it| self.refusal.counts_in(&it))
+    }
+
+    /// The minutes that begin at `from_ms` or later, newest first.
+    fn minutes_from(&self, from_ms: Millis) -> impl Iterator<Item = RequestCounts> {
+        let starts = self.check.minutes().take_while(move |it| *it >= from_ms);
+        starts.map(|it| self.in_minute(it))
+    }
+
+    pub fn sum_from(&self, from_ms: Millis) -> RequestCounts {
+        let mut sum = RequestCounts::default();
+        self.minutes_from(from_ms).for_each(|it| sum += it);
+        sum
+    }
+
+    /// Sums as many of the newest minutes as it takes to have `MIN_REQUESTS`.
+    fn newest_counts(&self, from_ms: Millis) -> RequestCounts {
+        let (mut counts, mut minutes) = (RequestCounts::default(), self.minutes_from(from_ms));
+        while counts.total < MIN_REQUESTS
+            && let Some(minute) = minutes.next()
+        {
+            counts += minute;
+        }
+        counts
+    }
+
+    /// The newest counts, if they keep the open incident active.
+    pub fn continued_outage(&self, incident: &Incident) -> Option<RequestCounts> {
+        let min_share = match incident.status {
+            IncidentStatus::Active => MIN_SHARE_TO_STAY_OPEN,
+            _ => MIN_SHARE_TO_OPEN,
+        };
+        Some(self.newest_counts(0)).filter(|it| it.rejected_share() >= min_share)
+    }
+
+    /// The newest counts from `from_ms` on, if nearly all requests are refused and that is new.
+    pub fn new_outage(&self, from_ms: Millis) -> Option<RequestCounts> {
+        let counts = self.newest_counts(from_ms);
+        let is_outage =
+            counts.total >= MIN_REQUESTS && counts.rejected_share() >= MIN_SHARE_TO_OPEN;
+        (is_outage && self.have_refusals_risen(from_ms)).then_some(counts)
+    }
+
+    /// Whether clearly more requests are refused than in the last minutes in which most were not. A probe that always failed is all
+    /// that is left when the clients pause.
+    fn have_refusals_risen(&self, from_ms: Millis) -> bool {
+        let starts = (1..=MAX_BASELINE_AGE_MINUTES)
+            .map_while(|age| self.check.minute.checked_sub(age * MINUTE_MS));
+        let healthy = starts
+            .map(|it| self.in_minute(it))
+            .filter(|it| it.total > 0 && it.rejected_share() < MIN_SHARE_TO_STAY_OPEN);
+        let usual = healthy
+            .take(STEADY_MINUTES as usize)
+            .map(|it| it.rejected)
+            .min();
+        let newest = self.minutes_from(from_ms).take(2).map(|it| it.rejected);
+        newest.max() >= usual.map(|it| 2 * it + self.check.limits.min_errors)
+    }
+
+    /// Whether the steady traffic from before the refusals is clearly missing.
+    pub fn has_lost_served_requests(&self) -> bool {
+        let onset_ms = self.refusing_since(MIN_SHARE_TO_STAY_OPEN);
+        let before = (1..=STEADY_MINUTES).map(|age| {
+            let counts = self.in_minute(onset_ms.saturating_sub(age * MINUTE_MS));
+            if counts.rejected_share() < MIN_SHARE_TO_STAY_OPEN {
+                counts.successful()
+            } else {
+                0
+            }
+        });
+        let since_ms = self.refusing_since(MIN_SHARE_TO_OPEN);
+        let actual = self.sum_from(since_ms).successful();
+        // The samples of the newest step are still due.
+        let sampled_ms = (self.check.now - since_ms).saturating_sub(LIVE_WINDOW_MS);
+        let expected = before.min().unwrap_or(0) * sampled_ms / MINUTE_MS;
+        expected >= (SERVED_DROP_FACTOR * actual).max(2 * self.check.limits.min_errors)
+    }
+
+    /// The start of the latest run of minutes in which at least this share of the requests was refused.
+    pub fn refusing_since(&self, share: f64) -> Millis {
+        let minutes = self.check.minutes().map(|it| (it, self.in_minute(it)));
+        let refusing = minutes
+            .filter(|it| it.1.total > 0)
+            .take_while(|it| it.1.rejected_share() >= share);
+        refusing.last().map_or(self.check.minute, |it| it.0)
+    }
+}
+
+/// When the last of these incidents recovered, or `None` while one is active. What they reported must not open another.
+pub(super) fn last_recovery_ms<'a>(
+    incidents: impl IntoIterator<Item = Option<&'a Incident>>,
+) -> Option<Millis> {
+    let mut incidents = incidents.into_iter().flatten();
+    incidents.try_fold(0, |last_ms, it| Some(it.recovered_ms()?.max(last_ms)))
+}
