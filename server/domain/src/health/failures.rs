@@ -358,18 +358,14 @@ impl FleetHealthCheck<'_> {
             return None;
         }
         let counts = minutes.recent();
-        let counts_5xx = !matches!(
-            symptom(0, 0),
-            HealthSymptom::Backend { .. }
-                | HealthSymptom::Abandoned { .. }
-                | HealthSymptom::Unauthorized { .. }
-                | HealthSymptom::Redirected { .. }
-        );
+        let empty = symptom(0, 0);
+        let counts_5xx = empty.failure_class() == FailureClass::ServerError
+            && !matches!(empty, HealthSymptom::Backend { .. });
         let is_failing = match open {
             Some(_)
                 if counts_5xx
                     && minutes.would_have_failed_within(self.error_free_ms)
-                    && !self.is_uncalled(&symptom(0, 0)) =>
+                    && !self.is_uncalled(&empty) =>
             {
                 false
             }

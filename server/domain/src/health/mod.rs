@@ -324,7 +324,8 @@ impl FleetHealthCheck<'_> {
         });
         let windows: Vec<_> = windows.collect();
         let first_finding = out.len();
-        self.check_rejections(timeline, &self.ordered_endpoints(), &windows, out);
+        let ordered = self.ordered_endpoints();
+        self.check_rejections(timeline, &ordered, &windows, out);
         let is_fleet_wide = |it: &HealthFinding| {
             matches!(
                 it.symptom,
@@ -338,7 +339,7 @@ impl FleetHealthCheck<'_> {
             out.extend(self.check_handshakes());
         }
         self.check_failures(&self.served_endpoints(), &windows, out);
-        self.check_unserved(&windows, out);
+        self.check_unserved(&ordered, &windows, out);
     }
 
     fn check_silent_nodes(&self, out: &mut Vec<HealthFinding>) {

@@ -130,7 +130,10 @@ impl FleetHealthCheck<'_> {
         let has_live = self
             .live
             .is_some_and(|it| it.complete_from_ms() <= published);
-        if (onset.has_open_incident && !has_live)
+        let has_earlier_steps = self.live.is_some_and(|it| {
+            it.complete_from_ms() + MIN_HEALTHY_SERVICE_MS <= version.published_ms
+        });
+        if (onset.has_open_incident && !(has_live && has_earlier_steps))
             || onset.since_ms - published > MAX_ONSET_DELAY_MS
             || self.served_well_at_first(onset, version)
             || self.failed_without_version(onset, version)

@@ -68,6 +68,7 @@ impl RequestCounts {
                 self.failed + self.abandoned,
                 self.rejected - self.unauthorized,
             ),
+            FailureClass::ClientError => (self.rejected, self.failed + self.abandoned, 0),
             FailureClass::Redirected => {
                 (self.redirected, self.failed + self.abandoned, self.rejected)
             }
@@ -77,7 +78,8 @@ impl RequestCounts {
             failed,
             abandoned,
             rejected,
-            ..Self::default()
+            unauthorized: self.unauthorized,
+            redirected: 0,
         }
     }
 
@@ -113,6 +115,8 @@ pub(super) enum FailureClass {
     ServerError,
     Abandoned,
     Unauthorized,
+    /// Any 4xx response.
+    ClientError,
     Redirected,
 }
 
@@ -122,6 +126,7 @@ impl FailureClass {
             "endpoint-failing" => Some(Self::ServerError),
             "endpoint-hanging" => Some(Self::Abandoned),
             "endpoint-unauthorized" => Some(Self::Unauthorized),
+            "endpoint-client-errors" => Some(Self::ClientError),
             "endpoint-redirecting" => Some(Self::Redirected),
             _ => None,
         }

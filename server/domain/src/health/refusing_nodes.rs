@@ -124,9 +124,14 @@ impl FleetHealthCheck<'_> {
         let previous_minute = self.minute.saturating_sub(MINUTE_MS);
         if let Some(open) = latest.filter(|it| it.is_open()) {
             let counts = series.continued_outage(open)?;
-            // An endpoint that no node serves, such as one that always redirects, says nothing about this node.
-            let is_own = *refusal == Refusal::Handshake
-                || self.serving_peers(series, previous_minute).next().is_some();
+            // An endpoint that no node serves, such as one that always redirects, says nothing about this node. Handshakes that fail
+            // everywhere stay with it until the fleet's incident is open.
+            let is_fleet_refusing = || {
+                (self.recent_lockouts(open.started_ms).requests_refused)
+                    .is_some_and(|it| it.recovered_ms().is_none())
+            };
+            let is_own = self.serving_peers(series, previous_minute).next().is_some()
+                || (*refusal == Refusal::Handshake && !is_fleet_refusing());
             return is_own.then(|| self.finding(open.started_ms, None, symptom(counts)));
         }
         let since_ms = series.refusing_since(MIN_SHARE_TO_STAY_OPEN);

@@ -31,6 +31,14 @@ pub enum HealthSymptom {
         requests: u64,
         unauthorized: u64,
     },
+    /// Nearly all requests to one endpoint get 4xx responses other than 401, although they used to succeed.
+    ClientErrors {
+        name: (String, String),
+        requests: u64,
+        rejected: u64,
+        /// Whether hardly any requests to the fleet succeed.
+        is_fleet_wide: bool,
+    },
     /// Nearly all requests to one endpoint are redirected, although they used to be served.
     Redirected {
         name: (String, String),
@@ -129,6 +137,11 @@ impl HealthSymptom {
                 redirected: count,
                 ..
             }
+            | Self::ClientErrors {
+                requests,
+                rejected: count,
+                ..
+            }
             | Self::RemovedEndpoints {
                 requests,
                 missed: count,
@@ -178,6 +191,11 @@ impl HealthSymptom {
             requests,
             redirected: failed,
             ..
+        }
+        | Self::ClientErrors {
+            requests,
+            rejected: failed,
+            ..
         } = self
         {
             (*requests, *failed) = (counts.total, counts.failed);
@@ -190,6 +208,7 @@ impl HealthSymptom {
             Self::Abandoned { .. } => FailureClass::Abandoned,
             Self::Unauthorized { .. } => FailureClass::Unauthorized,
             Self::Redirected { .. } => FailureClass::Redirected,
+            Self::ClientErrors { .. } => FailureClass::ClientError,
             _ => FailureClass::ServerError,
         }
     }
@@ -206,6 +225,7 @@ impl HealthSymptom {
             Self::Abandoned { name, .. } => ("endpoint-hanging", endpoint(name)),
             Self::Unauthorized { name, .. } => ("endpoint-unauthorized", endpoint(name)),
             Self::Redirected { name, .. } => ("endpoint-redirecting", endpoint(name)),
+            Self::ClientErrors { name, .. } => ("endpoint-client-errors", endpoint(name)),
             Self::Backend {
                 name: (host, url_pattern),
                 ..

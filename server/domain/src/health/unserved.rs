@@ -1,31 +1,36 @@
 //! Finds endpoints that serve nobody although no request counts as failed: their clients give up waiting, all get 401 as when
-//! the key server is down, or all are redirected as in a loop.
+//! the key server is down, all get another 4xx, or all are redirected as in a loop.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::failures::{Failure, MAX_FINDINGS_IN_OUTAGE, most_important};
 use super::recent_counts::{CountedSeries, FailureClass, MinuteCounts, RequestCounts};
+use super::removed_endpoints::ServedEndpoints;
+use super::version_timeline::TOTAL;
 use super::{FleetHealthCheck, HealthFinding, HealthSymptom, LOOKBACK_MINUTES};
-use crate::incident::REQUESTS_REFUSED_KIND;
+use crate::incident::{ENDPOINTS_GONE_KIND, REQUESTS_REFUSED_KIND};
 use crate::series::{HOUR_MS, MINUTE_MS, PackedWindow, SeriesKind, SeriesName};
-use crate::{FindingKind, Millis};
+use crate::{FindingKind, IncidentSeverity, Millis};
 
 /// Some clients always leave early, so an endpoint hangs only if at least this share of them do.
 pub(super) const MIN_ABANDONED_SHARE: f64 = 0.5;
 /// Some tokens are always expired and some redirects are normal, so either is an outage only from this share.
 const MIN_UNSERVED_SHARE: f64 = 0.9;
-/// The successes of one minute before the 401 responses or redirects must be this many times those since. An attacker who guesses tokens adds
+/// The successes of one minute before the 4xx responses or redirects must be this many times those since. An attacker who guesses tokens adds
 /// 401 responses without reducing successes.
 const SUCCESS_DROP_FACTOR: u64 = 10;
 /// Long enough for the ten-second statistics to show whether an endpoint responds after its nodes have returned.
 const RETURN_DELAY_MS: u64 = 40_000;
-/// Redirects that have lasted this long are taken to be intended.
-const MAX_REDIRECT_DURATION_MS: u64 = 24 * HOUR_MS;
+/// From this share of 401 among an endpoint's 4xx responses, the rule about 401 is responsible.
+const MOSTLY_UNAUTHORIZED_SHARE: f64 = 0.8;
+/// Redirects and 4xx responses other than 401 are taken to be intended once they have lasted this long.
+const MAX_UNINTENDED_DURATION_MS: u64 = 24 * HOUR_MS;
 
 impl FleetHealthCheck<'_> {
     /// `out` has the findings so far, of this fleet and of others.
     pub(super) fn check_unserved(
         &self,
+        served: &ServedEndpoints,
         windows: &[(Millis, PackedWindow)],
         out: &mut Vec<HealthFinding>,
     ) {
@@ -40,29 +45,24 @@ impl FleetHealthCheck<'_> {
         for (class, limit) in [
             (FailureClass::Abandoned, MIN_ABANDONED_SHARE),
             (FailureClass::Unauthorized, MIN_UNSERVED_SHARE),
+            (FailureClass::ClientError, MIN_UNSERVED_SHARE),
             (FailureClass::Redirected, MIN_UNSERVED_SHARE),
         ] {
             let limit = limit.max(min_share);
             let mut failures = self.failing_endpoints(windows, class, limit);
-            if class == FailureClass::Unauthorized {
-                failures.retain(|(name, it)| {
-                    let is_reported = reported.iter().any(|it| covers_rejections(it, *name));
-                    it.is_open || (!is_reported && self.has_lost_successes(*name, limit, it))
-                });
-            }
-            if class == FailureClass::Redirected {
-                failures.retain(|(name, it)| {
-                    match self.latest_incident(&it.symptom).filter(|it| it.is_open()) {
-                        Some(open) => self.now < open.opened_ms + MAX_REDIRECT_DURATION_MS,
-                        None => {
-                            !self.are_redirects_expected(*name)
-                                && self.has_lost_successes(*name, limit, it)
-                        }
+            failures.retain(|(name, it)| {
+                match self.latest_incident(&it.symptom).filter(|it| it.is_open()) {
+                    Some(open) => {
+                        let may_be_intended =
+                            matches!(class, FailureClass::ClientError | FailureClass::Redirected);
+                        !may_be_intended || self.now < open.opened_ms + MAX_UNINTENDED_DURATION_MS
                     }
-                });
-            }
-            if class == FailureClass::Abandoned && self.have_most_nodes_just_returned() {
-                failures.retain(|it| it.1.is_open);
+                    None => self.is_new_outage(*name, limit, it, &reported),
+                }
+            });
+            if class == FailureClass::ClientError {
+                failures.retain(|((_, path, method), _)| served.contains((path, method)));
+                self.mark_fleet_wide(&mut failures);
             }
             self.refine_by_steps(&mut failures, limit);
             let failures = most_important(failures, MAX_FINDINGS_IN_OUTAGE);
@@ -70,6 +70,51 @@ impl FleetHealthCheck<'_> {
                 failures
                     .filter_map(|(name, it)| self.with_onset(name, limit, it, &BTreeSet::new())),
             );
+        }
+    }
+
+    /// `reported` has the symptoms of the fleet's other findings.
+    fn is_new_outage(
+        &self,
+        name: SeriesName<'_>,
+        limit: f64,
+        failure: &Failure,
+        reported: &[HealthSymptom],
+    ) -> bool {
+        let is_reported = || reported.iter().any(|it| covers_rejections(it, name));
+        let counts = failure.counts;
+        let is_explained = match failure.symptom.failure_class() {
+            FailureClass::ServerError | FailureClass::Abandoned => {
+                return !self.have_most_nodes_just_returned();
+            }
+            FailureClass::Unauthorized => is_reported(),
+            FailureClass::ClientError => {
+                is_reported()
+                    || counts.unauthorized as f64
+                        >= MOSTLY_UNAUTHORIZED_SHARE * counts.failed as f64
+            }
+            FailureClass::Redirected => self.are_redirects_expected(name),
+        };
+        !is_explained && self.has_lost_successes(name, limit, failure)
+    }
+
+    /// One endpoint's 4xx responses may be those of its only client. They are an outage if little else succeeds.
+    fn mark_fleet_wide(&self, failures: &mut [(SeriesName<'_>, Failure)]) {
+        let totals = CountedSeries {
+            name: TOTAL,
+            class: FailureClass::ServerError,
+        };
+        let newest = self.minutes().take(2);
+        let successes: u64 = newest
+            .map(|it| self.counts_in_minute(totals, it).successful())
+            .sum();
+        let rejected: u64 = failures.iter().map(|it| it.1.counts.failed).sum();
+        for (_, failure) in failures {
+            let is_critical = (self.latest_incident(&failure.symptom))
+                .is_some_and(|it| it.is_open() && it.severity == IncidentSeverity::Critical);
+            if let HealthSymptom::ClientErrors { is_fleet_wide, .. } = &mut failure.symptom {
+                *is_fleet_wide = rejected >= successes * if is_critical { 1 } else { 9 };
+            }
         }
     }
 
@@ -125,6 +170,12 @@ impl FleetHealthCheck<'_> {
                         requests,
                         unauthorized: count,
                     },
+                    FailureClass::ClientError => HealthSymptom::ClientErrors {
+                        name,
+                        requests,
+                        rejected: count,
+                        is_fleet_wide: false,
+                    },
                     FailureClass::Redirected => HealthSymptom::Redirected {
                         name,
                         requests,
@@ -149,7 +200,11 @@ impl FleetHealthCheck<'_> {
         };
         let since_ms = self.onset_ms(series, limit, 0);
         let was_reported = self.state.incidents().any(|it| {
-            it.key.kind == REQUESTS_REFUSED_KIND
+            // Requests for a removed endpoint got 404 until a version restored it.
+            let is_restored = series.class == FailureClass::ClientError
+                && it.key.kind == ENDPOINTS_GONE_KIND
+                && it.recovered_ms().is_some();
+            (it.key.kind == REQUESTS_REFUSED_KIND || is_restored)
                 && it.key.fleet.as_ref() == Some(self.fleet)
                 && it.overlaps(&(since_ms..since_ms + MINUTE_MS))
         });

@@ -39,6 +39,9 @@ pub(super) fn title(incident: &Incident, subject: &str, value: Option<IncidentVa
         "endpoint-unauthorized" => {
             format!("{share} requests to {subject} {} 401", tense("get", "got"))
         }
+        "endpoint-client-errors" => {
+            format!("{share} requests to {subject} {} 4xx", tense("get", "got"))
+        }
         "endpoint-redirecting" => format!("{share} requests to {subject} {are} redirected"),
         "endpoint-hanging" => format!(
             "{share} requests to {subject} {} no response in time",

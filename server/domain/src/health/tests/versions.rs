@@ -338,7 +338,9 @@ fn a_version_is_not_blamed_for_what_began_before_it_or_returned_long_after_its_r
         publish(&mut group, 8, None);
         serve(&mut group, 20, &good);
         serve(&mut group, 6, bad);
-        assert_eq!(symptoms(&group), [], "{bad:?}");
+        let all = symptoms(&group);
+        assert!(all.iter().all(|it| it.0.is_none()), "{all:?}");
+        assert_eq!(all.is_empty(), bad.is_empty(), "{all:?}");
     }
 }
 

@@ -401,7 +401,7 @@ fn rejections_are_blamed_only_on_the_version_with_which_they_began() {
             leader.serve(steps_before * STEP_MS, not_found);
             leader.publish();
             leader.serve(14 * MINUTE_MS, not_found);
-            let expected = Vec::from_iter(is_caused.then_some(Some(2)));
+            let expected = [is_caused.then_some(2)];
             assert_eq!(
                 blamed_versions(&leader),
                 expected,

@@ -407,3 +407,14 @@ fn the_handshakes_of_nodes_that_serve_nothing_open_no_second_incident() {
     leader.serve(3 * MINUTE_MS, traffic(BOTH_WORK));
     assert_eq!(leader.kinds_and_versions(), [(NODE_NOT_SERVING_KIND, None)]);
 }
+
+#[test]
+fn a_node_is_no_longer_named_once_all_nodes_fail_their_handshakes() {
+    let mut leader = SimulatedLeader::new();
+    for (first, second) in [(ADMITS, ADMITS), (ADMITS, (false, 100)), (REJECTS, REJECTS)] {
+        leader.serve(5 * MINUTE_MS, on_both_nodes(first, second));
+    }
+    let open =
+        [NODE_REFUSING_KIND, REQUESTS_REFUSED_KIND].map(|it| leader.only_incident(it).is_open());
+    assert_eq!(open, [false, true]);
+}

@@ -1,4 +1,4 @@
-//! Tests of outages that show as redirects, or that multiply the traffic.
+//! Tests of outages that show as redirects or 4xx responses, or that multiply the traffic.
 
 use super::*;
 
@@ -86,4 +86,41 @@ fn the_end_of_a_scan_is_no_drop_in_traffic() {
     leader.publish();
     leader.serve(6 * MINUTE_MS, traffic(WORKS));
     assert_eq!(leader.group.state.incidents().count(), 0);
+}
+
+#[test]
+fn an_endpoint_whose_requests_all_get_4xx_is_one_incident_and_critical_if_nothing_else_succeeds() {
+    use IncidentSeverity::{Critical, Warning};
+    const ONLY_A: &[(&str, u64, u64)] = &[("/a", 0, 10), ("/b", 10, 0)];
+    for second in [0, 30, 50] {
+        for (status, endpoints, is_published, expected) in [
+            (404, ONLY_A, false, ("endpoint-client-errors", Warning)),
+            (
+                403,
+                &[("/a", 0, 10)],
+                false,
+                ("endpoint-client-errors", Critical),
+            ),
+            (401, ONLY_A, false, ("endpoint-unauthorized", Warning)),
+            (404, ONLY_A, true, (REQUESTS_REFUSED_KIND, Warning)),
+        ] {
+            let mut leader = healthy_until(second);
+            if is_published {
+                leader.publish();
+            }
+            leader.serve(15 * MINUTE_MS, with_status(status, endpoints));
+            assert_eq!(leader.group.state.open_incidents().count(), 1);
+            leader.serve(4 * MINUTE_MS, traffic(WORKS));
+            let all = leader
+                .group
+                .state
+                .incidents()
+                .map(|it| (it.key.kind.as_str(), it.severity, it.is_open()));
+            assert_eq!(
+                all.collect::<Vec<_>>(),
+                [(expected.0, expected.1, false)],
+                "{second} {status}"
+            );
+        }
+    }
 }

@@ -217,6 +217,10 @@ fn severity(symptom: &HealthSymptom) -> IncidentSeverity {
         HealthSymptom::Fleet {
             requests, failed, ..
         } if failed as f64 >= OUTAGE_SHARE * requests as f64 => IncidentSeverity::Critical,
+        HealthSymptom::ClientErrors {
+            is_fleet_wide: true,
+            ..
+        } => IncidentSeverity::Critical,
         _ => IncidentSeverity::Warning,
     }
 }

@@ -81,6 +81,15 @@ pub(super) fn to_alarm(
                 "{method} {path}: {share} requests get 401 where requests used to succeed, in fleet {fleet}; the key server may be down or have other keys, or a backend may reject the credentials"
             )
         }
+        HealthSymptom::ClientErrors {
+            name: (path, method),
+            requests,
+            rejected,
+            ..
+        } => format!(
+            "{method} {path}: {} requests get 4xx where requests used to succeed, in fleet {fleet}; a backend whose status is passed on may have changed, a limit may be exhausted, or the clients' requests may have changed",
+            format_share(*rejected, *requests)
+        ),
         HealthSymptom::Redirected {
             name: (path, method),
             requests,
@@ -244,6 +253,7 @@ fn is_outage(symptom: &HealthSymptom) -> bool {
         }
         HealthSymptom::Rejected { .. } => reaches(LOCKOUT_SHARE),
         HealthSymptom::Restarts { is_fleet_wide, .. }
+        | HealthSymptom::ClientErrors { is_fleet_wide, .. }
         | HealthSymptom::CrashLoop { is_fleet_wide, .. } => *is_fleet_wide,
         _ => false,
     }
