@@ -250,8 +250,11 @@ fn format_details(incident: &api::Incident) -> String {
 fn causes_command(incident: &api::Incident) -> Option<String> {
     let fleet = incident.fleet.as_ref()?;
     let command = match incident.kind.as_str() {
-        // No call has failed, so only the samples show the slow backend.
+        // No call has failed, so only the samples show the cause.
         "endpoint-hanging" | "node-hanging" => "requests --status 499",
+        "endpoint-unauthorized" | "endpoint-client-errors" | "endpoint-refusing" => {
+            "requests --failed"
+        }
         kind if kind.ends_with("-failing") => "failures",
         _ => return None,
     };

@@ -29,7 +29,7 @@ impl FleetHealthCheck<'_> {
         let series = RefusalSeries {
             check: self,
             node: None,
-            refusal: &Refusal::Handshake,
+            counts_in: &|it| Refusal::Handshake.counts_in(it),
         };
         let latest = self.latest_incident(&symptom(RequestCounts::default()));
         if let Some(open) = latest.filter(|it| it.is_open() && it.version.is_none()) {

@@ -13,6 +13,7 @@ mod onset;
 mod recent_counts;
 mod refusals;
 mod refusing_nodes;
+mod rejecting_fleets;
 mod rejections;
 mod removed_endpoints;
 mod restarts;
@@ -336,7 +337,10 @@ impl FleetHealthCheck<'_> {
             )
         };
         if !out[first_finding..].iter().any(is_fleet_wide) {
-            out.extend(self.check_handshakes());
+            out.extend(
+                self.check_handshakes()
+                    .or_else(|| self.check_rejecting_fleet()),
+            );
         }
         self.check_failures(&self.served_endpoints(), &windows, out);
         self.check_unserved(&ordered, &windows, out);

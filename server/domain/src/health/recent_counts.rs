@@ -176,6 +176,14 @@ impl MinuteCounts {
         }
     }
 
+    /// Leaves out the requests that were unserved in another way, once the newest minute has `min_failures` and reaches `limit`. They
+    /// would delay the incident of an outage that has changed its form until after the end of the previous one.
+    pub fn exclude_replaced_outage(&mut self, limit: f64, min_failures: u64) {
+        if self.0[0].failed >= min_failures && self.0[0].error_rate() >= limit {
+            (self.0.iter_mut()).for_each(|it| it.total -= std::mem::take(&mut it.abandoned));
+        }
+    }
+
     /// Sums the current and the previous minute.
     pub fn latest(&self) -> RequestCounts {
         sum(self.0[..2].iter())

@@ -65,7 +65,8 @@ impl Refusal {
 pub(super) struct RefusalSeries<'a> {
     pub check: &'a FleetHealthCheck<'a>,
     pub node: Option<NodeId>,
-    pub refusal: &'a Refusal,
+    /// Counts a minute's requests, of which the refused ones are the rejected.
+    pub counts_in: &'a dyn Fn(&PackedWindow) -> RequestCounts,
 }
 
 impl RefusalSeries<'_> {
@@ -76,7 +77,7 @@ impl RefusalSeries<'_> {
             None => TieredWindowKey::for_fleet(WindowTier::FleetMinute, start, fleet),
         };
         let window = self.check.state.series(&key);
-        window.map_or_else(Default::default, |it| self.refusal.counts_in(&it))
+        window.map_or_else(Default::default, |it| (self.counts_in)(&it))
     }
 
     /// The minutes that begin at `from_ms` or later, newest first.
@@ -137,7 +138,10 @@ impl RefusalSeries<'_> {
 
     /// Whether the steady traffic from before the refusals is clearly missing.
     pub fn has_lost_served_requests(&self) -> bool {
-        let onset_ms = self.refusing_since(MIN_SHARE_TO_STAY_OPEN);
+        self.has_lost_served_requests_since(self.refusing_since(MIN_SHARE_TO_STAY_OPEN))
+    }
+
+    pub fn has_lost_served_requests_since(&self, onset_ms: Millis) -> bool {
         let before = (1..=STEADY_MINUTES).map(|age| {
             let counts = self.in_minute(onset_ms.saturating_sub(age * MINUTE_MS));
             if counts.rejected_share() < MIN_SHARE_TO_STAY_OPEN {

@@ -112,7 +112,7 @@ impl FleetHealthCheck<'_> {
         let series = RefusalSeries {
             check: self,
             node: Some(node.id),
-            refusal,
+            counts_in: &|it| refusal.counts_in(it),
         };
         let symptom = |counts: RequestCounts| HealthSymptom::NodeRefusal {
             id: node.id,

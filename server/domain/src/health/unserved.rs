@@ -161,6 +161,10 @@ impl FleetHealthCheck<'_> {
                     .set(self.minute - start, counts);
             }
         }
+        if class != FailureClass::Abandoned {
+            (endpoints.values_mut())
+                .for_each(|it| it.exclude_replaced_outage(limit, 2 * self.limits.min_errors));
+        }
         let failing = endpoints.iter().filter_map(|(&series, minutes)| {
             let symptom = |requests, count| {
                 let name = (series.1.to_owned(), series.2.to_owned());
@@ -211,11 +215,12 @@ impl FleetHealthCheck<'_> {
         if was_reported {
             return false;
         }
-        let minutes = self.minutes_with_requests(series, since_ms).take(3);
-        let before = minutes
-            .filter(|it| it.0 + 3 * MINUTE_MS >= since_ms)
-            .map(|it| it.1.successful())
-            .max();
+        let subject = failure.symptom.incident_key(self.fleet).subject;
+        let before = self.outage_onsets(&subject, since_ms).flat_map(|onset_ms| {
+            let minutes = self.minutes_with_requests(series, onset_ms).take(3);
+            minutes.filter(move |it| it.0 + 3 * MINUTE_MS >= onset_ms)
+        });
+        let before = before.map(|it| it.1.successful()).max();
         let since = self
             .minutes_with_requests(series, self.minute)
             .take_while(|it| it.0 > since_ms);

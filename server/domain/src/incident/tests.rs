@@ -7,9 +7,9 @@ mod large_outages;
 mod lockouts;
 mod notifications;
 mod quiet_fleets;
-mod redirects_and_retries;
 mod refusing_nodes;
 mod simulated_leader;
+mod unserved;
 
 use self::simulated_leader::*;
 use super::*;

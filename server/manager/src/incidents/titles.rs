@@ -54,7 +54,7 @@ pub(super) fn title(incident: &Incident, subject: &str, value: Option<IncidentVa
         "backend-failing" => format!("{share} calls to {subject} {fail}"),
         "node-failing" => format!("{share} requests on {subject} {fail}"),
         "node-refusing" => format!(
-            "{subject} {} requests that other nodes {}",
+            "node {subject} {} requests that other nodes {}",
             tense("refuses", "refused"),
             tense("serve", "served")
         ),

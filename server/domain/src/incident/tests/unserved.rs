@@ -124,3 +124,76 @@ fn an_endpoint_whose_requests_all_get_4xx_is_one_incident_and_critical_if_nothin
         }
     }
 }
+
+#[test]
+fn an_outage_that_turns_into_4xx_stays_reported() {
+    const FAILS: &[(&str, u64, u64)] = &[("/a", 0, 30)];
+    for second in (0..60).step_by(10) {
+        for (first, minutes, then, kind) in [
+            (503, 3, 404, "endpoint-client-errors"),
+            (503, 20, 401, "endpoint-unauthorized"),
+            (499, 3, 403, "endpoint-client-errors"),
+        ] {
+            let mut leader = healthy_until(second);
+            leader.serve(minutes * MINUTE_MS, with_status(first, FAILS));
+            for step in 0..30 {
+                leader.serve(STEP_MS, with_status(then, FAILS));
+                let mut open = leader.group.state.open_incidents();
+                assert!(open.next().is_some(), "{second} {first} {then} {step}");
+            }
+            assert!(leader.only_incident(kind).is_open());
+        }
+    }
+}
+
+#[test]
+fn an_endpoint_that_never_succeeded_may_go_from_500_to_400() {
+    const BAD_INPUT: &[(&str, u64, u64)] = &[("/new", 0, 30), ("/b", 10, 0)];
+    let mut leader = healthy_until(0);
+    for status in [500, 400] {
+        leader.serve(6 * MINUTE_MS, with_status(status, BAD_INPUT));
+    }
+    assert_eq!(leader.group.state.open_incidents().count(), 0);
+}
+
+#[test]
+fn a_fleet_whose_quiet_endpoints_all_get_4xx_is_one_incident() {
+    const QUIET: &[(&str, u64, u64)] = &[("/c", 1, 0), ("/d", 1, 0), ("/e", 1, 0), ("/f", 1, 0)];
+    const REJECTED: &[(&str, u64, u64)] = &[("/c", 0, 1), ("/d", 0, 1), ("/e", 0, 1), ("/f", 0, 1)];
+    for (second, status, minutes_of_503) in [(0, 401, 0), (30, 404, 0), (50, 404, 4)] {
+        let mut leader = SimulatedLeader::new();
+        leader.serve(7 * MINUTE_MS + second * 1_000, traffic(QUIET));
+        leader.serve(minutes_of_503 * MINUTE_MS, with_status(503, REJECTED));
+        for minutes in [4, 15] {
+            leader.serve(minutes * MINUTE_MS, with_status(status, REJECTED));
+            let open = leader
+                .group
+                .state
+                .open_incidents()
+                .filter(|it| it.status == IncidentStatus::Active);
+            assert_eq!(
+                open.map(|it| it.key.kind.as_str()).collect::<Vec<_>>(),
+                [REQUESTS_REFUSED_KIND],
+                "{second} {minutes}"
+            );
+        }
+        leader.serve(4 * MINUTE_MS, traffic(QUIET));
+        assert_eq!(leader.group.state.open_incidents().count(), 0);
+    }
+}
+
+#[test]
+fn a_4xx_outage_is_reported_again_after_some_minutes_of_5xx() {
+    for second in [0, 30] {
+        let mut leader = healthy_until(second);
+        for status in [404, 503, 404] {
+            leader.serve(4 * MINUTE_MS, with_status(status, &[("/a", 0, 30)]));
+        }
+        let open = leader
+            .group
+            .state
+            .open_incidents()
+            .map(|it| it.key.kind.as_str());
+        assert_eq!(open.collect::<Vec<_>>(), ["endpoint-client-errors"]);
+    }
+}
