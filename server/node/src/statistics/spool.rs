@@ -1,16 +1,19 @@
 //! Spools samples in `statistics/<stream>/<seq>.sample` until a manager has committed them.
 //!
-//! Each file holds a little-endian CRC-32, followed by the sample in its wire encoding.
+//! Each file holds a little-endian CRC-32, followed by the sample in its wire encoding. Samples that cannot be written stay in
+//! memory, so that a full disk hides no outage.
 
 mod file;
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use krakend_domain::StatisticsSample;
+use krakend_proto::encode_served_sample;
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -20,6 +23,8 @@ use crate::disk::{self, DiskError, DiskMutex};
 const MAX_SAMPLES: usize = 10_000;
 /// Beyond this total size the oldest samples are dropped too, because a sample with many endpoints is large.
 const MAX_SPOOL_BYTES: u64 = 256 << 20;
+/// Further samples that cannot be written are lost while this much is in memory.
+const MAX_UNWRITTEN_BYTES: usize = 8 << 20;
 const MAX_BATCH_SAMPLES: usize = 64;
 /// Batches are small because the leader retains a buffer as large as each session's largest message. With a thousand nodes
 /// catching up after an outage, batches of 256 KiB took half of its memory, even long afterwards.
@@ -45,8 +50,10 @@ pub struct SampleSpool {
     max_bytes: u64,
     /// The number of samples that were discarded without being sent.
     dropped: AtomicU64,
-    /// The index of the samples that are already on disk, oldest stream first.
+    /// The index of the samples, oldest stream first.
     streams: DiskMutex<SpooledStreams>,
+    /// The samples of that index that could not be written, by stream and sequence number.
+    unwritten: Mutex<BTreeMap<(Uuid, u64), Vec<u8>>>,
     /// The number of spooled samples. Like `bytes`, it can be read without blocking on the disk.
     pending: watch::Sender<usize>,
     bytes: AtomicU64,
@@ -65,6 +72,7 @@ impl SampleSpool {
             max_bytes,
             dropped: AtomicU64::new(0),
             streams: DiskMutex::default(),
+            unwritten: Mutex::default(),
             pending: watch::Sender::new(0),
             bytes: AtomicU64::new(0),
         }
@@ -94,7 +102,7 @@ impl SampleSpool {
         self.pending.subscribe()
     }
 
-    /// Stores a sample, and returns after it is on disk. `generation` is the one that was served throughout the sample, or 0.
+    /// Stores a sample, and returns after it is on disk or, failing that, in memory. `generation` is the one that was served throughout the sample, or 0.
     pub fn put(
         &self,
         stream: Uuid,
@@ -102,13 +110,17 @@ impl SampleSpool {
         generation: u64,
     ) -> Result<(), SpoolError> {
         let stream_dir = self.directory.join(stream.to_string());
+        let body = encode_served_sample(sample, generation);
         let write = || {
             disk::create_private_dir(&stream_dir)?;
-            file::write(&stream_dir, sample, generation)
+            file::write(&stream_dir, sample.seq, &body)
         };
         // The write holds no lock, so an acknowledgement may remove the empty directory meanwhile. That can happen only once, so
         // one retry is enough.
-        let bytes = write().or_else(|_| write())?;
+        let bytes = match write().or_else(|_| write()) {
+            Ok(bytes) => bytes,
+            Err(error) => self.keep_in_memory((stream, sample.seq), body, error)?,
+        };
         let mut streams = self.streams.lock();
         match streams.iter_mut().find(|(id, _)| *id == stream) {
             Some((_, seqs)) => {
@@ -119,6 +131,33 @@ impl SampleSpool {
         self.drop_oldest(&mut streams);
         self.count(&streams);
         Ok(())
+    }
+
+    /// Returns the sample's size, or the `error` of its write if too much is in memory already.
+    fn keep_in_memory(
+        &self,
+        key: (Uuid, u64),
+        body: Vec<u8>,
+        error: DiskError,
+    ) -> Result<u64, DiskError> {
+        let mut unwritten = self.unwritten();
+        if unwritten.values().map(Vec::len).sum::<usize>() >= MAX_UNWRITTEN_BYTES {
+            self.dropped.fetch_add(1, Ordering::Relaxed);
+            return Err(error);
+        }
+        tracing::warn!(
+            "statistics sample {} is kept only in memory: {error}",
+            key.1
+        );
+        let bytes = body.len() as u64;
+        unwritten.insert(key, body);
+        Ok(bytes)
+    }
+
+    fn unwritten(&self) -> MutexGuard<'_, BTreeMap<(Uuid, u64), Vec<u8>>> {
+        self.unwritten
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the oldest pending samples. Unreadable files are logged and removed.
@@ -161,7 +200,8 @@ impl SampleSpool {
         let (mut through_seq, mut bytes) = (0, 0);
         for seq in seqs.keys().copied().collect::<Vec<_>>() {
             let path = self.path(stream, seq);
-            let sample = match file::read(&path) {
+            let in_memory = self.unwritten().get(&(stream, seq)).cloned();
+            let sample = match in_memory.map_or_else(|| file::read(&path), Ok) {
                 Ok(sample) => sample,
                 Err(reason) => {
                     tracing::warn!("the sample {} is skipped: {reason}", path.display());
@@ -222,6 +262,7 @@ impl SampleSpool {
     }
 
     fn remove(&self, stream: Uuid, seq: u64) {
+        self.unwritten().remove(&(stream, seq));
         // A leftover file is harmless: it is sent again, and the manager deduplicates by sequence number.
         if let Err(error) = disk::remove(&self.path(stream, seq)) {
             tracing::debug!("a sample is not removed: {error}");

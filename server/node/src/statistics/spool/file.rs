@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 
-use krakend_domain::StatisticsSample;
-use krakend_proto::{SampleError, decode_sample, encode_served_sample};
+use krakend_proto::{SampleError, decode_sample};
 use uuid::Uuid;
 
 use crate::disk::{self, DiskError};
@@ -33,15 +32,10 @@ pub fn name(seq: u64) -> String {
 }
 
 /// Writes a sample's file, and returns its size in bytes.
-pub fn write(
-    directory: &Path,
-    sample: &StatisticsSample,
-    generation: u64,
-) -> Result<u64, DiskError> {
-    let body = encode_served_sample(sample, generation);
-    let mut bytes = crc32fast::hash(&body).to_le_bytes().to_vec();
+pub fn write(directory: &Path, seq: u64, body: &[u8]) -> Result<u64, DiskError> {
+    let mut bytes = crc32fast::hash(body).to_le_bytes().to_vec();
     bytes.extend(body);
-    disk::write(&directory.join(name(sample.seq)), &bytes)?;
+    disk::write(&directory.join(name(seq)), &bytes)?;
     Ok(bytes.len() as u64)
 }
 

@@ -155,3 +155,18 @@ fn while_a_sample_waits_for_the_disk_the_others_are_sent_and_it_is_not() {
     });
     assert_eq!(summary(spool.next_batch()), Some((1, 2, 2)));
 }
+
+#[test]
+fn samples_that_cannot_be_written_are_sent_from_memory() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (spool, stream) = (open(dir.path()), Uuid::from_u128(9));
+    // A file in the place of the stream's directory makes every write fail.
+    let obstacle = dir.path().join(stream.to_string());
+    std::fs::write(&obstacle, "").expect("written");
+    put(&spool, 9, 1, 1_000);
+    std::fs::remove_file(obstacle).expect("removed");
+    put(&spool, 9, 2, 2_000);
+    assert_eq!(summary(spool.next_batch()), Some((9, 2, 2)));
+    spool.acknowledge(stream, 2);
+    assert_eq!((spool.next_batch(), spool.unwritten().len()), (None, 0));
+}
