@@ -22,6 +22,8 @@ pub(super) struct RequestCounts {
     pub rejected: u64,
     /// The rejected requests that got 401.
     pub unauthorized: u64,
+    /// The rejected requests that got 429.
+    pub rate_limited: u64,
     /// Responses with status 3xx, except 304. They count as successful unless they are measured.
     pub redirected: u64,
     /// Requests whose client left before the response. After [`Self::measured_by`], all that were unserved in another way.
@@ -52,6 +54,7 @@ impl RequestCounts {
                         _ => {}
                     }
                     out.unauthorized += if id == 401 { count } else { 0 };
+                    out.rate_limited += if id == 429 { count } else { 0 };
                 }
             }
         }
@@ -59,7 +62,12 @@ impl RequestCounts {
     }
 
     /// The counts in which the requests of this class are the failures.
-    pub fn measured_by(self, class: FailureClass) -> Self {
+    pub fn measured_by(mut self, class: FailureClass) -> Self {
+        if class == FailureClass::Abandoned {
+            // The clients of a hanging backend retry, and the 429 responses that they get would hide it.
+            self.total -= self.rate_limited;
+            self.rejected -= self.rate_limited;
+        }
         let (failed, abandoned, rejected) = match class {
             FailureClass::ServerError => return self,
             FailureClass::Abandoned => (self.abandoned, self.failed, self.rejected),
@@ -79,7 +87,7 @@ impl RequestCounts {
             abandoned,
             rejected,
             unauthorized: self.unauthorized,
-            redirected: 0,
+            ..Self::default()
         }
     }
 
@@ -103,6 +111,7 @@ impl AddAssign for RequestCounts {
         self.total += other.total;
         self.rejected += other.rejected;
         self.unauthorized += other.unauthorized;
+        self.rate_limited += other.rate_limited;
         self.redirected += other.redirected;
         self.abandoned += other.abandoned;
         self.failed += other.failed;

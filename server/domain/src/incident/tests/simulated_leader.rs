@@ -32,6 +32,8 @@ pub(super) struct Traffic {
     pub failed_backend_calls: u64,
     /// The status of the failed requests, if it is not 500.
     pub status: Option<u16>,
+    /// The status of the other requests, if it is not 200.
+    pub other_status: Option<u16>,
     /// The latency of the failed requests. Others have none.
     pub failure_ms: Option<f64>,
     /// The failed TLS handshakes of the first node.
@@ -144,7 +146,10 @@ impl SimulatedLeader {
             ] {
                 let rows = rows.iter().map(|(path, good, failed)| {
                     let latencies = traffic.failure_ms.map(|it| vec![it; *failed as usize]);
-                    let statuses = [(200, *good), (status, *failed)];
+                    let statuses = [
+                        (traffic.other_status.unwrap_or(200), *good),
+                        (status, *failed),
+                    ];
                     endpoint(path, &statuses, &latencies.unwrap_or_default())
                 });
                 let handshakes = (failed_handshakes > 0).then(|| EndpointSample {
