@@ -31,7 +31,7 @@ pub enum HealthSymptom {
         requests: u64,
         unauthorized: u64,
     },
-    /// Nearly all requests to one endpoint get 4xx responses other than 401, although they used to succeed.
+    /// Nearly all requests to one endpoint get 4xx responses other than 401, and its successes have dropped.
     ClientErrors {
         name: (String, String),
         requests: u64,
@@ -39,7 +39,7 @@ pub enum HealthSymptom {
         /// Whether hardly any requests to the fleet succeed.
         is_fleet_wide: bool,
     },
-    /// Nearly all requests to one endpoint are redirected, although they used to be served.
+    /// Nearly all requests to one endpoint are redirected, and its successes have dropped.
     Redirected {
         name: (String, String),
         requests: u64,

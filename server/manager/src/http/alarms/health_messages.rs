@@ -221,7 +221,7 @@ pub(super) fn to_alarm(
         .advice(&hint.unwrap_or_default())
 }
 
-/// What happens on the node, and its likely causes.
+/// Returns the description of the failure, and a hint at its likely causes.
 fn describe_refusal(refusal: &Refusal) -> (String, &'static str) {
     match refusal {
         Refusal::Handshake => (
