@@ -56,6 +56,8 @@ async fn publish_failing_endpoints(fleet: &TestFleet, closing: &str) -> Result<(
         ("breaker", json!([breaker])),
         ("slow", json!([backend(&healthy, "/slow")])),
         ("fine", json!([backend(&healthy, "/documents/{id}")])),
+        ("limited", json!([backend(&healthy, "/users/1")])),
+        ("token", json!([backend(&healthy, "/users/1")])),
         ("upload", json!([backend(&healthy, "/orders/1")])),
     ];
     let logging =
@@ -68,7 +70,12 @@ async fn publish_failing_endpoints(fleet: &TestFleet, closing: &str) -> Result<(
         };
         let method = if name == "upload" { "POST" } else { "GET" };
         let encoding = if name == "cut" { "no-op" } else { "json" };
-        json!({"method": method, "output_encoding": encoding, "endpoint": format!("/{name}/{{id}}"), "timeout": timeout, "input_query_strings": ["key"], "backend": backends})
+        let extra_config = match name {
+            "limited" => json!({"qos/ratelimit/router": {"max_rate": 1, "capacity": 1, "every": "1h"}}),
+            "token" => json!({"auth/validator": {"alg": "RS256", "jwk_url": "http://127.0.0.1:10/keys", "disable_jwk_security": true}}),
+            _ => json!({}),
+        };
+        json!({"extra_config": extra_config, "method": method, "output_encoding": encoding, "endpoint": format!("/{name}/{{id}}"), "timeout": timeout, "input_query_strings": ["key"], "backend": backends})
     });
     fleet
         .publish(
@@ -182,6 +189,32 @@ async fn assert_each_cause_is_found(fleet: &TestFleet) -> Result<()> {
     Ok(())
 }
 
+/// `reasons` are those of the exhausted limit and of the malformed token.
+async fn assert_rejections_have_a_reason(fleet: &TestFleet, reasons: [&str; 2]) -> Result<()> {
+    ensure!(call(fleet, 0, "limited").await? == 200);
+    for ((name, status), reason) in [("limited", 503), ("token", 401)].into_iter().zip(reasons) {
+        ensure!(call(fleet, 0, name).await? == status, "{name}");
+        let sample = wait_for_sample(fleet, &format!("failed=true&request_id=id-{name}-0")).await?;
+        ensure!(sample["rejection"]["reason"] == reason, "{sample}");
+    }
+    call(fleet, 0, "token").await?;
+    let list = fleet.get("/v1/failures").await?;
+    let rejections = list["rejections"].as_array().context("rejections")?;
+    let found: Vec<_> = (rejections.iter())
+        .map(|it| json!([it["status"], it["rejection"]["reason"]]))
+        .collect();
+    ensure!(
+        found == [json!([503, reasons[0]]), json!([401, reasons[1]])],
+        "{list}"
+    );
+    let listed = fleet.run("failures --endpoint /token/{id}", 0).await?;
+    ensure!(
+        listed.contains("Rejected by the gateway") && !listed.contains("/limited"),
+        "{listed}"
+    );
+    Ok(())
+}
+
 async fn assert_a_stalled_upload_is_the_clients_fault(fleet: &TestFleet) -> Result<()> {
     let mut client = TcpStream::connect(fleet.pool.public(0)).await?;
     let head = "POST /upload/ada HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\n{";
@@ -286,7 +319,7 @@ async fn assert_only_the_fleets_operators_see_samples(fleet: &TestFleet) -> Resu
     Ok(())
 }
 
-async fn run_all_checks(managers: usize, gateway: &str) -> Result<()> {
+async fn run_all_checks(managers: usize, gateway: &str, reasons: [&str; 2]) -> Result<()> {
     let settings = |index: usize| {
         format!(
             "{gateway}\nrequest_samples: {}",
@@ -311,6 +344,7 @@ async fn run_all_checks(managers: usize, gateway: &str) -> Result<()> {
     });
     publish_failing_endpoints(&fleet, &closing).await?;
     assert_each_cause_is_found(&fleet).await?;
+    assert_rejections_have_a_reason(&fleet, reasons).await?;
     assert_a_stalled_upload_is_the_clients_fault(&fleet).await?;
     assert_other_faults_of_clients_are_no_server_errors(&fleet).await?;
     assert_settings_reduce_the_samples(&fleet).await?;
@@ -329,7 +363,7 @@ async fn run_all_checks(managers: usize, gateway: &str) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_cause_is_found_through_a_follower_also_after_its_node_has_stopped() -> Result<()> {
-    run_all_checks(3, "gateway: embedded").await
+    run_all_checks(3, "gateway: embedded", ["rate-limit", "token-malformed"]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -341,6 +375,7 @@ async fn each_cause_is_found_in_the_log_of_a_real_krakend() -> Result<()> {
     run_all_checks(
         1,
         &format!("gateway: krakend\nkrakend_bin: {}", krakend.display()),
+        ["krakend"; 2],
     )
     .await
 }

@@ -84,8 +84,8 @@ pub use policy::{
 };
 pub use problem::{PROBLEM_CONTENT_TYPE, Problem};
 pub use request_sample::{
-    BackendCall, BackendFailure, BackendFailureReport, RequestSample, RequestSearchResult,
-    SkippedNode,
+    BackendCall, BackendFailure, BackendFailureReport, GatewayRejection, RejectedRequests,
+    RequestSample, RequestSearchResult, SkippedNode,
 };
 pub use rollout::{NodeRollout, NodeRolloutState, Rollout, RolloutState};
 pub use secret::{ManagerSecrets, Secret, SecretInUse, SecretStatus};

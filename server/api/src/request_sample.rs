@@ -1,4 +1,4 @@
-//! API types for the samples of failed and slow requests, and for the causes of backend failures.
+//! API types for the samples of failed and slow requests, and for their causes.
 
 use serde::{Deserialize, Serialize};
 
@@ -35,6 +35,16 @@ impl BackendCall {
     }
 }
 
+/// Why the gateway itself rejected a request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct GatewayRejection {
+    /// Such as `token-expired`, `rate-limit` or `max-connections`; the handbook lists all. Later releases add reasons.
+    pub reason: String,
+    /// One short line for people.
+    pub title: String,
+}
+
 /// One failed or slow request.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -65,6 +75,9 @@ pub struct RequestSample {
     pub trace_id: Option<String>,
     /// The failed calls, then the slow ones; at most four.
     pub backends: Vec<BackendCall>,
+    /// Null if a call failed, or the gateway did not reject the request.
+    #[serde(default)]
+    pub rejection: Option<GatewayRejection>,
 }
 
 /// A node that contributed nothing to a search. Its id is all zeros if the search names an unknown node.
@@ -102,11 +115,28 @@ pub struct BackendFailure {
     pub last_at: String,
 }
 
+/// The requests to one endpoint that the gateway itself rejected in the same way.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct RejectedRequests {
+    pub endpoint: String,
+    pub status: u16,
+    pub rejection: GatewayRejection,
+    /// The number of requests in the minutes that overlap the time range.
+    pub count: u64,
+    /// The number of nodes that rejected them.
+    pub nodes: u64,
+    pub last_at: String,
+}
+
 /// Response of `GET /v1/failures`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct BackendFailureReport {
     /// The most frequent first; at most 1,000.
     pub failures: Vec<BackendFailure>,
+    /// Those with 5xx first, then the most frequent; at most 1,000. Empty if the search names a host.
+    #[serde(default)]
+    pub rejections: Vec<RejectedRequests>,
     pub skipped_nodes: Vec<SkippedNode>,
 }

@@ -82,7 +82,7 @@ pub enum OperatorCommand {
     Timeline(timeline::TimelineArgs),
     /// Search the samples of failed and slow requests on a fleet's nodes
     Requests(requests::RequestsArgs),
-    /// Show why calls to backends have failed
+    /// Show why calls to backends have failed, and why the gateway has rejected requests
     Failures(requests::FailuresArgs),
     /// List events, newest last
     Events(events::EventsArgs),

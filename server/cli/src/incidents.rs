@@ -9,6 +9,7 @@ use super::{
     api_path::with_query,
     client::{ApiClient, ApiRequest},
     fleet_lookup,
+    hint::{fleet_flag, shell_quote},
     output::OutputFormat,
     table::{HighlightColour, TableCell},
     tables::{format_labelled, or_dash, table, variant_name},
@@ -225,7 +226,8 @@ fn format_details(incident: &api::Incident) -> String {
         ("Began with", incident.version.map(|it| format!("v{it}"))),
         ("Now", incident.current.map(format_value)),
         ("Worst", incident.worst.map(format_value)),
-        ("Causes", causes_command(incident)),
+        ("Causes", search_command(incident, "failures")),
+        ("Requests", search_command(incident, "requests --failed")),
         (
             "Acked",
             both(&incident.acknowledged_by, "at", &incident.acknowledged_at),
@@ -246,19 +248,33 @@ fn format_details(incident: &api::Incident) -> String {
     )
 }
 
-/// The command that lists why the incident's requests fail.
-fn causes_command(incident: &api::Incident) -> Option<String> {
-    let fleet = incident.fleet.as_ref()?;
-    let command = match incident.kind.as_str() {
-        // No call has failed, so only the samples show the cause.
-        "endpoint-hanging" | "node-hanging" => "requests --status 499",
-        "endpoint-unauthorized" | "endpoint-client-errors" | "endpoint-refusing" => {
-            "requests --failed"
-        }
-        kind if kind.ends_with("-failing") => "failures",
-        _ => return None,
+/// Builds a command that searches the incident's traffic. `None` for an incident about something else.
+fn search_command(incident: &api::Incident, command: &str) -> Option<String> {
+    let subject = &incident.subject;
+    let has_samples = match incident.kind.as_str() {
+        "traffic-fallen" | "endpoint-redirecting" => false,
+        "node-failing" | "node-refusing" | "node-hanging" => true,
+        _ => incident.area == "traffic",
     };
+    let fleet = incident.fleet.as_ref().filter(|_| has_samples)?;
+    let filters = [
+        (
+            "endpoint",
+            subject.path.as_ref().filter(|_| subject.kind == "endpoint"),
+        ),
+        (
+            "host",
+            subject.host.as_ref().filter(|it| it.contains("://")),
+        ),
+        ("node", subject.node_id.as_ref()),
+        ("from", Some(&incident.started_at)),
+        ("to", incident.ended_at.as_ref()),
+    ];
+    let flags: String = (filters.into_iter())
+        .filter_map(|(name, value)| Some(format!(" --{name} {}", shell_quote(value?))))
+        .collect();
     Some(format!(
-        "`krakend-cluster-manager {command} --fleet {fleet}`"
+        "`krakend-cluster-manager {command}{}{flags}`",
+        fleet_flag(fleet)
     ))
 }

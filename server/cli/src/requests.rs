@@ -1,4 +1,4 @@
-//! `requests` and `failures`: the samples of failed and slow requests, and the causes of backend failures.
+//! `requests` and `failures`: the samples of failed and slow requests, and their causes.
 
 use krakend_api as api;
 use serde::de::DeserializeOwned;
@@ -135,6 +135,9 @@ fn format_request(request: &api::RequestSample) -> String {
     ] {
         text.extend(value.as_ref().map(|it| format!(", {label} {it}")));
     }
+    if let Some(rejection) = &request.rejection {
+        text += &format!("\n    rejected by the gateway: {}", rejection.title);
+    }
     for call in &request.backends {
         let duration = call
             .duration_ms
@@ -183,9 +186,25 @@ fn format_failures(list: &api::BackendFailureReport, fleet: &str) -> String {
         table.to_string()
     };
     std::iter::once(text)
+        .chain(format_rejections(&list.rejections))
         .chain(format_skipped(&list.skipped_nodes))
         .collect::<Vec<_>>()
         .join("\n")
+}
+
+fn format_rejections(rejections: &[api::RejectedRequests]) -> Option<String> {
+    let mut table = table(&["requests", "endpoint", "status", "nodes", "last", "cause"]);
+    for it in rejections {
+        table.add_row([
+            it.count.to_string(),
+            it.endpoint.clone(),
+            it.status.to_string(),
+            it.nodes.to_string(),
+            it.last_at.clone(),
+            it.rejection.title.clone(),
+        ]);
+    }
+    (!rejections.is_empty()).then(|| format!("\nRejected by the gateway:\n{table}"))
 }
 
 fn format_skipped(nodes: &[api::SkippedNode]) -> Option<String> {

@@ -1,6 +1,6 @@
 //! The filters of the requests page, and the texts of its rows.
 
-use krakend_api::{BackendCall, Incident, RequestSample, SkippedNode};
+use krakend_api::{BackendCall, GatewayRejection, Incident, RequestSample, SkippedNode};
 
 use super::format;
 use super::route::{self, PageLocation};
@@ -64,6 +64,9 @@ pub fn status_text(request: &RequestSample) -> String {
 /// Why the request is listed, in a few words.
 #[must_use]
 pub fn cause_text(request: &RequestSample) -> String {
+    if let Some(rejection) = &request.rejection {
+        return rejection_text(rejection);
+    }
     match (request.backends.first(), request.status) {
         (Some(call), _) => call_text(call),
         (None, 401) => "unauthorised".to_owned(),
@@ -74,6 +77,11 @@ pub fn cause_text(request: &RequestSample) -> String {
         (None, _) if request.slow => "slow".to_owned(),
         (None, _) => String::new(),
     }
+}
+
+#[must_use]
+pub fn rejection_text(rejection: &GatewayRejection) -> String {
+    format!("Gateway: {}", rejection.title)
 }
 
 #[must_use]

@@ -3,14 +3,31 @@
 use std::borrow::Cow;
 use std::io;
 
+use http::StatusCode;
+
 use super::connect::TlsHandshakeError;
 use super::resolve::DnsLookupError;
 use super::{BackendCallError, HttpExchangeError, format_with_causes};
 use crate::error_chain::find_cause;
 use crate::exchange::RejectionError;
-use crate::samples::{BackendCall, FailureKind, MAX_ERROR_BYTES, printable};
+use crate::samples::{BackendCall, FailureKind, MAX_ERROR_BYTES, RejectionReason, printable};
 
 impl BackendCallError {
+    /// The cause of a request that ends with this error, unless one of its calls has failed.
+    pub(crate) fn rejection_reason(&self) -> Option<RejectionReason> {
+        match self {
+            Self::BodyTooLarge(_) => Some(RejectionReason::BodyTooLarge),
+            Self::Overloaded => Some(RejectionReason::Overloaded),
+            Self::Rejected(it) if it.failure != FailureKind::Other => None,
+            Self::Rejected(_) if self.limit_status() == Some(StatusCode::SERVICE_UNAVAILABLE) => {
+                Some(RejectionReason::Overloaded)
+            }
+            Self::Rejected(_) => Some(RejectionReason::ExtraConfig),
+            Self::Multiple(errors) => errors.iter().find_map(Self::rejection_reason),
+            _ => None,
+        }
+    }
+
     /// Returns the kind, status and details of the failure. The error's own message is used only if it cannot quote a URL or a
     /// body.
     pub(crate) fn to_failed_call(&self) -> BackendCall {
@@ -116,7 +133,7 @@ mod tests {
     #[test]
     fn a_rejection_is_quoted_only_if_its_message_is_a_constant() {
         let describe = |message: Cow<'static, str>| {
-            describe_rejection(&RejectionError::new(http::StatusCode::FORBIDDEN, message))
+            describe_rejection(&RejectionError::new(StatusCode::FORBIDDEN, message))
         };
         assert!(describe("there is no token".into()).ends_with(": there is no token"));
         assert!(describe(String::from("private").into()).ends_with(" with status 403"));

@@ -79,9 +79,9 @@ pub enum BackendCallError {
         /// The method, URL pattern and URL of the backend request.
         target: String,
     },
-    #[error("the backend's answer could not be read: {0}")]
+    #[error("the backend's response could not be read: {0}")]
     Body(Box<dyn std::error::Error + Send + Sync>),
-    #[error("the backend's answer could not be decoded: {0}")]
+    #[error("the backend's response could not be decoded: {0}")]
     Decode(String),
     /// The errors of several backends that all failed.
     #[error("{}", join_errors(.0))]

@@ -39,7 +39,7 @@ use crate::exchange::{ClientBody, ClientRequest, GatewayBody};
 use crate::json::LazyJson;
 use crate::layers::{RemoteKeySets, RevocationStore, RevokeError, TelemetryListeners};
 use crate::limits::SharedLimiter;
-use crate::samples::BackendErrorSource;
+use crate::samples::{BackendErrorSource, RejectionReason};
 use crate::server::IncomingBody;
 use crate::statistics::{GatewayStatistics, NO_ROUTE, RequestRecorder};
 use gateway::Gateway;
@@ -292,7 +292,7 @@ impl Engine {
                     BackendErrorSource::Engine,
                 );
                 with_recorder(
-                    response,
+                    RejectionReason::NoConfiguration.mark(response),
                     RequestRecorder::new(series, Instant::now(), trace),
                 )
             }
@@ -322,6 +322,11 @@ fn with_recorder(
     mut recorder: RequestRecorder,
 ) -> Response<GatewayBody> {
     recorder.set_head(response.status(), response.headers());
+    if response.status().as_u16() >= 400
+        && let Some(reason) = response.extensions().get::<RejectionReason>()
+    {
+        recorder.set_rejection(*reason);
+    }
     if response
         .extensions()
         .get::<responder::IncompleteResponse>()

@@ -265,6 +265,9 @@ impl EndpointResponder {
         let mut response = Response::new(GatewayBody::full(text));
         *response.status_mut() = status;
         failures.attach_to(&mut response);
+        if let Some(reason) = error.rejection_reason() {
+            response = reason.mark(response);
+        }
         let headers = response.headers_mut();
         headers::add_krakend_headers(headers, &self.version, false);
         if let Some(rejection) = rejection {

@@ -17,6 +17,7 @@ use crate::client::BackendCallError;
 use crate::encoding::render;
 use crate::error_chain::find_cause;
 use crate::memory_budget::ExceededLimit;
+use crate::samples::RejectionReason;
 use crate::server::{IncomingBody, RequestBodyError};
 
 struct PayloadLimit {
@@ -68,8 +69,8 @@ impl Responder for PayloadLimit {
         let (size, limit) = (request.body.size_hint(), self.limit);
         if size.lower() > limit.bytes as u64 {
             let message = BackendCallError::BodyTooLarge(limit).to_string();
-            return std::future::ready(render::rejection(StatusCode::PAYLOAD_TOO_LARGE, message))
-                .boxed();
+            let response = render::rejection(StatusCode::PAYLOAD_TOO_LARGE, message);
+            return std::future::ready(RejectionReason::BodyTooLarge.mark(response)).boxed();
         }
         request.body = match request.body {
             ClientBody::Stream(inner) if size.exact().is_none() => {

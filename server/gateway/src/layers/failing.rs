@@ -11,6 +11,7 @@ use crate::encoding::render;
 use crate::exchange::{
     ClientRequest, GatewayBody, Proxy, ProxyRequest, ProxyResponse, RejectionError, Responder,
 };
+use crate::samples::RejectionReason;
 
 /// Rejects every request with one status.
 pub struct RejectAllLayer {
@@ -33,6 +34,6 @@ impl Proxy for RejectAllLayer {
 
 impl Responder for RejectAllLayer {
     fn respond(&self, _: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
-        ready(render::empty(self.status)).boxed()
+        ready(RejectionReason::ExtraConfig.mark(render::empty(self.status))).boxed()
     }
 }

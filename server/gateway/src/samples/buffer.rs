@@ -1,20 +1,18 @@
 //! The bounded memory for samples and failure counts.
 //!
-//! Samples are grouped by endpoint, method, status and kind of failure. A full buffer evicts the oldest sample of the largest group,
+//! Samples are grouped by endpoint, method, status and cause. A full buffer evicts the oldest sample of the largest group,
 //! so a flood of one failure displaces only itself.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 
-use super::RETENTION_MS;
+use super::failure_counter::FailureCounter;
 use super::search::{SampleArchive, SampleQuery, SampleSearchResult, fit_into_message};
-use super::types::{BackendCall, FailureHistory, FailureKey, MINUTE_MS, RequestSample};
+use super::types::{BackendCall, RequestSample};
+use super::{RETENTION_MS, Rejection};
 use crate::statistics::method_label;
 
 pub(super) const MAX_SAMPLES: usize = 5_000;
-/// The limit for distinct causes of failures. The one that occurred least recently is evicted.
-pub(super) const MAX_FAILURE_HISTORIES: usize = 1_000;
 
 /// The hash of a group's labels. A collision would only merge two groups.
 type GroupId = u64;
@@ -26,7 +24,9 @@ pub(super) struct SampleBuffer {
     groups_by_size: BTreeSet<(usize, GroupId)>,
     len: usize,
     hasher: RandomState,
-    failures: HashMap<FailureKey, FailureHistory>,
+    pub failures: FailureCounter<BackendCall>,
+    /// Counted apart from the failed calls, so that clients cannot evict those.
+    pub rejections: FailureCounter<Rejection>,
 }
 
 impl SampleBuffer {
@@ -37,6 +37,7 @@ impl SampleBuffer {
             method_label(&sample.method),
             sample.status,
             sample.failure(),
+            sample.rejection,
         );
         self.update_group(self.hasher.hash_one(labels), |group| {
             group.push_back(sample)
@@ -67,26 +68,6 @@ impl SampleBuffer {
         }
     }
 
-    pub fn count_failure(&mut self, endpoint: &str, call: &BackendCall, now_ms: u64) {
-        let history = self.failures.entry(call.failure_key(endpoint)).or_default();
-        endpoint.clone_into(&mut history.endpoint);
-        history.call.clone_from(call);
-        history.last_ms = history.last_ms.max(now_ms);
-        match history.minutes.back_mut() {
-            // The newest minute also takes the calls after the clock was set back.
-            Some((minute, count)) if *minute >= now_ms / MINUTE_MS => *count += 1,
-            _ => history.minutes.push_back((now_ms / MINUTE_MS, 1)),
-        }
-        if self.failures.len() > MAX_FAILURE_HISTORIES {
-            let oldest = self
-                .failures
-                .iter()
-                .min_by_key(|it| it.1.last_ms)
-                .map(|it| it.0.clone());
-            oldest.and_then(|key| self.failures.remove(&key));
-        }
-    }
-
     pub fn expire(&mut self, now_ms: u64) {
         let oldest_ms = now_ms.saturating_sub(RETENTION_MS);
         let expired = self
@@ -96,18 +77,14 @@ impl SampleBuffer {
         for id in expired.map(|it| *it.0).collect::<Vec<_>>() {
             self.update_group(id, |group| group.retain(|it| it.time_ms >= oldest_ms));
         }
-        self.failures.retain(|_, history| {
-            let expired = history
-                .minutes
-                .partition_point(|it| it.0 < oldest_ms / MINUTE_MS);
-            history.minutes.drain(..expired);
-            !history.minutes.is_empty()
-        });
+        self.failures.expire(oldest_ms);
+        self.rejections.expire(oldest_ms);
     }
 
     pub fn search(&self, query: &SampleQuery, now_ms: u64) -> SampleSearchResult {
         let newest_first = self.groups.values().flat_map(|it| it.iter().rev());
-        query.run(newest_first, self.failures.values(), now_ms)
+        let (failures, rejections) = (self.failures.histories(), self.rejections.histories());
+        query.run(newest_first, failures, rejections, now_ms)
     }
 
     /// Copies as much as fits into one message. The groups take turns, each with its newest samples first.
@@ -118,11 +95,10 @@ impl SampleBuffer {
             .flat_map(|it| it.iter().rev().enumerate())
             .collect();
         ranked.sort_by_key(|it| it.0);
-        let mut failures: Vec<_> = self.failures.values().collect();
-        failures.sort_by_key(|it| Reverse(it.last_ms));
         SampleArchive {
             samples: fit_into_message(ranked.into_iter().map(|it| it.1.clone())),
-            failures: fit_into_message(failures.into_iter().cloned()),
+            failures: fit_into_message(self.failures.newest_first()),
+            rejections: fit_into_message(self.rejections.newest_first()),
         }
     }
 }

@@ -5,6 +5,7 @@
 
 use std::collections::{HashMap, VecDeque};
 
+use super::FailureCause as _;
 use super::trace::MAX_CALLS_PER_SAMPLE;
 use super::types::{BackendCall, RequestSample};
 
@@ -71,10 +72,7 @@ impl LogMatcher {
         for (_, LoggedFailure { call, is_ambiguous }) in
             errors.filter(|it| closest_ms.is_some_and(|ms| ms.abs_diff(it.0) <= SAME_REQUEST_MS))
         {
-            let is_new = sample
-                .backends
-                .iter()
-                .all(|it| it.failure_key("") != call.failure_key(""));
+            let is_new = sample.backends.iter().all(|it| it.key() != call.key());
             if is_new && sample.backends.len() < MAX_CALLS_PER_SAMPLE {
                 sample.backends.push(call.clone());
                 confirmed.extend(is_ambiguous.then(|| call.clone()));

@@ -1,9 +1,11 @@
-//! Samples of failed and slow requests, and counts of backend failures by kind. Both stay in this process's memory.
+//! Samples of failed and slow requests, and counts of backend failures and of the gateway's own rejections. All stay in this process's memory.
 //!
 //! A sample contains no body, no query and no header other than the request and trace ids.
 
 mod buffer;
+mod failure_counter;
 mod log_matcher;
+mod rejection;
 mod search;
 mod trace;
 mod types;
@@ -11,12 +13,14 @@ mod types;
 #[cfg(test)]
 mod tests;
 
+pub use failure_counter::{FailureCause, FailureCount};
 pub use log_matcher::LoggedFailure;
+pub use rejection::{Rejection, RejectionReason};
 pub use search::{SampleArchive, SampleQuery, SampleSearchResult};
 pub(crate) use trace::RequestOutcome;
 pub use trace::{BackendErrorSource, RequestTrace};
 pub(crate) use types::printable;
-pub use types::{BackendCall, FailureCount, FailureKey, FailureKind, RequestSample};
+pub use types::{BackendCall, FailureKind, RequestSample};
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
@@ -89,12 +93,20 @@ impl RequestSampler {
             .is_none_or(|it| it.detail == SampleDetail::Off)
     }
 
-    /// Counts the sample's failed calls, and keeps the sample if the request failed or was slow.
+    /// Counts the sample's failed calls or its rejection, and keeps the sample if the request failed or was slow.
     fn record(&self, mut sample: RequestSample, waits_for_log: bool) {
         let now_ms = sample.time_ms;
         let mut state = self.lock();
         for call in &sample.backends {
             state.count_failure(&sample.endpoint, call, now_ms);
+        }
+        if let Some(reason) = sample.rejection {
+            let status = sample.status;
+            (state.buffer.rejections).count(
+                &sample.endpoint,
+                &Rejection { status, reason },
+                now_ms,
+            );
         }
         state.is_off = self.is_off();
         sample.backends.truncate(trace::MAX_CALLS_PER_SAMPLE);
@@ -163,7 +175,7 @@ impl SamplerState {
     fn count_failure(&mut self, endpoint: &str, call: &BackendCall, now_ms: u64) {
         if let Some(kind) = call.failure {
             self.totals[kind as usize] += 1;
-            self.buffer.count_failure(endpoint, call, now_ms);
+            self.buffer.failures.count(endpoint, call, now_ms);
         }
     }
 

@@ -2,13 +2,15 @@
 
 use std::cmp::Reverse;
 use std::net::IpAddr;
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use super::RETENTION_MS;
-use super::types::{BackendCall, FailureCount, FailureHistory, MINUTE_MS, RequestSample};
+use super::failure_counter::{FailureCause, FailureCount, FailureHistory};
+use super::types::{BackendCall, RequestSample};
+use super::{RETENTION_MS, Rejection};
 
-/// The limit for the JSON of the samples in one message, and separately for its failures. A session's messages may have 4 MiB.
+/// The limit for the JSON of the samples in one message, and separately for its failures and its rejections. A session's messages may have 4 MiB.
 const MAX_LIST_BYTES: usize = 1 << 20;
 
 /// The filters of a search. Failure counts are filtered only by time, endpoint and host.
@@ -48,7 +50,9 @@ pub struct SampleSearchResult {
     /// Whether older samples match too.
     pub has_more: bool,
     /// The most frequent first.
-    pub failures: Vec<FailureCount>,
+    pub failures: Vec<FailureCount<BackendCall>>,
+    /// The most frequent first. Empty if the query names a host.
+    pub rejections: Vec<FailureCount<Rejection>>,
     /// Whether the node is set to keep no samples.
     pub is_off: bool,
 }
@@ -58,13 +62,15 @@ pub struct SampleSearchResult {
 #[serde(default)]
 pub struct SampleArchive {
     pub(super) samples: Vec<RequestSample>,
-    pub(super) failures: Vec<FailureHistory>,
+    pub(super) failures: Vec<FailureHistory<BackendCall>>,
+    pub(super) rejections: Vec<FailureHistory<Rejection>>,
 }
 
 impl SampleArchive {
     /// Searches the archive as its node would have.
     pub fn search(&self, query: &SampleQuery, now_ms: u64) -> SampleSearchResult {
-        query.run(self.samples.iter(), self.failures.iter(), now_ms)
+        let (failures, rejections) = (self.failures.iter(), self.rejections.iter());
+        query.run(self.samples.iter(), failures, rejections, now_ms)
     }
 
     /// Removes everything that is older than the retention time.
@@ -72,11 +78,12 @@ impl SampleArchive {
         let oldest_ms = now_ms.saturating_sub(RETENTION_MS);
         self.samples.retain(|it| it.time_ms >= oldest_ms);
         self.failures.retain(|it| it.last_ms >= oldest_ms);
+        self.rejections.retain(|it| it.last_ms >= oldest_ms);
     }
 
-    /// Whether there are neither samples nor failures.
+    /// Whether there are neither samples nor counts.
     pub fn is_empty(&self) -> bool {
-        self.samples.is_empty() && self.failures.is_empty()
+        self.samples.is_empty() && self.failures.is_empty() && self.rejections.is_empty()
     }
 }
 
@@ -84,7 +91,8 @@ impl SampleQuery {
     pub(super) fn run<'a>(
         &self,
         samples: impl Iterator<Item = &'a RequestSample>,
-        failures: impl Iterator<Item = &'a FailureHistory>,
+        failures: impl Iterator<Item = &'a FailureHistory<BackendCall>>,
+        rejections: impl Iterator<Item = &'a FailureHistory<Rejection>>,
         now_ms: u64,
     ) -> SampleSearchResult {
         let range =
@@ -94,16 +102,24 @@ impl SampleQuery {
         let mut matching: Vec<_> = samples.collect();
         matching.sort_by_key(|it| Reverse(it.time_ms));
         let samples = fit_into_message(matching.iter().take(self.limit).map(|it| (*it).clone()));
-        let failures = failures
-            .filter(|it| self.matches_endpoint(&it.endpoint) && self.matches_host(&it.call));
-        let mut failures: Vec<_> = failures.filter_map(|it| count_in(it, &range)).collect();
-        failures.sort_by_key(|it| Reverse(it.count));
         SampleSearchResult {
             has_more: samples.len() < matching.len(),
             samples,
-            failures: fit_into_message(failures.into_iter()),
+            failures: self.count(failures.filter(|it| self.matches_host(&it.cause)), &range),
+            rejections: self.count(rejections.filter(|_| self.host.is_none()), &range),
             is_off: false,
         }
+    }
+
+    fn count<'a, C: FailureCause + 'a>(
+        &self,
+        histories: impl Iterator<Item = &'a FailureHistory<C>>,
+        range: &Range<u64>,
+    ) -> Vec<FailureCount<C>> {
+        let matching = histories.filter(|it| self.matches_endpoint(&it.endpoint));
+        let mut counts: Vec<_> = matching.filter_map(|it| it.count_in(range)).collect();
+        counts.sort_by_key(|it| Reverse(it.count));
+        fit_into_message(counts.into_iter())
     }
 
     fn matches(&self, sample: &RequestSample) -> bool {
@@ -147,21 +163,6 @@ fn without_scheme(host: &str) -> &str {
     host.split_once("://")
         .map_or(host, |it| it.1)
         .trim_end_matches('/')
-}
-
-fn count_in(history: &FailureHistory, range: &std::ops::Range<u64>) -> Option<FailureCount> {
-    let end_of = |minute: u64| minute.saturating_add(1).saturating_mul(MINUTE_MS) - 1;
-    let minutes = history
-        .minutes
-        .iter()
-        .filter(|it| end_of(it.0) >= range.start && it.0.saturating_mul(MINUTE_MS) < range.end);
-    let last_ms = end_of(minutes.clone().next_back()?.0).min(history.last_ms);
-    (last_ms >= range.start).then(|| FailureCount {
-        endpoint: history.endpoint.clone(),
-        call: history.call.clone(),
-        last_ms,
-        count: minutes.fold(0, |sum, it| it.1.saturating_add(sum)),
-    })
 }
 
 /// Takes items for as long as their JSON stays within the limit for one list.

@@ -1,4 +1,5 @@
-use super::buffer::{MAX_FAILURE_HISTORIES, MAX_SAMPLES};
+use super::buffer::MAX_SAMPLES;
+use super::failure_counter::MAX_FAILURE_HISTORIES;
 use super::types::MINUTE_MS;
 use super::*;
 
@@ -74,13 +75,20 @@ fn a_flood_evicts_only_its_own_samples_from_the_buffer_and_from_the_archive() {
 fn nothing_is_found_or_kept_after_a_day() {
     let mut buffer = SampleBuffer::default();
     buffer.insert(sample("/a", 500, NOW_MS));
-    buffer.count_failure("/a", &failed_call("h", FailureKind::Dns), NOW_MS);
+    buffer
+        .failures
+        .count("/a", &failed_call("h", FailureKind::Dns), NOW_MS);
+    buffer.rejections.count("/a", &Rejection::default(), NOW_MS);
     let found = |buffer: &SampleBuffer, now_ms| {
         let result = buffer.search(&everything(), now_ms);
-        (result.samples.len(), result.failures.len())
+        (
+            result.samples.len(),
+            result.failures.len(),
+            result.rejections.len(),
+        )
     };
-    assert_eq!(found(&buffer, NOW_MS + RETENTION_MS), (1, 1));
-    assert_eq!(found(&buffer, NOW_MS + RETENTION_MS + 1), (0, 0));
+    assert_eq!(found(&buffer, NOW_MS + RETENTION_MS), (1, 1, 1));
+    assert_eq!(found(&buffer, NOW_MS + RETENTION_MS + 1), (0, 0, 0));
     let mut archive = buffer.archive();
     archive.expire(NOW_MS + RETENTION_MS + 1);
     buffer.expire(NOW_MS + RETENTION_MS + MINUTE_MS);
@@ -217,7 +225,9 @@ fn failures_are_counted_by_cause_and_minute_and_the_oldest_cause_is_evicted() {
         (FailureKind::Reset, 1),
         (FailureKind::Reset, 5),
     ] {
-        buffer.count_failure("/a", &failed_call("h", kind), NOW_MS + minute * MINUTE_MS);
+        buffer
+            .failures
+            .count("/a", &failed_call("h", kind), NOW_MS + minute * MINUTE_MS);
     }
     let counts = |buffer: &SampleBuffer, to_ms| -> Vec<_> {
         let query = SampleQuery {
@@ -229,7 +239,7 @@ fn failures_are_counted_by_cause_and_minute_and_the_oldest_cause_is_evicted() {
             .search(&query, NOW_MS)
             .failures
             .iter()
-            .map(|it| (it.call.failure.unwrap().name(), it.count))
+            .map(|it| (it.cause.failure.unwrap().name(), it.count))
             .collect()
     };
     assert_eq!(counts(&buffer, None), [("reset", 3), ("tls", 1)]);
@@ -238,7 +248,7 @@ fn failures_are_counted_by_cause_and_minute_and_the_oldest_cause_is_evicted() {
         [("reset", 2), ("tls", 1)]
     );
     for number in 1..MAX_FAILURE_HISTORIES {
-        buffer.count_failure(
+        buffer.failures.count(
             "/a",
             &failed_call(&number.to_string(), FailureKind::Dns),
             NOW_MS + 6 * MINUTE_MS,

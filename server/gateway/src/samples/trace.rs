@@ -9,7 +9,7 @@ use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 
 use super::types::{BackendCall, FailureKind, RequestSample, printable};
-use super::{RequestSampler, SampleDetail, SampleOptions, wall_clock_ms};
+use super::{RejectionReason, RequestSampler, SampleDetail, SampleOptions, wall_clock_ms};
 use crate::exchange::escape;
 use crate::exchange::upload::UploadMonitor;
 use crate::statistics::{BackendSeries, EndpointSeries};
@@ -63,6 +63,7 @@ struct Findings {
     /// The backend whose body is passed through to the client.
     streaming_backend: Option<Arc<BackendSeries>>,
     upload: Option<UploadMonitor>,
+    rejection: Option<RejectionReason>,
 }
 
 #[derive(Debug, Default)]
@@ -135,6 +136,10 @@ impl RequestTrace {
         self.lock().upload = Some(upload);
     }
 
+    pub(crate) fn set_rejection(&self, reason: RejectionReason) {
+        self.lock().rejection = Some(reason);
+    }
+
     /// Whether a timeout is the fault of the client's upload.
     pub(crate) fn is_upload_overdue(&self) -> bool {
         let findings = self.lock();
@@ -188,6 +193,7 @@ impl RequestTrace {
             response_request_id,
             streaming_backend,
             upload: _,
+            rejection,
         } = std::mem::take(&mut *self.lock());
         if outcome.is_cut_off
             && (streaming_backend.is_some() || self.source == BackendErrorSource::KrakendLog)
@@ -215,6 +221,7 @@ impl RequestTrace {
             request_id: request_id
                 .map(|it| printable(&String::from_utf8_lossy(it.as_bytes()), MAX_ID_BYTES)),
             trace_id: self.ids.trace.as_ref().and_then(trace_id),
+            rejection: rejection.filter(|_| calls.iter().all(|it| it.failure.is_none())),
             backends: calls,
         };
         self.sampler.record(sample, may_be_logged);

@@ -1,14 +1,15 @@
 //! The records of failed and slow requests. Nodes send them to managers as JSON, so a field may be added if it has a default.
 
-use std::collections::VecDeque;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use super::RejectionReason;
+
 pub(super) const MINUTE_MS: u64 = 60_000;
 
 /// Why a call to a backend failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FailureKind {
     /// The host refused the connection, or is unreachable.
@@ -104,6 +105,8 @@ pub struct RequestSample {
     pub trace_id: Option<String>,
     /// The failed calls, then the slow ones.
     pub backends: Vec<BackendCall>,
+    /// Why the gateway itself rejected the request. `None` if a call failed.
+    pub rejection: Option<RejectionReason>,
 }
 
 impl RequestSample {
@@ -114,50 +117,6 @@ impl RequestSample {
 
     pub(super) fn failure(&self) -> Option<FailureKind> {
         self.backends.iter().find_map(|it| it.failure)
-    }
-}
-
-/// The calls of one endpoint to one backend that failed in the same way.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct FailureHistory {
-    /// The endpoint's label in the statistics.
-    pub endpoint: String,
-    /// The newest of the calls.
-    pub call: BackendCall,
-    /// The time of the newest call.
-    pub last_ms: u64,
-    /// Pairs of a minute since the Unix epoch and its number of calls, oldest first.
-    pub minutes: VecDeque<(u64, u64)>,
-}
-
-/// A [`FailureHistory`] summed over a time range.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct FailureCount {
-    /// The endpoint's label in the statistics.
-    pub endpoint: String,
-    /// The newest of the calls.
-    pub call: BackendCall,
-    /// The time of the last call in the range, to within a minute.
-    pub last_ms: u64,
-    /// The number of calls in the minutes that overlap the range.
-    pub count: u64,
-}
-
-/// The identity of a cause of failures.
-pub type FailureKey = (String, String, String, Option<FailureKind>, Option<u16>);
-
-impl BackendCall {
-    /// Calls with the same key are counted together.
-    pub fn failure_key(&self, endpoint: &str) -> FailureKey {
-        (
-            endpoint.to_owned(),
-            self.host.clone(),
-            self.url_pattern.clone(),
-            self.failure,
-            self.status,
-        )
     }
 }
 

@@ -14,7 +14,8 @@ use tokio::time::{Instant, timeout};
 use super::RequestHandler;
 use super::connection::{ServerSignals, serve};
 use super::proxy_protocol::read_client_address;
-use super::rejecting_handler::RejectingHandler;
+use super::rejecting_handler::{ConnectionRejection, RejectingHandler};
+use crate::samples::RejectionReason;
 
 /// How long a new connection waits for a permit while idle connections are being closed.
 const PERMIT_TIMEOUT: Duration = Duration::from_millis(100);
@@ -23,9 +24,16 @@ const EXCESS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The minimum time between two signals to close idle connections, because each signal wakes every connection.
 const CLOSE_IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-const OVERLOADED_MESSAGE: &str = "the gateway has reached its max_connections; retry later";
-const NO_PROXY_HEADER_MESSAGE: &str =
-    "the gateway expects the PROXY protocol from this address (proxy_protocol_from)";
+const OVERLOADED: ConnectionRejection = ConnectionRejection {
+    status: StatusCode::SERVICE_UNAVAILABLE,
+    reason: RejectionReason::MaxConnections,
+    message: "the gateway has reached its max_connections; retry later",
+};
+const NO_PROXY_HEADER: ConnectionRejection = ConnectionRejection {
+    status: StatusCode::BAD_REQUEST,
+    reason: RejectionReason::ProxyProtocol,
+    message: "the gateway expects the PROXY protocol from this address (proxy_protocol_from)",
+};
 
 /// The limits of a server that are not part of the KrakenD configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,11 +153,7 @@ impl ConnectionAdmission {
         match client_address(&mut stream, peer, &signals).await {
             Ok(Some(client)) => serve(stream, client, handler, signals).await,
             Ok(None) => {
-                let handler = RejectingHandler::new(
-                    handler,
-                    StatusCode::BAD_REQUEST,
-                    NO_PROXY_HEADER_MESSAGE,
-                );
+                let handler = RejectingHandler::new(handler, NO_PROXY_HEADER);
                 let _ = timeout(
                     EXCESS_TIMEOUT,
                     Box::pin(serve(stream, peer, handler, signals)),
@@ -189,8 +193,7 @@ async fn reject<H: RequestHandler>(
     signals: ServerSignals,
 ) {
     if let Ok(client) = client_address(&mut stream, peer, &signals).await {
-        let handler =
-            RejectingHandler::new(handler, StatusCode::SERVICE_UNAVAILABLE, OVERLOADED_MESSAGE);
+        let handler = RejectingHandler::new(handler, OVERLOADED);
         serve(stream, client.unwrap_or(peer), handler, signals).await;
     }
 }

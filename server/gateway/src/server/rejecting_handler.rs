@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use http::header::{HeaderValue, RETRY_AFTER};
 use http::{Request, Response, StatusCode};
@@ -12,22 +11,26 @@ use tokio::time::Instant;
 use super::{IncomingBody, RequestHandler};
 use crate::encoding::render;
 use crate::exchange::GatewayBody;
+use crate::samples::{BackendErrorSource, RejectionReason};
 use crate::statistics::{GatewayStatistics, NO_ROUTE};
+
+/// Why a connection is not admitted.
+#[derive(Clone, Copy)]
+pub(super) struct ConnectionRejection {
+    pub status: StatusCode,
+    pub reason: RejectionReason,
+    pub message: &'static str,
+}
 
 #[derive(Clone)]
 pub(super) struct RejectingHandler<H> {
     inner: H,
-    status: StatusCode,
-    message: &'static str,
+    rejection: ConnectionRejection,
 }
 
 impl<H> RejectingHandler<H> {
-    pub fn new(inner: H, status: StatusCode, message: &'static str) -> Self {
-        Self {
-            inner,
-            status,
-            message,
-        }
+    pub fn new(inner: H, rejection: ConnectionRejection) -> Self {
+        Self { inner, rejection }
     }
 }
 
@@ -42,10 +45,18 @@ impl<H: RequestHandler> RequestHandler for RejectingHandler<H> {
         if self.is_health_path(request.uri().path()) {
             return self.inner.handle(request, peer).await.map(Either::Left);
         }
-        let (status, method) = (self.status, request.method().as_str());
-        let statistics = self.statistics();
-        statistics.record_request(NO_ROUTE, method, status.as_u16(), Duration::ZERO, 0);
-        let mut response = render::rejection(status, self.message);
+        let ConnectionRejection {
+            status,
+            reason,
+            message,
+        } = self.rejection;
+        let (head, statistics) = (request.into_parts().0, self.statistics());
+        let trace =
+            (statistics.sampler()).begin_trace(&head, peer.ip(), BackendErrorSource::Engine);
+        let mut recorder = statistics.begin_request(NO_ROUTE, head.method.as_str(), trace);
+        recorder.set_status(status);
+        recorder.set_rejection(reason);
+        let mut response = render::rejection(status, message);
         if status == StatusCode::SERVICE_UNAVAILABLE {
             response
                 .headers_mut()

@@ -10,7 +10,7 @@ use http::{HeaderMap, Method, StatusCode};
 
 use super::EndpointSeries;
 use crate::exchange::upload::UploadMonitor;
-use crate::samples::{RequestOutcome, RequestTrace};
+use crate::samples::{RejectionReason, RequestOutcome, RequestTrace};
 
 /// The status of a request whose client left before the response, as in nginx.
 const CLIENT_CLOSED_REQUEST: u16 = 499;
@@ -81,6 +81,13 @@ impl RequestRecorder {
     /// Sets the status of a response without headers of interest, or replaces it once the body has failed.
     pub fn set_status(&mut self, status: StatusCode) {
         self.status = status.as_u16();
+    }
+
+    /// Records why the gateway itself responds with an error.
+    pub fn set_rejection(&mut self, reason: RejectionReason) {
+        if let Some(trace) = &self.trace {
+            trace.set_rejection(reason);
+        }
     }
 
     /// Marks a decoded response as lacking some backend's data, which clients see as `X-Krakend-Completed: false`.

@@ -10,7 +10,8 @@ use std::{
 use futures::{StreamExt, stream};
 use krakend_domain::{FleetName, NodeId, NodeRecord, NodeState};
 use krakend_gateway::samples::{
-    FailureCount, FailureKey, RequestSample, SampleQuery, SampleSearchResult,
+    BackendCall, FailureCause, FailureCount, Rejection, RequestSample, SampleQuery,
+    SampleSearchResult,
 };
 use krakend_proto::node::{SearchRequests, question::Question as RequestKind};
 use serde::{Deserialize, Serialize};
@@ -60,7 +61,10 @@ pub struct FleetSearchResult {
     pub samples: Vec<(SampleOrigin, RequestSample)>,
     pub has_more: bool,
     /// Each cause with its number of nodes, the most frequent first.
-    pub failures: Vec<(FailureCount, usize)>,
+    pub failures: Vec<(FailureCount<BackendCall>, usize)>,
+    /// The same for rejections, those with 5xx first.
+    #[serde(default)]
+    pub rejections: Vec<(FailureCount<Rejection>, usize)>,
     /// The running nodes that contributed nothing, each with the reason.
     pub skipped: Vec<(SampleOrigin, String)>,
 }
@@ -78,7 +82,43 @@ impl FleetSearch {
 struct ResultMerger {
     limit: usize,
     result: FleetSearchResult,
-    failures: HashMap<FailureKey, (FailureCount, HashSet<Uuid>)>,
+    failures: FailureTotals<BackendCall>,
+    rejections: FailureTotals<Rejection>,
+}
+
+/// A sum of failures, and the nodes that contributed to it.
+type FailureTotal<C> = (FailureCount<C>, HashSet<Uuid>);
+
+/// The total of each endpoint and cause.
+#[derive(Default)]
+struct FailureTotals<C: FailureCause>(HashMap<(String, C::Key), FailureTotal<C>>);
+
+impl<C: FailureCause> FailureTotals<C> {
+    fn add(&mut self, node_id: Uuid, failures: Vec<FailureCount<C>>) {
+        for failure in failures {
+            let key = (failure.endpoint.clone(), failure.cause.key());
+            let (total, nodes) = self.0.entry(key).or_default();
+            let count = total.count.saturating_add(failure.count);
+            if failure.last_ms >= total.last_ms {
+                *total = failure;
+            }
+            total.count = count;
+            nodes.insert(node_id);
+        }
+    }
+
+    /// Returns the totals with their numbers of nodes: first those whose cause `is_important`, and then by frequency.
+    fn finish(self, is_important: fn(&C) -> bool) -> Vec<(FailureCount<C>, usize)> {
+        let mut totals: Vec<_> = self.0.into_iter().collect();
+        totals.sort_by(|(a_key, (a, _)), (b_key, (b, _))| {
+            let rank = |it: &FailureCount<C>| Reverse((is_important(&it.cause), it.count));
+            (rank(a), a_key).cmp(&(rank(b), b_key))
+        });
+        let totals = totals.into_iter().take(MAX_FAILURES);
+        totals
+            .map(|(_, (total, nodes))| (total, nodes.len()))
+            .collect()
+    }
 }
 
 impl ResultMerger {
@@ -94,38 +134,15 @@ impl ResultMerger {
         samples.sort_by_key(|it| Reverse(it.1.time_ms));
         self.result.has_more |= found.has_more || samples.len() > self.limit;
         samples.truncate(self.limit);
-        for failure in found.failures {
-            let (total, nodes) = self
-                .failures
-                .entry(failure.call.failure_key(&failure.endpoint))
-                .or_default();
-            let count = total.count.saturating_add(failure.count);
-            if failure.last_ms >= total.last_ms {
-                *total = failure;
-            }
-            total.count = count;
-            nodes.insert(origin.id);
-        }
+        self.failures.add(origin.id, found.failures);
+        self.rejections.add(origin.id, found.rejections);
     }
 
     fn finish(mut self) -> FleetSearchResult {
-        let mut failures: Vec<_> = self
-            .failures
-            .into_values()
-            .map(|(total, nodes)| (total, nodes.len()))
-            .collect();
-        failures.sort_by_cached_key(|(it, _)| {
-            (
-                Reverse(it.count),
-                it.endpoint.clone(),
-                it.call.host.clone(),
-                it.last_ms,
-            )
-        });
-        failures.truncate(MAX_FAILURES);
         self.result.skipped.sort_by(|a, b| a.0.name.cmp(&b.0.name));
         FleetSearchResult {
-            failures,
+            failures: self.failures.finish(|_| true),
+            rejections: self.rejections.finish(|it| it.status >= 500),
             ..self.result
         }
     }

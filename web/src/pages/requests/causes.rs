@@ -1,9 +1,9 @@
-//! The list of the reasons why calls to backends have failed.
+//! The list of the reasons why calls to backends have failed, and why the gateway has rejected requests.
 
 use crate::data::store::RemoteData;
 use crate::pure::{format, request_search};
 use crate::ui::cell;
-use krakend_api::{BackendFailure, BackendFailureReport};
+use krakend_api::{BackendFailure, BackendFailureReport, RejectedRequests};
 use leptos::prelude::*;
 
 const COLLAPSED_CAUSES: usize = 4;
@@ -14,9 +14,9 @@ pub fn CauseList(failures: RwSignal<RemoteData<BackendFailureReport>>) -> impl I
     let is_expanded = RwSignal::new(false);
     let hidden = Memo::new(move |_| {
         failures.with(|it| {
-            it.value
-                .as_ref()
-                .map_or(0, |it| it.failures.len().saturating_sub(COLLAPSED_CAUSES))
+            it.value.as_ref().map_or(0, |it| {
+                (it.failures.len() + it.rejections.len()).saturating_sub(COLLAPSED_CAUSES)
+            })
         })
     });
     let items = move |list: &BackendFailureReport| {
@@ -25,9 +25,11 @@ pub fn CauseList(failures: RwSignal<RemoteData<BackendFailureReport>>) -> impl I
         } else {
             COLLAPSED_CAUSES
         };
+        let causes = (list.failures.iter().map(failure_item))
+            .chain(list.rejections.iter().map(rejection_item));
         view! {
             {list.failures.is_empty().then(|| view! { <p class="text">"No call to a backend has failed."</p> })}
-            <ul class="causes" data-testid="causes">{list.failures.iter().take(limit).map(item).collect_view()}</ul>
+            <ul class="causes" data-testid="causes">{causes.take(limit).collect_view()}</ul>
             {request_search::skipped_text(&list.skipped_nodes).map(|text| view! { <p class="text">{text}</p> })}
         }
     };
@@ -46,7 +48,18 @@ pub fn CauseList(failures: RwSignal<RemoteData<BackendFailureReport>>) -> impl I
     }
 }
 
-fn item(failure: &BackendFailure) -> AnyView {
+fn rejection_item(rejected: &RejectedRequests) -> AnyView {
+    let counts = format!(
+        "{} for {} got {}, on {}",
+        format::count(rejected.count, "request"),
+        rejected.endpoint,
+        rejected.status,
+        format::count(rejected.nodes, "node")
+    );
+    view! { <li><strong>{request_search::rejection_text(&rejected.rejection)}</strong> <span>{counts}</span></li> }.into_any()
+}
+
+fn failure_item(failure: &BackendFailure) -> AnyView {
     let counts = format!(
         "{} for {}, on {}",
         format::count(failure.count, "call"),

@@ -23,6 +23,10 @@ pub(super) fn panel(
         ),
         ("Status", text(Some(request_search::status_text(request)))),
         (
+            "Rejected",
+            text(request.rejection.as_ref().map(|it| it.title.clone())),
+        ),
+        (
             "Duration",
             text(Some(format::latency_text(Some(request.duration_ms)))),
         ),

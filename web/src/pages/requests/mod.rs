@@ -1,4 +1,4 @@
-//! The requests page: why backends fail, and the samples of failed and slow requests from all nodes.
+//! The requests page: why requests fail, and the samples of failed and slow requests from all nodes.
 
 mod causes;
 mod details;
@@ -90,7 +90,7 @@ pub fn RequestsPage(store: AppStore) -> impl IntoView {
             <div class="events-list">
                 <Show when=move || text.with(String::is_empty)>
                     <section class="cell" aria-labelledby="causes-title">
-                        <div class="cell-head"><h2 id="causes-title">"Why backends failed"</h2></div>
+                        <div class="cell-head"><h2 id="causes-title">"Why requests failed"</h2></div>
                         <CauseList failures />
                     </section>
                 </Show>

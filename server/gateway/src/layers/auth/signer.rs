@@ -22,6 +22,7 @@ use crate::json::LazyJson;
 use crate::layers::failing::RejectAllLayer;
 use crate::layers::{BuildContext, Diagnostics, LayerBuildError, ReadFileFn};
 use crate::offload::Workers;
+use crate::samples::RejectionReason;
 
 const OPTION_NAMES: [&str; 5] = ["alg", "kid", "typ", "full", "keys_to_sign"];
 
@@ -154,7 +155,11 @@ impl Responder for SignerResponseLayer {
             let mut response = self.0.respond(request).await;
             if !response.status().is_success() {
                 let status = response.status();
+                let reason = response.extensions_mut().remove::<RejectionReason>();
                 response = Response::new(GatewayBody::full(""));
+                if let Some(reason) = reason {
+                    response = reason.mark(response);
+                }
                 *response.status_mut() = status;
             }
             for name in ["x-krakend", "x-krakend-completed", "cache-control"] {

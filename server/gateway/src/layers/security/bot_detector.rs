@@ -19,6 +19,7 @@ use crate::encoding::render;
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
 use crate::layers::option_reader::lowercased;
 use crate::layers::{BuildContext, Diagnostics, LayerBuildError, OptionNames};
+use crate::samples::RejectionReason;
 
 const OPTION_NAMES: OptionNames<'_> = OptionNames {
     known: &[
@@ -133,7 +134,8 @@ impl Responder for BotDetector {
             .map(http::HeaderValue::as_bytes)
             .unwrap_or_default();
         if self.rules.is_bot(user_agent) {
-            std::future::ready(render::empty(StatusCode::FORBIDDEN)).boxed()
+            let response = RejectionReason::Bot.mark(render::empty(StatusCode::FORBIDDEN));
+            std::future::ready(response).boxed()
         } else {
             self.next.respond(request)
         }

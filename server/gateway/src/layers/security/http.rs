@@ -18,6 +18,7 @@ use crate::encoding::render;
 use crate::exchange::headers::prepend;
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
 use crate::layers::{BuildContext, Diagnostics, LayerBuildError, OptionReader};
+use crate::samples::RejectionReason;
 
 struct HttpSecurityLayer {
     rules: HttpSecurityRules,
@@ -259,7 +260,7 @@ fn bad_host() -> Response<GatewayBody> {
     response
         .headers_mut()
         .insert(X_CONTENT_TYPE_OPTIONS, nosniff);
-    response
+    RejectionReason::Host.mark(response)
 }
 
 impl Responder for HttpSecurityLayer {

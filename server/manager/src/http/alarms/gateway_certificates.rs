@@ -57,7 +57,7 @@ fn fleet_alarm(state: &ClusterState, fleet: &FleetName, now: Millis) -> Option<A
         .critical_if(locks_out(worst))
         .version(version.flatten())
         .value(IncidentValue::count(due.len() as u64));
-    Some(alarm.advice("; renew the files that the configuration's tls names"))
+    Some(alarm.advice("; renew the files that the configuration's tls names; `nodes log` shows a renewal that a node rejects"))
 }
 
 /// The version to which the node has just switched, if it changes the listener, its certificate was invalid by then, and the

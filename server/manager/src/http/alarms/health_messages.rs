@@ -198,8 +198,8 @@ pub(super) fn to_alarm(
         HealthSymptom::Node { .. } => {
             ": `nodes log` shows why, `nodes drain` takes it out of traffic"
         }
-        HealthSymptom::Unauthorized { .. }
-        | HealthSymptom::NodeRefusal { .. }
+        HealthSymptom::Unauthorized { .. } => "; `failures` and `nodes log` show why",
+        HealthSymptom::NodeRefusal { .. }
         | HealthSymptom::Restarts { .. }
         | HealthSymptom::Silent { .. } => "; `nodes log` shows why",
         _ => "",

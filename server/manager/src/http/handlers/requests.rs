@@ -1,4 +1,4 @@
-//! Handlers that search the nodes' samples of failed and slow requests, and their counts of backend failures.
+//! Handlers that search the nodes' samples of failed and slow requests, and their counts of causes.
 
 use std::sync::Arc;
 
@@ -8,7 +8,9 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::FleetName;
-use krakend_gateway::samples::{BackendCall, FailureKind, RequestSample, SampleQuery};
+use krakend_gateway::samples::{
+    BackendCall, FailureKind, RejectionReason, RequestSample, SampleQuery,
+};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -141,7 +143,7 @@ pub async fn list(
     }))
 }
 
-/// Count the failed calls to backends by their cause
+/// Count the failed calls to backends, and the gateway's own rejections, by their cause
 ///
 /// The counts are fetched from the nodes over their sessions.
 #[utoipa::path(
@@ -165,13 +167,22 @@ pub async fn failures(
         .into_iter()
         .map(|(failure, nodes)| api::BackendFailure {
             endpoint: failure.endpoint,
-            call: call_to_api(failure.call),
+            call: call_to_api(failure.cause),
             count: failure.count,
             nodes: nodes as u64,
             last_at: rfc3339(failure.last_ms),
         });
+    let rejections = (result.rejections.into_iter()).map(|(it, nodes)| api::RejectedRequests {
+        endpoint: it.endpoint,
+        status: it.cause.status,
+        rejection: rejection_to_api(it.cause.reason),
+        count: it.count,
+        nodes: nodes as u64,
+        last_at: rfc3339(it.last_ms),
+    });
     Ok(Json(api::BackendFailureReport {
         failures: failures.collect(),
+        rejections: rejections.collect(),
         skipped_nodes,
     }))
 }
@@ -206,6 +217,14 @@ fn request_to_api(origin: SampleOrigin, sample: RequestSample) -> api::RequestSa
         request_id: sample.request_id,
         trace_id: sample.trace_id,
         backends: sample.backends.into_iter().map(call_to_api).collect(),
+        rejection: sample.rejection.map(rejection_to_api),
+    }
+}
+
+fn rejection_to_api(reason: RejectionReason) -> api::GatewayRejection {
+    api::GatewayRejection {
+        reason: reason.name(),
+        title: reason.title().to_owned(),
     }
 }
 

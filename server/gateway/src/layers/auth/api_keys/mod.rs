@@ -20,7 +20,7 @@ use crate::config::{EndpointConfig, ServiceConfig};
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
 use crate::layers::qos::ratelimit::shared;
 use crate::layers::{BuildContext, Diagnostics, LayerBuildError};
-use crate::samples::wall_clock_ms;
+use crate::samples::{RejectionReason, wall_clock_ms};
 pub use options::ServiceOptions as ApiKeyOptions;
 use options::{EndpointOptions, ServiceOptions};
 pub use query_filter::filter_query_keys;
@@ -166,11 +166,11 @@ impl Responder for ApiKeyLayer {
     fn respond(&self, mut request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
         let now_ms = wall_clock_ms();
         let Some(FoundKey { key, configured }) = self.find_key(&mut request, now_ms) else {
-            return unauthorized();
+            return unauthorized(RejectionReason::ApiKey);
         };
         let Some(role) = self.matching_role(&key) else {
             key.record_request(now_ms, true);
-            return unauthorized();
+            return unauthorized(RejectionReason::ApiKeyRole);
         };
         if let Some(header) = &self.keys.service.role_header {
             request.parts.headers.insert(header, role);
@@ -185,10 +185,10 @@ impl Responder for ApiKeyLayer {
 }
 
 /// A missing key, an unknown one and a wrong role get the same response, as in KrakenD.
-fn unauthorized() -> BoxFuture<'static, Response<GatewayBody>> {
+fn unauthorized(reason: RejectionReason) -> BoxFuture<'static, Response<GatewayBody>> {
     let mut response = Response::new(GatewayBody::full(""));
     *response.status_mut() = StatusCode::UNAUTHORIZED;
-    ready(response).boxed()
+    ready(reason.mark(response)).boxed()
 }
 
 impl Responder for RoleHeaderFilter {

@@ -3,8 +3,9 @@
 use http::{Response, StatusCode};
 
 use crate::exchange::GatewayBody;
+use crate::samples::RejectionReason;
 
-/// Why a token was rejected. The reason is only logged: clients get nothing but the status.
+/// Why a token was rejected. The reason is logged and sampled: clients get nothing but the status.
 #[derive(Debug, thiserror::Error)]
 pub enum TokenError {
     #[error("there is no token")]
@@ -51,6 +52,26 @@ impl TokenError {
             TokenError::Role | TokenError::Scope => StatusCode::FORBIDDEN,
             _ => StatusCode::UNAUTHORIZED,
         };
-        response
+        self.rejection_reason().mark(response)
+    }
+
+    fn rejection_reason(&self) -> RejectionReason {
+        match self {
+            Self::NoToken => RejectionReason::TokenMissing,
+            Self::Malformed
+            | Self::Json(_)
+            | Self::Extension
+            | Self::ClaimType(_)
+            | Self::InvalidHeaderValue(_) => RejectionReason::TokenMalformed,
+            Self::Algorithm(_) => RejectionReason::TokenAlgorithm,
+            Self::UnknownKey(_) => RejectionReason::TokenKey,
+            Self::Signature => RejectionReason::TokenSignature,
+            Self::Issuer => RejectionReason::TokenIssuer,
+            Self::Audience => RejectionReason::TokenAudience,
+            Self::NotYetValid => RejectionReason::TokenNotYetValid,
+            Self::Expired => RejectionReason::TokenExpired,
+            Self::Revoked => RejectionReason::TokenRevoked,
+            Self::Expression | Self::Role | Self::Scope => RejectionReason::TokenClaims,
+        }
     }
 }

@@ -44,6 +44,7 @@ use crate::exchange::{
     Responder,
 };
 use crate::layers::{AccessLogErrors, BuildContext, LayerBuildError, PrefixedLog};
+use crate::samples::RejectionReason;
 
 /// Lower bound on the timeout of the service's script. That script gets the longest timeout of any endpoint, because it may read
 /// that endpoint's request bodies.
@@ -173,7 +174,8 @@ impl LuaEndpointLayer {
     }
 
     fn error_response(&self, error: &BackendCallError) -> Response<GatewayBody> {
-        let mut response = Response::new(GatewayBody::full(""));
+        let reason = (error.rejection_reason()).unwrap_or(RejectionReason::ExtraConfig);
+        let mut response = reason.mark(Response::new(GatewayBody::full("")));
         AccessLogErrors::new([error]).attach_to(&mut response);
         *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
         // A service-level script cannot set the status.

@@ -2,10 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use http::{Response, StatusCode};
 use serde_json::{Map, Value};
 
 use crate::config::parse_duration;
-use crate::layers::Diagnostics;
+use crate::encoding::render;
+use crate::exchange::GatewayBody;
+use crate::layers::{AccessLogErrors, Diagnostics};
+use crate::samples::RejectionReason;
 
 /// KrakenD's error message, including its misspelling, because clients may match on it.
 pub const RATE_LIMIT_MESSAGE: &str = "rate limit exceded";
@@ -13,6 +17,19 @@ pub const RATE_LIMIT_MESSAGE: &str = "rate limit exceded";
 /// A response extension for a request that a rate limit has rejected. The shared limits before it then return their tokens.
 #[derive(Clone, Copy, Debug)]
 pub struct RateLimited;
+
+/// The 429 of a client's limit, or the 503 of the limit for all clients. KrakenD adds its own headers only to responses from its
+/// endpoints, so this one has none.
+pub fn limit_response(status: StatusCode) -> Response<GatewayBody> {
+    let reason = match status {
+        StatusCode::TOO_MANY_REQUESTS => RejectionReason::ClientRateLimit,
+        _ => RejectionReason::RateLimit,
+    };
+    let mut response = reason.mark(render::empty(status));
+    response.extensions_mut().insert(RateLimited);
+    AccessLogErrors::new([RATE_LIMIT_MESSAGE]).attach_to(&mut response);
+    response
+}
 
 /// A token bucket's refill interval and capacity.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -10,14 +10,12 @@ use http::{HeaderName, Response, StatusCode};
 use quick_cache::sync::Cache;
 use serde_json::Value;
 
-use super::bucket::{
-    BucketRate, RATE_LIMIT_MESSAGE, RateLimitOptionReader, RateLimited, TokenBucket,
-};
+use super::bucket::{BucketRate, RateLimitOptionReader, TokenBucket, limit_response};
 use super::proxy::capacity_or_default;
 use crate::config::feature_schemas::ENDPOINT_RATE_LIMIT;
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
 use crate::header_values;
-use crate::layers::{AccessLogErrors, BuildContext, Diagnostics, LayerBuildError, OptionNames};
+use crate::layers::{BuildContext, Diagnostics, LayerBuildError, OptionNames};
 
 /// Maximum number of clients that one limit tracks. Beyond that, clients that were seen only once are evicted first.
 const MAX_CLIENTS: usize = 200_000;
@@ -233,12 +231,7 @@ impl Responder for RateLimitLayer {
         let Some(status) = self.buckets.rejection_status(&request, Instant::now()) else {
             return self.next.respond(request);
         };
-        // KrakenD adds its own headers only to responses from its endpoints, so this one has none.
-        let mut response = Response::new(GatewayBody::full(""));
-        *response.status_mut() = status;
-        response.extensions_mut().insert(RateLimited);
-        AccessLogErrors::new([RATE_LIMIT_MESSAGE]).attach_to(&mut response);
-        ready(response).boxed()
+        ready(limit_response(status)).boxed()
     }
 }
 

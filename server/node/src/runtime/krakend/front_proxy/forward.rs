@@ -9,6 +9,7 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
 use http_body_util::{Either, Empty, Full};
 use hyper::body::Body;
+use krakend_gateway::samples::RejectionReason;
 use krakend_gateway::{HttpExchangeError, IncomingBody, ResponseBody};
 
 use super::headers::{prepare_request, strip_hop_by_hop};
@@ -63,6 +64,7 @@ async fn forward(
             Err(_) => {
                 // KrakenD's own 401 has no body either.
                 tracker.set_status(StatusCode::UNAUTHORIZED);
+                tracker.set_rejection(RejectionReason::TokenRevoked);
                 let mut response = Response::new(Either::Right(Full::default()));
                 *response.status_mut() = StatusCode::UNAUTHORIZED;
                 return response;
@@ -150,12 +152,14 @@ fn error_response(
     error: &HttpExchangeError,
 ) -> Response<FrontProxyBody> {
     if error.is_unsent() {
+        tracker.set_rejection(RejectionReason::Restarting);
         return retry_later(tracker, "the gateway is restarting");
     }
     if let Some(cause) = error.request_body_error() {
         return local_response(tracker, cause.status(), &cause.to_string());
     }
     tracing::warn!(target: "gateway", error = error as &dyn std::error::Error, "the gateway aborted a request");
+    tracker.set_rejection(RejectionReason::Aborted);
     local_response(
         tracker,
         StatusCode::BAD_GATEWAY,
@@ -170,8 +174,10 @@ fn unavailable(
 ) -> Response<FrontProxyBody> {
     let mut tracker = RequestTracker::begin(&state.statistics, None, head, peer.ip());
     if state.is_configured() {
+        tracker.set_rejection(RejectionReason::Restarting);
         retry_later(&mut tracker, "the gateway is restarting")
     } else {
+        tracker.set_rejection(RejectionReason::NoConfiguration);
         retry_later(&mut tracker, "this node has no configuration yet")
     }
 }

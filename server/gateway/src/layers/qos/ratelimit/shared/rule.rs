@@ -10,8 +10,8 @@ use super::client::{ClientId, ClientIdentifier};
 use super::options::LimitOptions;
 use super::quota::Quota;
 use crate::exchange::{ClientRequest, GatewayBody, Responder};
-use crate::layers::qos::ratelimit::bucket::{RATE_LIMIT_MESSAGE, RateLimited};
-use crate::layers::{AccessLogErrors, BuildContext};
+use crate::layers::BuildContext;
+use crate::layers::qos::ratelimit::bucket::{RateLimited, limit_response};
 use crate::limits::{LimitScope, LimitedClient, SharedLimiter, TokenOrigin};
 
 /// A limit for each client, one for all of them, or both.
@@ -189,18 +189,15 @@ fn rejection(
     decision: Option<Decision>,
     is_per_client: bool,
 ) -> Response<GatewayBody> {
-    let mut response = Response::new(GatewayBody::full(""));
-    *response.status_mut() = if is_per_client {
+    let mut response = limit_response(if is_per_client {
         StatusCode::TOO_MANY_REQUESTS
     } else {
         StatusCode::SERVICE_UNAVAILABLE
-    };
+    });
     // Waiting does not help a request that lacks an identity.
     if let Some(decision) = decision {
         quota.add_headers(decision, response.headers_mut());
     }
-    response.extensions_mut().insert(RateLimited);
-    AccessLogErrors::new([RATE_LIMIT_MESSAGE]).attach_to(&mut response);
     response
 }
 
