@@ -94,7 +94,7 @@ pub struct Node {
     /// back by itself. Absent for a node that was stopped while it had one.
     #[serde(default)]
     pub free_version_since: Option<String>,
-    /// Over the last complete sample; absent without one.
+    /// Over the last complete sample; absent without one of the last three minutes.
     pub requests_per_s: Option<f64>,
     pub errors_per_s: Option<f64>,
     pub latency_p99_ms: Option<f64>,

@@ -55,8 +55,8 @@ pub use command::{
 pub use event::{ClusterEvent, EventKind};
 pub use health::{
     EndpointReader, EndpointSet, HealthFinding, HealthLimits, HealthReport, HealthSymptom,
-    LiveStatisticsReader, OUTAGE_SHARE, REMOVED_ENDPOINT_VERSIONS, Refusal, check_health,
-    had_traffic_before,
+    LiveStatisticsReader, OUTAGE_SHARE, REMOVED_ENDPOINT_VERSIONS, Refusal, SILENCE_TIMEOUT_MS,
+    check_health, had_traffic_before,
 };
 pub use idempotency::IdempotencyRecord;
 pub use ids::{Digest, DigestError, FleetName, FleetNameError, ManagerId, NodeId, TokenId};

@@ -1,19 +1,27 @@
 //! Detects problems that node liveness alone would hide: 5xx responses, 4xx responses that began with a configuration version, a
 //! drop in traffic, gateways that restart unexpectedly, and nodes that serve but report no statistics. The only inputs are the
 //! statistics, the versions, the events and the stored incidents.
+//!
+//! Clients cause 4xx responses too, so each rule about them needs other evidence of an outage:
+//!
+//! | module | evidence |
+//! | --- | --- |
+//! | `rejections` | they began with a version |
+//! | `unserved` | an endpoint has lost its successes |
+//! | `refusing_fleets` | the whole fleet has lost its successes |
+//! | `refusing_nodes` | other nodes serve the same requests |
 
 mod canary_onset;
 mod crash_loops;
 mod failing_nodes;
 mod failures;
-mod handshakes;
 mod live_onset;
 mod lockouts;
 mod onset;
 mod recent_counts;
 mod refusals;
+mod refusing_fleets;
 mod refusing_nodes;
-mod rejecting_fleets;
 mod rejections;
 mod removed_endpoints;
 mod restarts;
@@ -44,7 +52,7 @@ pub const OUTAGE_SHARE: f64 = 0.1;
 /// How many recent minutes are searched for failing requests and restarts.
 const LOOKBACK_MINUTES: u64 = 10;
 /// An active node that reports no statistics for this long counts as silent.
-const SILENCE_TIMEOUT_MS: u64 = 3 * MINUTE_MS;
+pub const SILENCE_TIMEOUT_MS: u64 = 3 * MINUTE_MS;
 
 /// Thresholds at which a problem is reported. `None` or 0 disables a check.
 #[derive(Clone, Copy, Debug, PartialEq)]

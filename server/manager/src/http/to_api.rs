@@ -3,8 +3,8 @@
 use krakend_api as api;
 use krakend_domain::{
     ClusterEvent, ClusterState, EventKind, FileDrift, GatewayKind, LatencySketch, LicenseClaims,
-    LicenseState, LicenseStatus, NodeRecord, NodeState, SampleSummary, TokenRole, VersionRecord,
-    VersionStatus,
+    LicenseState, LicenseStatus, NodeRecord, NodeState, SILENCE_TIMEOUT_MS, SampleSummary,
+    TokenRole, VersionRecord, VersionStatus,
 };
 
 use super::{ApiContext, auth::access::ApiCaller};
@@ -29,10 +29,12 @@ pub fn role(role: TokenRole) -> api::Role {
 pub fn node(api: &ApiContext, state: &ClusterState, node: &NodeRecord) -> api::Node {
     let desired = Some(state.order(node).version).filter(|it| *it > 0);
     let recent = state.recent_samples(node.id);
-    let is_inactive = !matches!(node.state, NodeState::Active);
+    let is_current = node.state == NodeState::Active
+        && (node.reported_until_ms)
+            .is_none_or(|it| crate::clock::group_time_ms(state) < it + SILENCE_TIMEOUT_MS);
     let last = recent
         .and_then(|recent| recent.back())
-        .filter(|_| !is_inactive);
+        .filter(|_| is_current);
     let applied = node.applied.as_ref();
     let duplicate = super::alarms::duplicate_ids::find(api, node.id);
     let contact_age_ms = api.nodes.sessions.last_message_age_ms(node.id);
