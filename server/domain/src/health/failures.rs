@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::live_onset::{counts_since_recent_onset, has_ended, has_failed_since};
+use super::live_onset::{end_of_last_healthy_step, has_ended, has_failed_since};
 use super::onset::FailureOnset;
 use super::recent_counts::{CountedSeries, FailureClass, MinuteCounts, RequestCounts};
 use super::removed_endpoints::ServedEndpoints;
@@ -14,9 +14,7 @@ use super::{FleetHealthCheck, HealthFinding, HealthSymptom, LOOKBACK_MINUTES, OU
 use crate::series::{
     LIVE_WINDOW_MS, MINUTE_MS, NO_ROUTE, PackedWindow, SeriesKind, SeriesName, align_down,
 };
-use crate::{
-    Incident, IncidentSeverity, IncidentStatus, IncidentSubject, LiveStatisticsSnapshot, Millis,
-};
+use crate::{Incident, IncidentSeverity, IncidentStatus, IncidentSubject, Millis};
 
 /// Maximum number of endpoints, of backends and of nodes reported per fleet. Those with an open incident come first.
 pub(super) const MAX_FINDINGS_PER_KIND: usize = 10;
@@ -36,7 +34,7 @@ pub(super) struct Failure {
     pub symptom: HealthSymptom,
     pub counts: RequestCounts,
     pub is_open: bool,
-    /// When the failures began, if that is recent.
+    /// When the failures may have begun, if they showed recently. A quiet series may have been broken since its last success.
     recent_start_ms: Option<Millis>,
     /// When the incident was opened, if it is open and not silenced.
     notified_ms: Option<Millis>,
@@ -146,23 +144,7 @@ impl FleetHealthCheck<'_> {
             blamed.extend(finding.as_ref().and_then(|it| it.version));
             out.extend(finding);
         }
-        // In a quiet fleet, an earlier version's failures can hide that the totals got worse with a later one.
-        let newest_blamed = out[first_finding..]
-            .iter()
-            .filter_map(|it| it.version)
-            .filter(|it| !self.state.is_repaired(self.fleet, *it))
-            .max();
-        for finding in &mut out[first_finding..] {
-            let is_undone = |it| {
-                !self.state.version_status(self.fleet, it).is_accepted()
-                    || self.state.is_repaired(self.fleet, it)
-            };
-            if matches!(finding.symptom, HealthSymptom::Fleet { .. })
-                && finding.version.is_some_and(is_undone)
-            {
-                finding.version = newest_blamed;
-            }
-        }
+        self.align_fleet_version(&mut out[first_finding..]);
     }
 
     /// Drops the new failures that are already over, as those are that the limit on findings held back during an outage. Moves the
@@ -189,12 +171,9 @@ impl FleetHealthCheck<'_> {
         for (name, failure) in failures.iter_mut().filter(|it| !it.1.is_open) {
             let (name, class) = (*name, failure.symptom.failure_class());
             let series = CountedSeries { name, class };
-            if let Some(start_ms) = &mut failure.recent_start_ms
-                && live.complete_from_ms() <= *start_ms
-            {
-                let mut steps = live.fleet_windows().filter(|it| it.0.start >= *start_ms);
-                let first = steps.find(|it| series.counts_in(it.1).error_rate() >= limit / 2.0);
-                *start_ms = first.map_or(*start_ms, |it| it.0.start);
+            if let Some(start_ms) = &mut failure.recent_start_ms {
+                *start_ms =
+                    end_of_last_healthy_step(live, series, *start_ms, limit).unwrap_or(*start_ms);
             }
         }
     }
@@ -283,37 +262,13 @@ impl FleetHealthCheck<'_> {
         };
         let version = version.max(incident.and_then(|_| self.reintroducing_version(&onset)));
         let mut symptom = failure.symptom;
-        let current = self.counts_since_onset(series, limit, incident);
+        let current = self.outage_counts(series, limit, incident);
         if let Some(counts) =
             current.filter(|it| it.error_rate() > rate && (rate >= OUTAGE_SHARE || is_critical))
         {
             symptom.set_counts(counts);
         }
         Some(self.finding(since_ms, version, symptom))
-    }
-
-    /// The counts of failures that began recently, without the successes before them. A follower or a new leader lacks
-    /// the steps, and takes the stored value.
-    fn counts_since_onset(
-        &self,
-        series: CountedSeries<'_>,
-        limit: f64,
-        incident: Option<&Incident>,
-    ) -> Option<RequestCounts> {
-        let has_onset = |live: &&LiveStatisticsSnapshot| {
-            incident.is_none_or(|it| live.complete_from_ms() <= it.opened_ms)
-        };
-        if let Some(live) = self.live.filter(has_onset) {
-            return counts_since_recent_onset(live, series, limit, self.now);
-        }
-        let worst = incident
-            .filter(|it| self.now < it.started_ms + 2 * MINUTE_MS)?
-            .worst?;
-        Some(RequestCounts {
-            total: worst.total?,
-            failed: worst.count,
-            ..RequestCounts::default()
-        })
     }
 
     /// Whether a series has failed again since its recovery began. Returns `None` if only the minutes are known, and have failures.
@@ -380,7 +335,10 @@ impl FleetHealthCheck<'_> {
             is_open: open.is_some(),
             recent_start_ms: Some(minutes.oldest_failure_age_ms(rate / 2.0))
                 .filter(|it| *it <= RECENT_START_MS)
-                .map(|it| self.minute - it),
+                .map(|it| {
+                    self.minute
+                        .saturating_sub(minutes.age_after_last_requests_ms(it))
+                }),
             notified_ms: open
                 .filter(|it| self.state.silence(it, self.now).is_none())
                 .map(|it| it.opened_ms),

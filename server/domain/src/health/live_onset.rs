@@ -144,6 +144,23 @@ pub(super) fn has_failed_since(
         .then(|| windows.any(|it| series.counts_in(it.1).error_rate() >= limit / 2.0))
 }
 
+/// The end of the last interval with requests before the first one from `since_ms` on that came close to the error rate `limit`.
+pub(super) fn end_of_last_healthy_step(
+    live: &LiveStatisticsSnapshot,
+    series: CountedSeries<'_>,
+    since_ms: Millis,
+    limit: f64,
+) -> Option<Millis> {
+    let steps = live
+        .fleet_windows()
+        .map(|it| (it.0, series.counts_in(it.1)));
+    let steps: Vec<_> = steps.filter(|it| it.1.total > 0).collect();
+    let first_failing = steps
+        .iter()
+        .position(|it| it.0.start >= since_ms && it.1.error_rate() >= limit / 2.0)?;
+    Some(steps[..first_failing].last()?.0.end)
+}
+
 /// Whether so many of the newest requests stayed well below `limit` that failures at `rate` would have shown.
 pub(super) fn has_ended(
     live: &LiveStatisticsSnapshot,

@@ -18,6 +18,7 @@ mod failures;
 mod live_onset;
 mod lockouts;
 mod onset;
+mod outage_share;
 mod recent_counts;
 mod refusals;
 mod refusing_fleets;

@@ -7,7 +7,7 @@ use super::recent_counts::{CountedSeries, ENOUGH_REQUESTS, FailureClass, Request
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::version_timeline::TOTAL;
-use super::{FleetHealthCheck, HealthSymptom};
+use super::{FleetHealthCheck, HealthFinding, HealthSymptom};
 use crate::series::{
     LIVE_WINDOW_MS, MINUTE_MS, SeriesKind, SeriesName, TieredWindowKey, WindowTier, align_down,
 };
@@ -178,6 +178,39 @@ impl FleetHealthCheck<'_> {
             (0, _) => blamed.contains(&version.number),
         };
         is_introduced.then_some(version.number)
+    }
+
+    /// Gives the fleet's finding the version of the other findings, where the totals alone do not show it.
+    pub(super) fn align_fleet_version(&self, findings: &mut [HealthFinding]) {
+        let Some((fleet, others)) = findings.split_first_mut() else {
+            return;
+        };
+        let HealthSymptom::Fleet { worst, .. } = &fleet.symptom else {
+            return;
+        };
+        let is_repaired = |number| self.state.is_repaired(self.fleet, number);
+        fleet.version = match fleet.version {
+            // In a quiet fleet, an earlier version's failures can hide that the totals got worse with a later one.
+            Some(own) => {
+                let is_undone =
+                    is_repaired(own) || !self.state.version_status(self.fleet, own).is_accepted();
+                let candidates = others.iter().filter_map(|it| it.version).chain([own]);
+                if is_undone {
+                    candidates.filter(|it| !is_repaired(*it)).max()
+                } else {
+                    Some(own)
+                }
+            }
+            // Timeouts show late, and the totals look healthy until then.
+            None => others.iter().find_map(|it| match &it.symptom {
+                HealthSymptom::Endpoint { name, .. }
+                    if Some(name) == worst.as_ref() && it.since_ms == fleet.since_ms =>
+                {
+                    it.version
+                }
+                _ => None,
+            }),
+        };
     }
 
     fn served_before(&self, number: u64) -> impl Iterator<Item = &VersionRecord> {

@@ -221,6 +221,12 @@ impl MinuteCounts {
             * MINUTE_MS
     }
 
+    /// The age of the oldest minute in the run without requests that precedes the minute of `age_ms`, or else `age_ms`.
+    pub fn age_after_last_requests_ms(&self, age_ms: u64) -> u64 {
+        let older = self.0.iter().skip((age_ms / MINUTE_MS) as usize + 1);
+        age_ms + older.take_while(|it| it.total == 0).count() as u64 * MINUTE_MS
+    }
+
     pub fn has_failures(&self) -> bool {
         self.0.iter().any(|it| it.failed > 0)
     }

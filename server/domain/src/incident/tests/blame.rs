@@ -58,7 +58,7 @@ fn timeouts_are_blamed_on_a_version_only_if_their_requests_began_after_it() {
         leader.serve(3 * MINUTE_MS, timeouts);
         let incident = leader.only_incident("endpoint-failing");
         assert_eq!(incident.version, expected, "{timeout_s} {hang_before_s}");
-        assert_eq!(leader.only_incident("requests-failing").version, None);
+        assert_eq!(leader.only_incident("requests-failing").version, expected);
     }
 }
 

@@ -43,6 +43,21 @@ fn an_outage_that_begins_in_the_minute_in_which_others_were_reported_gets_its_ow
 }
 
 #[test]
+fn an_endpoint_that_is_first_called_late_in_an_outage_is_no_new_outage() {
+    for uncalled_ms in [4 * STEP_MS, 3 * MINUTE_MS] {
+        let mut leader = SimulatedLeader::new();
+        leader.serve(3 * MINUTE_MS, traffic(&[("/pay", 10, 0)]));
+        leader.serve(uncalled_ms, traffic(&ALL_FAIL[..4]));
+        leader.serve(3 * MINUTE_MS, traffic(ALL_FAIL));
+        assert_eq!(
+            leader.incidents("endpoint-failing").len(),
+            3,
+            "{uncalled_ms}"
+        );
+    }
+}
+
+#[test]
 fn a_repair_opens_incidents_only_for_the_endpoints_that_still_fail() {
     // `/4` gets no requests after the repair.
     const REPAIRED: &[(&str, u64, u64)] =
@@ -77,6 +92,22 @@ fn the_successes_from_before_an_outage_do_not_lower_its_share() {
             let worst = leader.only_incident(kind).worst.expect("a value");
             assert_eq!(Some(worst.count), worst.total, "{kind} at second {second}");
         }
+    }
+}
+
+#[test]
+fn the_share_of_a_quiet_endpoint_s_outage_does_not_fall_as_it_lasts() {
+    let mut leader = SimulatedLeader::new();
+    leader.serve(10 * MINUTE_MS + 3 * STEP_MS, traffic(&[("/quiet", 3, 0)]));
+    leader.serve(2 * MINUTE_MS, traffic(&[("/quiet", 0, 3)]));
+    for step in 0..24 {
+        leader.serve(STEP_MS, traffic(&[("/quiet", 0, 3)]));
+        let findings = leader.health().findings;
+        let values: Vec<_> = findings.iter().map(|it| it.symptom.value()).collect();
+        assert!(
+            !values.is_empty() && values.iter().all(|it| Some(it.count) == it.total),
+            "{step}: {values:?}"
+        );
     }
 }
 
