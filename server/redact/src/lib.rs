@@ -62,8 +62,17 @@ pub fn redact_url_pattern(pattern: &str) -> String {
                 .split([',', '_', '-', '.'])
                 .all(|it| is_word(it) || is_number(it))
     };
+    let is_key_name = |name: &str| {
+        ["key", "pin", "sig"]
+            .iter()
+            .any(|it| name.eq_ignore_ascii_case(it))
+    };
     let parameters = query.split('&').map(|it| match it.split_once('=') {
-        Some((name, value)) if !is_plain(value) => format!("{name}={}", placeholder(None)),
+        Some((name, value))
+            if !is_plain(value) || (is_key_name(name) && !value.starts_with('{')) =>
+        {
+            format!("{name}={}", placeholder(None))
+        }
         None if !is_plain(it) => placeholder(None),
         _ => it.to_owned(),
     });

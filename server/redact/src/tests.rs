@@ -173,10 +173,11 @@ fn what_is_no_secret_stays_readable() {
 fn a_url_pattern_keeps_only_plain_query_values() {
     let plain = "/a/{id}?action=list&page=2&id={id}&fields=name,created_at&all";
     assert_eq!(crate::redact_url_pattern(plain), plain);
-    let redacted = crate::redact_url_pattern("/a?appid=MYAPP&code=a1b2&api_key=word&n=123456");
+    let redacted =
+        crate::redact_url_pattern("/a?appid=MYAPP&code=a1b2&api_key=word&n=123456&key=word");
     assert_eq!(
         redacted.replace("=(hidden secret)", ""),
-        "/a?appid&code&api_key&n"
+        "/a?appid&code&api_key&n&key"
     );
     let without_values = crate::redact_url_pattern("/a?wsdl&Zx81kQ");
     assert_eq!(without_values, "/a?wsdl&(hidden secret)");
