@@ -4,8 +4,11 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 use jepsen_like_tests::browser::Browser;
+use jepsen_like_tests::http::HttpRequest;
+use serde_json::json;
 
 use crate::destinations::WebhookReceiver;
+use crate::group::TIMEOUT;
 use crate::incidents::publish_broken_endpoint;
 use crate::page::{self, DashboardPage, screenshot_dir};
 use crate::test_fleet::TestFleet;
@@ -99,6 +102,24 @@ async fn silence_an_incident_and_roll_back(page: &DashboardPage<'_>, dir: &Path)
     page.screenshot_and_audit(dir, "incident-timeline").await
 }
 
+async fn find_a_rejection(page: &DashboardPage<'_>, dir: &Path, fleet: &TestFleet) -> Result<()> {
+    let mut document = fleet.document("guarded");
+    document["extra_config"]["security/bot-detector"] = json!({"deny": ["crawler"]});
+    fleet.publish(&document, "--wait", 0).await?;
+    let request = HttpRequest::get("/broken").header("user-agent", "crawler");
+    ensure!(request.send(fleet.pool.public(0), TIMEOUT).await?.status == 403);
+    page.open("/requests", "Incidents").await?;
+    page.wait_for_match(
+        "[data-testid=causes]",
+        "Gateway: the bot detector.*1 request .* got 403",
+    )
+    .await?;
+    page.click("open-request").await?;
+    page.wait_for_match("[data-testid=details]", "Rejected the bot detector")
+        .await?;
+    page.screenshot_and_audit(dir, "rejected-request").await
+}
+
 async fn run_all_checks(page: &DashboardPage<'_>, dir: &Path, fleet: &TestFleet) -> Result<()> {
     let webhook = WebhookReceiver::start().await?;
     page.sign_in().await?;
@@ -114,6 +135,7 @@ async fn run_all_checks(page: &DashboardPage<'_>, dir: &Path, fleet: &TestFleet)
     page.click("confirm").await?;
     page.wait_for_match("[aria-label=Destinations]", "No destinations yet")
         .await?;
+    find_a_rejection(page, dir, fleet).await?;
     page.assert_accessible()
 }
 

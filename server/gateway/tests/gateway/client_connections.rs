@@ -9,6 +9,7 @@ use http_body_util::{BodyExt as _, Empty};
 use hyper::Request;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use krakend_gateway::ConnectionLimits;
+use krakend_gateway::samples::{RejectionReason, SampleDetail, SampleOptions, SampleQuery};
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
@@ -155,6 +156,11 @@ async fn beyond_the_connection_limit_health_is_served_and_requests_are_rejected(
     };
     let endpoint = json!({"timeout": "1h", "backend": [{"url_pattern": "/held"}]});
     let gateway = TestGateway::with_limits(limits, &json!({}), backend.address, endpoint);
+    let sampler = gateway.statistics.sampler();
+    sampler.enable(SampleOptions {
+        detail: SampleDetail::Off,
+        slow_threshold: Duration::MAX,
+    });
     let mut held = vec![gateway.write(GET).await, gateway.write(GET).await];
     eventually("both are served", || backend.request_count() == 2).await;
     for _ in 0..2 * limits.max_excess_connections() {
@@ -167,6 +173,12 @@ async fn beyond_the_connection_limit_health_is_served_and_requests_are_rejected(
     for part in ["HTTP/1.1 503", "Retry-After: 1", "max_connections"] {
         assert!(rejected.contains(part), "{rejected}");
     }
+    let counts = sampler.search(&SampleQuery::default()).rejections;
+    let counts: Vec<_> = counts
+        .iter()
+        .map(|it| (it.cause.reason, it.count))
+        .collect();
+    assert_eq!(counts, [(RejectionReason::MaxConnections, 1)]);
 
     held.clear();
     let open_connections = || gateway.statistics.snapshot().open_connections;

@@ -44,9 +44,12 @@ fn an_outage_that_begins_in_the_minute_in_which_others_were_reported_gets_its_ow
 
 #[test]
 fn an_endpoint_that_is_first_called_late_in_an_outage_is_no_new_outage() {
-    for uncalled_ms in [4 * STEP_MS, 3 * MINUTE_MS] {
+    for (before, uncalled_ms) in [
+        (&[("/pay", 10, 0)], 4 * STEP_MS),
+        (&[("/1", 10, 0)], 3 * MINUTE_MS),
+    ] {
         let mut leader = SimulatedLeader::new();
-        leader.serve(3 * MINUTE_MS, traffic(&[("/pay", 10, 0)]));
+        leader.serve(3 * MINUTE_MS, traffic(before));
         leader.serve(uncalled_ms, traffic(&ALL_FAIL[..4]));
         leader.serve(3 * MINUTE_MS, traffic(ALL_FAIL));
         assert_eq!(
