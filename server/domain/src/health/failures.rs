@@ -97,9 +97,15 @@ impl FleetHealthCheck<'_> {
             })
             .collect();
         let limit = self.limits.individual_error_rate;
-        let is_outage = failures
-            .iter()
-            .any(|(_, it)| self.limits.is_exceeded(it.counts, limit));
+        let is_outage = failures.iter().any(|(name, it)| {
+            let series = CountedSeries {
+                name: *name,
+                class: FailureClass::ServerError,
+            };
+            let since_onset = limit.and_then(|limit| self.outage_counts(series, limit, None));
+            (since_onset.into_iter().chain([it.counts]))
+                .any(|it| self.limits.is_exceeded(it, limit))
+        });
         for kind in [SeriesKind::Endpoint, SeriesKind::Backend] {
             // Requests without a route never succeed, so their failures count only towards the fleet and the node.
             let candidates = of_kind(kind).filter(|((_, first, second), _)| {

@@ -196,16 +196,25 @@ pub fn had_traffic_before(state: &ClusterState, fleet: &FleetName, time_ms: Mill
     })
 }
 
-/// Whether most requests to an incident's endpoint failed in its way, in a minute that began well after `time_ms`.
+/// Whether most requests to an incident's endpoint or backend failed in its way, in a minute that began well after `time_ms`.
 pub(crate) fn has_failed_after(
     state: &ClusterState,
     incident: &Incident,
     time_ms: Millis,
     now: Millis,
 ) -> bool {
-    let (IncidentSubject::Endpoint { method, path }, Some(fleet)) =
-        (&incident.key.subject, &incident.key.fleet)
-    else {
+    let (name, class) = match &incident.key.subject {
+        IncidentSubject::Endpoint { method, path } => (
+            (SeriesKind::Endpoint, path.as_str(), method.as_str()),
+            FailureClass::of_endpoint_incident(&incident.key.kind),
+        ),
+        IncidentSubject::Backend { host, url_pattern } => (
+            (SeriesKind::Backend, host.as_str(), url_pattern.as_str()),
+            Some(FailureClass::ServerError),
+        ),
+        _ => return false,
+    };
+    let (Some(class), Some(fleet)) = (class, &incident.key.fleet) else {
         return false;
     };
     let starts =
@@ -217,10 +226,7 @@ pub(crate) fn has_failed_after(
             fleet,
         ))
     });
-    FailureClass::of_endpoint_incident(&incident.key.kind).is_some_and(|class| {
-        let name = (SeriesKind::Endpoint, path.as_str(), method.as_str());
-        windows.any(|it| CountedSeries { name, class }.counts_in(&it).error_rate() >= 0.5)
-    })
+    windows.any(|it| CountedSeries { name, class }.counts_in(&it).error_rate() >= 0.5)
 }
 
 /// When an active node last changed from one version to another. The version that a node gets when it joins is no change.

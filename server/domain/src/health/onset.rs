@@ -204,9 +204,13 @@ impl FleetHealthCheck<'_> {
             // Timeouts show late, and the totals look healthy until then.
             None => others.iter().find_map(|it| match &it.symptom {
                 HealthSymptom::Endpoint { name, .. }
-                    if Some(name) == worst.as_ref() && it.since_ms == fleet.since_ms =>
+                    if Some(name) == worst.as_ref()
+                        && it.since_ms.abs_diff(fleet.since_ms) <= MINUTE_MS =>
                 {
-                    it.version
+                    it.version.filter(|number| {
+                        let version = self.state.version(self.fleet, *number);
+                        version.is_some_and(|it| it.published_ms < fleet.since_ms + MINUTE_MS)
+                    })
                 }
                 _ => None,
             }),

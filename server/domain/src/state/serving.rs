@@ -20,6 +20,8 @@ use crate::{
 const RECOVERY_DETECTION_MS: u64 = 3 * MINUTE_MS;
 /// A version that restores removed endpoints ends their incident without waiting for statistics.
 const RESTORATION_DETECTION_MS: u64 = 30_000;
+/// The problems of a whole fleet that a version may end, although none was named for them.
+const FLEET_OUTAGE_KINDS: [&str; 2] = [REQUESTS_REFUSED_KIND, TRAFFIC_FALLEN_KIND];
 
 /// Whether the incident was going on when `version` was published, and that version or a later one may have ended it.
 fn may_have_ended(
@@ -43,10 +45,16 @@ fn may_have_ended(
         };
         return has_earlier_cause && since.any(may_have_restored);
     }
-    let is_unexplained = incident.version.is_none()
-        && incident.started_ms < published_ms
-        && (matches!(incident.key.subject, IncidentSubject::Endpoint { .. })
-            || [REQUESTS_REFUSED_KIND, TRAFFIC_FALLEN_KIND].contains(&incident.key.kind.as_str()));
+    let began_before = match incident.key.subject {
+        IncidentSubject::Endpoint { .. } => incident.started_ms < published_ms,
+        // A backend that this version added names no version, and its first failing minute may begin before the publication.
+        IncidentSubject::Backend { .. } => incident.opened_ms <= published_ms,
+        _ => {
+            incident.started_ms < published_ms
+                && FLEET_OUTAGE_KINDS.contains(&incident.key.kind.as_str())
+        }
+    };
+    let is_unexplained = incident.version.is_none() && began_before;
     match incident.status {
         IncidentStatus::Active => {
             let may_be_over = || !has_failed_after(state, incident, published_ms, now);

@@ -177,6 +177,29 @@ fn a_remedy_never_returns_to_a_version_that_served_during_a_problem_that_is_fixe
 }
 
 #[test]
+fn a_remedy_returns_to_a_version_with_partial_responses_only_if_they_persist() {
+    for (later_failed_calls, expected) in [(0, None), (30, Some(2))] {
+        let with_calls = |failed_backend_calls, endpoints| Traffic {
+            failed_backend_calls,
+            ..traffic(endpoints)
+        };
+        let mut leader = healthy_until(0);
+        leader.publish();
+        leader.serve(MINUTE_MS, with_calls(30, BOTH_HEALTHY));
+        assert_eq!(leader.only_incident("backend-failing").version, None);
+        leader.publish();
+        for step in 0..30 {
+            leader.serve(STEP_MS, with_calls(later_failed_calls, ONLY_A_FAILS));
+            let remedy = remedy_for(&leader, 3);
+            assert!(
+                remedy == expected || (remedy.is_none() && step < 12),
+                "step {step}: {remedy:?}"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_remedy_returns_to_the_fix_of_an_earlier_problem() {
     let mut leader = healthy_until(0);
     for endpoints in [ONLY_A_FAILS, BOTH_HEALTHY, BOTH_FAIL] {

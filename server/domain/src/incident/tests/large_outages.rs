@@ -61,6 +61,30 @@ fn an_endpoint_that_is_first_called_late_in_an_outage_is_no_new_outage() {
 }
 
 #[test]
+fn the_limit_of_three_applies_before_the_minutes_show_that_the_whole_fleet_fails() {
+    let mut leader = SimulatedLeader::new();
+    let healthy = &[
+        ("/1", 50, 0),
+        ("/2", 50, 0),
+        ("/3", 50, 0),
+        ("/4", 40, 0),
+        ("/pay", 30, 0),
+        ("/b", 200, 0),
+    ];
+    let failing = &[
+        ("/1", 0, 50),
+        ("/2", 0, 50),
+        ("/3", 0, 50),
+        ("/4", 0, 40),
+        ("/pay", 0, 30),
+        ("/b", 200, 0),
+    ];
+    leader.serve(3 * MINUTE_MS, traffic(healthy));
+    leader.serve(3 * MINUTE_MS, traffic(failing));
+    assert_eq!(leader.incidents("endpoint-failing").len(), 3);
+}
+
+#[test]
 fn a_repair_opens_incidents_only_for_the_endpoints_that_still_fail() {
     // `/4` gets no requests after the repair.
     const REPAIRED: &[(&str, u64, u64)] =
