@@ -27,6 +27,9 @@ pub struct StatsArgs {
     /// Length of the time range that ends now, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 3600, conflicts_with_all = ["from", "to"])]
     range_s: u64,
+    /// Like --range-s, with a unit, for example 10m or 12h
+    #[arg(long, value_name = "TIME", value_parser = krakend_settings::parse_duration, conflicts_with_all = ["range_s", "from", "to"])]
+    since: Option<u64>,
     /// Start time (RFC 3339), for example 2026-11-21T10:00:00Z, instead of --range-s
     #[arg(long)]
     from: Option<String>,
@@ -53,7 +56,10 @@ impl StatsArgs {
             Some(name_or_id) => Some(former_nodes::find_id(client, name_or_id).await?),
             None => None,
         };
-        let range = self.from.is_none().then(|| self.range_s.to_string());
+        let range = self
+            .from
+            .is_none()
+            .then(|| self.since.unwrap_or(self.range_s).to_string());
         // The API sorts rows by name unless `top` is set, so `--order` needs a limit.
         let top = self.top.or(self.order.is_some().then_some(2_000));
         let filter = StatisticsFilter {
