@@ -68,6 +68,9 @@ pub(super) fn title(incident: &Incident, subject: &str, value: Option<IncidentVa
         ),
         "nodes-crashing" => format!("nodes of fleet {subject} {} dying", tense("keep", "kept")),
         "statistics-silent" => format!("{nodes} sending no statistics"),
+        "nodes-unreachable" if incident.severity == IncidentSeverity::Critical => {
+            format!("{nodes} unreachable, and no other {is} in traffic")
+        }
         "nodes-unreachable" => format!("{nodes} unreachable"),
         "nodes-not-ready" => format!("{nodes} not ready"),
         "node-not-serving" => format!("{nodes} serving nothing"),
