@@ -209,7 +209,7 @@ async fn assert_rejections_have_a_reason(fleet: &TestFleet, reasons: [&str; 2]) 
     );
     let listed = fleet.run("failures --endpoint /token/{id}", 0).await?;
     ensure!(
-        listed.contains("Rejected by the gateway") && !listed.contains("/limited"),
+        listed.contains("Ended in the gateway") && !listed.contains("/limited"),
         "{listed}"
     );
     Ok(())

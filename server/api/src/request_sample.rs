@@ -75,7 +75,7 @@ pub struct RequestSample {
     pub trace_id: Option<String>,
     /// The failed calls, then the slow ones; at most four.
     pub backends: Vec<BackendCall>,
-    /// Null if a call failed, or the gateway did not reject the request.
+    /// Null if a backend is to blame, or the gateway did not reject the request.
     #[serde(default)]
     pub rejection: Option<GatewayRejection>,
 }

@@ -136,7 +136,7 @@ fn format_request(request: &api::RequestSample) -> String {
         text.extend(value.as_ref().map(|it| format!(", {label} {it}")));
     }
     if let Some(rejection) = &request.rejection {
-        text += &format!("\n    rejected by the gateway: {}", rejection.title);
+        text += &format!("\n    gateway: {}", rejection.title);
     }
     for call in &request.backends {
         let duration = call
@@ -204,7 +204,7 @@ fn format_rejections(rejections: &[api::RejectedRequests]) -> Option<String> {
             it.rejection.title.clone(),
         ]);
     }
-    (!rejections.is_empty()).then(|| format!("\nRejected by the gateway:\n{table}"))
+    (!rejections.is_empty()).then(|| format!("\nEnded in the gateway:\n{table}"))
 }
 
 fn format_skipped(nodes: &[api::SkippedNode]) -> Option<String> {

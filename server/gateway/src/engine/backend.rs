@@ -145,7 +145,7 @@ impl BackendProxy {
         mut deadline: tokio::time::Instant,
         mut retries: Option<&mut RetryState<'_>>,
     ) -> Result<ProxyResponse, BackendCallError> {
-        let recorder = BackendCallRecorder::new(&host.series, request.trace.take());
+        let recorder = BackendCallRecorder::new(&host.series, request.trace.clone());
         request.url = Some(self.url(host, &request)?);
         let mut call = self.next.call(request);
         let result = loop {

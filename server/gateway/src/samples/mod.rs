@@ -17,8 +17,8 @@ pub use failure_counter::{FailureCause, FailureCount};
 pub use log_matcher::LoggedFailure;
 pub use rejection::{Rejection, RejectionReason};
 pub use search::{SampleArchive, SampleQuery, SampleSearchResult};
-pub(crate) use trace::RequestOutcome;
 pub use trace::{BackendErrorSource, RequestTrace};
+pub(crate) use trace::{RequestOutcome, ServerWait};
 pub(crate) use types::printable;
 pub use types::{BackendCall, FailureKind, RequestSample};
 

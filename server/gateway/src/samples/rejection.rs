@@ -21,6 +21,8 @@ pub enum RejectionReason {
     TokenExpired,
     TokenRevoked,
     TokenClaims,
+    KeyServer,
+    TokenServer,
     ApiKey,
     ApiKeyRole,
     ClientRateLimit,
@@ -56,6 +58,8 @@ impl RejectionReason {
             Self::TokenExpired => "the token has expired",
             Self::TokenRevoked => "the token is revoked",
             Self::TokenClaims => "the token lacks a required role, scope or claim",
+            Self::KeyServer => "it ended while waiting for the key server (`jwk_url`)",
+            Self::TokenServer => "it ended while waiting for the token server (`token_url`)",
             Self::ApiKey => "the API key is missing, unknown, expired or revoked",
             Self::ApiKeyRole => "the API key lacks a required role",
             Self::ClientRateLimit => "the client is over its rate limit, or lacks the limit's key",
@@ -83,6 +87,11 @@ impl RejectionReason {
             .as_str()
             .unwrap_or_default()
             .to_owned()
+    }
+
+    /// Whether the reason explains a backend call's timeout too, because the call never left the gateway.
+    pub(super) fn precedes_failed_call(self) -> bool {
+        self == Self::TokenServer
     }
 
     /// Marks the response as the gateway's own, for the request's sample.

@@ -91,6 +91,30 @@ impl RequestIds {
     }
 }
 
+/// A wait for another server than a backend. If the request is cancelled or times out during it, its sample gets the reason.
+pub(crate) struct ServerWait<'t> {
+    trace: Option<&'t RequestTrace>,
+    reason: RejectionReason,
+}
+
+impl<'t> ServerWait<'t> {
+    pub fn begin(trace: Option<&'t RequestTrace>, reason: RejectionReason) -> Self {
+        Self { trace, reason }
+    }
+
+    pub fn end(mut self) {
+        self.trace = None;
+    }
+}
+
+impl Drop for ServerWait<'_> {
+    fn drop(&mut self) {
+        if let Some(trace) = self.trace {
+            trace.set_rejection(self.reason);
+        }
+    }
+}
+
 impl RequestSampler {
     /// Begins the trace of a request. `None` if the sampler has not been enabled.
     pub fn begin_trace(
@@ -221,7 +245,9 @@ impl RequestTrace {
             request_id: request_id
                 .map(|it| printable(&String::from_utf8_lossy(it.as_bytes()), MAX_ID_BYTES)),
             trace_id: self.ids.trace.as_ref().and_then(trace_id),
-            rejection: rejection.filter(|_| calls.iter().all(|it| it.failure.is_none())),
+            rejection: rejection.filter(|it| {
+                it.precedes_failed_call() || calls.iter().all(|it| it.failure.is_none())
+            }),
             backends: calls,
         };
         self.sampler.record(sample, may_be_logged);

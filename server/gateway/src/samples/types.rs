@@ -105,7 +105,7 @@ pub struct RequestSample {
     pub trace_id: Option<String>,
     /// The failed calls, then the slow ones.
     pub backends: Vec<BackendCall>,
-    /// Why the gateway itself rejected the request. `None` if a call failed.
+    /// Why the gateway itself rejected the request. `None` if a backend is to blame.
     pub rejection: Option<RejectionReason>,
 }
 

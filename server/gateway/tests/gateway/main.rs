@@ -30,6 +30,7 @@ mod rate_limits;
 mod raw;
 mod raw_http2;
 mod reference;
+mod rejection_reasons;
 mod rejections;
 mod route_options;
 mod router;

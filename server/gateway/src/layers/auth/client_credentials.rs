@@ -24,6 +24,7 @@ use crate::exchange::{
 };
 use crate::header_values;
 use crate::layers::{BuildContext, Diagnostics, LayerBuildError, PrefixedLog};
+use crate::samples::{RejectionReason, ServerWait};
 
 /// A token is treated as expired this much earlier, because it must still be valid when it reaches the backend.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(10);
@@ -164,6 +165,7 @@ impl ClientCredentialsLayer {
     ) -> Result<ProxyResponse, BackendCallError> {
         let requested_at = Instant::now();
         let mut header = self.cached_header(requested_at);
+        let wait = ServerWait::begin(request.trace.as_deref(), RejectionReason::TokenServer);
         if header.is_none() {
             self.token.wait_for_fetch().await;
             header = self.cached_header(requested_at);
@@ -175,6 +177,7 @@ impl ClientCredentialsLayer {
             let _ = self.token.fetch(requested_at, fetch, &self.log).await;
             header = self.cached_header(requested_at);
         }
+        wait.end();
         let Some(header) = header else {
             let status = http::StatusCode::INTERNAL_SERVER_ERROR;
             let rejection = RejectionError::new(status, "there is no token for the backend");

@@ -22,7 +22,7 @@ use crate::json::LazyJson;
 use crate::layers::failing::RejectAllLayer;
 use crate::layers::{BuildContext, Diagnostics, LayerBuildError, ReadFileFn};
 use crate::offload::Workers;
-use crate::samples::RejectionReason;
+use crate::samples::{RejectionReason, ServerWait};
 
 const OPTION_NAMES: [&str; 5] = ["alg", "kid", "typ", "full", "keys_to_sign"];
 
@@ -183,7 +183,9 @@ impl JwtSignerLayer {
         let signer = &self.signer;
         let key = (signer.source).signing_key(&signer.options.kid, signer.algorithm);
         // Load the key before calling any backend: without a key, the backend's response could not be delivered.
+        let wait = ServerWait::begin(request.trace.as_deref(), RejectionReason::KeyServer);
         let key = signer.key.get_or_try_init(|| key).await;
+        wait.end();
         key.map_err(|reason| rejection(StatusCode::UNAUTHORIZED, reason))?;
         let response = self.next.call(request).await;
         // KrakenD responds with 400 to any failure behind a signer.

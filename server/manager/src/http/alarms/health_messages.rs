@@ -68,7 +68,7 @@ pub(super) fn to_alarm(
         } => {
             let share = format_share(*abandoned, *requests);
             format!(
-                "{method} {path}: {share} clients give up before the response, in fleet {fleet}; a backend probably hangs for longer than they wait"
+                "{method} {path}: {share} clients give up before the response, in fleet {fleet}; a backend hangs for longer than they wait, or a server that the gateway calls first, such as the key server of a token check"
             )
         }
         HealthSymptom::Unauthorized {

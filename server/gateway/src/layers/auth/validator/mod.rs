@@ -27,6 +27,7 @@ use crate::config::{EndpointConfig, UrlPattern};
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, PathParams, Responder};
 use crate::layers::validation::cel::CelTokenRules;
 use crate::layers::{BuildContext, Diagnostics, LayerBuildError, PrefixedLog, ReadFileFn};
+use crate::samples::{RejectionReason, RequestTrace, ServerWait};
 use claims::{ClaimPath, JwtClaims};
 use error::TokenError;
 use options::ValidatorSettings;
@@ -149,13 +150,19 @@ fn claim_params(endpoint: &EndpointConfig) -> Vec<(ClaimPath, String)> {
 }
 
 impl JwtValidator {
-    async fn authorize(&self, headers: &HeaderMap) -> Result<JwtClaims, TokenError> {
+    async fn authorize(
+        &self,
+        headers: &HeaderMap,
+        trace: Option<&RequestTrace>,
+    ) -> Result<JwtClaims, TokenError> {
         let settings = &self.settings;
         let text = token::from_headers(headers, &settings.header, &settings.cookie)?;
         let token = UnverifiedToken::parse(text, settings.algorithm)?;
         let strategy = settings.key_id_strategy;
         let key_id = strategy.id_in_header(&token.header);
+        let wait = ServerWait::begin(trace, RejectionReason::KeyServer);
         let key = self.keys.verifying_key(strategy, &key_id).await;
+        wait.end();
         let key = key.ok_or_else(|| TokenError::UnknownKey(key_id.into_owned()))?;
         if !key.verify(settings.algorithm, token.signing_input, &token.signature) {
             return Err(TokenError::Signature);
@@ -233,7 +240,10 @@ impl JwtValidator {
 
     async fn handle(&self, mut request: Box<ClientRequest>) -> Response<GatewayBody> {
         let generation = self.access.generation();
-        let result = match self.authorize(&request.parts.headers).await {
+        let result = match self
+            .authorize(&request.parts.headers, request.trace.as_deref())
+            .await
+        {
             Ok(claims) => {
                 self.propagate_to_params(&claims, &mut request.params);
                 let propagated = self.propagate_to_headers(&claims, &mut request.parts.headers);
