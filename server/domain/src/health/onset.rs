@@ -254,7 +254,11 @@ impl FleetHealthCheck<'_> {
             it.key.fleet.as_ref() == Some(self.fleet) && it.was_open_at(version.published_ms)
         });
         incidents.any(|it| {
-            let Some(class) = FailureClass::of_endpoint_incident(&it.key.kind) else {
+            // A version that turns incomplete responses into errors has made things worse.
+            let class = FailureClass::of_endpoint_incident(&it.key.kind);
+            let Some(class) =
+                class.filter(|it| *it != FailureClass::Incomplete || *it == series.class)
+            else {
                 return false;
             };
             match &it.key.subject {

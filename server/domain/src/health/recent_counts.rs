@@ -26,6 +26,8 @@ pub(super) struct RequestCounts {
     pub rate_limited: u64,
     /// Responses with status 3xx, except 304. They count as successful unless they are measured.
     pub redirected: u64,
+    /// Responses with status 200 that lack a backend's data. They count as successful unless they are measured.
+    pub incomplete: u64,
     /// Requests whose client left before the response. After [`Self::measured_by`], all that were unserved in another way.
     pub abandoned: u64,
     pub failed: u64,
@@ -42,6 +44,7 @@ impl RequestCounts {
                 SeriesKind::Backend if id == PackedSeries::CALLS => out.total += count,
                 SeriesKind::Backend if id == PackedSeries::ERRORS => out.failed += count,
                 SeriesKind::Backend => {}
+                _ if id == u64::from(EndpointSample::INCOMPLETE) => out.incomplete += count,
                 // Byte counters are stored next to the status codes, and are skipped.
                 _ if id >= u64::from(EndpointSample::BYTES_SENT) => {}
                 _ => {
@@ -77,6 +80,9 @@ impl RequestCounts {
                 self.rejected - self.unauthorized,
             ),
             FailureClass::ClientError => (self.rejected, self.failed + self.abandoned, 0),
+            FailureClass::Incomplete => {
+                (self.incomplete, self.failed + self.abandoned, self.rejected)
+            }
             FailureClass::Redirected => {
                 (self.redirected, self.failed + self.abandoned, self.rejected)
             }
@@ -113,6 +119,7 @@ impl AddAssign for RequestCounts {
         self.unauthorized += other.unauthorized;
         self.rate_limited += other.rate_limited;
         self.redirected += other.redirected;
+        self.incomplete += other.incomplete;
         self.abandoned += other.abandoned;
         self.failed += other.failed;
     }
@@ -127,6 +134,7 @@ pub(super) enum FailureClass {
     /// Any 4xx response.
     ClientError,
     Redirected,
+    Incomplete,
 }
 
 impl FailureClass {
@@ -137,6 +145,7 @@ impl FailureClass {
             "endpoint-unauthorized" => Some(Self::Unauthorized),
             "endpoint-client-errors" => Some(Self::ClientError),
             "endpoint-redirecting" => Some(Self::Redirected),
+            "endpoint-incomplete" => Some(Self::Incomplete),
             _ => None,
         }
     }

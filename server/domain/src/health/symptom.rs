@@ -45,6 +45,12 @@ pub enum HealthSymptom {
         requests: u64,
         redirected: u64,
     },
+    /// Nearly all responses of one endpoint lack a backend's data, although they used to be complete.
+    Incomplete {
+        name: (String, String),
+        requests: u64,
+        incomplete: u64,
+    },
     /// Calls to one backend (host, URL pattern) fail, although the gateway may respond without that backend.
     Backend {
         name: (String, String),
@@ -132,6 +138,11 @@ impl HealthSymptom {
                 unauthorized: count,
                 ..
             }
+            | Self::Incomplete {
+                requests,
+                incomplete: count,
+                ..
+            }
             | Self::Redirected {
                 requests,
                 redirected: count,
@@ -187,6 +198,11 @@ impl HealthSymptom {
             unauthorized: failed,
             ..
         }
+        | Self::Incomplete {
+            requests,
+            incomplete: failed,
+            ..
+        }
         | Self::Redirected {
             requests,
             redirected: failed,
@@ -207,6 +223,7 @@ impl HealthSymptom {
         match self {
             Self::Abandoned { .. } => FailureClass::Abandoned,
             Self::Unauthorized { .. } => FailureClass::Unauthorized,
+            Self::Incomplete { .. } => FailureClass::Incomplete,
             Self::Redirected { .. } => FailureClass::Redirected,
             Self::ClientErrors { .. } => FailureClass::ClientError,
             _ => FailureClass::ServerError,
@@ -224,6 +241,7 @@ impl HealthSymptom {
             Self::Endpoint { name, .. } => ("endpoint-failing", endpoint(name)),
             Self::Abandoned { name, .. } => ("endpoint-hanging", endpoint(name)),
             Self::Unauthorized { name, .. } => ("endpoint-unauthorized", endpoint(name)),
+            Self::Incomplete { name, .. } => ("endpoint-incomplete", endpoint(name)),
             Self::Redirected { name, .. } => ("endpoint-redirecting", endpoint(name)),
             Self::ClientErrors { name, .. } => ("endpoint-client-errors", endpoint(name)),
             Self::Backend {

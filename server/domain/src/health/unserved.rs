@@ -1,5 +1,5 @@
 //! Finds endpoints that serve nobody although no request counts as failed: their clients give up waiting, all get 401 as when
-//! the key server is down, all get another 4xx, or all are redirected as in a loop.
+//! the key server is down, all get another 4xx, all are redirected as in a loop, or all lack a backend's data.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,16 +14,16 @@ use crate::{FindingKind, IncidentSeverity, Millis};
 
 /// Some clients always leave early, so an endpoint hangs only if at least this share of them do.
 pub(super) const MIN_ABANDONED_SHARE: f64 = 0.5;
-/// Some tokens are always expired and some redirects are normal, so either is an outage only from this share.
+/// Some expired tokens, redirects and empty responses are normal, so each is an outage only from this share.
 const MIN_UNSERVED_SHARE: f64 = 0.9;
-/// The successes of one minute before the 4xx responses or redirects must be this many times those since. An attacker who guesses tokens adds
+/// The successes of one minute before the outage must be this many times those since. An attacker who guesses tokens adds
 /// 401 responses without reducing successes.
 const SUCCESS_DROP_FACTOR: u64 = 10;
 /// Long enough for the ten-second statistics to show whether an endpoint responds after its nodes have returned.
 const RETURN_DELAY_MS: u64 = 40_000;
 /// From this share of 401 among an endpoint's 4xx responses, the rule about 401 is responsible.
 const MOSTLY_UNAUTHORIZED_SHARE: f64 = 0.8;
-/// Redirects and 4xx responses other than 401 are taken to be intended once they have lasted this long.
+/// Redirects, incomplete responses and 4xx responses other than 401 are taken to be intended once they have lasted this long.
 const MAX_UNINTENDED_DURATION_MS: u64 = 24 * HOUR_MS;
 
 impl FleetHealthCheck<'_> {
@@ -47,6 +47,7 @@ impl FleetHealthCheck<'_> {
             (FailureClass::Unauthorized, MIN_UNSERVED_SHARE),
             (FailureClass::ClientError, MIN_UNSERVED_SHARE),
             (FailureClass::Redirected, MIN_UNSERVED_SHARE),
+            (FailureClass::Incomplete, MIN_UNSERVED_SHARE),
         ] {
             let limit = limit.max(min_share);
             let mut failures = self.failing_endpoints(windows, class, limit);
@@ -54,7 +55,7 @@ impl FleetHealthCheck<'_> {
                 match self.latest_incident(&it.symptom).filter(|it| it.is_open()) {
                     Some(open) => {
                         let may_be_intended =
-                            matches!(class, FailureClass::ClientError | FailureClass::Redirected);
+                            !matches!(class, FailureClass::Abandoned | FailureClass::Unauthorized);
                         !may_be_intended || self.now < open.opened_ms + MAX_UNINTENDED_DURATION_MS
                     }
                     None => self.is_new_outage(*name, limit, it, &reported),
@@ -93,6 +94,7 @@ impl FleetHealthCheck<'_> {
                     || counts.unauthorized as f64
                         >= MOSTLY_UNAUTHORIZED_SHARE * counts.failed as f64
             }
+            FailureClass::Incomplete => false,
             FailureClass::Redirected => self.are_redirects_expected(name),
         };
         !is_explained && self.has_lost_successes(name, limit, failure)
@@ -179,6 +181,11 @@ impl FleetHealthCheck<'_> {
                         requests,
                         rejected: count,
                         is_fleet_wide: false,
+                    },
+                    FailureClass::Incomplete => HealthSymptom::Incomplete {
+                        name,
+                        requests,
+                        incomplete: count,
                     },
                     FailureClass::Redirected => HealthSymptom::Redirected {
                         name,

@@ -43,6 +43,7 @@ pub(super) fn title(incident: &Incident, subject: &str, value: Option<IncidentVa
             format!("{share} requests to {subject} {} 4xx", tense("get", "got"))
         }
         "endpoint-redirecting" => format!("{share} requests to {subject} {are} redirected"),
+        "endpoint-incomplete" => format!("{share} responses of {subject} {are} incomplete"),
         "endpoint-hanging" => format!(
             "{share} requests to {subject} {} no response in time",
             tense("get", "got")

@@ -38,6 +38,43 @@ fn an_endpoint_that_begins_to_redirect_all_requests_is_an_incident() {
     }
 }
 
+/// All requests get 200, and the second number of each endpoint says how many of these responses are incomplete.
+fn with_incomplete(endpoints: &'static [(&'static str, u64, u64)]) -> Traffic {
+    with_status(crate::EndpointSample::INCOMPLETE, endpoints)
+}
+
+#[test]
+fn an_endpoint_whose_responses_all_become_incomplete_is_an_incident() {
+    for (second, version) in [(0, Some(2)), (50, Some(2)), (30, None)] {
+        let mut leader = healthy_until(second);
+        if version.is_some() {
+            leader.publish();
+        }
+        leader.serve(
+            12 * MINUTE_MS,
+            with_incomplete(&[("/a", 100, 100), ("/always-empty", 50, 50)]),
+        );
+        let incident = leader.only_incident("endpoint-incomplete");
+        assert_eq!(
+            (incident.status, incident.version),
+            (IncidentStatus::Active, version),
+            "{second}"
+        );
+        leader.serve(3 * MINUTE_MS, with_incomplete(&[("/a", 100, 10)]));
+        assert!(!leader.only_incident("endpoint-incomplete").is_open());
+    }
+}
+
+#[test]
+fn a_version_that_turns_incomplete_responses_into_errors_is_named() {
+    let mut leader = healthy_until(0);
+    leader.serve(4 * MINUTE_MS, with_incomplete(&[("/a", 100, 100)]));
+    assert!(leader.only_incident("endpoint-incomplete").is_open());
+    leader.publish();
+    leader.serve(3 * MINUTE_MS, traffic(&[("/a", 0, 100)]));
+    assert_eq!(leader.only_incident("endpoint-failing").version, Some(2));
+}
+
 #[test]
 fn redirects_beside_the_usual_successes_and_304_responses_open_nothing() {
     const BESIDE: &[(&str, u64, u64)] = &[("/a", 10, 200), ("/login", 0, 100)];

@@ -98,6 +98,14 @@ pub(super) fn to_alarm(
             "{method} {path}: {} requests are redirected where requests used to be served, in fleet {fleet}; unless that is intended, look for a loop, as from ssl_redirect behind a balancer that terminates TLS",
             format_share(*redirected, *requests)
         ),
+        HealthSymptom::Incomplete {
+            name: (path, method),
+            requests,
+            incomplete,
+        } => format!(
+            "{method} {path}: {} responses have status 200 but lack a backend's data, where they used to be complete, in fleet {fleet}; a backend fails, is skipped, or returns nothing",
+            format_share(*incomplete, *requests)
+        ),
         HealthSymptom::Backend {
             name: (host, path),
             requests,
