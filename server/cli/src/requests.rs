@@ -17,7 +17,7 @@ pub struct FailuresArgs {
     /// Only this endpoint, as the configuration names it, for example /users/{id}
     #[arg(long, value_name = "PATTERN")]
     endpoint: Option<String>,
-    /// Only failed or slow calls to this backend host
+    /// Only failed or slow calls to this backend host, with the port if the configuration has one
     #[arg(long)]
     host: Option<String>,
     /// Only this node, by name or id

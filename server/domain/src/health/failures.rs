@@ -50,10 +50,10 @@ impl FleetHealthCheck<'_> {
         let mut series = BTreeMap::<SeriesName<'_>, MinuteCounts>::new();
         for (start, window) in windows {
             for it in window.series() {
-                series
-                    .entry(it.key())
-                    .or_default()
-                    .set(self.minute - start, RequestCounts::from_series(&it));
+                series.entry(it.key()).or_default().set(
+                    self.minute - start,
+                    RequestCounts::measure(&it, FailureClass::ServerError),
+                );
             }
         }
         let of_kind = |kind| series.iter().filter(move |(name, _)| name.0 == kind);

@@ -119,7 +119,7 @@ fn failures_older_than(series: CountedSeries<'_>, window: &PackedWindow, age_ms:
         _ => it.key() == series.name,
     });
     let older = parts.filter_map(|part| {
-        let counts = RequestCounts::from_series(&part).measured_by(series.class);
+        let counts = RequestCounts::measure(&part, series.class);
         (counts.failed > 0).then(|| {
             let mut latencies = MergedSeries::default();
             latencies.add(&part);

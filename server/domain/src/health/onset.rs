@@ -189,6 +189,10 @@ impl FleetHealthCheck<'_> {
             return;
         };
         let is_repaired = |number| self.state.is_repaired(self.fleet, number);
+        let open = self
+            .latest_incident(&fleet.symptom)
+            .filter(|it| it.is_open());
+        let detected_ms = open.map_or(self.now, |it| it.opened_ms);
         fleet.version = match fleet.version {
             // In a quiet fleet, an earlier version's failures can hide that the totals got worse with a later one.
             Some(own) => {
@@ -209,7 +213,7 @@ impl FleetHealthCheck<'_> {
                 {
                     it.version.filter(|number| {
                         let version = self.state.version(self.fleet, *number);
-                        version.is_some_and(|it| it.published_ms < fleet.since_ms + MINUTE_MS)
+                        version.is_some_and(|it| it.published_ms < detected_ms)
                     })
                 }
                 _ => None,

@@ -28,7 +28,7 @@ pub(super) struct RequestCounts {
     pub redirected: u64,
     /// Responses with status 200 that lack a backend's data. They count as successful unless they are measured.
     pub incomplete: u64,
-    /// Requests whose client left before the response. After [`Self::measured_by`], all that were unserved in another way.
+    /// Requests whose client left before the response. After [`Self::measure`], all that were unserved in another way.
     pub abandoned: u64,
     pub failed: u64,
 }
@@ -65,14 +65,33 @@ impl RequestCounts {
     }
 
     /// The counts in which the requests of this class are the failures.
-    pub fn measured_by(mut self, class: FailureClass) -> Self {
-        if class == FailureClass::Abandoned {
-            // The clients of a hanging backend retry, and the 429 responses that they get would hide it.
-            self.total -= self.rate_limited;
-            self.rejected -= self.rate_limited;
+    pub fn measure(series: &PackedSeries<'_>, class: FailureClass) -> Self {
+        let counts = Self::from_series(series);
+        let includes_429 = match class {
+            FailureClass::Unfiltered | FailureClass::ClientError => true,
+            FailureClass::ServerError => series.kind != SeriesKind::Endpoint,
+            _ => false,
+        };
+        if includes_429 {
+            counts.measured_by(class)
+        } else {
+            counts.without_429().measured_by(class)
         }
+    }
+
+    /// The clients of a broken endpoint retry, and the 429 responses that they get would hide its failures.
+    pub fn without_429(self) -> Self {
+        Self {
+            total: self.total - self.rate_limited,
+            rejected: self.rejected - self.rate_limited,
+            rate_limited: 0,
+            ..self
+        }
+    }
+
+    pub fn measured_by(self, class: FailureClass) -> Self {
         let (failed, abandoned, rejected) = match class {
-            FailureClass::ServerError => return self,
+            FailureClass::Unfiltered | FailureClass::ServerError => return self,
             FailureClass::Abandoned => (self.abandoned, self.failed, self.rejected),
             FailureClass::Unauthorized => (
                 self.unauthorized,
@@ -129,6 +148,8 @@ impl AddAssign for RequestCounts {
 pub(super) enum FailureClass {
     /// A 5xx response, or a failed backend call.
     ServerError,
+    /// The same, but an endpoint's counts include its 429 responses.
+    Unfiltered,
     Abandoned,
     Unauthorized,
     /// Any 4xx response.
@@ -162,8 +183,9 @@ impl CountedSeries<'_> {
     pub fn counts_in(self, window: &PackedWindow) -> RequestCounts {
         let (kind, first, second) = self.name;
         let series = window.find(kind, first, second);
-        let counts = series.map_or_else(Default::default, |it| RequestCounts::from_series(&it));
-        counts.measured_by(self.class)
+        series.map_or_else(Default::default, |it| {
+            RequestCounts::measure(&it, self.class)
+        })
     }
 }
 

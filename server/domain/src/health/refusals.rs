@@ -35,7 +35,7 @@ pub enum Refusal {
 impl Refusal {
     /// Counts the refused requests as rejected, and those that went unserved in another way as failed.
     pub(super) fn counts_in(&self, window: &PackedWindow) -> RequestCounts {
-        let class = FailureClass::ServerError;
+        let class = FailureClass::Unfiltered;
         let counts_of = |name| CountedSeries { name, class }.counts_in(window);
         let (Self::Status((path, method)) | Self::Abandoned((path, method))) = self else {
             let rejected = counts_of(HANDSHAKES).rejected;

@@ -269,7 +269,7 @@ impl FleetHealthCheck<'_> {
 
 /// In this class, every 4xx response counts as rejected.
 fn rejections_of(name: SeriesName<'_>) -> CountedSeries<'_> {
-    let class = FailureClass::ServerError;
+    let class = FailureClass::Unfiltered;
     CountedSeries { name, class }
 }
 

@@ -175,7 +175,7 @@ impl FleetHealthCheck<'_> {
     fn has_succeeded_under(&self, version: &VersionRecord, (path, method): (&str, &str)) -> bool {
         let series = CountedSeries {
             name: (SeriesKind::Endpoint, path, method),
-            class: FailureClass::ServerError,
+            class: FailureClass::Unfiltered,
         };
         let successor = self.state.version(self.fleet, version.number + 1);
         let replaced = align_down(successor.map_or(self.now, |it| it.published_ms), MINUTE_MS);

@@ -106,7 +106,10 @@ impl<'a> TrafficCounts<'a> {
     /// The abandoned requests of the endpoints that hang, but did not in `before`.
     pub fn newly_abandoned(&self, before: &Self) -> u64 {
         let hangs = |it: RequestCounts| {
-            it.measured_by(FailureClass::Abandoned).error_rate() >= MIN_ABANDONED_SHARE
+            it.without_429()
+                .measured_by(FailureClass::Abandoned)
+                .error_rate()
+                >= MIN_ABANDONED_SHARE
         };
         let endpoints = self
             .endpoints()

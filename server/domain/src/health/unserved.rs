@@ -85,7 +85,7 @@ impl FleetHealthCheck<'_> {
         let is_reported = || reported.iter().any(|it| covers_rejections(it, name));
         let counts = failure.counts;
         let is_explained = match failure.symptom.failure_class() {
-            FailureClass::ServerError | FailureClass::Abandoned => {
+            FailureClass::ServerError | FailureClass::Unfiltered | FailureClass::Abandoned => {
                 return !self.have_most_nodes_just_returned();
             }
             FailureClass::Unauthorized => is_reported(),
@@ -156,7 +156,7 @@ impl FleetHealthCheck<'_> {
         let mut endpoints = BTreeMap::<_, MinuteCounts>::new();
         for (start, window) in windows {
             for it in window.series().filter(|it| it.kind == SeriesKind::Endpoint) {
-                let counts = RequestCounts::from_series(&it).measured_by(class);
+                let counts = RequestCounts::measure(&it, class);
                 endpoints
                     .entry(it.key())
                     .or_default()

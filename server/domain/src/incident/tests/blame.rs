@@ -63,6 +63,16 @@ fn timeouts_are_blamed_on_a_version_only_if_their_requests_began_after_it() {
 }
 
 #[test]
+fn the_fleet_s_incident_names_no_version_that_came_after_it_opened() {
+    let mut leader = healthy_until(0);
+    leader.serve(4 * STEP_MS, traffic(&[("/a", 0, 50), ("/b", 100, 0)]));
+    leader.publish();
+    leader.serve(3 * MINUTE_MS, traffic(&[("/a", 0, 50), ("/b", 0, 100)]));
+    assert_eq!(leader.incidents("endpoint-failing")[1].version, Some(2));
+    assert_eq!(leader.only_incident("requests-failing").version, None);
+}
+
+#[test]
 fn an_endpoint_that_hovers_around_its_limit_is_not_blamed_on_a_later_version() {
     let mut leader = healthy_until(30);
     leader.serve(8 * STEP_MS, traffic(&[("/a", 76, 24)]));

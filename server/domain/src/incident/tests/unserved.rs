@@ -236,17 +236,24 @@ fn a_4xx_outage_is_reported_again_after_some_minutes_of_5xx() {
 }
 
 #[test]
-fn retries_that_a_rate_limit_rejects_do_not_hide_a_hanging_backend() {
-    let mut leader = healthy_until(20);
-    let retries = Traffic {
-        other_status: Some(429),
-        ..with_status(499, &[("/a", 50, 30)])
-    };
-    for minutes in [2, 10] {
-        leader.serve(minutes * MINUTE_MS, retries);
-        assert_eq!(
-            leader.only_incident("endpoint-hanging").status,
-            IncidentStatus::Active
-        );
+fn retries_that_a_rate_limit_rejects_do_not_hide_an_outage() {
+    for (status, kind) in [
+        (499, "endpoint-hanging"),
+        (500, "endpoint-failing"),
+        (401, "endpoint-unauthorized"),
+    ] {
+        let mut leader = healthy_until(20);
+        let retries = Traffic {
+            other_status: Some(429),
+            ..with_status(status, &[("/a", 200, 30)])
+        };
+        for minutes in [3, 10] {
+            leader.serve(minutes * MINUTE_MS, retries);
+            assert_eq!(
+                leader.only_incident(kind).status,
+                IncidentStatus::Active,
+                "{kind}"
+            );
+        }
     }
 }

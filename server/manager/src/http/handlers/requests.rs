@@ -252,7 +252,7 @@ fn call_title(call: &BackendCall) -> String {
         (Some(FailureKind::Reset), _) => "connection broke",
         (Some(FailureKind::Undecodable), _) => "undecodable response",
         (Some(FailureKind::BreakerOpen), _) => "circuit breaker open",
-        (Some(FailureKind::Other), _) => "failed in the gateway",
+        (Some(FailureKind::Other), _) => "failed",
         (None, _) => "slow",
     };
     title.to_owned()
