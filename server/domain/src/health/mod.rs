@@ -12,6 +12,7 @@
 //! | `refusing_nodes` | other nodes serve the same requests |
 
 mod canary_onset;
+mod cancellations;
 mod crash_loops;
 mod failing_nodes;
 mod failures;

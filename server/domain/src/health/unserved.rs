@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::cancellations::are_cancelled_by_design;
 use super::failures::{Failure, MAX_FINDINGS_IN_OUTAGE, most_important};
 use super::recent_counts::{CountedSeries, FailureClass, MinuteCounts, RequestCounts};
 use super::removed_endpoints::ServedEndpoints;
@@ -61,6 +62,9 @@ impl FleetHealthCheck<'_> {
                     None => self.is_new_outage(*name, limit, it, &reported),
                 }
             });
+            if class == FailureClass::Abandoned {
+                failures.retain(|(name, _)| !are_cancelled_by_design(*name, windows));
+            }
             if class == FailureClass::ClientError {
                 failures.retain(|((_, path, method), _)| served.contains((path, method)));
                 self.mark_fleet_wide(&mut failures);

@@ -257,3 +257,27 @@ fn retries_that_a_rate_limit_rejects_do_not_hide_an_outage() {
         }
     }
 }
+
+#[test]
+fn clients_that_leave_early_show_a_hang_only_while_nobody_is_served() {
+    const SOME_WAIT: &[(&str, u64, u64)] = &[("/a", 10, 20)];
+    let leaving_after = |wait_ms, endpoints| Traffic {
+        failure_ms: Some(wait_ms),
+        ..with_status(499, endpoints)
+    };
+    for (wait_ms, endpoints) in [(5_000.0, SOME_WAIT), (120.0, &[("/a", 0, 30)])] {
+        let mut leader = healthy_until(20);
+        leader.serve(5 * MINUTE_MS, leaving_after(120.0, SOME_WAIT));
+        assert_eq!(leader.group.state.incidents().count(), 0);
+        leader.serve(2 * MINUTE_MS, leaving_after(wait_ms, endpoints));
+        assert!(
+            leader.only_incident("endpoint-hanging").is_open(),
+            "{wait_ms}"
+        );
+        leader.serve(3 * MINUTE_MS, leaving_after(120.0, SOME_WAIT));
+        assert!(
+            !leader.only_incident("endpoint-hanging").is_open(),
+            "{wait_ms}"
+        );
+    }
+}
