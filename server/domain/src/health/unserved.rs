@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::cancellations::are_cancelled_by_design;
+use super::cancellations::ClientWaits;
 use super::failures::{Failure, MAX_FINDINGS_IN_OUTAGE, most_important};
 use super::recent_counts::{CountedSeries, FailureClass, MinuteCounts, RequestCounts};
 use super::removed_endpoints::ServedEndpoints;
@@ -13,8 +13,12 @@ use crate::incident::{ENDPOINTS_GONE_KIND, REQUESTS_REFUSED_KIND};
 use crate::series::{HOUR_MS, MINUTE_MS, PackedWindow, SeriesKind, SeriesName};
 use crate::{FindingKind, IncidentSeverity, Millis};
 
-/// Some clients always leave early, so an endpoint hangs only if at least this share of them do.
+/// Some clients always leave early, so fewer than this share of them show a hang only with further evidence.
 pub(super) const MIN_ABANDONED_SHARE: f64 = 0.5;
+/// One hanging host of four leaves this share of the requests without a response.
+const MIN_PARTIAL_HANG_SHARE: f64 = 0.25;
+/// A rise in failures must exceed their usual count by this many standard deviations.
+const MIN_RISE_DEVIATIONS: u64 = 4;
 /// Some expired tokens, redirects and empty responses are normal, so each is an outage only from this share.
 const MIN_UNSERVED_SHARE: f64 = 0.9;
 /// The successes of one minute before the outage must be this many times those since. An attacker who guesses tokens adds
@@ -44,7 +48,7 @@ impl FleetHealthCheck<'_> {
             .map(|it| it.symptom.clone())
             .collect();
         for (class, limit) in [
-            (FailureClass::Abandoned, MIN_ABANDONED_SHARE),
+            (FailureClass::Abandoned, MIN_PARTIAL_HANG_SHARE),
             (FailureClass::Unauthorized, MIN_UNSERVED_SHARE),
             (FailureClass::ClientError, MIN_UNSERVED_SHARE),
             (FailureClass::Redirected, MIN_UNSERVED_SHARE),
@@ -63,7 +67,7 @@ impl FleetHealthCheck<'_> {
                 }
             });
             if class == FailureClass::Abandoned {
-                failures.retain(|(name, _)| !are_cancelled_by_design(*name, windows));
+                failures.retain(|(name, it)| self.is_hanging(*name, limit, it, windows));
             }
             if class == FailureClass::ClientError {
                 failures.retain(|((_, path, method), _)| served.contains((path, method)));
@@ -102,6 +106,47 @@ impl FleetHealthCheck<'_> {
             FailureClass::Redirected => self.are_redirects_expected(name),
         };
         !is_explained && self.has_lost_successes(name, limit, failure)
+    }
+
+    /// A minority of abandoned requests is a hang if their clients waited long, and such requests used to be rare.
+    fn is_hanging(
+        &self,
+        name: SeriesName<'_>,
+        limit: f64,
+        failure: &Failure,
+        windows: &[(Millis, PackedWindow)],
+    ) -> bool {
+        let waits = ClientWaits::measure(name, windows);
+        if failure.is_open || failure.counts.error_rate() >= MIN_ABANDONED_SHARE {
+            return !waits.are_cancelled_by_design();
+        }
+        let series = CountedSeries {
+            name,
+            class: FailureClass::Abandoned,
+        };
+        let usual = self.usual_minute(series, self.onset_ms(series, limit, 0));
+        waits.are_long()
+            && failure.counts.failed >= 4 * self.limits.min_errors
+            && usual.is_some_and(|it| it.error_rate() < limit / 4.0)
+    }
+
+    /// The median by failures of the three minutes with requests before `onset_ms`. The last may have the first failures, and the
+    /// first may be incomplete.
+    fn usual_minute(&self, series: CountedSeries<'_>, onset_ms: Millis) -> Option<RequestCounts> {
+        let before = self.minutes_with_requests(series, onset_ms.checked_sub(MINUTE_MS)?);
+        let mut before: Vec<_> = before.take(3).map(|it| it.1).collect();
+        before.sort_by_key(|it| it.failed);
+        before.get(before.len().checked_sub(1)? / 2).copied()
+    }
+
+    /// A client that always failed is all that is left when the others have finished.
+    fn have_failures_risen(&self, series: CountedSeries<'_>, onset_ms: Millis) -> bool {
+        let usual = self
+            .usual_minute(series, onset_ms)
+            .map_or(0, |it| it.failed);
+        let minutes = self.minutes_with_requests(series, self.minute);
+        (minutes.take_while(|it| it.0 >= onset_ms))
+            .any(|it| it.1.failed > usual + MIN_RISE_DEVIATIONS * usual.isqrt())
     }
 
     /// One endpoint's 4xx responses may be those of its only client. They are an outage if little else succeeds.
@@ -223,7 +268,7 @@ impl FleetHealthCheck<'_> {
                 && it.key.fleet.as_ref() == Some(self.fleet)
                 && it.overlaps(&(since_ms..since_ms + MINUTE_MS))
         });
-        if was_reported {
+        if was_reported || !self.have_failures_risen(series, since_ms) {
             return false;
         }
         let subject = failure.symptom.incident_key(self.fleet).subject;

@@ -267,6 +267,7 @@ fn clients_that_leave_early_show_a_hang_only_while_nobody_is_served() {
     };
     for (wait_ms, endpoints) in [(5_000.0, SOME_WAIT), (120.0, &[("/a", 0, 30)])] {
         let mut leader = healthy_until(20);
+        leader.serve(3 * MINUTE_MS, leaving_after(10.0, &[("/quiet", 0, 5)]));
         leader.serve(5 * MINUTE_MS, leaving_after(120.0, SOME_WAIT));
         assert_eq!(leader.group.state.incidents().count(), 0);
         leader.serve(2 * MINUTE_MS, leaving_after(wait_ms, endpoints));
@@ -279,5 +280,40 @@ fn clients_that_leave_early_show_a_hang_only_while_nobody_is_served() {
             !leader.only_incident("endpoint-hanging").is_open(),
             "{wait_ms}"
         );
+    }
+}
+
+#[test]
+fn a_third_of_the_clients_that_wait_in_vain_show_a_hang_unless_they_always_did() {
+    let third_hangs = Traffic {
+        failure_ms: Some(5_000.0),
+        ..with_status(499, &[("/a", 20, 10), ("/new", 20, 10)])
+    };
+    for second in [0, 20, 50] {
+        let mut leader = healthy_until(second);
+        leader.publish();
+        leader.serve(12 * MINUTE_MS, third_hangs);
+        let incident = leader.only_incident("endpoint-hanging");
+        assert_eq!(
+            (incident.status, incident.version),
+            (IncidentStatus::Active, Some(2)),
+            "{second}"
+        );
+    }
+}
+
+#[test]
+fn a_client_that_always_got_401_shows_an_outage_only_if_others_join_it() {
+    for (later, incidents) in [(&[("/a", 0, 7)], 0), (&[("/a", 0, 37)], 1)] {
+        for second in [0, 30] {
+            let mut leader = healthy_until(second);
+            leader.serve(4 * MINUTE_MS, with_status(401, &[("/a", 30, 7)]));
+            leader.serve(8 * MINUTE_MS, with_status(401, later));
+            assert_eq!(
+                leader.group.state.incidents().count(),
+                incidents,
+                "{second}"
+            );
+        }
     }
 }
