@@ -59,6 +59,32 @@ pub struct Incident {
     pub silenced_until: Option<String>,
     /// The actions that may end an active incident, the most likely first.
     pub remedies: Vec<IncidentRemedy>,
+    /// Null unless the incident is about requests that nodes sample.
+    pub request_filter: Option<IncidentRequestFilter>,
+}
+
+/// The parameters with which `GET /v1/failures` and `GET /v1/requests` find an incident's requests in its fleet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct IncidentRequestFilter {
+    pub endpoint: Option<String>,
+    pub host: Option<String>,
+    pub node: Option<String>,
+    pub from: String,
+    pub to: Option<String>,
+}
+
+impl IncidentRequestFilter {
+    /// The name and the value of each parameter.
+    pub fn parameters(&self) -> [(&'static str, Option<&str>); 5] {
+        [
+            ("endpoint", self.endpoint.as_deref()),
+            ("host", self.host.as_deref()),
+            ("node", self.node.as_deref()),
+            ("from", Some(&self.from)),
+            ("to", self.to.as_deref()),
+        ]
+    }
 }
 
 /// The thing that an incident is about. Only the fields of its kind are set.

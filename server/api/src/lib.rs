@@ -56,8 +56,8 @@ pub use format::{
 };
 pub use health::{GroupHealth, VersionRefusals};
 pub use incident::{
-    Incident, IncidentList, IncidentRemedy, IncidentStatus, IncidentSubject, IncidentValue,
-    Severity, SilenceRequest,
+    Incident, IncidentList, IncidentRemedy, IncidentRequestFilter, IncidentStatus, IncidentSubject,
+    IncidentValue, Severity, SilenceRequest,
 };
 pub use join_token::{JoinRole, JoinToken, JoinTokenList, NewJoinToken};
 pub use judge::{

@@ -250,27 +250,11 @@ fn format_details(incident: &api::Incident) -> String {
 
 /// Builds a command that searches the incident's traffic. `None` for an incident about something else.
 fn search_command(incident: &api::Incident, command: &str) -> Option<String> {
-    let subject = &incident.subject;
-    let has_samples = match incident.kind.as_str() {
-        "traffic-fallen" | "endpoint-redirecting" => false,
-        "node-failing" | "node-refusing" | "node-hanging" => true,
-        _ => incident.area == "traffic",
-    };
-    let fleet = incident.fleet.as_ref().filter(|_| has_samples)?;
-    let filters = [
-        (
-            "endpoint",
-            subject.path.as_ref().filter(|_| subject.kind == "endpoint"),
-        ),
-        (
-            "host",
-            subject.host.as_ref().filter(|it| it.contains("://")),
-        ),
-        ("node", subject.node_id.as_ref()),
-        ("from", Some(&incident.started_at)),
-        ("to", incident.ended_at.as_ref()),
-    ];
-    let flags: String = (filters.into_iter())
+    let (fleet, filter) = incident
+        .fleet
+        .as_ref()
+        .zip(incident.request_filter.as_ref())?;
+    let flags: String = (filter.parameters().into_iter())
         .filter_map(|(name, value)| Some(format!(" --{name} {}", shell_quote(value?))))
         .collect();
     Some(format!(

@@ -21,17 +21,11 @@ impl RequestScope {
     /// The traffic that an incident is about. `None` for an incident about something else.
     #[must_use]
     pub fn from_incident(incident: &Incident) -> Option<Self> {
-        let subject = &incident.subject;
-        let endpoint = subject.path.clone().filter(|_| subject.kind == "endpoint");
-        let host = subject.host.clone().filter(|it| it.contains("://"));
-        let values = [
-            endpoint,
-            host,
-            subject.node_id.clone(),
-            Some(incident.started_at.clone()),
-            incident.ended_at.clone(),
-        ];
-        (incident.area == "traffic").then(|| Self(values.map(Option::unwrap_or_default)))
+        let parameters = incident.request_filter.as_ref()?.parameters();
+        Some(Self(SCOPE_KEYS.map(|key| {
+            let value = parameters.iter().find(|it| it.0 == key).and_then(|it| it.1);
+            value.unwrap_or_default().to_owned()
+        })))
     }
 
     /// The filters that are set.

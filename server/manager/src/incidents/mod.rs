@@ -68,7 +68,8 @@ impl<'a> IncidentView<'a> {
         let current = observation.and_then(|it| it.value);
         let subject = self.subject(&incident.key);
         let silence = self.state.silence(incident, self.now);
-        api::Incident {
+        let mut presented = api::Incident {
+            request_filter: None,
             id: Some(incident.id).filter(|id| *id > 0),
             kind: incident.key.kind.clone(),
             fleet: incident.key.fleet.as_ref().map(ToString::to_string),
@@ -97,7 +98,9 @@ impl<'a> IncidentView<'a> {
             silenced_by: silence.map(|it| it.by.clone()),
             silenced_until: silence.map(|it| rfc3339(it.until_ms)),
             remedies: self.remedies(incident),
-        }
+        };
+        presented.request_filter = request_filter(&presented);
+        presented
     }
 
     /// Failures are dated by their first minute, which may have begun before the version that caused them.
@@ -165,6 +168,23 @@ impl<'a> IncidentView<'a> {
     }
 }
 
+fn request_filter(incident: &api::Incident) -> Option<api::IncidentRequestFilter> {
+    let subject = &incident.subject;
+    let has_samples = match incident.kind.as_str() {
+        "traffic-fallen" | "endpoint-redirecting" => false,
+        "node-failing" | "node-refusing" | "node-hanging" => true,
+        _ => incident.area == "traffic",
+    };
+    has_samples.then(|| api::IncidentRequestFilter {
+        endpoint: subject.path.clone().filter(|_| subject.kind == "endpoint"),
+        // A real KrakenD's backend with several hosts has a placeholder instead of an address.
+        host: subject.host.clone().filter(|it| it.contains("://")),
+        node: subject.node_id.clone(),
+        from: incident.started_at.clone(),
+        to: incident.ended_at.clone(),
+    })
+}
+
 pub fn to_api_severity(severity: IncidentSeverity) -> api::Severity {
     match severity {
         IncidentSeverity::Info => api::Severity::Info,
@@ -207,6 +227,41 @@ mod tests {
                 .fleet(&FleetName::default_fleet())
                 .version(version);
             assert_eq!(present(&group, alarm).started_at, rfc3339(started_ms));
+        }
+    }
+
+    #[test]
+    fn an_incident_about_sampled_requests_has_the_filter_that_finds_them() {
+        let group = TestGroup::bootstrapped(GatewayKind::Embedded);
+        let backend = |host: &str| IncidentSubject::Backend {
+            host: host.into(),
+            url_pattern: "/b".into(),
+        };
+        let endpoint = IncidentSubject::Endpoint {
+            method: "GET".into(),
+            path: "/a".into(),
+        };
+        for (kind, subject, expected) in [
+            (
+                "endpoint-failing",
+                endpoint.clone(),
+                Some([Some("/a"), None]),
+            ),
+            (
+                "backend-failing",
+                backend("http://b"),
+                Some([None, Some("http://b")]),
+            ),
+            ("backend-failing", backend("(several)"), Some([None, None])),
+            ("endpoint-redirecting", endpoint, None),
+            ("disk-low", IncidentSubject::Group, None),
+        ] {
+            let filter =
+                present(&group, ActiveAlarm::new(kind, START, "").subject(subject)).request_filter;
+            let found = filter
+                .as_ref()
+                .map(|it| [it.endpoint.as_deref(), it.host.as_deref()]);
+            assert_eq!(found, expected, "{kind}");
         }
     }
 
