@@ -180,7 +180,9 @@ impl ClientCredentialsLayer {
         wait.end();
         let Some(header) = header else {
             let status = http::StatusCode::INTERNAL_SERVER_ERROR;
-            let rejection = RejectionError::new(status, "there is no token for the backend");
+            let message =
+                "there is no token for the backend, because the request to `token_url` failed";
+            let rejection = RejectionError::new(status, message);
             return Err(BackendCallError::Rejected(Box::new(rejection)));
         };
         request.headers.insert(AUTHORIZATION, header);

@@ -208,7 +208,9 @@ impl LoggedEndpoint {
         if cause.starts_with("oauth2: ") || cause.starts_with("Post \"") {
             return Some(BackendCall {
                 failure: Some(Other),
-                error: "there is no token for the backend".to_owned(),
+                error:
+                    "there is no token for the backend, because the request to `token_url` failed"
+                        .to_owned(),
                 ..self.call_to(url, None)?
             });
         }
