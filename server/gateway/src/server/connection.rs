@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use super::activity::ConnectionActivity;
 use super::client_stream::ClientStream;
 use super::large_heads::LargeHeadQueue;
+use super::proxy_protocol::begins_with_header;
 use super::session::Http1Session;
 use super::{IncomingBody, PortSettings, RequestHandler, ServerPhase, UpgradedConnection, http2};
 use crate::header_values::is_event_stream;
@@ -93,6 +94,16 @@ impl<H: RequestHandler> ClientConnection<H> {
         } else if error == RequestParseError::UnsupportedVersion
             || unread.first() == Some(&TLS_HANDSHAKE_RECORD)
         {
+            self.record_rejection("", StatusCode::BAD_REQUEST);
+        } else {
+            self.record_unexpected_proxy_header(unread);
+        }
+    }
+
+    /// A balancer that sends the PROXY protocol unasked locks out all its clients, so its requests are counted too.
+    #[cold]
+    pub(super) fn record_unexpected_proxy_header(&self, malformed: &[u8]) {
+        if begins_with_header(malformed) {
             self.record_rejection("", StatusCode::BAD_REQUEST);
         }
     }

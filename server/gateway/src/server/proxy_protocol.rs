@@ -36,6 +36,11 @@ impl TrustedNetwork {
     }
 }
 
+/// Whether these bytes begin like a header. The HTTP parser has skipped the two empty lines with which version 2 begins.
+pub(super) fn begins_with_header(bytes: &[u8]) -> bool {
+    bytes.starts_with(b"PROXY ") || bytes.starts_with(b"\0\r\nQUIT\n")
+}
+
 /// Reads the header and no byte more, and returns the client's address. That is `peer` for the balancer's own connections.
 /// `None` if the connection begins with something else, which is then left unread.
 pub(super) async fn read_client_address(

@@ -208,7 +208,11 @@ impl<S: ClientStream> Http1Session<S> {
             if let Some(end) = end {
                 let head = self.read_buffer.split_to(end).freeze();
                 (self.scanned, self.head_bytes) = (0, end);
-                return Poll::Ready(Ok(Some(http1::parse_request(&head))));
+                let request = http1::parse_request(&head);
+                if request.is_err() {
+                    client.record_unexpected_proxy_header(&head);
+                }
+                return Poll::Ready(Ok(Some(request)));
             }
             if self.head_memory.grow_to(self.read_buffer.len()).is_err() {
                 return Poll::Ready(Ok(Some(Err(RequestParseError::Overloaded))));

@@ -73,10 +73,14 @@ async fn only_a_balancer_may_send_the_header_and_it_must_except_for_a_health_che
             .contains("expects the PROXY protocol")
     );
     assert_eq!(status(&balanced.exchange("GET /__health", "").await), 200);
-    assert_eq!(
-        send(&direct, &[VERSION_1, REQUEST].concat(), 10_000).await,
-        400
-    );
+    for header in [VERSION_1, &version_2(&ProxyHeader::with_local())] {
+        assert_eq!(
+            send(&direct, &[header, REQUEST].concat(), 10_000).await,
+            400
+        );
+    }
+    let counted = direct.statistics.snapshot().endpoints;
+    assert_eq!(counted[0].status, [(400, 2)].into());
     assert_eq!(backend.request_count(), 0);
     assert_eq!(send(&direct, REQUEST, 10_000).await, 200);
 }
