@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::version_timeline::TOTAL;
 use super::{FleetHealthCheck, HealthFinding, HealthSymptom};
 use crate::series::{
-    LIVE_WINDOW_MS, MINUTE_MS, SeriesKind, SeriesName, TieredWindowKey, WindowTier, align_down,
+    LIVE_WINDOW_MS, MINUTE_MS, SeriesKind, TieredWindowKey, WindowTier, align_down,
 };
 use crate::{EventKind, IncidentSubject, Millis, NodeId, NodeState, VersionRecord};
 
@@ -398,11 +398,6 @@ impl FleetHealthCheck<'_> {
         };
         let number = self.introducing_version(&latest, &BTreeSet::new())?;
         (self.state.version(self.fleet, number)?.published_ms >= pause.start).then_some(number)
-    }
-
-    fn lacks_endpoint(&self, version: &VersionRecord, (_, path, method): SeriesName<'_>) -> bool {
-        (self.endpoints)(version)
-            .is_some_and(|it| !it.get(path).is_some_and(|it| it.contains(method)))
     }
 }
 

@@ -5,12 +5,15 @@ use super::recent_counts::{CountedSeries, FailureClass, RequestCounts};
 use super::version_timeline::TOTAL;
 use crate::series::{
     LIVE_WINDOW_MS, MINUTE_MS, NO_ROUTE, OTHER_SERIES, PackedWindow, SeriesKind, SeriesName,
-    TieredWindowKey, WindowTier,
+    TieredWindowKey, WindowTier, align_down,
 };
 use crate::{Incident, IncidentStatus, Millis, NodeId};
 
 /// A rejected handshake counts as a request that has neither a route nor a known method.
 pub(super) const HANDSHAKES: SeriesName<'static> = (SeriesKind::Endpoint, NO_ROUTE, OTHER_SERIES);
+const LISTENER_STATUSES: [u64; 2] = [400, 431];
+/// The statuses of the listener, and of the router for a request without a route.
+pub(super) const UNROUTED_STATUSES: [u64; 4] = [400, 404, 405, 431];
 /// Scanners are refused at any time, so an incident opens only if hardly any other requests are left.
 pub(super) const MIN_SHARE_TO_OPEN: f64 = 0.9;
 pub(super) const MIN_SHARE_TO_STAY_OPEN: f64 = 0.5;
@@ -26,6 +29,8 @@ const MAX_BASELINE_AGE_MINUTES: u64 = 60;
 pub enum Refusal {
     /// Clients fail in their TLS handshake.
     Handshake,
+    /// The listener rejects the requests, as for a missing PROXY protocol header or a head that is too large.
+    BeforeRouting,
     /// The requests to an endpoint (path, method) get 4xx or a redirect.
     Status((String, String)),
     /// The clients of an endpoint give up before it responds.
@@ -37,14 +42,10 @@ impl Refusal {
     pub(super) fn counts_in(&self, window: &PackedWindow) -> RequestCounts {
         let class = FailureClass::Unfiltered;
         let counts_of = |name| CountedSeries { name, class }.counts_in(window);
-        let (Self::Status((path, method)) | Self::Abandoned((path, method))) = self else {
-            let rejected = counts_of(HANDSHAKES).rejected;
-            let total = counts_of(TOTAL).total.max(rejected);
-            return RequestCounts {
-                total,
-                rejected,
-                ..RequestCounts::default()
-            };
+        let (path, method) = match self {
+            Self::Handshake => return among_all(window, counts_of(HANDSHAKES).rejected),
+            Self::BeforeRouting => return unrouted_requests(window, &LISTENER_STATUSES),
+            Self::Status(name) | Self::Abandoned(name) => name,
         };
         let it = counts_of((SeriesKind::Endpoint, path, method));
         let (rejected, failed) = match self {
@@ -57,6 +58,30 @@ impl Refusal {
             failed,
             ..RequestCounts::default()
         }
+    }
+}
+
+/// Counts the requests that reached no endpoint and got one of these statuses as rejected. Failed handshakes are not among them.
+pub(super) fn unrouted_requests(window: &PackedWindow, statuses: &[u64]) -> RequestCounts {
+    let unrouted = window.series().filter(|it| {
+        it.kind == SeriesKind::Endpoint && it.first == NO_ROUTE && it.key() != HANDSHAKES
+    });
+    let rejected = unrouted.map(|series| {
+        let counters = series.counters().filter(|it| statuses.contains(&it.0));
+        counters.map(|it| it.1).sum::<u64>()
+    });
+    among_all(window, rejected.sum())
+}
+
+fn among_all(window: &PackedWindow, rejected: u64) -> RequestCounts {
+    let totals = CountedSeries {
+        name: TOTAL,
+        class: FailureClass::Unfiltered,
+    };
+    RequestCounts {
+        total: totals.counts_in(window).total.max(rejected),
+        rejected,
+        ..RequestCounts::default()
     }
 }
 
@@ -141,7 +166,8 @@ impl RefusalSeries<'_> {
         self.has_lost_served_requests_since(self.refusing_since(MIN_SHARE_TO_STAY_OPEN))
     }
 
-    pub fn has_lost_served_requests_since(&self, onset_ms: Millis) -> bool {
+    /// The successes per minute, or 0 if they were not steady.
+    fn usual_successes_before(&self, onset_ms: Millis) -> u64 {
         let before = (1..=STEADY_MINUTES).map(|age| {
             let counts = self.in_minute(onset_ms.saturating_sub(age * MINUTE_MS));
             if counts.rejected_share() < MIN_SHARE_TO_STAY_OPEN {
@@ -150,11 +176,30 @@ impl RefusalSeries<'_> {
                 0
             }
         });
+        before.min().unwrap_or(0)
+    }
+
+    /// Whether the refusals have grown by at least half of the usual successes since these ended. A scan that outlasts the clients
+    /// does not grow.
+    pub fn have_refusals_replaced_successes(&self, onset_ms: Millis) -> bool {
+        let usual = self.usual_successes_before(onset_ms);
+        let last_served = (self.minutes_from(0)).find(|it| 10 * it.successful() >= 9 * usual);
+        let newest = self.minutes_from(0).take(2).map(|it| it.rejected).max();
+        newest >= Some(last_served.map_or(0, |it| it.rejected) + usual / 2)
+    }
+
+    /// Whether the incident can be about these refusals, because they were a minority before it.
+    pub fn were_rare_before(&self, incident: &Incident) -> bool {
+        let start = align_down(incident.started_ms, MINUTE_MS).saturating_sub(MINUTE_MS);
+        self.in_minute(start).rejected_share() < MIN_SHARE_TO_STAY_OPEN
+    }
+
+    pub fn has_lost_served_requests_since(&self, onset_ms: Millis) -> bool {
         let since_ms = self.refusing_since(MIN_SHARE_TO_OPEN);
         let actual = self.sum_from(since_ms).successful();
         // The samples of the newest step are still due.
         let sampled_ms = (self.check.now - since_ms).saturating_sub(LIVE_WINDOW_MS);
-        let expected = before.min().unwrap_or(0) * sampled_ms / MINUTE_MS;
+        let expected = self.usual_successes_before(onset_ms) * sampled_ms / MINUTE_MS;
         expected >= (SERVED_DROP_FACTOR * actual).max(2 * self.check.limits.min_errors)
     }
 

@@ -1,13 +1,15 @@
-//! Finds a fleet that refuses nearly all requests although no version is to blame. Either its clients fail in their TLS handshake, as
-//! after a renewal that lacks the intermediate certificate, or they get 4xx responses at endpoints too quiet for incidents of their own.
+//! Finds a fleet that refuses nearly all requests although no version is to blame. Its clients fail in their TLS handshake, as after
+//! a renewal that lacks the intermediate certificate, or get 4xx responses at endpoints too quiet for incidents of their own, or reach
+//! no endpoint, as after a change to the balancer.
 
 use super::recent_counts::RequestCounts;
 use super::refusals::{
-    HANDSHAKES, MIN_SHARE_TO_OPEN, MIN_SHARE_TO_STAY_OPEN, Refusal, RefusalSeries, last_recovery_ms,
+    HANDSHAKES, MIN_SHARE_TO_OPEN, MIN_SHARE_TO_STAY_OPEN, Refusal, RefusalSeries,
+    UNROUTED_STATUSES, last_recovery_ms, unrouted_requests,
 };
 use super::{FleetHealthCheck, HealthFinding, HealthSymptom};
 use crate::incident::REQUESTS_REFUSED_KIND;
-use crate::series::{MINUTE_MS, PackedWindow, SeriesKind, align_down};
+use crate::series::{MINUTE_MS, NO_ROUTE, PackedWindow, SeriesKind, align_down};
 use crate::{Incident, IncidentSeverity, IncidentSubject, Millis, NODE_NOT_SERVING_KIND};
 
 /// Within this time of a version that changes the listener, the rule about 4xx responses reports the failures together with their version.
@@ -106,15 +108,23 @@ impl FleetHealthCheck<'_> {
 
     pub(super) fn check_rejecting_fleet(&self) -> Option<HealthFinding> {
         self.limits.individual_error_rate.filter(|it| *it > 0.0)?;
+        [RejectionSite::Endpoints, RejectionSite::NoRoute]
+            .into_iter()
+            .find_map(|it| self.check_rejections_at(it))
+    }
+
+    fn check_rejections_at(&self, site: RejectionSite) -> Option<HealthFinding> {
         let series = RefusalSeries {
             check: self,
             node: None,
-            counts_in: &routed_requests,
+            counts_in: &|it| site.counts_in(it),
         };
-        let latest = self.latest_incident(&status_symptom(RequestCounts::default()));
+        let is_routed = site == RejectionSite::Endpoints;
+        let latest = self.latest_incident(&site.symptom(RequestCounts::default()));
         if let Some(open) = latest.filter(|it| it.is_open() && it.version.is_none()) {
-            let counts = series.continued_outage(open)?;
-            return Some(self.finding(open.started_ms, None, status_symptom(counts)));
+            let counts = (series.continued_outage(open))
+                .filter(|_| is_routed || series.were_rare_before(open))?;
+            return Some(self.finding(open.started_ms, None, site.symptom(counts)));
         }
         let from_ms = last_recovery_ms([latest])?;
         let counts = series.new_outage(from_ms)?;
@@ -128,8 +138,12 @@ impl FleetHealthCheck<'_> {
                 && it.opened_ms + MINUTE_MS >= since_ms
         });
         let mut onsets = self.outage_onsets(&IncidentSubject::Fleet, since_ms);
-        (!is_reported && onsets.any(|it| series.has_lost_served_requests_since(it)))
-            .then(|| self.finding(since_ms, None, status_symptom(counts)))
+        let has_lost_clients = |onset_ms| {
+            series.has_lost_served_requests_since(onset_ms)
+                && (is_routed || series.have_refusals_replaced_successes(onset_ms))
+        };
+        (!is_reported && onsets.any(has_lost_clients))
+            .then(|| self.finding(since_ms, None, site.symptom(counts)))
     }
 
     /// `onset_ms`, and the starts of the subject's outages that led up to it without a pause. An outage that changes its status code has had no
@@ -155,7 +169,32 @@ impl FleetHealthCheck<'_> {
     }
 }
 
-/// Scanners ask for paths without a route at any time.
+/// Where a fleet's requests get their 4xx responses.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RejectionSite {
+    Endpoints,
+    /// Scanners ask for paths without a route at any time, so these need more evidence.
+    NoRoute,
+}
+
+impl RejectionSite {
+    fn counts_in(self, window: &PackedWindow) -> RequestCounts {
+        match self {
+            Self::Endpoints => routed_requests(window),
+            Self::NoRoute => unrouted_requests(window, &UNROUTED_STATUSES),
+        }
+    }
+
+    fn symptom(self, counts: RequestCounts) -> HealthSymptom {
+        HealthSymptom::Rejected {
+            fleet_wide: true,
+            endpoint: (self == Self::NoRoute).then(|| (NO_ROUTE.to_owned(), String::new())),
+            requests: counts.total,
+            rejected: counts.rejected,
+        }
+    }
+}
+
 fn routed_requests(window: &PackedWindow) -> RequestCounts {
     let mut sum = RequestCounts::default();
     let routed = window
@@ -169,15 +208,6 @@ fn handshake_symptom(counts: RequestCounts) -> HealthSymptom {
     HealthSymptom::Rejected {
         fleet_wide: true,
         endpoint: Some((HANDSHAKES.1.to_owned(), HANDSHAKES.2.to_owned())),
-        requests: counts.total,
-        rejected: counts.rejected,
-    }
-}
-
-fn status_symptom(counts: RequestCounts) -> HealthSymptom {
-    HealthSymptom::Rejected {
-        fleet_wide: true,
-        endpoint: None,
         requests: counts.total,
         rejected: counts.rejected,
     }

@@ -25,7 +25,7 @@ impl FleetHealthCheck<'_> {
             return;
         }
         for node in self.suspected_nodes() {
-            let refusals = [Refusal::Handshake]
+            let refusals = [Refusal::Handshake, Refusal::BeforeRouting]
                 .into_iter()
                 .chain(self.endpoint_refusals(node.id));
             let mut findings: Vec<HealthFinding> = Vec::new();
@@ -124,14 +124,15 @@ impl FleetHealthCheck<'_> {
         let previous_minute = self.minute.saturating_sub(MINUTE_MS);
         if let Some(open) = latest.filter(|it| it.is_open()) {
             let counts = series.continued_outage(open)?;
-            // An endpoint that no node serves, such as one that always redirects, says nothing about this node. Handshakes that fail
-            // everywhere stay with it until the fleet's incident is open.
+            // An endpoint that no node serves, such as one that always redirects, says nothing about this node. Requests that every
+            // listener rejects stay with it until the fleet's incident is open.
             let is_fleet_refusing = || {
                 (self.recent_lockouts(open.started_ms).requests_refused)
                     .is_some_and(|it| it.recovered_ms().is_none())
             };
             let is_own = self.serving_peers(series, previous_minute).next().is_some()
-                || (*refusal == Refusal::Handshake && !is_fleet_refusing());
+                || (matches!(refusal, Refusal::Handshake | Refusal::BeforeRouting)
+                    && !is_fleet_refusing());
             return is_own.then(|| self.finding(open.started_ms, None, symptom(counts)));
         }
         let since_ms = series.refusing_since(MIN_SHARE_TO_STAY_OPEN);

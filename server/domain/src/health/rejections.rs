@@ -22,6 +22,8 @@ const EARLIER_SHARE: f64 = 0.7;
 const STEP_SHARE: f64 = 0.15;
 /// Within this time of a publication, the timeline has two whole minutes of the version.
 const TIMELINE_DELAY_MS: u64 = 3 * MINUTE_MS;
+/// Within this time of a version that restores an endpoint, the newest statistics may still have its 404 and 405 responses.
+const RESTORE_DELAY_MS: u64 = 40_000;
 
 impl FleetHealthCheck<'_> {
     /// Adds findings for 4xx responses and for drops in traffic that began with a configuration version.
@@ -61,6 +63,12 @@ impl FleetHealthCheck<'_> {
         }
         let endpoints = timeline.recent.endpoints();
         let endpoints = endpoints.filter(|(_, path, method)| served.contains((path, method)));
+        let restored_since_ms = self.now.saturating_sub(RESTORE_DELAY_MS);
+        let (restored, endpoints): (Vec<_>, Vec<_>) = endpoints
+            .filter(|it| timeline.recent.get(*it).rejected > 0)
+            .partition(|it| self.was_missing_since(*it, restored_since_ms));
+        let restored = restored.iter().map(|it| timeline.recent.get(*it).rejected);
+        let missed = missed + restored.sum::<u64>();
         let rejected_since = |name| {
             let version = timeline.rejected_since(name);
             let version = version.filter(|_| self.is_still_rejecting(timeline, name))?;
@@ -68,7 +76,7 @@ impl FleetHealthCheck<'_> {
             self.version_that_began_rejections(timeline, name, version)
                 .or(named)
         };
-        let mut rejected: Vec<_> = endpoints
+        let mut rejected: Vec<_> = (endpoints.into_iter())
             .filter_map(|name| Some((rejected_since(name)?, name, timeline.recent.get(name))))
             .collect();
         rejected.sort_by_key(|(_, _, count)| std::cmp::Reverse(count.rejected));

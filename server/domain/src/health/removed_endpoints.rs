@@ -9,7 +9,7 @@ use super::{
     FleetHealthCheck, HealthSymptom,
     recent_counts::{CountedSeries, FailureClass, RequestCounts},
 };
-use crate::series::{HOUR_MS, MINUTE_MS, PackedWindow, SeriesKind, align_down};
+use crate::series::{HOUR_MS, MINUTE_MS, PackedWindow, SeriesKind, SeriesName, align_down};
 use crate::{Millis, VersionRecord, VersionStatus};
 
 /// A version's endpoints: methods by path.
@@ -20,6 +20,8 @@ pub type EndpointReader<'a> = dyn Fn(&VersionRecord) -> Option<Arc<EndpointSet>>
 /// How many recent versions are searched for a removed endpoint.
 pub const REMOVED_ENDPOINT_VERSIONS: usize = 12;
 const MIN_QUIET_MINUTES: u64 = 2;
+/// The first node is taken to apply a version within this time of its publication.
+const MAX_SWITCH_DELAY_MS: u64 = HOUR_MS;
 
 /// The endpoints of one or more versions.
 pub(super) struct ServedEndpoints(Vec<Arc<EndpointSet>>);
@@ -95,12 +97,42 @@ impl FleetHealthCheck<'_> {
         ServedEndpoints(all.unwrap_or_default())
     }
 
-    /// The endpoints of the version that the fleet as a whole is to serve. A canary, or a node that returns with an old version,
-    /// does not bring back an endpoint that the other nodes lack.
+    /// The endpoints of the version that the fleet as a whole is to serve, once a node has applied it. A canary, or a node that
+    /// returns with an old version, does not bring back an endpoint that the other nodes lack.
     pub(super) fn ordered_endpoints(&self) -> ServedEndpoints {
-        ServedEndpoints(Vec::from_iter(
-            self.ordered_version().and_then(self.endpoints),
-        ))
+        let version = self.fleet_wide_versions().next();
+        ServedEndpoints(Vec::from_iter(version.and_then(self.endpoints)))
+    }
+
+    /// The versions that were served and are not newer than the ordered one, newest first.
+    fn fleet_wide_versions(&self) -> impl Iterator<Item = &VersionRecord> {
+        let serving = self.state.serving_version(self.fleet);
+        let versions = self.state.versions(self.fleet).map(AsRef::as_ref);
+        versions
+            .skip_while(move |it| it.number > serving)
+            .take(REMOVED_ENDPOINT_VERSIONS)
+            .filter(|it| self.was_served(it))
+    }
+
+    /// Whether a version that was replaced at `since_ms` or later lacks the endpoint, whose requests then got 404 or 405.
+    pub(super) fn was_missing_since(&self, name: SeriesName<'_>, since_ms: Millis) -> bool {
+        let successors = (self.fleet_wide_versions())
+            .take_while(|it| it.published_ms + MAX_SWITCH_DELAY_MS >= since_ms);
+        let mut changes = successors.zip(self.fleet_wide_versions().skip(1));
+        changes.any(|(successor, replaced)| {
+            self.lacks_endpoint(replaced, name)
+                && (successor.published_ms >= since_ms
+                    || self.switch_times(successor).into_values().min() >= Some(since_ms))
+        })
+    }
+
+    pub(super) fn lacks_endpoint(
+        &self,
+        version: &VersionRecord,
+        (_, path, method): SeriesName<'_>,
+    ) -> bool {
+        (self.endpoints)(version)
+            .is_some_and(|it| !it.get(path).is_some_and(|it| it.contains(method)))
     }
 
     /// Returns publication time, number and symptom for each version that removed endpoints which are still requested. `windows`
@@ -188,12 +220,6 @@ impl FleetHealthCheck<'_> {
     /// The version that removed the endpoint: it lacks the endpoint, and its predecessor has it.
     fn removed_by(&self, (path, method): (&str, &str)) -> Option<&VersionRecord> {
         let mut first_without = None;
-        let serving = self.state.serving_version(self.fleet);
-        let versions = self
-            .state
-            .versions(self.fleet)
-            .skip_while(|it| it.number > serving)
-            .take(REMOVED_ENDPOINT_VERSIONS);
         // Clients cannot have come to depend on an endpoint of a failed rollout, or on one that never worked.
         let is_undone = |it: &VersionRecord| {
             self.state.version_status(self.fleet, it.number) == VersionStatus::RolledBack
@@ -203,12 +229,12 @@ impl FleetHealthCheck<'_> {
                     .is_some_and(|it| it.has_failed())
                     || !self.has_succeeded_under(it, (path, method)))
         };
-        for version in versions.filter(|it| self.was_served(it) && !is_undone(it)) {
+        for version in self.fleet_wide_versions().filter(|it| !is_undone(it)) {
             let endpoints = (self.endpoints)(version)?;
             if endpoints.get(path).is_some_and(|it| it.contains(method)) {
                 return first_without;
             }
-            first_without = Some(version.as_ref());
+            first_without = Some(version);
         }
         None
     }

@@ -95,7 +95,7 @@ pub enum HealthSymptom {
     /// did not get before. Failed TLS handshakes count as such responses without a route, and need no version.
     Rejected {
         fleet_wide: bool,
-        /// The affected endpoint, or the worst one if the whole fleet is affected.
+        /// The affected endpoint, or the worst one if the whole fleet is affected. An empty method stands for all methods.
         endpoint: Option<(String, String)>,
         requests: u64,
         rejected: u64,

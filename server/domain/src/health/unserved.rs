@@ -9,7 +9,7 @@ use super::recent_counts::{CountedSeries, FailureClass, MinuteCounts, RequestCou
 use super::removed_endpoints::ServedEndpoints;
 use super::version_timeline::TOTAL;
 use super::{FleetHealthCheck, HealthFinding, HealthSymptom, LOOKBACK_MINUTES};
-use crate::incident::{ENDPOINTS_GONE_KIND, REQUESTS_REFUSED_KIND};
+use crate::incident::REQUESTS_REFUSED_KIND;
 use crate::series::{HOUR_MS, MINUTE_MS, PackedWindow, SeriesKind, SeriesName};
 use crate::{FindingKind, IncidentSeverity, Millis};
 
@@ -28,6 +28,8 @@ const SUCCESS_DROP_FACTOR: u64 = 10;
 const RETURN_DELAY_MS: u64 = 40_000;
 /// From this share of 401 among an endpoint's 4xx responses, the rule about 401 is responsible.
 const MOSTLY_UNAUTHORIZED_SHARE: f64 = 0.8;
+/// So many of the fleet's newest requests decide whether little else succeeds.
+const MIN_FLEET_REQUESTS: u64 = 20;
 /// Redirects, incomplete responses and 4xx responses other than 401 are taken to be intended once they have lasted this long.
 const MAX_UNINTENDED_DURATION_MS: u64 = 24 * HOUR_MS;
 
@@ -155,11 +157,20 @@ impl FleetHealthCheck<'_> {
             name: TOTAL,
             class: FailureClass::ServerError,
         };
-        let newest = self.minutes().take(2);
-        let successes: u64 = newest
-            .map(|it| self.counts_in_minute(totals, it).successful())
-            .sum();
-        let rejected: u64 = failures.iter().map(|it| it.1.counts.failed).sum();
+        // The newest minutes have no statistics yet when a lost quorum returns.
+        let minutes = self.minutes_with_requests(totals, self.minute);
+        let (mut all, mut rejected) = (RequestCounts::default(), 0);
+        for (index, (start, counts)) in minutes.enumerate() {
+            all += counts;
+            for (name, _) in failures.iter() {
+                let (name, class) = (*name, FailureClass::ClientError);
+                rejected += (self.counts_in_minute(CountedSeries { name, class }, start)).failed;
+            }
+            if index > 0 && all.total >= MIN_FLEET_REQUESTS {
+                break;
+            }
+        }
+        let successes = all.successful();
         for (_, failure) in failures {
             let is_critical = (self.latest_incident(&failure.symptom))
                 .is_some_and(|it| it.is_open() && it.severity == IncidentSeverity::Critical);
@@ -260,15 +271,13 @@ impl FleetHealthCheck<'_> {
         };
         let since_ms = self.onset_ms(series, limit, 0);
         let was_reported = self.state.incidents().any(|it| {
-            // Requests for a removed endpoint got 404 until a version restored it.
-            let is_restored = series.class == FailureClass::ClientError
-                && it.key.kind == ENDPOINTS_GONE_KIND
-                && it.recovered_ms().is_some();
-            (it.key.kind == REQUESTS_REFUSED_KIND || is_restored)
+            it.key.kind == REQUESTS_REFUSED_KIND
                 && it.key.fleet.as_ref() == Some(self.fleet)
                 && it.overlaps(&(since_ms..since_ms + MINUTE_MS))
         });
-        if was_reported || !self.have_failures_risen(series, since_ms) {
+        let was_removed =
+            series.class == FailureClass::ClientError && self.was_missing_since(name, since_ms);
+        if was_reported || was_removed || !self.have_failures_risen(series, since_ms) {
             return false;
         }
         let subject = failure.symptom.incident_key(self.fleet).subject;

@@ -8,7 +8,9 @@ mod lockouts;
 mod notifications;
 mod quiet_fleets;
 mod refusing_nodes;
+mod restored_endpoints;
 mod simulated_leader;
+mod unrouted;
 mod unserved;
 
 use self::simulated_leader::*;

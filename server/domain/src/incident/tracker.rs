@@ -110,6 +110,14 @@ impl IncidentTracker {
                         ..observation.clone()
                     }))
                 }
+                // The nodes deliver their buffered statistics one by one, and the first may be the only one that has failures.
+                (Some(observation), _)
+                    if is_warming_up
+                        && observation.severity > incident.severity
+                        && observation.value.is_some_and(|it| it.total.is_some()) =>
+                {
+                    None
+                }
                 (Some(observation), _) => incident
                     .updated(observation)
                     .map(|_| IncidentCommand::Observe(observation.clone())),

@@ -172,17 +172,21 @@ impl SimulatedLeader {
                     .add(self.group.now, &FleetName::default_fleet(), stream, &live);
                 self.group.send(node, sample);
             }
-            let report = self.health();
-            let observations = report.findings.iter().map(|it| IncidentObservation {
-                key: it.symptom.incident_key(&it.fleet),
-                since_ms: it.since_ms,
-                value: Some(it.symptom.value()),
-                version: it.version,
-                ..observation("", severity(&it.symptom))
-            });
-            let observations = observations.chain(self.other_observations.clone());
-            self.observe(&observations.collect::<Vec<_>>());
+            self.evaluate();
         }
+    }
+
+    pub fn evaluate(&mut self) {
+        let report = self.health();
+        let observations = report.findings.iter().map(|it| IncidentObservation {
+            key: it.symptom.incident_key(&it.fleet),
+            since_ms: it.since_ms,
+            value: Some(it.symptom.value()),
+            version: it.version,
+            ..observation("", severity(&it.symptom))
+        });
+        let observations = observations.chain(self.other_observations.clone());
+        self.observe(&observations.collect::<Vec<_>>());
     }
 
     pub fn health(&self) -> HealthReport {

@@ -163,6 +163,28 @@ fn an_endpoint_whose_requests_all_get_4xx_is_one_incident_and_critical_if_nothin
 }
 
 #[test]
+fn missing_and_partial_statistics_after_a_lost_quorum_make_no_warning_critical() {
+    const ONLY_A: &[(&str, u64, u64)] = &[("/a", 0, 10)];
+    let on_both_nodes = Traffic {
+        second_node: &[("/b", 40, 0)],
+        ..with_status(404, ONLY_A)
+    };
+    for (second, gap_ms) in [(0, 130_000), (50, 80_000)] {
+        let mut leader = healthy_until(second);
+        leader.serve(4 * MINUTE_MS, on_both_nodes);
+        leader.group.advance(gap_ms);
+        leader.fail_over();
+        leader.serve(2 * STEP_MS, Traffic::default());
+        leader.group.advance(gap_ms);
+        leader.fail_over();
+        leader.serve(STEP_MS, with_status(404, &[("/a", 0, 100)]));
+        leader.serve(2 * MINUTE_MS, on_both_nodes);
+        let incident = leader.only_incident("endpoint-client-errors");
+        assert_eq!(incident.severity, IncidentSeverity::Warning, "{second}");
+    }
+}
+
+#[test]
 fn an_outage_that_turns_into_4xx_stays_reported() {
     const FAILS: &[(&str, u64, u64)] = &[("/a", 0, 30)];
     for second in (0..60).step_by(10) {

@@ -165,12 +165,21 @@ pub(super) fn to_alarm(
             )
         }
         HealthSymptom::Rejected {
+            endpoint: Some((path, method)),
+            requests,
+            rejected,
+            ..
+        } if path == NO_ROUTE && method.is_empty() => format!(
+            "fleet {fleet}: {} requests get 4xx without reaching an endpoint, where requests used to succeed; a balancer may have changed their paths (404), stopped sending the PROXY protocol header (400), or added headers beyond max_header_bytes (431)",
+            format_share(*rejected, *requests)
+        ),
+        HealthSymptom::Rejected {
             endpoint: Some((path, _)),
             requests,
             rejected,
             ..
         } if path == NO_ROUTE => format!(
-            "fleet {fleet}: {} requests fail in their TLS handshake, or use a protocol that the port does not; check the certificate's names and chain, and those of the clients",
+            "fleet {fleet}: {} requests fail in their TLS handshake, or use a protocol that the port does not; check the certificate's names and chain, those of the clients, and the balancer's use of TLS and the PROXY protocol",
             format_share(*rejected, *requests)
         ),
         HealthSymptom::Rejected {
@@ -233,8 +242,12 @@ pub(super) fn to_alarm(
 fn describe_refusal(refusal: &Refusal) -> (String, &'static str) {
     match refusal {
         Refusal::Handshake => (
-            "requests fail in their TLS handshake".into(),
-            "check the names and chain of its certificate, and the authorities that it trusts",
+            "requests fail in their TLS handshake, or use a protocol that the port does not".into(),
+            "check the names and chain of its certificate, the authorities that it trusts, and its proxy_protocol_from",
+        ),
+        Refusal::BeforeRouting => (
+            "requests are rejected before routing".into(),
+            "its balancer may send no PROXY protocol header although proxy_protocol_from names it (400), or headers beyond max_header_bytes (431)",
         ),
         Refusal::Status((path, method)) => (
             format!("requests to {method} {path} get 4xx or a redirect"),
