@@ -302,3 +302,18 @@ fn the_incident_of_a_removed_fleet_ends_without_waiting_for_a_relapse() {
     leader.observe_for(10_000, &[]);
     assert!(!leader.only_incident("requests-failing").is_open());
 }
+
+#[test]
+fn a_new_leader_escalates_a_share_only_after_the_nodes_have_had_time_to_report() {
+    let share = |severity| IncidentObservation {
+        value: Some(IncidentValue::share(1, 2)),
+        ..observation("requests-failing", severity)
+    };
+    let mut leader = SimulatedLeader::new();
+    leader.observe(&[share(IncidentSeverity::Warning)]);
+    leader.fail_over();
+    for expected in [IncidentSeverity::Warning, IncidentSeverity::Critical] {
+        leader.observe_for(10_000, &[share(IncidentSeverity::Critical)]);
+        assert_eq!(leader.only_incident("requests-failing").severity, expected);
+    }
+}
