@@ -10,12 +10,15 @@ use crate::document::parse_document;
 
 /// Maximum number of cached documents. The least recently used one is evicted first.
 const MAX_CACHE_ENTRIES: usize = 256;
+const MAX_CACHED_IMPACTS: usize = 64;
 
 /// An LRU cache of endpoints by document digest. An unreadable document is cached as `None`.
 #[derive(Debug, Default)]
 pub struct EndpointCache {
     by_digest: BTreeMap<Digest, (u64, Option<Arc<EndpointSet>>)>,
     access_count: u64,
+    /// By the digests of the old and the new document. It is emptied when it is full.
+    impacts: BTreeMap<[Digest; 2], Arc<ChangeImpact>>,
 }
 
 #[derive(Deserialize)]
@@ -51,6 +54,14 @@ impl EndpointCache {
             oldest.map(|digest| self.by_digest.remove(&digest));
         }
         found
+    }
+
+    pub fn impact(&mut self, old: &VersionRecord, new: &VersionRecord) -> Arc<ChangeImpact> {
+        if self.impacts.len() > MAX_CACHED_IMPACTS {
+            self.impacts.clear();
+        }
+        let entry = self.impacts.entry([old.digest, new.digest]);
+        (entry.or_insert_with(|| impact(old, new, RolloutChange::Version).into())).clone()
     }
 }
 

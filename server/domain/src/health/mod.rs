@@ -32,15 +32,17 @@ mod symptom;
 mod tests;
 mod traffic_counts;
 mod unserved;
+mod untested_versions;
 mod version_timeline;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use crate::series::{
     LIVE_WINDOW_MS, MINUTE_MS, SeriesKind, TieredWindowKey, WindowTier, align_down,
 };
 use crate::{
-    ClusterState, EventKind, FleetName, Incident, IncidentKey, IncidentSubject,
+    ChangeImpact, ClusterState, EventKind, FleetName, Incident, IncidentKey, IncidentSubject,
     LiveStatisticsSnapshot, Millis, NodeState, VersionRecord,
 };
 use recent_counts::{CountedSeries, FailureClass, RequestCounts};
@@ -116,15 +118,15 @@ pub struct HealthReport {
 /// Returns a fleet's ten-second statistics, which only the leader has.
 pub type LiveStatisticsReader<'a> = dyn Fn(&FleetName) -> Option<LiveStatisticsSnapshot> + 'a;
 
-/// Whether two versions may reject different TLS handshakes.
-pub type ListenerComparator<'a> = dyn Fn(&VersionRecord, &VersionRecord) -> bool + 'a;
+/// Returns the impact of changing from one version to another.
+pub type VersionComparator<'a> = dyn Fn(&VersionRecord, &VersionRecord) -> Arc<ChangeImpact> + 'a;
 
 /// Checks the health of every fleet.
 pub fn check_health(
     state: &ClusterState,
     limits: &HealthLimits,
     endpoints: &EndpointReader<'_>,
-    listeners_differ: &ListenerComparator<'_>,
+    compare_versions: &VersionComparator<'_>,
     live: &LiveStatisticsReader<'_>,
     now: Millis,
 ) -> HealthReport {
@@ -144,7 +146,7 @@ pub fn check_health(
             state,
             limits,
             endpoints,
-            listeners_differ,
+            compare_versions,
             fleet: &fleet.name,
             minute: align_down(now, MINUTE_MS),
             now,
@@ -282,7 +284,7 @@ struct FleetHealthCheck<'a> {
     state: &'a ClusterState,
     limits: &'a HealthLimits,
     endpoints: &'a EndpointReader<'a>,
-    listeners_differ: &'a ListenerComparator<'a>,
+    compare_versions: &'a VersionComparator<'a>,
     fleet: &'a FleetName,
     /// Start of the current, incomplete minute.
     minute: Millis,

@@ -14,9 +14,9 @@ use crate::series::{
 use crate::{EventKind, IncidentSubject, Millis, NodeId, NodeState, VersionRecord};
 
 /// How many minutes to look back for the start of failures, and for the traffic before a version.
-const MAX_LOOKBACK_MINUTES: u64 = 60;
+pub(super) const MAX_LOOKBACK_MINUTES: u64 = 60;
 /// Failures that begin later than this after a publication have another cause, even if no request came in between.
-const MAX_ONSET_DELAY_MS: u64 = 10 * MINUTE_MS;
+pub(super) const MAX_ONSET_DELAY_MS: u64 = 10 * MINUTE_MS;
 const MAX_STRAY_ERRORS: u64 = 2;
 
 /// The start of one series' failures.
@@ -117,7 +117,8 @@ impl FleetHealthCheck<'_> {
         let was_replaced = self
             .served_before(u64::MAX)
             .any(|it| it.number > version.number && it.published_ms <= onset.detected_ms);
-        let version = self.first_in_quick_succession(version);
+        let version =
+            self.first_untested_change(onset.series, self.first_in_quick_succession(version));
         if onset.series.name.0 == SeriesKind::Backend
             && was_replaced
             && !blamed.contains(&version.number)
@@ -221,7 +222,7 @@ impl FleetHealthCheck<'_> {
         };
     }
 
-    fn served_before(&self, number: u64) -> impl Iterator<Item = &VersionRecord> {
+    pub(super) fn served_before(&self, number: u64) -> impl Iterator<Item = &VersionRecord> {
         let earlier = self
             .state
             .versions(self.fleet)

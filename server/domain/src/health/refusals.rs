@@ -3,11 +3,12 @@
 use super::FleetHealthCheck;
 use super::recent_counts::{CountedSeries, FailureClass, RequestCounts};
 use super::version_timeline::TOTAL;
+use crate::incident::NODE_REFUSING_KIND;
 use crate::series::{
     LIVE_WINDOW_MS, MINUTE_MS, NO_ROUTE, OTHER_SERIES, PackedWindow, SeriesKind, SeriesName,
     TieredWindowKey, WindowTier, align_down,
 };
-use crate::{Incident, IncidentStatus, Millis, NodeId};
+use crate::{Incident, IncidentStatus, IncidentSubject, Millis, NodeId};
 
 /// A rejected handshake counts as a request that has neither a route nor a known method.
 pub(super) const HANDSHAKES: SeriesName<'static> = (SeriesKind::Endpoint, NO_ROUTE, OTHER_SERIES);
@@ -137,17 +138,40 @@ impl RefusalSeries<'_> {
         Some(self.newest_counts(0)).filter(|it| it.rejected_share() >= min_share)
     }
 
-    /// The newest counts from `from_ms` on, if nearly all requests are refused and that is new.
+    /// The newest counts from `from_ms` on, if nearly all requests are refused.
+    pub fn outage(&self, from_ms: Millis) -> Option<RequestCounts> {
+        Some(self.newest_counts(from_ms))
+            .filter(|it| it.total >= MIN_REQUESTS && it.rejected_share() >= MIN_SHARE_TO_OPEN)
+    }
+
+    /// Like [`Self::outage`], if that is new.
     pub fn new_outage(&self, from_ms: Millis) -> Option<RequestCounts> {
-        let counts = self.newest_counts(from_ms);
-        let is_outage =
-            counts.total >= MIN_REQUESTS && counts.rejected_share() >= MIN_SHARE_TO_OPEN;
-        (is_outage && self.have_refusals_risen(from_ms)).then_some(counts)
+        self.outage(from_ms)
+            .filter(|_| self.have_refusals_risen(from_ms))
+    }
+
+    /// Whether a node's open incident is about these refusals. It shows that they hit real clients, which the fleet's minutes of a
+    /// partial outage do not.
+    pub fn began_on_one_node(&self) -> bool {
+        let mut open = self.check.state.open_incidents().filter(|it| {
+            it.key.kind == NODE_REFUSING_KIND && it.key.fleet.as_ref() == Some(self.check.fleet)
+        });
+        open.any(|it| {
+            let IncidentSubject::Node(id) = it.key.subject else {
+                return false;
+            };
+            let on_node = Self {
+                node: Some(id),
+                ..*self
+            };
+            let counts = on_node.in_minute(align_down(it.opened_ms - LIVE_WINDOW_MS, MINUTE_MS));
+            counts.rejected_share() >= MIN_SHARE_TO_STAY_OPEN
+        })
     }
 
     /// Whether clearly more requests are refused than in the last minutes in which most were not. A probe that always failed is all
     /// that is left when the clients pause.
-    fn have_refusals_risen(&self, from_ms: Millis) -> bool {
+    pub fn have_refusals_risen(&self, from_ms: Millis) -> bool {
         let starts = (1..=MAX_BASELINE_AGE_MINUTES)
             .map_while(|age| self.check.minute.checked_sub(age * MINUTE_MS));
         let healthy = starts
@@ -183,15 +207,25 @@ impl RefusalSeries<'_> {
     /// does not grow.
     pub fn have_refusals_replaced_successes(&self, onset_ms: Millis) -> bool {
         let usual = self.usual_successes_before(onset_ms);
-        let last_served = (self.minutes_from(0)).find(|it| 10 * it.successful() >= 9 * usual);
+        let starts = (onset_ms.saturating_sub(MINUTE_MS)..=self.check.minute).rev();
+        let mut minutes = starts
+            .step_by(MINUTE_MS as usize)
+            .map(|it| self.in_minute(it));
+        let last_served = minutes.find(|it| 10 * it.successful() >= 9 * usual);
         let newest = self.minutes_from(0).take(2).map(|it| it.rejected).max();
         newest >= Some(last_served.map_or(0, |it| it.rejected) + usual / 2)
     }
 
-    /// Whether the incident can be about these refusals, because they were a minority before it.
-    pub fn were_rare_before(&self, incident: &Incident) -> bool {
-        let start = align_down(incident.started_ms, MINUTE_MS).saturating_sub(MINUTE_MS);
-        self.in_minute(start).rejected_share() < MIN_SHARE_TO_STAY_OPEN
+    /// Whether the incident can be about these refusals: they were nearly all requests when it opened, or a minority before it.
+    pub fn can_explain(&self, incident: &Incident) -> bool {
+        let start = align_down(incident.opened_ms.saturating_sub(LIVE_WINDOW_MS), MINUTE_MS);
+        let mut counts = self.in_minute(start);
+        counts += self.in_minute(start + MINUTE_MS);
+        counts.rejected_share() >= MIN_SHARE_TO_OPEN
+            || self
+                .in_minute(align_down(incident.started_ms, MINUTE_MS).saturating_sub(MINUTE_MS))
+                .rejected_share()
+                < MIN_SHARE_TO_STAY_OPEN
     }
 
     pub fn has_lost_served_requests_since(&self, onset_ms: Millis) -> bool {

@@ -52,11 +52,14 @@ impl FleetHealthCheck<'_> {
         let none_serving =
             (lockouts.not_serving).filter(|it| it.severity == IncidentSeverity::Critical);
         let from_ms = last_recovery_ms([latest, lockouts.invalid_certificate, none_serving])?;
-        let counts = series.new_outage(from_ms)?;
-        if lockouts.invalid_certificate.is_some() {
+        let counts = series.outage(from_ms)?;
+        let have_risen = series.have_refusals_risen(from_ms);
+        if have_risen && lockouts.invalid_certificate.is_some() {
             return Some(self.finding(from_ms, None, handshake_symptom(counts)));
         }
-        (series.has_lost_served_requests() && !self.has_new_listener())
+        let has_lost_clients =
+            series.began_on_one_node() || (have_risen && series.has_lost_served_requests());
+        (has_lost_clients && !self.has_new_listener())
             .then(|| self.finding(since_ms, None, handshake_symptom(counts)))
     }
 
@@ -103,7 +106,7 @@ impl FleetHealthCheck<'_> {
             .state
             .version(self.fleet, self.state.replaced_version(self.fleet, number));
         let versions = replaced.zip(self.served_versions().pop());
-        versions.is_some_and(|(old, new)| (self.listeners_differ)(old, new))
+        versions.is_some_and(|(old, new)| (self.compare_versions)(old, new).changes_listener())
     }
 
     pub(super) fn check_rejecting_fleet(&self) -> Option<HealthFinding> {
@@ -123,15 +126,19 @@ impl FleetHealthCheck<'_> {
         let latest = self.latest_incident(&site.symptom(RequestCounts::default()));
         if let Some(open) = latest.filter(|it| it.is_open() && it.version.is_none()) {
             let counts = (series.continued_outage(open))
-                .filter(|_| is_routed || series.were_rare_before(open))?;
+                .filter(|_| is_routed || series.can_explain(open))?;
             return Some(self.finding(open.started_ms, None, site.symptom(counts)));
         }
         let from_ms = last_recovery_ms([latest])?;
-        let counts = series.new_outage(from_ms)?;
+        let counts = series.outage(from_ms)?;
+        if !is_routed && series.began_on_one_node() {
+            let since_ms = series.refusing_since(MIN_SHARE_TO_STAY_OPEN);
+            return Some(self.finding(since_ms, None, site.symptom(counts)));
+        }
         if self.now < series.refusing_since(MIN_SHARE_TO_OPEN) + OTHER_RULES_DELAY_MS {
             return None;
         }
-        let since_ms = series.refusing_since(MIN_SHARE_TO_STAY_OPEN);
+        let since_ms = series.refusing_since(site.onset_share());
         let is_reported = self.state.incidents().any(|it| {
             OTHER_KINDS.contains(&it.key.kind.as_str())
                 && it.key.fleet.as_ref() == Some(self.fleet)
@@ -140,7 +147,10 @@ impl FleetHealthCheck<'_> {
         let mut onsets = self.outage_onsets(&IncidentSubject::Fleet, since_ms);
         let has_lost_clients = |onset_ms| {
             series.has_lost_served_requests_since(onset_ms)
-                && (is_routed || series.have_refusals_replaced_successes(onset_ms))
+                && match site {
+                    RejectionSite::Endpoints => series.have_refusals_risen(from_ms),
+                    RejectionSite::NoRoute => series.have_refusals_replaced_successes(onset_ms),
+                }
         };
         (!is_reported && onsets.any(has_lost_clients))
             .then(|| self.finding(since_ms, None, site.symptom(counts)))
@@ -182,6 +192,14 @@ impl RejectionSite {
         match self {
             Self::Endpoints => routed_requests(window),
             Self::NoRoute => unrouted_requests(window, &UNROUTED_STATUSES),
+        }
+    }
+
+    /// The share of refusals with which an outage begins. A change may reach one of several balancers first.
+    fn onset_share(self) -> f64 {
+        match self {
+            Self::Endpoints => MIN_SHARE_TO_STAY_OPEN,
+            Self::NoRoute => 0.25,
         }
     }
 

@@ -219,7 +219,14 @@ impl FleetHealthCheck<'_> {
             .filter(|it| self.was_served(it));
         let first =
             candidates.find(|it| !self.was_rejecting_at(timeline, name, it.published_ms))?;
-        Some(self.first_in_quick_succession(first).number)
+        let (class, first) = (
+            FailureClass::ClientError,
+            self.first_in_quick_succession(first),
+        );
+        Some(
+            self.first_untested_change(CountedSeries { name, class }, first)
+                .number,
+        )
     }
 
     fn was_rejecting_at(

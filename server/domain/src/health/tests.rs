@@ -13,7 +13,7 @@ fn findings(group: &TestCluster, limits: &HealthLimits) -> Vec<HealthFinding> {
         &group.state,
         limits,
         &|_| None,
-        &|_, _| true,
+        &|_, _| Default::default(),
         &|_| None,
         group.now,
     )

@@ -100,6 +100,11 @@ impl ChangeImpact {
         exact.or_else(any_method).unwrap_or(&UNKNOWN_IMPACT)
     }
 
+    /// See [`EndpointImpact::is_changed`].
+    pub(crate) fn changes_endpoint(&self, path: &str, method: &str) -> bool {
+        self.for_endpoint(path, method).is_changed
+    }
+
     /// See [`EndpointImpact::listener_changed`].
     pub fn changes_listener(&self) -> bool {
         self.for_endpoint(crate::series::NO_ROUTE, "")

@@ -24,7 +24,7 @@ fn health(group: &TestCluster) -> HealthReport {
         &group.state,
         &limits,
         &endpoints,
-        &|_, _| true,
+        &|_, _| Default::default(),
         &|_| None,
         group.now,
     )

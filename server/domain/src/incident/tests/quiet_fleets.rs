@@ -99,3 +99,37 @@ fn a_node_whose_traffic_begins_with_a_backend_s_outage_is_not_blamed_for_it() {
         }
     }
 }
+
+#[test]
+fn of_two_versions_between_an_endpoint_s_requests_the_first_that_changed_it_is_named() {
+    const WITH_A: &[(&str, u64, u64)] = &[("/a", 10, 0), ("/b", 20, 0)];
+    const WITHOUT_A: &[(&str, u64, u64)] = &[("/b", 20, 0)];
+    for (status, gap_ms) in [(500, 20_000), (500, 70_000), (500, 200_000), (404, 70_000)] {
+        for (changes, between, expected) in [
+            (&[2][..], WITHOUT_A, 2),
+            (&[3], WITHOUT_A, 3),
+            (&[2, 3], WITHOUT_A, 2),
+            (&[2, 3], WITH_A, 3),
+        ] {
+            let mut leader = SimulatedLeader::new();
+            leader.endpoint_changes = changes.into();
+            leader.serve(5 * MINUTE_MS + 20_000, traffic(WITH_A));
+            leader.publish();
+            leader.serve(gap_ms, traffic(between));
+            leader.publish();
+            let broken = Traffic {
+                status: Some(status),
+                ..traffic(&[("/a", 0, 10), ("/b", 20, 0)])
+            };
+            leader.serve(3 * MINUTE_MS, broken);
+            let named = leader.group.state.incidents().map(|it| it.version);
+            let mut named: Vec<_> = named.collect();
+            named.dedup();
+            assert_eq!(
+                named,
+                [Some(expected)],
+                "{status} {gap_ms} {changes:?} {between:?}"
+            );
+        }
+    }
+}

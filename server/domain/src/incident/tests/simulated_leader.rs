@@ -1,11 +1,12 @@
 //! Runs the health check and the tracker in virtual time, as the leader does.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use super::*;
-use crate::EndpointSample;
 use crate::series::{NO_ROUTE, OTHER_SERIES};
+use crate::{ChangeImpact, EndpointImpact, EndpointSample};
 
 pub(super) const STEP_MS: u64 = 10_000;
 
@@ -17,6 +18,8 @@ pub(super) struct SimulatedLeader {
     pub endpoints: BTreeMap<u64, Arc<EndpointSet>>,
     /// The versions that change the `tls` section.
     pub tls_changes: Vec<u64>,
+    /// The versions that change the endpoint `/a`.
+    pub endpoint_changes: Vec<u64>,
     /// The current results of the manager's rules beside the health check.
     pub other_observations: Vec<IncidentObservation>,
 }
@@ -59,6 +62,7 @@ impl SimulatedLeader {
             live: LiveSeries::new(group.now, u64::MAX),
             endpoints: BTreeMap::new(),
             tls_changes: Vec::new(),
+            endpoint_changes: Vec::new(),
             other_observations: Vec::new(),
             group,
         };
@@ -195,14 +199,21 @@ impl SimulatedLeader {
             &self.group.state,
             &HealthLimits::default(),
             &|it| self.endpoints.get(&it.number).cloned(),
-            &|old, new| {
-                self.tls_changes
-                    .iter()
-                    .any(|it| (old.number + 1..=new.number).contains(it))
-            },
+            &|old, new| self.impact(old.number + 1..=new.number).into(),
             &live,
             self.group.now,
         )
+    }
+
+    fn impact(&self, versions: RangeInclusive<u64>) -> ChangeImpact {
+        let includes = |changes: &[u64]| changes.iter().any(|it| versions.contains(it));
+        let impact = EndpointImpact {
+            is_changed: includes(&self.endpoint_changes),
+            listener_changed: includes(&self.tls_changes),
+            ..EndpointImpact::default()
+        };
+        let impacts = ["/a", NO_ROUTE].map(|it| ((it.into(), String::new()), impact.clone()));
+        ChangeImpact(impacts.into())
     }
 
     /// The incidents of one kind, oldest first.

@@ -38,11 +38,36 @@ fn a_fleet_whose_requests_stop_reaching_its_endpoints_is_one_incident() {
 
 #[test]
 fn a_change_that_reaches_the_balancers_one_by_one_opens_an_incident() {
-    let mut leader = SimulatedLeader::new();
-    for (first, second) in [(WORKS, WORKS), (UNROUTED, WORKS), (UNROUTED, UNROUTED)] {
-        leader.serve(4 * MINUTE_MS, on_nodes(first, second, 404));
+    const FEWER: Rows = &[("/a", 19, 0)];
+    const MORE: Rows = &[("/a", 21, 0)];
+    for (status, minutes) in [(404, 2), (400, 2), (400, 10)] {
+        let mut leader = SimulatedLeader::new();
+        leader.serve(4 * MINUTE_MS, on_nodes(WORKS, WORKS, status));
+        for rows in [FEWER, MORE].repeat(minutes) {
+            leader.serve(MINUTE_MS, on_nodes(UNROUTED, rows, status));
+        }
+        for minutes in [3, 12] {
+            leader.serve(minutes * MINUTE_MS, on_nodes(UNROUTED, UNROUTED, status));
+            let incident = leader.only_incident(REQUESTS_REFUSED_KIND);
+            assert_eq!(incident.status, IncidentStatus::Active, "{status}");
+        }
     }
-    assert_eq!(kinds(&leader), [(REQUESTS_REFUSED_KIND, true)]);
+}
+
+#[test]
+fn failing_handshakes_that_spread_from_one_node_to_all_open_the_fleet_s_incident() {
+    let mut leader = SimulatedLeader::new();
+    leader.serve(4 * MINUTE_MS, on_nodes(WORKS, WORKS, 400));
+    for (minutes, second_node, second_node_failed_handshakes) in [(15, WORKS, 0), (3, &[], 20)] {
+        let traffic = Traffic {
+            second_node,
+            second_node_failed_handshakes,
+            failed_handshakes: 22,
+            ..Traffic::default()
+        };
+        leader.serve(minutes * MINUTE_MS, traffic);
+    }
+    assert!(leader.only_incident(REQUESTS_REFUSED_KIND).is_open());
 }
 
 #[test]
@@ -58,7 +83,11 @@ fn a_node_whose_listener_rejects_its_requests_is_named_but_a_scanned_one_is_not(
 
 #[test]
 fn a_scan_that_outlasts_the_clients_opens_nothing() {
-    for scan in [&[(NO_ROUTE, 0, 60)], &[(NO_ROUTE, 0, 1_000)]] {
+    for scan in [
+        &[(NO_ROUTE, 0, 14)],
+        &[(NO_ROUTE, 0, 60)],
+        &[(NO_ROUTE, 0, 1_000)],
+    ] {
         let mut leader = SimulatedLeader::new();
         leader.serve(5 * MINUTE_MS + 20_000, traffic(WORKS));
         leader.serve(3 * MINUTE_MS, on_nodes(WORKS, scan, 404));

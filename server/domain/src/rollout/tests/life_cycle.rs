@@ -114,7 +114,7 @@ fn a_halted_canary_is_not_reported_as_a_failing_node_but_another_node_is() {
             &world.state,
             &limits,
             &|_| None,
-            &|_, _| true,
+            &|_, _| Default::default(),
             &|_| None,
             world.now,
         );

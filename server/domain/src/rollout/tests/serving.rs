@@ -29,7 +29,7 @@ impl TestFleet {
             &self.state,
             &HealthLimits::default(),
             &|_| None,
-            &|_, _| true,
+            &|_, _| Default::default(),
             &|_| None,
             self.now,
         );

@@ -7,14 +7,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use krakend_domain::{ClusterState, FleetName, MINUTE_MS, RolloutChange, WindowTier, check_health};
+use krakend_domain::{ClusterState, FleetName, MINUTE_MS, WindowTier, check_health};
 
 use super::health_messages::{name_exhausted_limit, to_alarm};
 use crate::{
-    alarm::ActiveAlarm,
-    bundled_certificates::safe_version_before,
-    clock,
-    endpoints::{EndpointCache, impact},
+    alarm::ActiveAlarm, bundled_certificates::safe_version_before, clock, endpoints::EndpointCache,
     http::ApiContext,
 };
 
@@ -70,14 +67,13 @@ fn with_snapshot<T>(api: &ApiContext, state: &ClusterState, select: fn(&HealthSn
         let now = clock::now_ms();
         let endpoints = RefCell::new(std::mem::take(&mut cached.endpoints));
         let endpoints_of = |version: &_| endpoints.borrow_mut().get(version);
-        let listeners_differ =
-            |old: &_, new: &_| impact(old, new, RolloutChange::Version).changes_listener();
+        let compare_versions = |old: &_, new: &_| endpoints.borrow_mut().impact(old, new);
         let live = |fleet: &_| api.nodes.sessions.live_statistics.steps_of(fleet);
         let health = check_health(
             state,
             &api.settings.health,
             &endpoints_of,
-            &listeners_differ,
+            &compare_versions,
             &live,
             now,
         );
