@@ -7,16 +7,12 @@ use super::{FleetHealthCheck, HealthFinding, HealthSymptom};
 use crate::series::{
     LIVE_WINDOW_MS, MINUTE_MS, NO_ROUTE, SeriesKind, TieredWindowKey, WindowTier, align_down,
 };
-use crate::{NodeId, NodeRecord, NodeState, RolloutPhase};
+use crate::{NodeId, NodeRecord, RolloutPhase};
 
 impl FleetHealthCheck<'_> {
     pub(super) fn check_nodes(&self, out: &mut Vec<HealthFinding>) {
         let (mut failing, mut others) = (Vec::new(), MinuteCounts::default());
-        for node in self
-            .state
-            .nodes_of(self.fleet)
-            .filter(|it| it.state == NodeState::Active)
-        {
+        for node in self.state.undrained_nodes(self.fleet) {
             let (id, mut minutes) = (node.id, MinuteCounts::default());
             for start in self.minutes() {
                 let key = TieredWindowKey::for_node(WindowTier::NodeMinute, start, self.fleet, id);

@@ -99,3 +99,16 @@ fn an_endpoint_that_always_redirects_keeps_no_incident_open() {
         [(NODE_REFUSING_KIND, IncidentSubject::Node(id(2)), false)]
     );
 }
+
+#[test]
+fn draining_a_failing_node_ends_its_incident() {
+    let mut leader = SimulatedLeader::new();
+    leader.serve(3 * MINUTE_MS, on_nodes(WORKS, &[("/a", 0, 50)], 500));
+    leader.group.apply(Command::DrainNode {
+        node_id: id(2),
+        draining: true,
+        by: "admin".into(),
+    });
+    leader.serve(80_000, traffic(WORKS));
+    assert!(!leader.only_incident("node-failing").is_open());
+}
