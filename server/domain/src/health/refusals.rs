@@ -3,7 +3,7 @@
 use super::FleetHealthCheck;
 use super::recent_counts::{CountedSeries, FailureClass, RequestCounts};
 use super::version_timeline::TOTAL;
-use crate::incident::NODE_REFUSING_KIND;
+use crate::incident::{NODE_REFUSING_KIND, REQUESTS_REFUSED_KIND};
 use crate::series::{
     LIVE_WINDOW_MS, MINUTE_MS, NO_ROUTE, OTHER_SERIES, PackedWindow, SeriesKind, SeriesName,
     TieredWindowKey, WindowTier, align_down,
@@ -190,10 +190,27 @@ impl RefusalSeries<'_> {
         self.has_lost_served_requests_since(self.refusing_since(MIN_SHARE_TO_STAY_OPEN))
     }
 
-    /// The successes per minute, or 0 if they were not steady.
+    /// The successes per minute, or 0 if they were not steady. The minutes of an earlier lockout are left out.
     fn usual_successes_before(&self, onset_ms: Millis) -> u64 {
-        let before = (1..=STEADY_MINUTES).map(|age| {
-            let counts = self.in_minute(onset_ms.saturating_sub(age * MINUTE_MS));
+        let lockouts = self.check.state.incidents().filter(|it| {
+            let is_own = match it.key.subject {
+                IncidentSubject::Node(id) => {
+                    it.key.kind == NODE_REFUSING_KIND && self.node == Some(id)
+                }
+                _ => it.key.kind == REQUESTS_REFUSED_KIND,
+            };
+            is_own && it.key.fleet.as_ref() == Some(self.check.fleet)
+        });
+        let lockouts: Vec<_> = lockouts.collect();
+        let starts = (1..=MAX_BASELINE_AGE_MINUTES)
+            .map(|age| onset_ms.saturating_sub(age * MINUTE_MS))
+            .filter(|start| {
+                !lockouts
+                    .iter()
+                    .any(|it| it.overlaps(&(*start..start + MINUTE_MS)))
+            });
+        let before = starts.take(STEADY_MINUTES as usize).map(|start| {
+            let counts = self.in_minute(start);
             if counts.rejected_share() < MIN_SHARE_TO_STAY_OPEN {
                 counts.successful()
             } else {

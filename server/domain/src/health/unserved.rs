@@ -133,10 +133,12 @@ impl FleetHealthCheck<'_> {
     }
 
     /// The median by failures of the three minutes with requests before `onset_ms`. The last may have the first failures, and the
-    /// first may be incomplete.
+    /// first may be incomplete. Those with far fewer successes than another belong to an earlier outage, and are left out.
     fn usual_minute(&self, series: CountedSeries<'_>, onset_ms: Millis) -> Option<RequestCounts> {
         let before = self.minutes_with_requests(series, onset_ms.checked_sub(MINUTE_MS)?);
         let mut before: Vec<_> = before.take(3).map(|it| it.1).collect();
+        let most_successes = before.iter().map(|it| it.successful()).max()?;
+        before.retain(|it| 2 * it.successful() >= most_successes);
         before.sort_by_key(|it| it.failed);
         before.get(before.len().checked_sub(1)? / 2).copied()
     }

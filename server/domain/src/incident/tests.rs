@@ -8,6 +8,7 @@ mod lockouts;
 mod notifications;
 mod quiet_fleets;
 mod refusing_nodes;
+mod relapses;
 mod restored_endpoints;
 mod simulated_leader;
 mod unrouted;
