@@ -15,6 +15,8 @@ use super::ControlLoopContext;
 /// A goodbye in gossip that predates this leader counts only after this much silence, because the node may have returned since.
 const OLD_GOODBYE_GRACE_MS: u64 = 5_000;
 
+/// A returning node becomes active before its session begins. For this long, gossip's view from before its return is ignored.
+const RETURN_GRACE_MS: u64 = 2_000;
 /// Maximum number of unreachable nodes that are probed in one round.
 const MAX_PROBES_PER_ROUND: usize = 64;
 
@@ -41,6 +43,8 @@ struct LivenessHistory {
     outlived_goodbye: bool,
     /// When this leader first saw the node in the unreachable state.
     unreachable_since: Option<Instant>,
+    /// When this leader last saw the node return to the active state.
+    returned_at: Option<Instant>,
 }
 
 /// The current liveness signals of a node, from the state, its session and gossip.
@@ -171,6 +175,15 @@ impl LivenessHistory {
         let previous_since_ms = self.since_ms.replace(since_ms);
         let returned =
             state == NodeState::Active && previous_since_ms.is_some_and(|it| it != since_ms);
+        if returned {
+            (self.returned_at, self.last_alive) = (Some(now), Some(now));
+        }
+        let has_just_returned = self
+            .returned_at
+            .is_some_and(|it| ms(it, now) < RETURN_GRACE_MS);
+        if gossip == GossipLiveness::Down && has_just_returned {
+            gossip = GossipLiveness::Unknown;
+        }
         self.outlived_goodbye = goodbye && (session || returned || self.outlived_goodbye);
         // Between its first session and joining gossip, a node briefly has neither.
         if gossip == GossipLiveness::Withdrawn && self.outlived_goodbye {
@@ -344,6 +357,20 @@ mod tests {
                 .observe_after(10, false, GossipLiveness::Suspect)
                 .responded
         );
+    }
+
+    #[test]
+    fn a_node_that_returns_has_time_to_begin_its_session() {
+        let mut fixture = ObserverFixture::with_state(NodeState::Down);
+        fixture.observe_after(60_000, false, GossipLiveness::Down);
+        (fixture.state, fixture.since_ms) = (NodeState::Active, 1);
+        let returned = fixture.observe_after(10, false, GossipLiveness::Down);
+        assert_eq!(
+            (returned.gossip, returned.silent_ms),
+            (GossipLiveness::Unknown, 0)
+        );
+        let silent = fixture.observe_after(RETURN_GRACE_MS, false, GossipLiveness::Down);
+        assert_eq!(silent.gossip, GossipLiveness::Down);
     }
 
     #[test]
