@@ -1,4 +1,4 @@
-//! Extracts and caches the endpoints of versions, so that each document is parsed only once.
+//! Extracts and caches the endpoints of versions and the impacts of their changes, so that documents are not parsed repeatedly.
 
 use std::{collections::BTreeMap, sync::Arc};
 

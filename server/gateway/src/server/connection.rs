@@ -85,7 +85,7 @@ impl<H: RequestHandler> ClientConnection<H> {
     }
 
     /// Rollouts must see the rejections that a configuration can cause: by `max_header_bytes`, or by turning `tls` or `use_h2c` off.
-    /// Other malformed requests are not counted.
+    /// Of other malformed requests, only a PROXY protocol header is counted.
     pub(super) fn record_rejected_head(&self, error: RequestParseError, unread: &[u8]) {
         if error == RequestParseError::TooLarge {
             let method = unread.split(|byte| *byte == b' ').next();
