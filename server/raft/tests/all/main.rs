@@ -15,5 +15,6 @@ mod leader_watch;
 mod membership;
 mod metrics;
 mod offline;
+mod released_statistics;
 mod secrets;
 mod support;
