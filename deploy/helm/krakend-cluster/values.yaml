@@ -53,8 +53,10 @@ managers:
     existingClaim: ""
   # The first manager waits for a backup instead of forming a new group.
   restore: false
+  # A manager shortens its history to fit the memory limit. This one leaves room for the larger state of release 0.2 during its upgrade.
   resources:
-    requests: {cpu: 100m, memory: 512Mi}
+    requests: {cpu: 100m, memory: 1Gi}
+    limits: {memory: 1536Mi}
   podDisruptionBudget:
     enabled: true
     maxUnavailable: 1

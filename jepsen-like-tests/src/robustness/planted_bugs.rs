@@ -11,7 +11,7 @@ use super::{FaultRunOptions, FaultRunOutcome, run};
 
 /// The bugs that can be enabled in binaries built with `planted-bugs`. `none` is the control: the same binary must pass without a
 /// bug, or a detection would mean nothing.
-pub const BUGS: [&str; 13] = [
+pub const BUGS: [&str; 12] = [
     "none",
     "read-without-read-index",
     "apply-twice",
@@ -24,12 +24,11 @@ pub const BUGS: [&str; 13] = [
     "licensed-too-long",
     "revocation-not-saved",
     "votes-not-asked",
-    "heartbeats-believed",
 ];
 
 /// These bugs are tested only when named, because real connections rarely produce the timing that triggers them. The simulator
 /// finds them from a seed.
-const RARELY_TRIGGERED_BUGS: [&str; 2] = ["votes-not-asked", "heartbeats-believed"];
+const RARELY_TRIGGERED_BUGS: [&str; 1] = ["votes-not-asked"];
 
 /// Each bug must be detected within this much time under faults.
 pub const DETECTION_TIMEOUT: Duration = Duration::from_secs(300);
@@ -155,7 +154,6 @@ fn nemeses_for(bug: &str) -> Vec<FaultKind> {
             vec![FaultKind::Blackout, FaultKind::Leader]
         }
         "votes-not-asked" => vec![FaultKind::Isolate],
-        "heartbeats-believed" => vec![FaultKind::Partition, FaultKind::Pause, FaultKind::Isolate],
         _ => vec![
             FaultKind::Partition,
             FaultKind::Kill,
@@ -172,7 +170,7 @@ fn workloads_for(bug: &str) -> Option<Vec<WorkloadKind>> {
         "down-forgotten" => Some(vec![WorkloadKind::Lifecycle]),
         "licensed-too-long" => Some(vec![WorkloadKind::Lease]),
         "revocation-not-saved" => Some(vec![WorkloadKind::Access]),
-        "votes-not-asked" | "heartbeats-believed" => Some(vec![WorkloadKind::Readers]),
+        "votes-not-asked" => Some(vec![WorkloadKind::Readers]),
         _ => None,
     }
 }

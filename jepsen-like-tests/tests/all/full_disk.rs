@@ -33,6 +33,10 @@ impl SmallDisk {
     }
 
     fn fill(&self) -> Result<()> {
+        self.fill_except(FREE_BYTES_WHEN_FULL)
+    }
+
+    fn fill_except(&self, free_bytes: u64) -> Result<()> {
         let free = Command::new("df")
             .args(["--output=avail", "--block-size=1"])
             .arg(&self.0)
@@ -40,7 +44,7 @@ impl SmallDisk {
         let free = String::from_utf8(free.stdout)?;
         let available: u64 = free.lines().last().context("a number")?.trim().parse()?;
         let filled = Command::new("fallocate")
-            .args(["-l", &(available - FREE_BYTES_WHEN_FULL).to_string()])
+            .args(["-l", &(available - free_bytes).to_string()])
             .arg(self.0.join("ballast"))
             .status()?;
         ensure!(filled.success(), "fallocate");
@@ -136,6 +140,35 @@ async fn on_a_nearly_full_disk_a_node_registers_keeps_its_session_and_loses_no_s
     wait_for_spooled_samples(&pool, |waiting| waiting <= 1).await?;
     ensure!(session_count(&pool)? == before, "the session ended");
     group.request(0, write()).await?.ok()?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_backup_volume_loses_its_oldest_backups_and_raises_an_alarm() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let Ok(volume) = SmallDisk::mount(dir.path().join("backups")) else {
+        common::report_skipped("a small backup volume: it cannot be mounted");
+        return Ok(());
+    };
+    // A backup of this small state takes one to three pages.
+    volume.fill_except(32 * 1024)?;
+    let settings = format!("backup_dir: {}\nbackup_every: 1s\n", volume.0.display());
+    let group = ManagerGroup::start_with_settings(1, &settings).await?;
+    let alarms = until("the alarm", TIMEOUT, || async {
+        // A backup is written only if the state has changed.
+        let token = json!({ "name": "one", "role": "viewer" });
+        let status = group.status(0).await?;
+        if status["alarms"].to_string().contains("backup-volume-full") {
+            return Ok(PollResult::Ready(status["alarms"].to_string()));
+        }
+        group
+            .request(0, HttpRequest::json("POST", "/v1/tokens", &token))
+            .await?;
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        Ok(PollResult::Pending(status.to_string()))
+    });
+    let alarms = alarms.await?;
+    ensure!(!alarms.contains("backup-failing"), "{alarms}");
     Ok(())
 }
 

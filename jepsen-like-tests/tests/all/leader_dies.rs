@@ -9,7 +9,7 @@ use crate::group::ManagerGroup;
 
 const KILLS: usize = 6;
 
-fn fast_takeover_count(group: &ManagerGroup) -> usize {
+pub fn fast_takeover_count(group: &ManagerGroup) -> usize {
     let logs = group.managers.iter().map(|manager| {
         let log = std::fs::read_to_string(manager.log_path()).unwrap_or_default();
         log.matches("taking over without waiting").count()

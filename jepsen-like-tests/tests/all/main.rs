@@ -21,6 +21,7 @@ mod api;
 mod api_keys;
 mod backup;
 mod bad_input;
+mod budget;
 mod busy;
 mod cli_follow;
 mod cli_output;

@@ -2,13 +2,15 @@
 //! current binary runs with its newest feature level disabled. `server/raft/tests/all/formats.rs` checks what a group may write
 //! at each level.
 
+mod leadership;
 mod nodes;
 mod stored;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::wait::{PollResult, until};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -27,21 +29,29 @@ fn link_binary(home: &Path, binary: &Path) -> Result<PathBuf> {
     Ok(link)
 }
 
-/// Returns the directories with the binaries of earlier releases, oldest first.
-fn releases() -> Vec<PathBuf> {
-    let dirs = std::env::var_os("KRAKEND_PREVIOUS_BIN");
-    dirs.iter().flat_map(std::env::split_paths).collect()
+/// The feature levels of the releases that `KRAKEND_PREVIOUS_BIN` names, in its order.
+const RELEASED_LEVELS: [u32; 3] = [10, 11, 12];
+/// Only managers of this release can share a group with current ones.
+const PREVIOUS_LEVEL: u32 = RELEASED_LEVELS[RELEASED_LEVELS.len() - 1];
+
+/// Returns the directory with the binaries of the release that has this feature level.
+fn release(level: u32) -> Option<PathBuf> {
+    let position = RELEASED_LEVELS
+        .iter()
+        .position(|released| *released == level)?;
+    let dirs = std::env::var_os("KRAKEND_PREVIOUS_BIN")?;
+    std::env::split_paths(&dirs).nth(position)
 }
 
-/// Returns the manager binaries of earlier versions, or an empty list if none is available.
-fn earlier_managers(dir: &Path, current: &Path) -> Result<Vec<PathBuf>> {
-    let released = releases()
-        .into_iter()
-        .map(|it| it.join("krakend-cluster-manager"));
-    let released: Vec<_> = released.collect();
+/// Returns the manager of the previous release or a stand-in for it, if either is available.
+fn previous_manager(dir: &Path, current: &Path) -> Result<Option<PathBuf>> {
+    if let Some(bin_dir) = release(PREVIOUS_LEVEL) {
+        return Ok(Some(bin_dir.join("krakend-cluster-manager")));
+    }
     // Release builds do not support `KRAKEND_FORGOTTEN_LEVELS`.
-    if !released.is_empty() || !cfg!(debug_assertions) {
-        return Ok(released);
+    if !cfg!(debug_assertions) {
+        common::report_skipped("two versions: KRAKEND_PREVIOUS_BIN names no earlier programs");
+        return Ok(None);
     }
     let binary = dir.join("earlier-manager");
     let text = format!(
@@ -50,7 +60,7 @@ fn earlier_managers(dir: &Path, current: &Path) -> Result<Vec<PathBuf>> {
     );
     std::fs::write(&binary, text)?;
     std::fs::set_permissions(&binary, Permissions::from_mode(0o755))?;
-    Ok(vec![binary])
+    Ok(Some(binary))
 }
 
 async fn restart_with_binary(group: &mut ManagerGroup, index: usize, binary: &Path) -> Result<()> {
@@ -119,20 +129,9 @@ async fn raise_level_through_follower(group: &ManagerGroup, newest: &Value) -> R
 async fn a_group_is_upgraded_and_downgraded_until_its_level_is_raised() -> Result<()> {
     let current = jepsen_like_tests::options::sibling_bin_dir()?.join("krakend-cluster-manager");
     let dir = tempfile::tempdir()?;
-    let binaries = earlier_managers(dir.path(), &current)?;
-    if binaries.is_empty() {
-        common::report_skipped(
-            "managers of two versions: KRAKEND_PREVIOUS_BIN names no earlier programs",
-        );
-    }
-    for earlier in binaries {
-        println!("beside {}", earlier.display());
-        upgrade_and_downgrade(earlier, current.clone()).await?;
-    }
-    Ok(())
-}
-
-async fn upgrade_and_downgrade(earlier: PathBuf, current: PathBuf) -> Result<()> {
+    let Some(earlier) = previous_manager(dir.path(), &current)? else {
+        return Ok(());
+    };
     let mut group = ManagerGroup::start_wrapped(3, |home, _| link_binary(home, &earlier)).await?;
     group.publish(0).await?;
     assert_reads_and_writes(&group, "all of the earlier version").await?;
@@ -189,26 +188,44 @@ async fn upgrade_and_downgrade(earlier: PathBuf, current: PathBuf) -> Result<()>
     assert_reads_and_writes(&group, "all of this version again").await?;
     let newest = level(&group).await?["supported"].clone();
     raise_level_through_follower(&group, &newest).await?;
-    restart_with_binary(&mut group, 2, &earlier).await?;
-    // The old binary exits immediately if its state already has the new level. Otherwise the other managers reject it. Either
-    // error names the level. If its log has a command of the new level that it has yet to apply, it stops at that entry instead.
-    let log = group.managers[2].log_path();
-    let level_error = format!("feature level {newest}");
-    let errors = [
-        &level_error,
-        "run the version that wrote it, or a newer one",
-    ];
-    until(
-        "the old binary logs that it is too old",
-        TIMEOUT,
-        || async {
-            let log = std::fs::read_to_string(&log)?;
-            Ok(if errors.iter().any(|it| log.contains(it)) {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(log.lines().last().unwrap_or_default().to_owned())
-            })
-        },
-    )
-    .await
+    group.wait_until_converged().await?;
+    assert_reads_and_writes(&group, "at the new level").await?;
+    assert_rejects_newer_data(&mut group, &earlier).await
+}
+
+/// Checks that `earlier` exits with advice, and leaves the data directory as it is.
+async fn assert_rejects_newer_data(group: &mut ManagerGroup, earlier: &Path) -> Result<()> {
+    group.kill(2).await?;
+    let manager = &mut group.managers[2];
+    let before = file_contents(&manager.data_dir())?;
+    link_binary(&manager.dir, earlier)?;
+    manager.start()?;
+    let process = manager.process.as_mut().context("started")?;
+    ensure!(!process.wait(TIMEOUT).await?.success());
+    let log = std::fs::read_to_string(manager.log_path())?;
+    let last_lines: Vec<_> = log.lines().rev().take(5).collect();
+    let advice = ["the version that wrote it", "feature level"];
+    let has_advice = |line: &&str| advice.iter().any(|text| line.contains(text));
+    ensure!(last_lines.iter().any(has_advice), "{last_lines:?}");
+    let after = file_contents(&manager.data_dir())?;
+    let changed: Vec<_> = before
+        .keys()
+        .filter(|path| before.get(*path) != after.get(*path))
+        .collect();
+    ensure!(changed.is_empty(), "{changed:?}");
+    Ok(())
+}
+
+/// Reads all files below `dir`, except the lock, which names the process that took it last.
+fn file_contents(dir: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
+    let mut contents = BTreeMap::new();
+    for entry in std::fs::read_dir(dir)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            contents.extend(file_contents(&path)?);
+        } else if path.is_file() && !path.ends_with("lock") {
+            contents.insert(path.clone(), std::fs::read(&path)?);
+        }
+    }
+    Ok(contents)
 }

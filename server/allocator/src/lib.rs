@@ -1,4 +1,9 @@
-//! Makes mimalloc return freed memory to the kernel. This is the only unsafe code in the workspace.
+//! The memory of this process: its limit, its use, and making mimalloc return what is free. The latter is the only unsafe code in
+//! the workspace.
+
+mod limit;
+
+pub use limit::{memory_limit_bytes, resident_bytes};
 
 /// Frees the calling thread's empty pages, and returns to the kernel all pages that have been free for a second.
 ///

@@ -7,6 +7,7 @@
 
 mod access;
 mod audit;
+mod budget;
 mod clock;
 mod configuration;
 mod event;
@@ -42,6 +43,7 @@ pub use access::{
     Revocation, RevocationList, RevocationRequest,
 };
 pub use audit::{AuditActor, AuditList, AuditRecord, AuditVerification};
+pub use budget::{Budget, BudgetConfirmation, BudgetPlan, BudgetResource};
 pub use clock::{Clock, ClockHold, ClockSet, ManagerClock};
 pub use configuration::{
     ChangeKind, Checked, ConfigurationChange, ConfigurationDiff, Drift, EmbeddedFeatures, Finding,

@@ -145,6 +145,10 @@ pub struct GroupStatus {
     /// The newest backup that a leader wrote by itself.
     #[serde(default)]
     pub last_backup: Option<LastBackup>,
+    /// The size and the reach of the statistics. Absent from the responses of older managers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub budget: Option<crate::Budget>,
     /// The manager's clock when it answered.
     pub now: String,
     pub version: String,

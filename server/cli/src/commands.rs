@@ -6,6 +6,7 @@ pub use super::input::read_text;
 use super::{
     access::{api_keys::ApiKeysCommand, limits::LimitsArgs, revocations::RevocationsCommand},
     audit,
+    budget::BudgetCommand,
     client::ApiClient,
     clock, configuration, debug_archive, events, feature_level,
     fleets::FleetsCommand,
@@ -91,6 +92,14 @@ pub enum OperatorCommand {
     /// Manage API tokens (create, list, revoke) and join tokens for nodes (create-join, list-join)
     #[command(subcommand)]
     Token(tokens::TokenCommand),
+    /// Show how large the state may be and how far back statistics reach, or confirm a lower budget: status, confirm
+    #[command(args_conflicts_with_subcommands = true)]
+    Budget {
+        #[command(subcommand)]
+        command: Option<BudgetCommand>,
+        #[command(flatten)]
+        watch: watch::WatchArgs,
+    },
     /// Manage the group's time and find managers with a wrong clock: status, confirm, reset
     #[command(subcommand)]
     Clock(clock::ClockCommand),
@@ -161,6 +170,10 @@ pub async fn run(
         OperatorCommand::Failures(failures) => failures.run(&client, output).await,
         OperatorCommand::Timeline(timeline) => timeline.run(&client, output).await,
         OperatorCommand::Token(token) => token.run(&client, output).await,
+        OperatorCommand::Budget { command, watch } => {
+            let command = command.unwrap_or(BudgetCommand::Status(watch));
+            command.run(&client, output).await
+        }
         OperatorCommand::Clock(clock) => clock.run(&client, output).await,
         OperatorCommand::FeatureLevel(level) => level.run(&client, output).await,
         OperatorCommand::Secret(secret) => secret.run(&client, output).await,

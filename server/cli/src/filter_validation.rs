@@ -8,10 +8,11 @@ use serde_json::Value;
 use super::{api_path::percent_encode, client::ApiClient, fleet_lookup, hint::hint};
 
 /// The actions of the audit trail, as the group's state machine names them.
-const AUDIT_ACTIONS: [&str; 46] = [
+const AUDIT_ACTIONS: [&str; 47] = [
     "abort-rollout",
     "approve-rollout",
     "change-gateway",
+    "confirm-budget",
     "confirm-clock",
     "create-fleet",
     "create-join-token",

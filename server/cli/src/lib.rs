@@ -6,6 +6,7 @@
 mod access;
 mod api_path;
 mod audit;
+mod budget;
 pub mod client;
 mod clock;
 pub mod commands;

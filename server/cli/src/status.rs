@@ -257,6 +257,12 @@ fn format_summary(summary: &StatusSummary) -> String {
         license.seats_used,
         license.max_nodes
     ));
+    if let Some(budget) = &status.budget {
+        lines.push(format!(
+            "History    {}",
+            super::budget::history_line(budget)
+        ));
+    }
     if let Some(level) = summary.feature_level_due {
         lines.push(format!(
             "Upgrade    all managers support feature level {level}: `feature-level raise` turns its features on, and ends the way back"

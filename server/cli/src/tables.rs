@@ -103,6 +103,7 @@ pub fn managers(list: &api::ManagerList) -> String {
     let mut table = table(&[
         "name",
         "role",
+        "program",
         "behind",
         "lag ms",
         "fsync p99 ms",
@@ -116,6 +117,7 @@ pub fn managers(list: &api::ManagerList) -> String {
         table.add_row([
             manager.name.clone(),
             variant_name(manager.role),
+            or_dash(Some(&manager.version).filter(|version| !version.is_empty())),
             or_dash(manager.behind),
             or_dash(manager.lag_ms),
             or_dash(manager.fsync_p99_ms),

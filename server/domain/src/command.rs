@@ -1,18 +1,18 @@
 //! The commands of the Raft log.
 
+mod levels;
 mod payloads;
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{
-    ALARM_EVENT_LEVEL, AlarmEventKey, AuditActor, BackupReport, Digest, ExternalCheck, FileDrift,
-    FleetName, GatewayKind, GossipKeyId, GossipKeyRecord, INCIDENT_LEVEL, IncidentCommand,
-    JUDGE_LEVEL, JoinTokenRecord, JudgeOptions, JudgeSettings, LicenseRecord, ManagerChange,
-    ManagerId, Millis, NewEpoch, NodeCertificateInfo, NodeId, NodeLabels, NodeProfile, NodeState,
-    NotificationCommand, PROFILE_LEVEL, RELEASED_LEVEL, ROLLOUT_LEVEL, RolloutAction,
-    RolloutOptions, RolloutPolicy, RolloutStep, SampleStreamId, SecretId, StatisticsSample,
-    TokenId, TokenRecord, TokenScope, UploadChunk,
+    AlarmEventKey, AuditActor, BackupReport, Digest, ExternalCheck, FileDrift, FleetName,
+    GatewayKind, GossipKeyId, GossipKeyRecord, IncidentCommand, JoinTokenRecord, JudgeOptions,
+    JudgeSettings, LicenseRecord, ManagerChange, ManagerId, Millis, NewEpoch, NodeCertificateInfo,
+    NodeId, NodeLabels, NodeProfile, NodeState, NotificationCommand, RolloutAction, RolloutOptions,
+    RolloutPolicy, RolloutStep, SampleStreamId, SecretId, StatisticsSample, TokenId, TokenRecord,
+    TokenScope, UploadChunk,
 };
 
 pub use payloads::{ManagerRecord, NodeRegistration, RolloutRetry, VersionPublication};
@@ -379,67 +379,21 @@ pub enum Command {
     Incident(Box<IncidentCommand>),
     Notification(Box<NotificationCommand>),
     Access(Box<crate::AccessCommand>),
+    /// Like `RecordStatistics`, in a fraction of its size.
+    RecordSamples {
+        node_id: NodeId,
+        stream: SampleStreamId,
+        samples: Vec<crate::CompactSample>,
+    },
+    /// Sets the budget that the leader has planned.
+    SetBudget(Box<crate::StateBudget>),
+    /// An admin allows a lower budget to cut the statistics down to this size.
+    ConfirmBudget {
+        statistics_bytes: u64,
+    },
 }
 
 impl Command {
-    /// The lowest feature level at which every voter can apply this command. A leader does not propose the command below that
-    /// level.
-    pub fn needs_level(&self) -> u32 {
-        match self {
-            Self::SetNodeProfile { .. }
-            | Self::RegisterNodeWith { .. }
-            | Self::RevokeNode { .. }
-            | Self::ReportRefusedEnrollment { .. } => PROFILE_LEVEL,
-            Self::WithJudgeOptions { .. }
-            | Self::SetJudgeSettings { .. }
-            | Self::SetExternalCheck { .. }
-            | Self::RetryRollout(_) => JUDGE_LEVEL,
-            Self::Incident(_) | Self::Notification(_) => INCIDENT_LEVEL,
-            Self::Access(_) => crate::ACCESS_LEVEL,
-            Self::AdvanceRollout { step, .. } => step.needs_level(),
-            Self::PublishWith { options, .. } | Self::BeginRollout { options, .. } => {
-                options.policy.needs_level()
-            }
-            Self::SetPolicy { policy, .. } => policy
-                .as_ref()
-                .map_or(ROLLOUT_LEVEL, RolloutPolicy::needs_level),
-            Self::DeclareFleet { .. } => 11,
-            Self::ReportAlarmEvent { .. } => ALARM_EVENT_LEVEL,
-            Self::SetFreeze { .. }
-            | Self::SteerRollout { .. }
-            | Self::SetLabels { .. }
-            | Self::StoreFile { .. } => ROLLOUT_LEVEL,
-            Self::ConfirmClock { .. }
-            | Self::ResetClock { .. }
-            | Self::ReportClock { .. }
-            | Self::UseSecret { .. }
-            | Self::RecordCertificate { .. }
-            | Self::RenewLease { .. }
-            | Self::ReportLicense { .. }
-            | Self::ReportGossip { .. }
-            | Self::InstallGossipKey(_)
-            | Self::UseGossipKey { .. }
-            | Self::RemoveGossipKey { .. }
-            | Self::AcknowledgeKeyring { .. }
-            | Self::SetStatisticsLimit { .. }
-            | Self::ReportExport { .. }
-            | Self::SetMetricsAddress { .. }
-            | Self::RecordAction { .. }
-            | Self::CreateScopedToken { .. }
-            | Self::DrainNode { .. }
-            | Self::ReportRestart { .. }
-            | Self::ReportDrift { .. }
-            | Self::PruneVersions { .. }
-            | Self::RemoveFleet { .. }
-            | Self::ReturnLease { .. } => RELEASED_LEVEL,
-            Self::Audited { command, .. } => command.needs_level().max(RELEASED_LEVEL),
-            Self::Idempotent { command, .. } => command.needs_level(),
-            // All other commands are allowed from level 1, because a new group needs them before its feature level has been raised.
-            // They include the command that raises it.
-            _ => 1,
-        }
-    }
-
     /// Whether an operator sets the state's time with this command. Its timestamp is then accepted however far ahead it is.
     pub(crate) fn sets_clock(&self) -> bool {
         match self {

@@ -7,6 +7,7 @@ mod access;
 mod alarm_event;
 mod audit;
 mod backup;
+mod budget;
 mod clock;
 mod command;
 mod event;
@@ -45,6 +46,10 @@ pub use access::{
 pub use alarm_event::{ALARM_EVENT_LEVEL, AlarmEventKey, AlarmEventTracker};
 pub use audit::{AuditActor, AuditAnchor, AuditChainError, AuditChannel, AuditRecord};
 pub use backup::{BackupReport, BackupStatus, FailedBackup, SavedBackup};
+pub use budget::{
+    BUDGET_LEVEL, Bottleneck, BudgetObservation, ManagerCapacity, ManagerResource, StateBudget,
+    VoterCapacity, plan_budget,
+};
 pub use clock::{
     ClockAdvance, ClockHold, ClockRecord, ClockVerdict, MAX_JUMP_MS, MAX_OFFSET_MS, advance_time,
     check_clock_skew, format_duration, plan_clock_reports,
@@ -112,7 +117,7 @@ pub use secret::{
     SecretId, SecretRotationStep, next_secret_step, voters_without,
 };
 pub use series::{
-    DEFAULT_STATISTICS_BYTES, ErrorStatusCount, HOUR_MS, LiveSample, LiveSeries,
+    CompactSample, DEFAULT_STATISTICS_BYTES, ErrorStatusCount, HOUR_MS, LiveSample, LiveSeries,
     LiveStatisticsSnapshot, MIN_STATISTICS_BYTES, MINUTE_MS, MergedSeries, NodeRow, OTHER_SERIES,
     PackedSeries, PackedWindow, ProcessUsage, QueryError, RowSortOrder, SeriesKind, SeriesMeta,
     StatisticsQuery, StatisticsResult, TieredWindowKey, TimeSeriesRow, TimeStepTotals, TotalsRow,
@@ -134,7 +139,7 @@ pub use upload::{PendingUpload, UploadChunk};
 pub use version::VersionRecord;
 
 /// The highest feature level that this binary supports, which determines the newest commands and formats that it can apply.
-pub const FEATURE_LEVEL: u32 = 12;
+pub const FEATURE_LEVEL: u32 = 13;
 
 /// The feature level of the first release, which every binary supports.
 pub const RELEASED_LEVEL: u32 = 10;

@@ -100,6 +100,10 @@ pub enum RecordKey {
     AccessList(FleetName),
     AccessEntry(FleetName, Digest),
     ApiKeyUsage(FleetName, Digest),
+    /// The last closed statistics window of each tier, from feature level 13 on.
+    ClosedWindows,
+    /// How large the state may be, from feature level 13 on.
+    Budget,
 }
 
 /// A persisted record that cannot be read.
@@ -117,12 +121,86 @@ pub enum RecordDecodeError {
         found: u8,
         newest: u8,
     },
+    #[error(
+        "the data has feature level {0}, and this program supports {max}: use a newer version",
+        max = crate::FEATURE_LEVEL
+    )]
+    NewerLevel(u32),
 }
 
 /// The format version of record values. A value consists of this byte followed by postcard data.
 const FORMAT_VERSION: u8 = 1;
 
 impl RecordKey {
+    /// Whether the record holds measurements of traffic. A state without any such record is still consistent.
+    pub fn is_statistics(&self) -> bool {
+        matches!(self, Self::Series(_) | Self::Recent(_) | Self::Window(_))
+    }
+
+    /// Returns a readable name for the kind of the record.
+    pub fn kind_name(&self) -> &'static str {
+        match self {
+            Self::Meta => "meta",
+            Self::Manager(_) => "manager",
+            Self::Node(_) => "node",
+            Self::Recent(_) => "recent samples",
+            Self::Fleet(_) => "fleet",
+            Self::Version(..) => "version",
+            Self::License => "licence",
+            Self::Token(_) => "token",
+            Self::JoinToken(_) => "join token",
+            Self::Window(_) => "minute of a group that forms",
+            Self::Event(..) => "event",
+            Self::Idempotency(_) => "idempotency key",
+            Self::IdempotencyAge(..) => "idempotency age",
+            Self::Lineage => "lineage",
+            Self::Backup => "backup",
+            Self::Clock => "clock",
+            Self::Changes => "changes",
+            Self::StagedBody(_) => "staged body",
+            Self::StagedChunk(..) => "staged chunk",
+            Self::Secret => "secret",
+            Self::Certificate(_) => "certificate",
+            Self::LicenseNotes => "licence notes",
+            Self::NodeNote(_) => "node note",
+            Self::Keyring => "key ring",
+            Self::KeyringHeld(_) => "key ring held",
+            Self::Series(_) => "window",
+            Self::SeriesMeta => "statistics",
+            Self::MetricsAddress(_) => "metrics address",
+            Self::Audit(_) => "audit",
+            Self::AuditAnchor => "audit anchor",
+            Self::TokenScope(_) => "token scope",
+            Self::Drain(_) => "drain",
+            Self::Drift(_) => "drift",
+            Self::RemovedManagers => "removed managers",
+            Self::NodeMove(_) => "node move",
+            Self::FormerNode(_) => "former node",
+            Self::FleetGateway(_) => "fleet's gateway",
+            Self::Troubles => "troubles",
+            Self::Policy(_) => "policy",
+            Self::Freeze(_) => "freeze",
+            Self::Orders(_) => "orders",
+            Self::Rollout(..) => "rollout",
+            Self::Labels(_) => "labels",
+            Self::File(..) => "file",
+            Self::Bundle(..) => "bundle",
+            Self::NodeProfile(_) => "node profile",
+            Self::RevokedNode(_) => "revoked node",
+            Self::FleetJudge(_) => "fleet's judge",
+            Self::RolloutJudge(..) => "rollout's judge",
+            Self::VersionHistory(..) => "version history",
+            Self::Incident(_) => "incident",
+            Self::Silences => "silences",
+            Self::Destination(_) => "destination",
+            Self::AccessList(_) => "access list",
+            Self::AccessEntry(..) => "access entry",
+            Self::ApiKeyUsage(..) => "usage of a key",
+            Self::ClosedWindows => "closed windows",
+            Self::Budget => "budget",
+        }
+    }
+
     /// Encodes the key so that records of the same kind sort next to each other.
     pub fn to_bytes(&self) -> Vec<u8> {
         // Serialising these keys cannot fail: no maps, no unsized sequences.

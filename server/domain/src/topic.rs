@@ -88,6 +88,8 @@ impl WatchTopic {
             | RecordKey::Idempotency(_)
             | RecordKey::IdempotencyAge(..)
             | RecordKey::SeriesMeta
+            | RecordKey::ClosedWindows
+            | RecordKey::Budget
             | RecordKey::AuditAnchor
             | RecordKey::RemovedManagers
             | RecordKey::Troubles

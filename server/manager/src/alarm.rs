@@ -15,7 +15,7 @@ use crate::clock::rfc3339;
 const MAX_STORED_CHARS: usize = 1_000;
 
 /// The kinds that always affect clients or block changes. Other rules decide by themselves.
-const CRITICAL_KINDS: [&str; 12] = [
+const CRITICAL_KINDS: [&str; 13] = [
     "disk-low-majority",
     "disk-stalled",
     "endpoint-failing",
@@ -26,6 +26,7 @@ const CRITICAL_KINDS: [&str; 12] = [
     "no-leader",
     "requests-refused",
     "state-diverged",
+    "state-full",
     "states-differ",
     "traffic-fallen",
 ];

@@ -2,24 +2,20 @@
 //! every manager can report it and a new leader continues the schedule.
 
 use std::{
-    fs,
     path::Path,
-    sync::Arc,
-    time::{Duration, Instant, SystemTime},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
 };
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use krakend_api as api;
-use krakend_domain::{BackupReport, BackupStatus, ClusterState, Command, Millis};
-use krakend_raft::{BackupMeta, BackupSource, GroupHandle, peek_backup};
-use krakend_storage::BackupFile;
+use krakend_domain::{BackupReport, BackupStatus, ClusterState, Command, Millis, plural};
+use krakend_raft::{BackupDirectory, BackupMeta, GroupHandle, StoredBackup, backup_file_name};
 use tokio_util::sync::CancellationToken;
-use uuid::Uuid;
 
 use crate::{
     alarm::ActiveAlarm,
     clock,
-    headroom::{DiskHeadroom, SpaceCheckedWriter},
     propose::propose,
     settings::{BackupSettings, ManagerConfig},
 };
@@ -28,24 +24,50 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before a failed backup is retried. The backup interval applies instead if it is shorter.
 const RETRY_DELAY_MS: Millis = 60_000;
-const PREFIX: &str = "krakend-";
-const SUFFIX: &str = ".backup";
-/// Partial files left by a crash are removed at this age. A younger one may still be being written.
-const MAX_PARTIAL_FILE_AGE: Duration = Duration::from_secs(3600);
 
-/// Returns `krakend-<time of the newest entry>-<index>.backup`, so that sorting by name sorts by time.
-pub fn file_name(meta: &BackupMeta) -> String {
-    let time: String = clock::rfc3339(meta.time_ms)
-        .chars()
-        .filter(char::is_ascii_alphanumeric)
-        .collect();
-    format!("{PREFIX}{time}-{:020}{SUFFIX}", meta.index)
+/// Whether this manager's backup volume was too small at its last backup as leader.
+#[derive(Debug, Default)]
+pub struct BackupVolumeStatus(Mutex<Option<FullVolume>>);
+
+/// A backup volume that holds fewer backups than `backup_keep`.
+#[derive(Clone, Debug)]
+pub struct FullVolume {
+    pub since_ms: Millis,
+    pub message: String,
+}
+
+impl BackupVolumeStatus {
+    pub fn full_volume(&self) -> Option<FullVolume> {
+        self.lock().clone()
+    }
+
+    fn record(&self, stored: &StoredBackup, settings: &BackupSettings) {
+        let mut status = self.lock();
+        let previous = status.take();
+        if !stored.is_volume_full {
+            return;
+        }
+        *status = Some(FullVolume {
+            since_ms: previous.map_or_else(clock::now_ms, |previous| previous.since_ms),
+            message: format!(
+                "{} has space for only {} instead of {}, so older ones are deleted early: enlarge its volume, or lower `backup_keep`",
+                settings.dir.display(),
+                plural(stored.retained_count, "backup"),
+                settings.retain_count
+            ),
+        });
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<FullVolume>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// Writes backups whenever this manager leads and one is due.
 pub async fn run(
     manager: Arc<ManagerConfig>,
     group: GroupHandle,
+    volume: Arc<BackupVolumeStatus>,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     let Some(settings) = manager.backups.clone() else {
@@ -58,12 +80,13 @@ pub async fn run(
             () = stop.cancelled() => return Ok(()),
         }
         if !group.leadership().borrow().is_me {
+            *volume.lock() = None;
             continue;
         }
         let state = group.stale().state;
         let now_ms = clock::now_ms().max(state.meta().time_ms);
         if state.meta().group_id.is_some() && is_due(state.backup(), &settings, now_ms) {
-            back_up(&group, &manager, &settings).await;
+            back_up(&group, &manager, &settings, &volume).await;
         }
     }
 }
@@ -79,11 +102,18 @@ fn is_due(status: &BackupStatus, settings: &BackupSettings, now_ms: Millis) -> b
     }
 }
 
-async fn back_up(group: &GroupHandle, manager: &ManagerConfig, settings: &BackupSettings) {
+async fn back_up(
+    group: &GroupHandle,
+    manager: &ManagerConfig,
+    settings: &BackupSettings,
+    volume: &BackupVolumeStatus,
+) {
     let manager_id = group.identity().manager_id;
     let report = match write(group, manager, settings).await {
-        Ok((meta, bytes)) => {
-            let file = file_name(&meta);
+        Ok((meta, stored)) => {
+            volume.record(&stored, settings);
+            let bytes = stored.bytes;
+            let file = backup_file_name(&meta);
             tracing::info!(
                 "wrote the backup {file}, {bytes} bytes, index {}",
                 meta.index
@@ -96,7 +126,7 @@ async fn back_up(group: &GroupHandle, manager: &ManagerConfig, settings: &Backup
             }
         }
         Err(error) => {
-            let reason = format!("{error:#}");
+            let reason = krakend_cli::format_error_chain(&error);
             tracing::warn!(
                 "no backup was written to {}: {reason}",
                 settings.dir.display()
@@ -113,107 +143,35 @@ async fn write(
     group: &GroupHandle,
     manager: &ManagerConfig,
     settings: &BackupSettings,
-) -> anyhow::Result<(BackupMeta, u64)> {
+) -> anyhow::Result<(BackupMeta, StoredBackup)> {
     // The linearizable read stops a leader that was deposed without noticing from backing up stale state.
     group
         .linearizable(Instant::now() + READ_TIMEOUT)
         .await
         .context("reading the state")?;
-    let snapshot = group.backup_source();
-    let (dir, retain_count) = (settings.dir.clone(), settings.retain_count);
-    let data_dir = manager.data_dir.clone();
-    let reserve_bytes = manager.disk_reserve_bytes;
-    let write_task = move || {
-        // `write_file` reports a missing directory with a clearer message.
-        let headroom = if dir.is_dir() {
-            DiskHeadroom::if_same_disk(&data_dir, &dir, reserve_bytes)?
-        } else {
-            None
-        };
-        write_file(&dir, headroom, &snapshot, retain_count)
+    let source = group.backup_source();
+    let meta = source.meta().context("the group is not initialised")?;
+    let is_first_group = source.lineage().len() == 1;
+    let directory = BackupDirectory {
+        dir: settings.dir.clone(),
+        retain_count: settings.retain_count,
+        data_dir: manager.data_dir.clone(),
+        reserve_bytes: manager.disk_reserve_bytes,
     };
-    tokio::task::spawn_blocking(write_task).await?
+    let written_meta = meta.clone();
+    let stored =
+        tokio::task::spawn_blocking(move || directory.store(&source, &written_meta)).await??;
+    if is_first_group && let Some(newest) = &stored.newest_foreign {
+        warn_of_foreign_backups(&settings.dir, newest);
+    }
+    Ok((meta, stored))
 }
 
-fn write_file(
-    dir: &Path,
-    headroom: Option<DiskHeadroom>,
-    snapshot: &BackupSource,
-    retain_count: usize,
-) -> anyhow::Result<(BackupMeta, u64)> {
-    ensure!(
-        dir.is_dir(),
-        "{} is not a directory: create or mount it",
+fn warn_of_foreign_backups(dir: &Path, newest: &str) {
+    tracing::warn!(
+        "{} holds backups of another group, which are never removed. If the managers have lost their data, restore the newest. Here that is {newest}, but compare the times in the names on every manager, because each wrote only while it led",
         dir.display()
     );
-    let meta = snapshot.meta().context("the group is not initialised")?;
-    remove_abandoned(dir)?;
-    // Backups at the same log index have the same content, so overwriting is safe.
-    let file = BackupFile::create(&dir.join(file_name(&meta)), true)?;
-    let (out, written) = snapshot
-        .write(
-            std::io::BufWriter::new(SpaceCheckedWriter::new(file, headroom)),
-            &meta,
-        )
-        .context("writing the backup")?;
-    let file = out
-        .into_inner()
-        .map_err(std::io::IntoInnerError::into_error)
-        .context("writing the backup")?;
-    file.into_file().publish(true)?;
-    let lineage = snapshot.lineage();
-    let foreign = remove_oldest(dir, retain_count, &lineage)?;
-    if let Some(newest) = foreign.last().filter(|_| lineage.len() == 1) {
-        tracing::warn!(
-            "{} holds backups of another group, which are never removed. If the managers have lost their data, restore the newest. Here that is {newest}, but compare the times in the names on every manager, because each wrote only while it led",
-            dir.display()
-        );
-    }
-    Ok((meta, written.bytes))
-}
-
-/// Returns the names of the backups in `dir`, oldest first. Other files are ignored.
-fn list_backups(dir: &Path) -> std::io::Result<Vec<String>> {
-    let mut names = Vec::new();
-    for entry in fs::read_dir(dir)? {
-        let name = entry?.file_name().to_string_lossy().into_owned();
-        if name.starts_with(PREFIX) && name.ends_with(SUFFIX) {
-            names.push(name);
-        }
-    }
-    names.sort();
-    Ok(names)
-}
-
-/// Removes all but the newest `retain_count` backups, and returns those of groups outside `lineage`. These are never removed: if
-/// the managers have lost their data, they are the only copy.
-fn remove_oldest(dir: &Path, retain_count: usize, lineage: &[Uuid]) -> anyhow::Result<Vec<String>> {
-    let names = list_backups(dir).with_context(|| format!("listing {}", dir.display()))?;
-    let (foreign, names): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| {
-        peek_backup(&dir.join(name)).is_ok_and(|it| !lineage.contains(&it.group_id))
-    });
-    let surplus = names.len().saturating_sub(retain_count);
-    for name in &names[..surplus] {
-        fs::remove_file(dir.join(name))
-            .with_context(|| format!("removing the old backup {name}"))?;
-    }
-    Ok(foreign)
-}
-
-fn remove_abandoned(dir: &Path) -> anyhow::Result<()> {
-    for entry in fs::read_dir(dir).with_context(|| format!("listing {}", dir.display()))? {
-        let entry = entry?;
-        let name = entry.file_name().to_string_lossy().into_owned();
-        let is_partial = name.starts_with(PREFIX) && name.ends_with(".part");
-        let modified = entry.metadata().and_then(|it| it.modified());
-        let age = modified
-            .ok()
-            .and_then(|at| SystemTime::now().duration_since(at).ok());
-        if is_partial && age.is_some_and(|age| age > MAX_PARTIAL_FILE_AGE) {
-            fs::remove_file(entry.path()).with_context(|| format!("removing {name}"))?;
-        }
-    }
-    Ok(())
 }
 
 /// The newest scheduled backup, for the status.
@@ -326,53 +284,5 @@ mod tests {
         assert_eq!(overdue.as_deref(), Some("backup-overdue"));
         let failed = kind(saved(now), failing(now), None);
         assert_eq!(failed.as_deref(), Some("backup-failing"));
-    }
-
-    #[test]
-    fn only_the_newest_backups_stay_and_those_of_other_groups() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let meta = |time_ms, index| BackupMeta {
-            group_id: uuid::Uuid::nil(),
-            epoch: 1,
-            generation: 0,
-            index,
-            term: 1,
-            time_ms,
-            version: String::new(),
-            managers: Vec::new(),
-        };
-        let names = [(999, 9), (1_000, 10), (1_800_000_000_000, 11)]
-            .map(|(time, index)| file_name(&meta(time, index)));
-        assert!(names.is_sorted(), "{names:?}");
-        for name in names.iter().map(String::as_str).chain(["other.backup"]) {
-            fs::write(dir.path().join(name), "").expect("written");
-        }
-        let write = |meta: BackupMeta| {
-            let file = fs::File::create(dir.path().join(file_name(&meta))).expect("created");
-            BackupSource::default().write(file, &meta).expect("written");
-            file_name(&meta)
-        };
-        write(meta(2, 2));
-        let foreign = [write(BackupMeta {
-            group_id: Uuid::max(),
-            ..meta(1, 1)
-        })];
-        let spared = remove_oldest(dir.path(), 2, &[Uuid::nil()]).expect("removed");
-        assert_eq!(spared, foreign);
-        let left = super::list_backups(dir.path()).expect("listed");
-        assert_eq!(left, [&foreign[..], &names[1..]].concat());
-        assert!(dir.path().join("other.backup").exists());
-    }
-
-    #[test]
-    fn a_missing_directory_is_named_and_not_made() {
-        let dir = tempfile::tempdir()
-            .expect("a directory")
-            .path()
-            .join("gone");
-        let snapshot = krakend_raft::BackupSource::default();
-        let error = write_file(&dir, None, &snapshot, 1).expect_err("refused");
-        assert!(error.to_string().contains("gone"), "{error}");
-        assert!(!dir.exists());
     }
 }

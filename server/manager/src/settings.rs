@@ -20,6 +20,7 @@ mod fleet_files;
 mod health;
 mod https;
 mod influx;
+mod memory;
 mod partial;
 mod proxies;
 mod snapshots;
@@ -107,7 +108,9 @@ pub struct ManagerConfig {
     pub lease_ms: u64,
     pub certificate_life_ms: u64,
     pub backups: Option<BackupSettings>,
-    pub statistics_max_bytes: u64,
+    pub statistics_max_bytes: Option<u64>,
+    /// The memory that this manager may use.
+    pub memory_limit_bytes: u64,
     pub keep_versions: u32,
     pub influx: Option<InfluxSettings>,
     pub health: krakend_domain::HealthLimits,
@@ -235,10 +238,8 @@ impl PartialSettings {
             certificate_life_ms: diagnostics
                 .value_or_default(certificate_life(self.certificate_life_s)),
             backups: diagnostics.value_or_default(backups::resolve(&self)),
-            statistics_max_bytes: self
-                .statistics_max_bytes
-                .unwrap_or(krakend_domain::DEFAULT_STATISTICS_BYTES)
-                .max(krakend_domain::MIN_STATISTICS_BYTES),
+            statistics_max_bytes: self.statistics_max_bytes,
+            memory_limit_bytes: diagnostics.value_or_default(memory::resolve(&self)),
             keep_versions: self
                 .keep_versions
                 .unwrap_or(krakend_domain::DEFAULT_KEEP_VERSIONS)

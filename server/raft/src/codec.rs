@@ -6,7 +6,10 @@ use krakend_domain::Command;
 use krakend_storage::{LogPosition, LogRecord, VoteRecord};
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::types::{CommandPayload, LogId, RaftEntry, Vote};
+use crate::{
+    types::{CommandPayload, LogId, RaftEntry, SnapshotMeta, Vote},
+    wire,
+};
 
 const FORMAT: u8 = 1;
 
@@ -45,12 +48,13 @@ pub(crate) fn decode_timestamp(bytes: &[u8]) -> io::Result<u64> {
 pub(crate) fn entry_to_record(entry: &RaftEntry) -> io::Result<LogRecord> {
     Ok(LogRecord {
         position: position(&entry.log_id),
-        bytes: encode(&entry.payload)?.into(),
+        bytes: encode(&wire::EntryPayload::from(&entry.payload))?.into(),
     })
 }
 
 pub(crate) fn record_to_entry(record: &LogRecord) -> io::Result<RaftEntry> {
-    let payload = decode(&record.bytes).map_err(|error| {
+    let payload = decode::<wire::EntryPayload>(&record.bytes).and_then(TryInto::try_into);
+    let payload = payload.map_err(|error| {
         io::Error::new(
             error.kind(),
             format!("log entry {}: {error}", record.position.index),
@@ -66,12 +70,20 @@ pub(crate) fn vote_to_record(vote: &Vote) -> io::Result<VoteRecord> {
     Ok(VoteRecord {
         term: vote.leader_id.term,
         committed: vote.committed,
-        bytes: encode(vote)?,
+        bytes: encode(&wire::Vote::from(*vote))?,
     })
 }
 
 pub(crate) fn record_to_vote(record: &VoteRecord) -> io::Result<Vote> {
-    decode(&record.bytes)
+    decode::<wire::Vote>(&record.bytes).map(Vote::from)
+}
+
+pub(crate) fn encode_snapshot_meta(meta: &SnapshotMeta) -> io::Result<Vec<u8>> {
+    encode(&wire::SnapshotMeta::from(meta))
+}
+
+pub(crate) fn decode_snapshot_meta(bytes: &[u8]) -> io::Result<SnapshotMeta> {
+    decode::<wire::SnapshotMeta>(bytes)?.try_into()
 }
 
 pub(crate) fn position(log_id: &LogId) -> LogPosition {

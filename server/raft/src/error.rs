@@ -15,6 +15,8 @@ pub enum OpenError {
     Lock(#[from] DataDirLockError),
     #[error(transparent)]
     Identity(#[from] IdentityError),
+    #[error("{0}. The data directory is unchanged")]
+    FeatureLevel(#[from] crate::FeatureLevelError),
     #[error(transparent)]
     Log(#[from] LogStoreError),
     #[error(

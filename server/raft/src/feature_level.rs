@@ -1,6 +1,10 @@
 //! The feature levels that this binary supports.
 
 use krakend_domain::{FEATURE_LEVEL, RELEASED_LEVEL};
+use krakend_storage::ManagerIdentity;
+
+/// From this level on, a data directory names its level in its identity. Earlier releases could not read that.
+const FIRST_RECORDED_LEVEL: u32 = 13;
 
 /// This binary does not support the group's feature level.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,6 +30,18 @@ pub fn check_level(level: u32) -> Result<(), FeatureLevelError> {
         _ if level > supported => Err(FeatureLevelError::Newer { level, supported }),
         _ => Ok(()),
     }
+}
+
+/// Records the level of a data directory's state in its identity, which a program checks before it opens any other file.
+pub(crate) fn record_level(identity: &mut ManagerIdentity, level: u32) {
+    if level >= FIRST_RECORDED_LEVEL {
+        identity.require_feature_level(level);
+    }
+}
+
+/// Checks that this binary can read the data directory with this identity.
+pub(crate) fn check_identity(identity: &ManagerIdentity) -> Result<(), FeatureLevelError> {
+    identity.feature_level.map_or(Ok(()), check_level)
 }
 
 /// Returns the highest feature level that this binary supports: [`FEATURE_LEVEL`].

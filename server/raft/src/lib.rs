@@ -21,12 +21,13 @@ mod simulation;
 mod store;
 mod timers;
 mod types;
+mod wire;
 
 pub use error::{FormGroupError, MembershipError, OpenError, ProposeError, ReadError, ServeError};
 pub use feature_level::{FeatureLevelError, check_level, supported_level};
 pub use group::{
     Alarm, AlarmKind, AppliedProposal, ClockReading, ClockStatus, DiskProbe, DiskSettings,
-    DiskStats, GroupConfig, GroupHandle, GroupStatus, LeadershipConfirmationCounts,
+    DiskStats, DiskUsage, GroupConfig, GroupHandle, GroupStatus, LeadershipConfirmationCounts,
     LeadershipStatus, MEMBERSHIP_CHANGE_TIMEOUT, MemberStatus, RaftRole, RelayError, RelayHandler,
     ReplicationLag, SnapshotSettings, SnapshotStats, StateView,
 };
@@ -37,9 +38,10 @@ pub use krakend_storage::{
 };
 pub use network::{MAX_COMMAND_BYTES, PeerCertVerifier, PeerService, WrongAddress};
 pub use offline::{
-    BackupContents, BackupMeta, BackupSource, DataDirReport, NewGroup, OfflineError,
-    RecordKindStats, RestoreOptions, StoredMember, inspect_data_dir, peek_backup, read_backup,
-    recover, restore, verify_backup,
+    BackupContents, BackupDirectory, BackupDirectoryError, BackupMeta, BackupSource, DataDirReport,
+    NewGroup, OfflineError, RecordKindStats, RestoreOptions, StoredBackup, StoredMember,
+    backup_file_name, inspect_data_dir, peek_backup, read_backup, recover, restore, verify_backup,
 };
+pub use store::StatisticsChoice;
 pub use timers::RaftTimers;
 pub use types::ManagerNode;

@@ -12,8 +12,6 @@ pub(crate) enum PlantedBug {
     ReadWithoutReadIndex,
     /// Voters confirm a leader even after they have voted for another candidate.
     ConfirmIgnoresVote,
-    /// A leader trusts Raft's heartbeat round without verifying the voters' current votes.
-    HeartbeatTrustedWithoutVotes,
     /// Every eighth entry is applied twice.
     ApplyTwice,
     /// Idempotency keys are ignored.
@@ -50,7 +48,6 @@ static ACTIVE_BUG: LazyLock<Option<PlantedBug>> = LazyLock::new(|| {
     let bug = match name.as_str() {
         "read-without-read-index" => PlantedBug::ReadWithoutReadIndex,
         "votes-not-asked" => PlantedBug::ConfirmIgnoresVote,
-        "heartbeats-believed" => PlantedBug::HeartbeatTrustedWithoutVotes,
         "apply-twice" => PlantedBug::ApplyTwice,
         "idempotency-forgotten" => PlantedBug::IdempotencyForgotten,
         "precondition-ignored" => PlantedBug::PreconditionIgnored,

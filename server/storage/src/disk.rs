@@ -3,12 +3,15 @@
 use std::{
     fs::{self, File},
     io::{self, Write},
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
 use crate::{FileError, atomic_file::sync_parent};
 
 const FILE: &str = "reserve";
+/// The unit in which `stat` counts allocated blocks.
+const BLOCK_BYTES: u64 = 512;
 static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
 
 /// The total and available space of a file system, in bytes.
@@ -37,6 +40,19 @@ impl DiskSpace {
     pub fn default_reserve(&self) -> u64 {
         RESERVE_BYTES.min(self.total / RESERVE_DIVISOR)
     }
+}
+
+/// Returns the disk space of all files in `dir` and below it. Files that vanish or cannot be read count as empty.
+pub fn directory_bytes(dir: &Path) -> u64 {
+    let Ok(entries) = fs::read_dir(dir) else {
+        return 0;
+    };
+    let sizes = entries.flatten().map(|entry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => directory_bytes(&entry.path()),
+        Ok(metadata) => metadata.blocks() * BLOCK_BYTES,
+        Err(_) => 0,
+    });
+    sizes.sum()
 }
 
 /// A file that reserves disk space in advance, so that votes, purges and snapshots can still be written after other processes

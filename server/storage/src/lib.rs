@@ -16,6 +16,7 @@ mod disk;
 mod error;
 #[doc(hidden)]
 pub mod failpoint;
+mod headroom;
 mod histogram;
 mod identity;
 mod lock;
@@ -32,13 +33,15 @@ pub use atomic_file::write_atomic;
 pub use backup::{
     BackupError, BackupFile, BackupReader, BackupTargetError, BackupWriter, WrittenBackup,
 };
-pub use disk::{DiskSpace, ReserveFile};
+pub use disk::{DiskSpace, ReserveFile, directory_bytes};
 pub use error::{FileError, LogStoreError, SnapshotError, StateStoreError};
+pub use headroom::{DiskHeadroom, SpaceCheckedWriter};
 pub use histogram::{DurationHistogram, HistogramSnapshot};
 pub use identity::{GrantMember, IdentityError, LogOwnership, ManagerIdentity, MembershipGrant};
 pub use lock::{DataDirLock, DataDirLockError};
 pub use log::{
-    DiskFaultInjector, LogPosition, LogRecord, LogSettings, LogStore, LogSummary, VoteRecord,
+    ClosedLogFile, DiskFaultInjector, LogPosition, LogRecord, LogSettings, LogStore, LogSummary,
+    VoteRecord,
 };
 pub use priority::lower_thread_priority;
 pub use quarantine::{quarantine_dirs, quarantine_files};

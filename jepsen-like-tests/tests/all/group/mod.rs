@@ -78,7 +78,7 @@ impl ManagerGroup {
         self.managers[0].data_dir().join("https-ca.pem")
     }
 
-    async fn start_uniform(
+    pub async fn start_uniform(
         count: usize,
         settings: &str,
         wrap: impl Fn(&Path, &Path) -> Result<PathBuf>,

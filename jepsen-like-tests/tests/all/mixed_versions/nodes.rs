@@ -1,7 +1,6 @@
 //! Tests a node of an earlier release in a fleet of current nodes.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use jepsen_like_tests::wait::{PollResult, until};
@@ -10,18 +9,11 @@ use crate::common;
 use crate::group::TIMEOUT;
 use crate::test_fleet::{NODES, TestFleet};
 
-/// Returns the node binary of the newest release with or without bundle support, according to `supports_bundles`.
-fn released_node(supports_bundles: bool) -> Option<PathBuf> {
-    let has_bundles = |bin_dir: &Path| {
-        let mut help = Command::new(bin_dir.join("krakend-cluster-manager"));
-        let help = help.args(["config", "publish", "--help"]).output();
-        help.is_ok_and(|it| String::from_utf8_lossy(&it.stdout).contains("--variables"))
-    };
-    let found = super::releases()
-        .into_iter()
-        .rfind(|it| has_bundles(it) == supports_bundles);
+/// Returns the node binary of the release with this feature level.
+fn released_node(level: u32) -> Option<PathBuf> {
+    let found = super::release(level);
     if found.is_none() {
-        common::report_skipped("an earlier node: KRAKEND_PREVIOUS_BIN does not name both releases");
+        common::report_skipped("an earlier node: KRAKEND_PREVIOUS_BIN does not name its release");
     }
     Some(found?.join("krakend-node"))
 }
@@ -29,7 +21,7 @@ fn released_node(supports_bundles: bool) -> Option<PathBuf> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_of_level_11_takes_templates_that_need_nothing_new_and_is_named_otherwise()
 -> Result<()> {
-    let Some(earlier) = released_node(true) else {
+    let Some(earlier) = released_node(11) else {
         return Ok(());
     };
     let mut fleet = TestFleet::start(1).await?;
@@ -85,7 +77,7 @@ async fn a_node_of_level_11_takes_templates_that_need_nothing_new_and_is_named_o
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_earlier_node_takes_part_in_rollouts_and_is_never_given_a_bundle() -> Result<()> {
-    let Some(earlier) = released_node(false) else {
+    let Some(earlier) = released_node(10) else {
         return Ok(());
     };
     let mut fleet = TestFleet::start(1).await?;

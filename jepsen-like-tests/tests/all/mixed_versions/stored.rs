@@ -16,6 +16,7 @@ use jepsen_like_tests::{GatewayKind, ScenarioOptions, documents};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
+use super::{PREVIOUS_LEVEL, RELEASED_LEVELS, release};
 use crate::common;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -173,20 +174,44 @@ async fn assert_has_every_record_kind(cluster: &ScenarioCluster, bin_dir: &Path)
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn old_and_new_managers_derive_the_same_state_from_a_releases_files() -> Result<()> {
-    let releases = super::releases();
-    if releases.is_empty() {
-        common::report_skipped(
-            "what an earlier version stored: KRAKEND_PREVIOUS_BIN names no earlier programs",
-        );
-    }
-    for released in releases {
+    for level in RELEASED_LEVELS {
+        let Some(released) = release(level) else {
+            common::report_skipped("what a release stored: KRAKEND_PREVIOUS_BIN does not name it");
+            continue;
+        };
         println!("beside {}", released.display());
-        assert_same_state_as_release(released).await?;
+        assert_same_state_as_release(released, level).await?;
     }
     Ok(())
 }
 
-async fn assert_same_state_as_release(released: PathBuf) -> Result<()> {
+async fn version_digests(cluster: &ScenarioCluster) -> Result<Vec<Value>> {
+    let list = cluster.api.get("/v1/fleets/default/versions").await?;
+    let versions = list["versions"].as_array().context("a list")?;
+    Ok(versions
+        .iter()
+        .map(|version| version["digest"].clone())
+        .collect())
+}
+
+/// Stops the whole group and starts it with `bin_dir`. One manager loses its sled state, and so has to replay the release's log.
+async fn upgrade_all_at_once(cluster: &mut ScenarioCluster, bin_dir: &Path) -> Result<()> {
+    let digests = version_digests(cluster).await?;
+    for manager in &mut cluster.managers {
+        manager.kill().await?;
+    }
+    link_binaries(bin_dir, &cluster.options.bin_dir)?;
+    fs::remove_dir_all(cluster.managers[1].data_dir().join("state"))?;
+    for manager in &mut cluster.managers {
+        manager.start()?;
+    }
+    cluster.wait_for_leader(None, TIMEOUT).await?;
+    wait_for_equal_states(cluster, "all were upgraded at once").await?;
+    ensure!(digests.len() == 2 && version_digests(cluster).await? == digests);
+    assert_has_every_record_kind(cluster, bin_dir).await
+}
+
+async fn assert_same_state_as_release(released: PathBuf, level: u32) -> Result<()> {
     let current = sibling_bin_dir()?;
     let dir = tempfile::tempdir()?;
     let links = dir.path().join("programs");
@@ -203,6 +228,9 @@ async fn assert_same_state_as_release(released: PathBuf) -> Result<()> {
     form_group::run(&mut cluster).await?;
     populate_state(&mut cluster).await?;
     assert_has_every_record_kind(&cluster, &current).await?;
+    if level < PREVIOUS_LEVEL {
+        return upgrade_all_at_once(&mut cluster, &current).await;
+    }
     for (index, bin_dir, from_log, description) in [
         (0, &current, false, "one opened what the release stored"),
         (1, &current, true, "one read the log of the release"),

@@ -151,8 +151,8 @@ pub fn table(list: &api::NodeList) -> String {
     }
     let has_labels = list.nodes.iter().any(|it| !it.labels.is_empty());
     let mut header = vec![
-        "name", "state", "fleet", "version", "desired", "req/s", "p99 ms", "gateway", "address",
-        "id",
+        "name", "state", "fleet", "version", "desired", "req/s", "p99 ms", "gateway", "program",
+        "address", "id",
     ];
     if has_labels {
         header.insert(LABELS_COLUMN, "labels");
@@ -168,6 +168,7 @@ pub fn table(list: &api::NodeList) -> String {
             one_decimal(node.requests_per_s).into(),
             one_decimal(node.latency_p99_ms).into(),
             format_gateway(node).into(),
+            node.version.as_str().into(),
             node.gateway_address.as_str().into(),
             format!("krakend_{}", node.id).into(),
         ];

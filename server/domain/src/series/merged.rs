@@ -1,7 +1,9 @@
 //! An accumulator that sums the counters and latencies of a series over many windows.
 
 use super::bins::{SketchBins, bin_value_ms, extract_bins, key_above};
-use super::packed::{PackedSeries, SeriesValues, read_body};
+use super::body::{BinLayout, SeriesValues, read_body, split_bins};
+use super::dense_bins::DenseBins;
+use super::packed::PackedSeries;
 use crate::{EndpointSample, LatencySketch};
 
 /// Upper bounds of the histogram buckets. They are the defaults of Prometheus client libraries.
@@ -84,10 +86,25 @@ impl MergedSeries {
 
     /// Adds a window's series.
     pub fn add(&mut self, series: &PackedSeries<'_>) {
-        self.add_body(read_body(series.body));
+        if series.bin_layout == BinLayout::Sparse {
+            return self.add_body(read_body(series.body));
+        }
+        let (counters, bins) = split_bins(series.body);
+        self.add_body(read_body(counters));
+        if let Some(bins) = DenseBins::parse(bins) {
+            self.add_dense_bins(&bins);
+        }
     }
 
-    pub(super) fn add_body(
+    fn add_dense_bins(&mut self, bins: &DenseBins<'_>) {
+        // Adding nothing to both ends makes the array cover them.
+        self.bin(bins.first_key, 0);
+        self.bin(bins.first_key + bins.span() as i64, 0);
+        let start = (bins.first_key - self.base) as usize;
+        bins.add_to(&mut self.dense[start..start + bins.span()]);
+    }
+
+    fn add_body(
         &mut self,
         body: SeriesValues<
             impl IntoIterator<Item = (u64, u64)>,

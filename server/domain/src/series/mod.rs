@@ -12,14 +12,17 @@
 //! - A sample is added to its minute windows once, when it is applied. A tick folds older minutes into hours and totals, and a
 //!   sample that arrives after that is added to all of them in one log entry. So each request is counted once in each tier, and
 //!   queries need no special case for late samples.
-//! - The size limit for windows is part of the state, because all managers must evict the same ones (`state/series.rs`).
+//! - The size limit for windows is part of the state, because all managers must evict the same ones (`state/eviction.rs`).
+//! - Windows that samples have passed are closed, and stored in a third of their size (`window_store.rs`).
 //! - Ten-second windows of individual nodes, endpoints and backends exist only in the leader's memory ([`LiveSeries`]).
 //! - Traffic alarms are computed on request from the most recent minutes ([`crate::check_health`]).
 
 mod bins;
-mod bits;
 mod block;
+mod body;
 mod compact;
+mod compact_sample;
+mod dense_bins;
 mod live;
 mod merged;
 mod name_interner;
@@ -28,8 +31,10 @@ mod packed;
 mod query;
 mod query_rows;
 mod source;
+mod stored;
 #[cfg(test)]
 pub(crate) mod tests;
+mod window_map;
 mod window_store;
 
 use serde::{Deserialize, Serialize};
@@ -37,7 +42,7 @@ use uuid::Uuid;
 
 use crate::{FleetName, Millis, NodeId};
 
-pub(crate) use block::StoredWindowRef;
+pub use compact_sample::CompactSample;
 pub use live::{LiveSample, LiveSeries, LiveStatisticsSnapshot};
 pub use merged::MergedSeries;
 pub(crate) use packed::SeriesName;
@@ -47,6 +52,8 @@ pub use query::{
     query_statistics,
 };
 pub use query_rows::{ErrorStatusCount, NodeRow, ProcessUsage, TimeSeriesRow, TotalsRow};
+pub(crate) use stored::StoredWindowRef;
+pub(crate) use window_map::lower_bound;
 pub(crate) use window_store::WindowStore;
 
 /// Length of the live windows, which cover the last few minutes.
@@ -62,8 +69,7 @@ pub(crate) const NO_ROUTE: &str = "(no route)";
 /// The size limit for stored statistics until a command sets one. It must never change, because all releases that apply the same
 /// log must agree.
 pub const INITIAL_STATISTICS_BYTES: u64 = 512 << 20;
-/// The size limit that a manager sets by default. It fits a day of minutes and a month of hours for 100 nodes with 200 endpoints
-/// and 200 backends each.
+/// The size limit that a manager sets by default, if the voters' memory and disks allow it.
 pub const DEFAULT_STATISTICS_BYTES: u64 = 768 << 20;
 /// The smallest size limit that still leaves useful statistics.
 pub const MIN_STATISTICS_BYTES: u64 = 1 << 20;
@@ -75,9 +81,6 @@ pub(crate) const FOLD_AFTER_MS: u64 = 2 * MINUTE_MS;
 /// How far a node's clock may be ahead. Samples from further in the future are counted at the current time, or they would never
 /// expire.
 pub(crate) const MAX_CLOCK_AHEAD_MS: u64 = 10 * MINUTE_MS;
-/// When statistics exceed their size limit, per-minute windows younger than this are evicted only after the hourly windows,
-/// because alarms, the exporter and the dashboard's first view read them.
-pub(crate) const PROTECTED_RECENT_MS: u64 = 15 * MINUTE_MS;
 /// Maximum number of minutes with late samples that are tracked for re-export.
 pub(crate) const MAX_LATE_MINUTES: usize = 1_440;
 

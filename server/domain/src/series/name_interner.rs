@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::packed::{WindowWriter, merge_bodies};
+use super::body::merge_bodies;
+use super::packed::WindowWriter;
 use super::{OTHER_SERIES, PackedWindow, SeriesKind};
 
 /// Maximum number of interned names, over all kinds of series. Further series are summed as `(other)`.

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::bins::extract_bins;
+use super::body::write_body;
 use super::merged::MergedSeries;
-use super::packed::{
-    PackedSeries, PackedWindow, SeriesKind, WindowHeader, WindowWriter, write_body,
-};
+use super::packed::{PackedSeries, PackedWindow, SeriesKind, WindowHeader, WindowWriter};
 use crate::{LatencySketch, StatisticsSample, statistics::LegacyNodeWindow};
 
 type SeriesByName<'a> = BTreeMap<(SeriesKind, &'a str, &'a str), MergedSeries>;

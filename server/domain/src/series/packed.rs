@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::{MergedSeries, OTHER_SERIES};
+use super::OTHER_SERIES;
+use super::body::{BinLayout, merge_bodies, read_pairs};
 
 /// The first byte of an encoded window.
 const FORMAT_VERSION: u8 = 1;
@@ -21,6 +22,16 @@ pub enum SeriesKind {
     Endpoint,
     /// Host and URL pattern; counters are [`PackedSeries::CALLS`], [`PackedSeries::ERRORS`] and [`PackedSeries::TIMEOUTS`].
     Backend,
+}
+
+impl SeriesKind {
+    pub(super) fn from_stored(index: u8) -> Self {
+        match index {
+            0 => Self::Total,
+            1 => Self::Endpoint,
+            _ => Self::Backend,
+        }
+    }
 }
 
 /// The process-level metrics of a statistics window, such as CPU and memory, which belong to no endpoint or backend.
@@ -52,6 +63,7 @@ pub struct PackedSeries<'a> {
     /// The endpoint's method, or the backend's URL pattern.
     pub second: &'a str,
     pub(super) body: &'a [u8],
+    pub(super) bin_layout: BinLayout,
 }
 
 impl<'a> PackedSeries<'a> {
@@ -110,15 +122,20 @@ impl<'a> WindowReader<'a> {
         Some(taken)
     }
 
-    fn text(&mut self) -> Option<&'a str> {
+    pub fn text(&mut self) -> Option<&'a str> {
         let length = self.varint()?;
         std::str::from_utf8(self.take(length)?).ok()
     }
 
-    fn header(&mut self) -> Option<(WindowHeader, u64)> {
+    /// Reads the header and the number of series of a packed window.
+    pub fn header(&mut self) -> Option<(WindowHeader, u64)> {
         if self.byte()? != FORMAT_VERSION {
             return None;
         }
+        self.header_fields()
+    }
+
+    pub fn header_fields(&mut self) -> Option<(WindowHeader, u64)> {
         let header = WindowHeader {
             covered_ms: self.varint()?,
             cpu_ms: self.varint()?,
@@ -129,12 +146,8 @@ impl<'a> WindowReader<'a> {
         Some((header, self.varint()?))
     }
 
-    fn next_series(&mut self) -> Option<PackedSeries<'a>> {
-        let kind = match self.byte()? {
-            0 => SeriesKind::Total,
-            1 => SeriesKind::Endpoint,
-            _ => SeriesKind::Backend,
-        };
+    pub fn next_series(&mut self) -> Option<PackedSeries<'a>> {
+        let kind = SeriesKind::from_stored(self.byte()?);
         let (first, second) = (self.text()?, self.text()?);
         let length = self.varint()?;
         Some(PackedSeries {
@@ -142,6 +155,7 @@ impl<'a> WindowReader<'a> {
             first,
             second,
             body: self.take(length)?,
+            bin_layout: BinLayout::Sparse,
         })
     }
 }
@@ -152,6 +166,19 @@ pub(super) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
         value >>= 7;
     }
     out.push(value as u8);
+}
+
+pub(super) fn put_header(out: &mut Vec<u8>, header: WindowHeader, series_count: u64) {
+    for value in [
+        header.covered_ms,
+        header.cpu_ms,
+        header.memory_bytes,
+        header.connections,
+        header.restarts,
+        series_count,
+    ] {
+        put_varint(out, value);
+    }
 }
 
 pub(super) fn zigzag(value: i64) -> u64 {
@@ -192,17 +219,7 @@ impl WindowWriter {
     pub fn finish(self) -> PackedWindow {
         let mut out = Vec::with_capacity(self.series.len() + 32);
         out.push(FORMAT_VERSION);
-        let header = self.header;
-        for value in [
-            header.covered_ms,
-            header.cpu_ms,
-            header.memory_bytes,
-            header.connections,
-        ] {
-            put_varint(&mut out, value);
-        }
-        put_varint(&mut out, header.restarts);
-        put_varint(&mut out, self.count);
+        put_header(&mut out, self.header, self.count);
         out.extend(self.series);
         PackedWindow(out.into())
     }
@@ -224,14 +241,6 @@ impl PackedWindow {
     pub fn find(&self, kind: SeriesKind, first: &str, second: &str) -> Option<PackedSeries<'_>> {
         self.series()
             .find(|series| series.key() == (kind, first, second))
-    }
-
-    /// Adds the total, which is the first series, to `merged`, and returns the window's header.
-    pub(super) fn add_total(&self, merged: &mut MergedSeries) -> WindowHeader {
-        if let Some(total) = self.find(SeriesKind::Total, "", "") {
-            merged.add(&total);
-        }
-        self.header()
     }
 
     /// Yields the `wanted` series that this window has, each with the caller's tag. `wanted` must be sorted by name, like the
@@ -377,105 +386,4 @@ fn add_body<'a>(
     merge_bodies(existing, body, &mut merged);
     *existing = merged;
     false
-}
-
-fn read_pairs<'a>(reader: &mut WindowReader<'a>) -> impl Iterator<Item = (u64, u64)> + use<'a> {
-    let count = reader.varint().unwrap_or(0);
-    let mut cursor = *reader;
-    // Advance the caller's reader past the pairs.
-    for _ in 0..count * 2 {
-        reader.varint();
-    }
-    (0..count).map_while(move |_| Some((cursor.varint()?, cursor.varint()?)))
-}
-
-/// The data of a series: counters, latency sum in µs, number of zero latencies, and sketch bins.
-#[derive(Default)]
-pub(super) struct SeriesValues<C, B> {
-    pub counters: C,
-    pub sum_us: u64,
-    pub zeros: u64,
-    pub bins: B,
-}
-
-/// Decodes a series body, converting the bins' delta-coded keys to absolute ones.
-pub(super) fn read_body(
-    body: &[u8],
-) -> SeriesValues<impl Iterator<Item = (u64, u64)>, impl Iterator<Item = (i64, u64)>> {
-    let mut reader = WindowReader(body);
-    let counters = read_pairs(&mut reader);
-    let sum_us = reader.varint().unwrap_or(0);
-    let zeros = reader.varint().unwrap_or(0);
-    let count = reader.varint().unwrap_or(0);
-    let mut key = reader.varint().map_or(0, unzigzag);
-    let bins = (0..count).map_while(move |index| {
-        if index > 0 {
-            key += reader.varint()? as i64;
-        }
-        Some((key, reader.varint()?))
-    });
-    SeriesValues {
-        counters,
-        sum_us,
-        zeros,
-        bins,
-    }
-}
-
-/// Encodes a series body. Counters must be sorted by id, and bins by key.
-pub(super) fn write_body(
-    counters: &[(u64, u64)],
-    sum_us: u64,
-    zeros: u64,
-    bins: &[(i64, u64)],
-    out: &mut Vec<u8>,
-) {
-    put_varint(out, counters.len() as u64);
-    for (id, count) in counters {
-        put_varint(out, *id);
-        put_varint(out, *count);
-    }
-    for value in [sum_us, zeros, bins.len() as u64] {
-        put_varint(out, value);
-    }
-    let mut last = bins.first().map_or(0, |(key, _)| *key);
-    put_varint(out, zigzag(last));
-    for (index, (key, count)) in bins.iter().enumerate() {
-        if index > 0 {
-            put_varint(out, (key - last) as u64);
-        }
-        put_varint(out, *count);
-        last = *key;
-    }
-}
-
-pub(super) fn merge_bodies(a: &[u8], b: &[u8], out: &mut Vec<u8>) {
-    let (a, b) = (read_body(a), read_body(b));
-    let counters = merge_pairs(a.counters, b.counters);
-    let bins = merge_pairs(a.bins, b.bins);
-    let sum_us = a.sum_us.saturating_add(b.sum_us);
-    write_body(&counters, sum_us, a.zeros + b.zeros, &bins, out);
-}
-
-fn merge_pairs<K: Ord>(
-    a: impl Iterator<Item = (K, u64)>,
-    b: impl Iterator<Item = (K, u64)>,
-) -> Vec<(K, u64)> {
-    let (mut a, mut b) = (a.peekable(), b.peekable());
-    let mut out = Vec::with_capacity(64);
-    loop {
-        let order = match (a.peek(), b.peek()) {
-            (None, None) => return out,
-            (Some(_), None) => std::cmp::Ordering::Less,
-            (None, Some(_)) => std::cmp::Ordering::Greater,
-            (Some(a), Some(b)) => a.0.cmp(&b.0),
-        };
-        let left = a.next_if(|_| order.is_le());
-        let right = b.next_if(|_| order.is_ge());
-        match (left, right) {
-            (Some((key, x)), Some((_, y))) => out.push((key, x + y)),
-            (Some(one), None) | (None, Some(one)) => out.push(one),
-            (None, None) => return out,
-        }
-    }
 }

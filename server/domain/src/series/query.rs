@@ -298,9 +298,11 @@ fn add_filtered_steps(
     for window in source.detailed_windows(spans) {
         let start = source.step_start(window.start_ms, source.query.step_ms);
         let step = result.steps.entry(start).or_default();
-        step.header = sum_headers(step.header, window.packed.header());
-        let series = window.packed.series();
-        for entry in series.take_while(|entry| !source.is_past_endpoints(entry)) {
+        step.header = sum_headers(step.header, window.stored.header());
+        let mut series = window.stored.series();
+        while let Some(entry) = series.next_series()
+            && !source.is_past_endpoints(&entry)
+        {
             if entry.kind == SeriesKind::Endpoint
                 && source.matches_endpoint(entry.first, entry.second)
             {
@@ -317,12 +319,11 @@ fn backend_steps(source: &QueryWindowLookup<'_>) -> BTreeMap<Millis, MergedSerie
     let mut steps: BTreeMap<Millis, MergedSeries> = BTreeMap::new();
     for window in source.detailed_windows(&spans) {
         let start = source.step_start(window.start_ms, query.step_ms);
-        let backends = window
-            .packed
-            .series()
-            .filter(|it| it.kind == SeriesKind::Backend);
-        for entry in backends.filter(|entry| matches_backend(query, entry)) {
-            steps.entry(start).or_default().add(&entry);
+        let mut series = window.stored.series();
+        while let Some(entry) = series.next_series() {
+            if entry.kind == SeriesKind::Backend && matches_backend(query, &entry) {
+                steps.entry(start).or_default().add(&entry);
+            }
         }
     }
     steps

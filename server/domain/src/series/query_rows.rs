@@ -79,15 +79,16 @@ pub(super) struct RowAccumulator {
 }
 
 impl RowAccumulator {
-    pub fn add_all(
+    pub fn add_all<'a>(
         &mut self,
         source: &QueryWindowLookup<'_>,
-        windows: impl Iterator<Item = TimestampedWindow>,
+        windows: impl Iterator<Item = TimestampedWindow<'a>>,
     ) {
         // Consecutive windows mostly have the same series in the same order, so an index hint saves most name lookups.
         for window in windows {
             let mut hint = 0;
-            for entry in window.packed.series() {
+            let mut series = window.stored.series();
+            while let Some(entry) = series.next_series() {
                 let wanted = match entry.kind {
                     SeriesKind::Total => false,
                     SeriesKind::Endpoint => source.matches_endpoint(entry.first, entry.second),
@@ -242,8 +243,17 @@ pub(super) fn time_series(
     let spans = source.spans(query.step_ms);
     for window in source.detailed_windows(&spans) {
         let start = source.step_start(window.start_ms, step_ms);
-        for (index, entry) in window.packed.select(&wanted) {
-            rows[index].steps.entry(start).or_default().add(&entry);
+        // Both are sorted by name, so one pass finds all wanted series.
+        let mut remaining = wanted.iter().peekable();
+        let mut series = window.stored.series();
+        while remaining.peek().is_some()
+            && let Some(entry) = series.next_series()
+        {
+            while let Some((name, index)) = remaining.next_if(|(name, _)| *name <= entry.key()) {
+                if *name == entry.key() {
+                    rows[*index].steps.entry(start).or_default().add(&entry);
+                }
+            }
         }
     }
     (step_ms, rows)

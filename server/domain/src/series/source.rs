@@ -1,6 +1,5 @@
 //! Supplies the windows of a query's range, from the replicated state or from the leader's live statistics.
 
-use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use super::{
@@ -10,10 +9,9 @@ use super::{
 use crate::{ClusterState, FleetName, Millis, NodeId};
 
 /// A window in the query's range, with its start time.
-#[derive(Clone)]
-pub(super) struct TimestampedWindow {
+pub(super) struct TimestampedWindow<'a> {
     pub start_ms: Millis,
-    pub packed: PackedWindow,
+    pub stored: StoredWindowRef<'a>,
 }
 
 /// Ten-second windows with endpoints and backends, keyed like the windows in the state.
@@ -25,8 +23,6 @@ pub(super) struct QueryWindowLookup<'a> {
     pub query: &'a StatisticsQuery,
     /// If set, all windows are read from here instead of the state.
     pub live: Option<&'a LiveWindows>,
-    /// Caches the detailed windows of the queried node, because a query iterates over them several times.
-    details: OnceCell<Vec<TimestampedWindow>>,
 }
 
 impl<'a> QueryWindowLookup<'a> {
@@ -35,12 +31,7 @@ impl<'a> QueryWindowLookup<'a> {
         query: &'a StatisticsQuery,
         live: Option<&'a LiveWindows>,
     ) -> Self {
-        Self {
-            state,
-            query,
-            live,
-            details: OnceCell::new(),
-        }
+        Self { state, query, live }
     }
 
     /// The length of the shortest windows that are broken down by endpoint, backend and node.
@@ -100,7 +91,7 @@ impl<'a> QueryWindowLookup<'a> {
             None => TieredWindowKey::for_fleet(tier, start_ms, fleet),
         };
         match self.live {
-            Some(live) => live.get(&key).map(StoredWindowRef::Open),
+            Some(live) => live.get(&key).map(StoredWindowRef::from),
             None => self.state.window_ref(&key),
         }
     }
@@ -109,19 +100,12 @@ impl<'a> QueryWindowLookup<'a> {
     pub fn windows<'b>(
         &'b self,
         spans: &'b [(Millis, u64)],
-    ) -> impl Iterator<Item = TimestampedWindow> + 'b {
-        let read_span = move |(start_ms, length): &(Millis, u64)| {
-            let window = self.window_ref(self.tier(*length, false), *start_ms, None)?;
-            Some(TimestampedWindow {
-                start_ms: *start_ms,
-                packed: window.packed(),
-            })
-        };
-        spans.iter().filter_map(read_span)
+    ) -> impl Iterator<Item = TimestampedWindow<'b>> + 'b {
+        self.totals(spans, None)
+            .map(|(start_ms, stored)| TimestampedWindow { start_ms, stored })
     }
 
-    /// The fleet's or one node's statistics windows for these (start, length) spans. They are not decoded, because reading only
-    /// their totals does not require that.
+    /// The fleet's or one node's statistics windows for these (start, length) spans.
     pub fn totals<'b>(
         &'b self,
         spans: &'b [(Millis, u64)],
@@ -135,33 +119,23 @@ impl<'a> QueryWindowLookup<'a> {
     }
 
     /// One node's windows with endpoints and backends, as far back as they are retained.
-    pub fn details(&self, node: NodeId) -> impl Iterator<Item = TimestampedWindow> {
-        let windows = if self.query.node == Some(node) {
-            self.details.get_or_init(|| self.read_details(node)).clone()
-        } else {
-            self.read_details(node)
-        };
-        windows.into_iter()
-    }
-
-    fn read_details(&self, node: NodeId) -> Vec<TimestampedWindow> {
+    pub fn details(&self, node: NodeId) -> impl Iterator<Item = TimestampedWindow<'_>> {
         let starts = (self.query.from_ms..self.query.to_ms).step_by(self.min_window_ms() as usize);
         let tier = match self.live {
             Some(_) => WindowTier::FleetLive,
             None => WindowTier::NodeDetail,
         };
-        let stored = starts.filter_map(|start_ms| {
-            let packed = self.window_ref(tier, start_ms, Some(node))?.packed();
-            Some(TimestampedWindow { start_ms, packed })
-        });
-        stored.collect()
+        starts.filter_map(move |start_ms| {
+            let stored = self.window_ref(tier, start_ms, Some(node))?;
+            Some(TimestampedWindow { start_ms, stored })
+        })
     }
 
     /// The windows with endpoints and backends over these spans, for the queried node or else for the fleet.
     pub fn detailed_windows<'b>(
         &'b self,
         spans: &'b [(Millis, u64)],
-    ) -> Box<dyn Iterator<Item = TimestampedWindow> + 'b> {
+    ) -> Box<dyn Iterator<Item = TimestampedWindow<'b>> + 'b> {
         match self.query.node {
             Some(node) => Box::new(self.details(node)),
             None => Box::new(self.windows(spans)),
@@ -191,7 +165,7 @@ impl<'a> QueryWindowLookup<'a> {
             match self.live {
                 Some(live) => {
                     let windows = live.range(first..);
-                    Box::new(windows.map(|(key, it)| (key.clone(), StoredWindowRef::Open(it))))
+                    Box::new(windows.map(|(key, it)| (key.clone(), StoredWindowRef::from(it))))
                 }
                 None => Box::new(self.state.window_refs_from(tier, from)),
             };

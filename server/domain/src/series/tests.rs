@@ -1,5 +1,6 @@
 //! Tests of folding, retention and merging of windows, and helpers for other statistics tests.
 
+mod closing;
 mod eviction;
 mod live;
 mod queries;
@@ -27,6 +28,10 @@ pub(crate) struct TestCluster {
 
 impl TestCluster {
     pub fn bootstrapped() -> Self {
+        Self::at_level(crate::FEATURE_LEVEL)
+    }
+
+    pub fn at_level(level: u32) -> Self {
         let mut group = Self {
             state: ClusterState::default(),
             index: 0,
@@ -45,7 +50,7 @@ impl TestCluster {
             },
         });
         group.apply(Command::RaiseFeatureLevel {
-            level: crate::FEATURE_LEVEL,
+            level,
             by: "admin".into(),
         });
         for node in 1..=2 {
@@ -92,10 +97,22 @@ impl TestCluster {
             seq: self.seq,
             ..sample
         };
-        self.apply(Command::RecordStatistics {
-            node_id: id(node),
-            stream: SampleStreamId(Uuid::from_u128(9)),
-            samples: vec![sample],
+        let node_id = id(node);
+        let stream = SampleStreamId(Uuid::from_u128(9));
+        if self.state.meta().feature_level < crate::BUDGET_LEVEL {
+            let samples = vec![sample];
+            self.apply(Command::RecordStatistics {
+                node_id,
+                stream,
+                samples,
+            });
+            return;
+        }
+        let samples = vec![CompactSample::from(&sample)];
+        self.apply(Command::RecordSamples {
+            node_id,
+            stream,
+            samples,
         });
     }
 
@@ -300,7 +317,8 @@ fn a_tick_does_a_bounded_piece_of_work_and_catches_up() {
     while group.state.series_meta().folded_until_ms + 3 * MINUTE_MS < group.now {
         let outcome = group.apply(Command::Tick);
         let hours = |it: &&RecordKey| matches!(it, RecordKey::Series(key) if key.tier == WindowTier::FleetHour);
-        assert!(outcome.changed.iter().filter(hours).count() <= 2);
+        // A tick folds into two hours at most, and closes one.
+        assert!(outcome.changed.iter().filter(hours).count() <= 3);
         ticks += 1;
     }
     assert!((7..=9).contains(&ticks), "{ticks}");

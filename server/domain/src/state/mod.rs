@@ -6,11 +6,13 @@ mod address_changes;
 mod alarm_events;
 mod auditing;
 mod backup;
+mod budget;
 mod bundle_files;
 mod clock;
 mod configuration;
 mod destinations;
 mod epoch;
+mod eviction;
 mod expired_tokens;
 mod fleet_rules;
 mod fleets;
@@ -112,9 +114,8 @@ pub struct ClusterState {
     pub(crate) keyring: GossipKeyring,
     pub(crate) keyring_acks: OrdMap<NodeId, u64>,
     pub(crate) series: WindowStore,
-    /// The size of `series` in bytes. Derived from it, and not persisted.
-    pub(crate) series_bytes: u64,
     pub(crate) series_meta: SeriesMeta,
+    pub(crate) budget: Option<crate::StateBudget>,
     pub(crate) metrics_addresses: OrdMap<NodeId, String>,
     /// The audit trail, by log index.
     pub(crate) audit: OrdMap<u64, Arc<AuditRecord>>,
@@ -242,6 +243,15 @@ impl ApplyTransaction<'_> {
                 stream,
                 samples,
             } => self.apply_record_statistics(*node_id, *stream, samples),
+            Command::RecordSamples {
+                node_id,
+                stream,
+                samples,
+            } => self.apply_record_samples(*node_id, *stream, samples),
+            Command::SetBudget(budget) => self.apply_set_budget(budget),
+            Command::ConfirmBudget { statistics_bytes } => {
+                self.apply_confirm_budget(*statistics_bytes)
+            }
             Command::Idempotent {
                 key,
                 request,

@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use super::ClusterState;
 use crate::record::{decode, encode};
-use crate::series::WINDOW_OVERHEAD_BYTES;
 use crate::{
-    ActiveSecretRecord, AuditAnchor, BackupStatus, GossipKeyring, LicenseTracking, PackedWindow,
-    RecordDecodeError, RecordKey, SeriesMeta, TieredWindowKey, WindowKey,
+    ActiveSecretRecord, AuditAnchor, BackupStatus, GossipKeyring, LicenseTracking,
+    RecordDecodeError, RecordKey, SeriesMeta, WindowKey,
 };
 
 impl ClusterState {
@@ -62,7 +61,12 @@ impl ClusterState {
                 (self.keyring != GossipKeyring::default()).then(|| encode(&self.keyring))
             }
             RecordKey::KeyringHeld(id) => self.keyring_acks.get(id).map(encode),
-            RecordKey::Series(key) => self.series.get(key).map(|it| encode(&it.0)),
+            RecordKey::Series(key) => self.series.record(key).as_ref().map(encode),
+            RecordKey::ClosedWindows => {
+                let closed = &self.series.closed_through;
+                (!closed.is_empty()).then(|| encode(closed))
+            }
+            RecordKey::Budget => self.budget.as_ref().map(encode),
             RecordKey::MetricsAddress(id) => self.metrics_addresses.get(id).map(encode),
             RecordKey::SeriesMeta => {
                 (self.series_meta != SeriesMeta::default()).then(|| encode(&self.series_meta))
@@ -173,7 +177,11 @@ impl ClusterState {
                     .map(RecordKey::KeyringHeld),
             )
             .chain(self.series.keys().map(RecordKey::Series))
-            .chain([RecordKey::SeriesMeta])
+            .chain([
+                RecordKey::SeriesMeta,
+                RecordKey::ClosedWindows,
+                RecordKey::Budget,
+            ])
             .chain(
                 self.metrics_addresses
                     .keys()
@@ -263,11 +271,6 @@ impl ClusterState {
         Self::default().rebuild_from_records(records)
     }
 
-    pub(super) fn add_series(&mut self, key: TieredWindowKey, window: PackedWindow) {
-        self.series_bytes += window.len() + WINDOW_OVERHEAD_BYTES;
-        self.series.load(key, window);
-    }
-
     pub(super) fn load(&mut self, key: RecordKey, value: &[u8]) -> Result<(), RecordDecodeError> {
         match &key {
             RecordKey::Meta => self.meta = decode(&key, value)?,
@@ -331,9 +334,9 @@ impl ClusterState {
             RecordKey::KeyringHeld(id) => {
                 self.keyring_acks.insert(*id, decode(&key, value)?);
             }
-            RecordKey::Series(series) => {
-                self.add_series(series.clone(), PackedWindow(decode(&key, value)?));
-            }
+            RecordKey::Series(series) => self.series.load(series.clone(), decode(&key, value)?),
+            RecordKey::ClosedWindows => self.series.closed_through = decode(&key, value)?,
+            RecordKey::Budget => self.budget = Some(decode(&key, value)?),
             RecordKey::SeriesMeta => self.series_meta = decode(&key, value)?,
             RecordKey::MetricsAddress(id) => {
                 self.metrics_addresses.insert(*id, decode(&key, value)?);

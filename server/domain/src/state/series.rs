@@ -1,19 +1,24 @@
 //! Maintains the statistics windows. Each sample is added immediately to the node's and the fleet's minute window. A tick folds
-//! closed minutes into hourly windows, drops expired windows and enforces the size limit. The work per entry is bounded.
+//! past minutes into hourly windows, closes past windows, drops expired ones and enforces the size limit. The work per entry is
+//! bounded.
 
 use super::{ApplyTransaction, ClusterState};
 use crate::series::{
-    FOLD_AFTER_MS, HOUR_MS, LIVE_WINDOW_MS, MAX_LATE_MINUTES, MIN_STATISTICS_BYTES, MINUTE_MS,
-    PROTECTED_RECENT_MS, PackedWindow, SeriesMeta, StoredWindowRef, TieredWindowKey,
-    WINDOW_OVERHEAD_BYTES, WindowTier, align_down, effective_start_ms,
+    FOLD_AFTER_MS, HOUR_MS, LIVE_WINDOW_MS, MAX_LATE_MINUTES, MINUTE_MS, PackedWindow, SeriesMeta,
+    StoredWindowRef, TieredWindowKey, WindowTier, align_down, effective_start_ms, lower_bound,
 };
-use crate::{CommandError, CommandOutput, FleetName, Millis, NodeId, RecordKey};
+use crate::{BUDGET_LEVEL, CommandError, CommandOutput, FleetName, Millis, NodeId, RecordKey};
 
 /// Maximum number of minute windows that one tick folds into hours. Even an idle group ticks once a minute, so a backlog always
 /// shrinks.
 const MAX_FOLDED_PER_TICK: usize = 16;
 /// Maximum number of windows that one tick drops.
-const MAX_DROPPED_PER_TICK: usize = 5_000;
+pub(super) const MAX_DROPPED_PER_TICK: usize = 5_000;
+/// A tick stops closing windows once those that it closed had this size.
+const MAX_CLOSED_BYTES_PER_TICK: u64 = 2 << 20;
+
+/// A packed sample, or its total, and the window that it counts in.
+pub(super) type WindowAddition = (TieredWindowKey, PackedWindow);
 
 impl ApplyTransaction<'_> {
     pub(super) fn add_packed(
@@ -23,6 +28,18 @@ impl ApplyTransaction<'_> {
         start_ms: Millis,
         sample: &PackedWindow,
     ) {
+        let additions = self.distribute_sample(fleet, node_id, start_ms, sample);
+        self.merge_additions(additions);
+    }
+
+    /// Returns what a sample adds to each window of minutes, hours and totals.
+    pub(super) fn distribute_sample(
+        &mut self,
+        fleet: &FleetName,
+        node_id: NodeId,
+        start_ms: Millis,
+        sample: &PackedWindow,
+    ) -> Vec<WindowAddition> {
         let minute = align_down(effective_start_ms(start_ms, self.now), MINUTE_MS);
         if self.state.series_meta.folded_until_ms == 0 {
             let until = align_down(self.now.saturating_sub(FOLD_AFTER_MS), MINUTE_MS);
@@ -30,32 +47,32 @@ impl ApplyTransaction<'_> {
             self.mark_changed(RecordKey::SeriesMeta);
         }
         let total = sample.total_only();
-        if self.is_within_retention(WindowTier::NodeDetail, minute) {
-            let key = TieredWindowKey::for_node(WindowTier::NodeDetail, minute, fleet, node_id);
-            self.merge_series(key, sample);
-        }
-        if self.is_within_retention(WindowTier::FleetMinute, minute) {
-            let key = TieredWindowKey::for_node(WindowTier::NodeMinute, minute, fleet, node_id);
-            self.merge_series(key, &total);
-            let key = TieredWindowKey::for_fleet(WindowTier::FleetMinute, minute, fleet);
-            self.merge_series(key, sample);
-        }
+        let of_node = |tier, start_ms| TieredWindowKey::for_node(tier, start_ms, fleet, node_id);
+        let of_fleet = |tier, start_ms| TieredWindowKey::for_fleet(tier, start_ms, fleet);
+        let mut additions = vec![
+            (of_node(WindowTier::NodeDetail, minute), sample.clone()),
+            (of_node(WindowTier::NodeMinute, minute), total.clone()),
+            (of_fleet(WindowTier::FleetMinute, minute), sample.clone()),
+        ];
         if minute < self.state.series_meta.folded_until_ms {
             let hour = align_down(minute, HOUR_MS);
-            if self.is_within_retention(WindowTier::FleetHour, hour) {
-                let key = TieredWindowKey::for_node(WindowTier::NodeHour, hour, fleet, node_id);
-                self.merge_series(key, &total);
-                let key = TieredWindowKey::for_fleet(WindowTier::FleetHour, hour, fleet);
-                self.merge_series(key, sample);
-            }
-            self.merge_series(
-                TieredWindowKey::for_fleet(WindowTier::FleetTotal, 0, fleet),
-                sample,
-            );
+            additions.extend([
+                (of_node(WindowTier::NodeHour, hour), total),
+                (of_fleet(WindowTier::FleetHour, hour), sample.clone()),
+                (of_fleet(WindowTier::FleetTotal, 0), sample.clone()),
+            ]);
             self.mark_for_reexport(minute);
         }
+        additions.retain(|(key, _)| self.is_within_retention(key.tier, key.start_ms));
+        additions
+    }
+
+    pub(super) fn merge_additions(&mut self, additions: impl IntoIterator<Item = WindowAddition>) {
         let folded_until_ms = self.state.series_meta.folded_until_ms;
-        self.state.series.compact_some(folded_until_ms);
+        for (key, addition) in additions {
+            self.merge_series(key, &addition);
+            self.state.series.compact_some(folded_until_ms);
+        }
     }
 
     /// Adds a sample to the fleet's ten-second windows, which cover the last few minutes. A longer sample counts in the window in
@@ -74,31 +91,20 @@ impl ApplyTransaction<'_> {
     }
 
     fn merge_series(&mut self, key: TieredWindowKey, addition: &PackedWindow) {
-        match self.state.series.get(&key) {
-            Some(before) => self.put_series(key, before.len(), before.merge(addition)),
-            None => {
-                self.state.series_bytes += WINDOW_OVERHEAD_BYTES;
-                self.put_series(key, 0, addition.clone());
-            }
-        }
+        let merged = match self.state.series(&key) {
+            Some(before) => before.merge(addition),
+            None => addition.clone(),
+        };
+        self.put_series(key, merged);
     }
 
-    /// Stores a window and updates the size accounting. `previous_bytes` is the size of the window that it replaces.
-    pub(super) fn put_series(
-        &mut self,
-        key: TieredWindowKey,
-        previous_bytes: u64,
-        window: PackedWindow,
-    ) {
-        self.state.series_bytes += window.len();
-        self.state.series_bytes -= previous_bytes;
+    pub(super) fn put_series(&mut self, key: TieredWindowKey, window: PackedWindow) {
         self.state.series.insert(key.clone(), window);
         self.mark_changed(RecordKey::Series(key));
     }
 
     pub(super) fn drop_series(&mut self, key: TieredWindowKey) {
-        if let Some(freed_bytes) = self.state.series.remove(&key) {
-            self.state.series_bytes -= freed_bytes + WINDOW_OVERHEAD_BYTES;
+        if self.state.series.remove(&key) {
             // Each key is dropped once, so skip the duplicate check, which is slow for thousands of keys.
             self.mark_changed_unique(RecordKey::Series(key));
         }
@@ -127,7 +133,22 @@ impl ApplyTransaction<'_> {
         self.migrate_legacy_windows();
         self.fold_minutes();
         self.prune_expired_series();
+        self.close_windows();
+        self.settle_budget();
         self.enforce_statistics_limit();
+    }
+
+    fn close_windows(&mut self) {
+        let mut closed_bytes = 0;
+        while closed_bytes < MAX_CLOSED_BYTES_PER_TICK
+            && let Some(key) = self.state.next_window_to_close()
+        {
+            closed_bytes += self.state.series.close(&key);
+            self.mark_changed_unique(RecordKey::Series(key));
+        }
+        if closed_bytes > 0 {
+            self.mark_changed(RecordKey::ClosedWindows);
+        }
     }
 
     fn fold_minutes(&mut self) {
@@ -192,68 +213,6 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    /// Evicts windows until the statistics fit their size limit: by eviction rank, then oldest first, then most detailed first.
-    fn enforce_statistics_limit(&mut self) {
-        let mut evicted = 0;
-        while self.state.series_bytes > self.state.series_meta.max_bytes
-            && evicted < MAX_DROPPED_PER_TICK
-        {
-            let oldest = WindowTier::ALL
-                .into_iter()
-                .filter(|it| it.retention_ms().is_some());
-            let oldest = oldest.filter_map(|tier| self.state.oldest_window_key(tier));
-            let oldest =
-                oldest.filter_map(|key| Some((self.eviction_rank(&key)?, key.start_ms, key)));
-            let Some((_, _, key)) = oldest.min() else {
-                break;
-            };
-            self.drop_series(key);
-            evicted += 1;
-        }
-        if evicted > 0 {
-            self.state.series_meta.evicted += evicted as u64;
-            self.mark_changed(RecordKey::SeriesMeta);
-        }
-    }
-
-    /// Returns a statistics window's eviction rank; lower ranks are evicted first. A month of hourly windows takes less space
-    /// than a day of minute windows, so all but the most recent minutes go before any hours. `None` means that the window must
-    /// stay, because it has not been added to the hourly and all-time totals yet.
-    fn eviction_rank(&self, key: &TieredWindowKey) -> Option<u8> {
-        let recent_cutoff = self.now.saturating_sub(PROTECTED_RECENT_MS);
-        match key.tier {
-            WindowTier::NodeHour | WindowTier::FleetHour
-                if key.start_ms + HOUR_MS <= recent_cutoff =>
-            {
-                Some(1)
-            }
-            WindowTier::NodeMinute | WindowTier::FleetMinute
-                if key.start_ms >= self.state.series_meta.folded_until_ms =>
-            {
-                None
-            }
-            WindowTier::NodeDetail | WindowTier::NodeMinute | WindowTier::FleetMinute
-                if key.start_ms < recent_cutoff =>
-            {
-                Some(0)
-            }
-            _ => Some(2),
-        }
-    }
-
-    pub(super) fn apply_set_statistics_limit(
-        &mut self,
-        max_bytes: u64,
-    ) -> Result<CommandOutput, CommandError> {
-        let max_bytes = max_bytes.max(MIN_STATISTICS_BYTES);
-        if self.state.series_meta.max_bytes == max_bytes {
-            return Ok(CommandOutput::Unchanged);
-        }
-        self.state.series_meta.max_bytes = max_bytes;
-        self.mark_changed(RecordKey::SeriesMeta);
-        Ok(CommandOutput::Done)
-    }
-
     /// Records the progress of an export. Minutes that changed after `exported_index` remain marked to be exported again.
     pub(super) fn apply_report_export(
         &mut self,
@@ -304,7 +263,7 @@ impl ClusterState {
 
     /// The size of all statistics windows in bytes, including the overhead of keys and maps.
     pub fn series_bytes(&self) -> u64 {
-        self.series_bytes
+        self.series.bytes()
     }
 
     /// The number of stored statistics windows.
@@ -314,12 +273,12 @@ impl ClusterState {
 
     /// Returns the statistics window with this key.
     pub fn series(&self, key: &TieredWindowKey) -> Option<PackedWindow> {
-        self.series.get(key)
+        self.series.get(key).map(StoredWindowRef::packed)
     }
 
     /// Like [`Self::series`], but borrows the stored form, for callers that do not need the whole window.
     pub(crate) fn window_ref(&self, key: &TieredWindowKey) -> Option<StoredWindowRef<'_>> {
-        self.series.window_ref(key)
+        self.series.get(key)
     }
 
     /// All windows of a tier that start at `start_ms`.
@@ -348,8 +307,7 @@ impl ClusterState {
         tier: WindowTier,
         start_ms: Millis,
     ) -> impl Iterator<Item = (TieredWindowKey, StoredWindowRef<'_>)> {
-        let first = TieredWindowKey::for_fleet(tier, start_ms, &FleetName::lowest());
-        let windows = self.series.iter_from(first);
+        let windows = self.series.iter_from(lower_bound(tier, start_ms));
         windows.take_while(move |(key, _)| key.tier == tier)
     }
 
@@ -361,8 +319,21 @@ impl ClusterState {
         hour.is_some_and(|(key, _)| key.start_ms + HOUR_MS <= minutes)
     }
 
-    fn oldest_window_key(&self, tier: WindowTier) -> Option<TieredWindowKey> {
+    /// The key of a tier's oldest window.
+    pub fn oldest_window_key(&self, tier: WindowTier) -> Option<TieredWindowKey> {
         let oldest = self.window_refs_from(tier, 0).next();
         oldest.map(|(key, _)| key)
+    }
+
+    /// Whether the next tick would close windows. That is so for many ticks after the feature level was raised to 13.
+    pub fn has_windows_to_close(&self) -> bool {
+        self.next_window_to_close().is_some()
+    }
+
+    fn next_window_to_close(&self) -> Option<TieredWindowKey> {
+        if self.meta.feature_level < BUDGET_LEVEL {
+            return None;
+        }
+        self.series.next_to_close(self.series_meta.folded_until_ms)
     }
 }

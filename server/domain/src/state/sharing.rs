@@ -1,7 +1,7 @@
 //! Builds a state from records while sharing memory with the state that it replaces.
 
 use super::ClusterState;
-use crate::{RecordDecodeError, RecordKey};
+use crate::{FEATURE_LEVEL, RecordDecodeError, RecordKey};
 
 impl ClusterState {
     /// Builds a new state from `records`, sharing unchanged records with `self`. Readers use the old state until the new one is
@@ -16,8 +16,12 @@ impl ClusterState {
             if state.share_record(self, &key, &value).is_none() {
                 state.load(key, &value)?;
             }
+            // Snapshots and backups begin with the level, so this precedes any record of a kind that is unknown here.
+            if state.meta.feature_level > FEATURE_LEVEL {
+                return Err(RecordDecodeError::NewerLevel(state.meta.feature_level));
+            }
         }
-        state.series.compact_past_steps();
+        state.series.finish_loading();
         Ok(state)
     }
 
@@ -53,8 +57,12 @@ impl ClusterState {
                 self.upload_chunks.insert(map_key, found.clone());
             }
             RecordKey::Series(series) => {
-                let found = other.series.get_open(series).filter(|_| is_equal())?;
-                self.add_series(series.clone(), found);
+                let found = other.series.record(series).filter(|_| is_equal())?;
+                self.series.load(series.clone(), found);
+            }
+            RecordKey::File(fleet, sha256) => {
+                let found = other.file(fleet, sha256).filter(|_| is_equal())?;
+                self.files.insert((fleet.clone(), *sha256), found.clone());
             }
             RecordKey::Audit(index) => {
                 let found = other.audit.get(index).filter(|_| is_equal())?;

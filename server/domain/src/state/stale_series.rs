@@ -59,11 +59,11 @@ impl ApplyTransaction<'_> {
                 .any(|series| !visible.contains(&series.key()))
             {
                 let renamed = window.retain_series(|name| visible.contains(&name));
-                self.put_series(key.clone(), window.len(), renamed);
+                self.put_series(key.clone(), renamed);
             }
         }
         let remaining = total.retain_series(|name| !stale.contains(&name));
-        self.put_series(key, total.len(), remaining);
+        self.put_series(key, remaining);
     }
 }
 
@@ -91,10 +91,9 @@ impl ClusterState {
         total: &'a PackedWindow,
         open_minutes: &[(TieredWindowKey, PackedWindow)],
     ) -> BTreeSet<SeriesName<'a>> {
-        let hours = self.windows_from(WindowTier::FleetHour, 0);
+        let hours = self.window_refs_from(WindowTier::FleetHour, 0);
         let hours: Vec<_> = hours.filter(|(key, _)| key.fleet == *fleet).collect();
-        let start_of =
-            |at: Option<&(TieredWindowKey, PackedWindow)>| at.map_or(0, |(key, _)| key.start_ms);
+        let start_of = |at: Option<&(TieredWindowKey, _)>| at.map_or(0, |(key, _)| key.start_ms);
         if start_of(hours.last()) - start_of(hours.first()) < MIN_HISTORY_MS {
             return BTreeSet::new();
         }
@@ -103,7 +102,8 @@ impl ClusterState {
         let mut remaining: Vec<_> = names.enumerate().map(|(at, name)| (name, at)).collect();
         let mut seen = vec![false; remaining.len()];
         // Scan the newest windows first. They contain the active series, so the loop ends early if none is stale.
-        for (_, window) in open_minutes.iter().chain(hours.iter().rev()) {
+        let minutes = open_minutes.iter().map(|(_, window)| window.clone());
+        for window in minutes.chain(hours.iter().rev().map(|(_, window)| window.packed())) {
             for (at, _) in window.select(&remaining) {
                 seen[at] = true;
             }

@@ -161,6 +161,11 @@ pub(super) fn summarize(state: &ClusterState, command: &Command) -> AuditSummary
             }
         }
         Command::ConfirmClock { .. } => AuditSummary::new("confirm-clock", "the group's time"),
+        Command::ConfirmBudget { statistics_bytes } => {
+            AuditSummary::new("confirm-budget", "statistics")
+                .with_before(Some(format!("{} bytes", state.series_meta.max_bytes)))
+                .with_after(format!("{statistics_bytes} bytes"))
+        }
         Command::ResetClock { .. } => AuditSummary::new("reset-clock", "the group's time"),
         Command::RaiseFeatureLevel { .. } => {
             AuditSummary::new("raise-feature-level", "feature level")

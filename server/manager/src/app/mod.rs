@@ -44,6 +44,7 @@ use listeners::ManagerListeners;
 
 /// Time allowed at shutdown for transferring leadership and flushing pending writes.
 const GROUP_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
+const RELEASE_MEMORY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A manager that is ready to run.
 pub(crate) struct ManagerApp {
@@ -105,7 +106,13 @@ fn spawn_tasks(app: &ManagerApp, ports: ManagerListeners) -> JoinSet<anyhow::Res
         locator,
         stop(),
     ));
-    tasks.spawn(backups::run(settings(), group(), stop()));
+    tasks.spawn(backups::run(
+        settings(),
+        group(),
+        api.metrics.backup_volume.clone(),
+        stop(),
+    ));
+    tasks.spawn(release_memory_periodically(stop()));
     tasks.spawn(influx::run(api.settings.influx.clone(), group(), stop()));
     tasks.spawn(trust::run(api.trust.clone(), group(), gossip(), stop()));
     tasks.spawn(licensing::run(
@@ -120,6 +127,17 @@ fn spawn_tasks(app: &ManagerApp, ports: ManagerListeners) -> JoinSet<anyhow::Res
     ));
     tasks.spawn(group_metrics::run(api.metrics.clone(), stop()));
     tasks
+}
+
+/// Returns freed memory to the kernel, which the allocator does not do by itself on an idle thread.
+async fn release_memory_periodically(stop: CancellationToken) -> anyhow::Result<()> {
+    loop {
+        krakend_allocator::release_unused_memory();
+        tokio::select! {
+            () = tokio::time::sleep(RELEASE_MEMORY_INTERVAL) => {}
+            () = stop.cancelled() => return Ok(()),
+        }
+    }
 }
 
 /// Builds all components of a manager and binds its ports, without serving them yet.
@@ -230,6 +248,7 @@ async fn open_group(settings: &ManagerConfig, tls: ReloadableTls) -> anyhow::Res
     };
     config.peers.clone_from(&settings.peers);
     config.disk.reserve_bytes = settings.disk_reserve_bytes;
+    config.memory_bytes = settings.memory_limit_bytes;
     config.snapshots = settings.snapshots;
     let opened = GroupHandle::open(config, Some(tls), clock::now_ms).await;
     opened.map_err(|error| match error {

@@ -5,7 +5,7 @@ use std::{io::IsTerminal, path::PathBuf};
 use anyhow::{Context, bail};
 use krakend_cli::{OutputFormat, output::print_line, tables::plural};
 use krakend_log::print_stderr;
-use krakend_raft::{DataDirReport, NewGroup};
+use krakend_raft::{DataDirReport, NewGroup, StatisticsChoice};
 use serde_json::json;
 use uuid::Uuid;
 
@@ -51,6 +51,23 @@ impl DataDirArgs {
     }
 }
 
+/// The flag for a state that does not fit into memory or onto the disk.
+#[derive(clap::Args, Clone, Copy)]
+pub struct StatisticsArgs {
+    /// Leave out all statistics, for a state that no longer fits; everything else is kept
+    #[arg(long)]
+    pub without_statistics: bool,
+}
+
+impl StatisticsArgs {
+    pub fn choice(self) -> StatisticsChoice {
+        if self.without_statistics {
+            return StatisticsChoice::Drop;
+        }
+        StatisticsChoice::Keep
+    }
+}
+
 /// Recovers a manager as a single-member group after the quorum is permanently lost. The manager must be stopped.
 #[derive(clap::Args)]
 pub struct RecoverArgs {
@@ -62,12 +79,15 @@ pub struct RecoverArgs {
     /// Confirm with this group id instead of typing it at the prompt
     #[arg(long, value_name = "ID")]
     pub group_id: Option<String>,
+    #[command(flatten)]
+    pub statistics: StatisticsArgs,
 }
 
 impl RecoverArgs {
     pub async fn run(&self, output: OutputFormat) -> anyhow::Result<()> {
         let settings = self.data_dir_args.settings()?;
-        let inspection = krakend_raft::inspect_data_dir(&settings.data_dir).await?;
+        let statistics = self.statistics.choice();
+        let inspection = krakend_raft::inspect_data_dir(&settings.data_dir, statistics).await?;
         if self.dry_run {
             return output.print(&as_json(&inspection), |_| {
                 format!("{}\n\nNothing was changed.", format_plan(&inspection))
@@ -82,8 +102,10 @@ impl RecoverArgs {
             .trim()
             .parse()
             .with_context(|| format!("{group_id:?} is not a group id; nothing was changed"))?;
+        // The recovery loads the state again, and two may not fit into memory.
+        drop(inspection);
         let (dir, author) = (&settings.data_dir, user::name());
-        let recover = krakend_raft::recover(dir, group_id, &author, clock::now_ms());
+        let recover = krakend_raft::recover(dir, group_id, &author, clock::now_ms(), statistics);
         let new_group = super::ownership::preserving_owner(dir, recover).await??;
         print_result("recovered", &new_group, &settings, output)
     }

@@ -18,7 +18,9 @@ use krakend_cli::{
 };
 use krakend_domain::Digest;
 use krakend_log::print_stderr;
-use krakend_raft::{BackupContents, BackupMeta, RestoreOptions, read_backup, verify_backup};
+use krakend_raft::{
+    BackupContents, BackupMeta, RestoreOptions, StatisticsChoice, read_backup, verify_backup,
+};
 use krakend_storage::{BackupFile, WrittenBackup};
 use serde_json::{Value, json};
 
@@ -58,6 +60,8 @@ pub enum SnapshotCommand {
         /// backup's epoch plus one]
         #[arg(long)]
         epoch: Option<u64>,
+        #[command(flatten)]
+        statistics: offline::StatisticsArgs,
     },
 }
 
@@ -127,15 +131,16 @@ fn format_saved(
 
 /// Verifies a backup and prints what is in it.
 pub fn inspect(file: &Path, output: OutputFormat) -> anyhow::Result<()> {
-    print_contents(&read(file)?, file, output)
+    // The statistics are counted without being loaded, so that any backup fits into memory.
+    print_contents(&read(file, StatisticsChoice::Drop)?, file, output)
 }
 
-fn read(file: &Path) -> anyhow::Result<BackupContents> {
+fn read(file: &Path, statistics: StatisticsChoice) -> anyhow::Result<BackupContents> {
     if !krakend_settings::is_stdio(file) {
-        return Ok(read_backup(file)?);
+        return Ok(read_backup(file, statistics)?);
     }
     let temp_file = StdioTempFile::from_stdin()?;
-    read_backup(&temp_file.path()).map_err(|error| temp_file.replace_path_in(&error))
+    read_backup(&temp_file.path(), statistics).map_err(|error| temp_file.replace_path_in(&error))
 }
 
 fn metadata_json(meta: &BackupMeta, name: &str, bytes: u64, sha256: [u8; 32]) -> Value {
@@ -216,6 +221,7 @@ fn backup_kinds(
 pub async fn restore(
     file: &Path,
     epoch: Option<u64>,
+    statistics: StatisticsChoice,
     location: &offline::DataDirArgs,
     output: OutputFormat,
 ) -> anyhow::Result<()> {
@@ -224,7 +230,7 @@ pub async fn restore(
     if location.data_dir.is_none() && location.settings.is_none() && !has_variable {
         bail!("name the data directory with --data-dir, or the manager's settings with --settings");
     }
-    let contents = read(file)?;
+    let contents = read(file, statistics)?;
     let options = RestoreOptions {
         node: settings.manager_node(),
         epoch,

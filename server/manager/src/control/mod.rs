@@ -1,6 +1,7 @@
 //! The control loops. They run only on the leader, and act only by proposing commands.
 
 mod access;
+mod budget;
 mod check_runner;
 mod clock_skew;
 mod incidents;
@@ -36,6 +37,7 @@ use crate::{
     settings::ManagerConfig,
     trust::{CredentialStore, DerivedSecretKeys},
 };
+use budget::BudgetPlanner;
 use membership::MembershipReconciler;
 use node_observer::NodeObserver;
 use pruning::VersionPruner;
@@ -86,7 +88,7 @@ pub async fn run(control: Arc<ControlLoopContext>) -> anyhow::Result<()> {
         let current = *leadership.borrow_and_update();
         if current.is_me {
             let live_statistics = &control.sessions.live_statistics;
-            live_statistics.start(control.settings.statistics_max_bytes);
+            live_statistics.start(&control.settings);
             run_leader_term(&control, current.term, &mut seeds).await;
             live_statistics.stop();
         } else {
@@ -132,6 +134,7 @@ async fn run_leader_term(control: &Arc<ControlLoopContext>, term: u64, seeds: &m
     let mut observer = NodeObserver::new(Instant::now());
     let mut reconciler = MembershipReconciler::default();
     let mut pruner = VersionPruner::default();
+    let mut budget = BudgetPlanner::default();
     let mut next_tick = Instant::now() + TICK_INTERVAL;
     let mut leadership = control.group.leadership();
     let settings = NodeLifeCycleTimeouts {
@@ -171,7 +174,7 @@ async fn run_leader_term(control: &Arc<ControlLoopContext>, term: u64, seeds: &m
         }
         commands.extend(clock_skew::reports(control, &view.state));
         commands.extend(initial_secret_command(control, &view.state));
-        commands.extend(statistics_limit_command(control, &view.state));
+        commands.extend(budget.due_commands(control, &view.state));
         commands.extend(pruner.due_commands(
             &view.state,
             control.settings.keep_versions,
@@ -284,19 +287,6 @@ fn initial_secret_command(
     let is_unset = state.secret().in_use.is_none() && state.meta().group_id.is_some();
     is_unset.then(|| Command::UseSecret {
         id: control.trust.ring().in_use().id,
-        by: control.settings.name.clone(),
-    })
-}
-
-/// The size limit for statistics is replicated, because every manager must drop the same windows. The leader's setting wins.
-fn statistics_limit_command(
-    control: &ControlLoopContext,
-    state: &krakend_domain::ClusterState,
-) -> Option<Command> {
-    let max_bytes = control.settings.statistics_max_bytes;
-    let is_current = state.series_meta().max_bytes == max_bytes;
-    (!is_current).then(|| Command::SetStatisticsLimit {
-        max_bytes,
         by: control.settings.name.clone(),
     })
 }

@@ -1,7 +1,7 @@
 //! The alarms that each manager raises about itself. They are sent with the metrics, so that any manager can show those of all
 //! managers.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Instant};
 
 use krakend_domain::plural;
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Bounds the alarms accepted from another manager. It exceeds the number of alarm kinds.
-pub const MAX_ALARMS: usize = 16;
+pub const MAX_ALARMS: usize = 32;
 
 /// An alarm that a manager raises about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +32,8 @@ pub type AlarmsByManager = BTreeMap<Uuid, Vec<ManagerAlarm>>;
 
 /// The alarm kind for nodes that wait for a seat. The leader raises it, but it is not about the leader itself.
 pub const NO_SEAT: &str = "no-seat";
+/// The alarm kind for nodes whose fleet does not exist. It is not about the leader either.
+pub const FLEET_MISSING: &str = "fleet-missing";
 
 /// Returns this manager's alarms: about its Raft member, its secrets and certificate, and conditions that only a leader can see.
 pub fn local_alarms(collector: &MetricsCollector) -> Vec<ManagerAlarm> {
@@ -69,6 +71,17 @@ pub fn local_alarms(collector: &MetricsCollector) -> Vec<ManagerAlarm> {
     }
     if let Some(text) = collector.provision.error() {
         alarms.push(alarm("setting-unusable", clock::now_ms(), text));
+    }
+    if let Some(full) = collector.backup_volume.full_volume() {
+        alarms.push(alarm("backup-volume-full", full.since_ms, full.message));
+    }
+    let state = collector.group.stale().state;
+    if let Some(text) = collector
+        .sessions
+        .missing_fleets
+        .message(&state, Instant::now())
+    {
+        alarms.push(alarm(FLEET_MISSING, clock::now_ms(), text));
     }
     if let Some(text) = no_seat_message(collector) {
         alarms.push(alarm(NO_SEAT, clock::now_ms(), text));

@@ -19,7 +19,10 @@ use krakend_raft::GroupHandle;
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 
-use crate::{clock, nodes::SessionRegistry, provision::Provisioner, relay, trust::CredentialStore};
+use crate::{
+    backups::BackupVolumeStatus, clock, nodes::SessionRegistry, provision::Provisioner, relay,
+    trust::CredentialStore,
+};
 use aggregator::{LocalMetrics, MetricsAggregator};
 use messages::{MetricsReport, RejectedPackets, SnapshotFileInfo};
 use propagation::has_departed;
@@ -40,6 +43,7 @@ pub struct MetricsCollector {
     trust: Arc<CredentialStore>,
     sessions: Arc<SessionRegistry>,
     provision: Arc<Provisioner>,
+    pub backup_volume: Arc<BackupVolumeStatus>,
     aggregator: Mutex<MetricsAggregator>,
     /// The latest group metrics, and when they were collected.
     cache: tokio::sync::Mutex<Option<(Instant, Arc<GroupMetrics>)>>,
@@ -59,6 +63,7 @@ impl MetricsCollector {
             trust: trust.clone(),
             sessions: sessions.clone(),
             provision: provision.clone(),
+            backup_volume: Arc::default(),
             aggregator: Mutex::new(MetricsAggregator::new(Instant::now())),
             cache: tokio::sync::Mutex::default(),
         }

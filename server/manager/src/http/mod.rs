@@ -45,9 +45,10 @@ use crate::{
 };
 use handlers::{
     access::{self, api_keys, revocations},
-    assets, audit, bundles, clock, configuration, cookie, difference, discovery, embedded_features,
-    events, feature_level, fleets, group, incidents, join_tokens, keyring, licensing, managers,
-    measurements, nodes, notifications, operations, requests, restart, rollout, secret, snapshot,
+    assets, audit, budget, bundles, clock, configuration, cookie, difference, discovery,
+    embedded_features, events, feature_level, fleets, group, incidents, join_tokens, keyring,
+    licensing, managers, measurements, nodes, notifications, operations, requests, restart,
+    rollout, secret, snapshot,
     staged::{self, policy},
     statistics, timeline, tokens,
 };
@@ -276,6 +277,8 @@ fn routes() -> Vec<ApiRoute> {
             get(access::status::limited_clients),
         ),
         ("/v1/license/verify", post(licensing::check)),
+        ("/v1/budget", get(budget::show)),
+        ("/v1/budget/confirm", post(budget::confirm)),
         ("/v1/clock", get(clock::show)),
         ("/v1/clock/confirm", post(clock::confirm)),
         ("/v1/clock/reset", post(clock::reset)),

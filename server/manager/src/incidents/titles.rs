@@ -123,15 +123,19 @@ pub(super) fn title(incident: &Incident, subject: &str, value: Option<IncidentVa
 /// A name for a kind whose title has no value. A newer manager may report kinds that this one does not know.
 fn label(kind: &str) -> String {
     match kind {
+        "backup-volume-full" => "too little space for backups",
+        "budget-unconfirmed" => "statistics exceed their budget",
         "disk-low" => "low disk space",
         "disk-low-majority" => "low disk space blocks changes",
         "drift" => "changed gateway files",
         "epoch-behind" => "nodes follow a newer group",
+        "fleet-missing" => "nodes of a fleet that does not exist",
         "foreign-nodes" => "nodes of another group",
         "limits-partitioned" => "rate limits are not shared by all nodes",
         "revocations-recovered" => "a restore had lost revocations",
         "left-out" => "no contact with the leader",
         "no-seat" => "nodes without a seat",
+        "state-full" => "a full state blocks publications",
         "taking-old-place" => "rejoining under a new id",
         kind => return kind.replace('-', " ").replace("license", "licence"),
     }
@@ -153,7 +157,7 @@ pub(super) fn area(key: &IncidentKey) -> &'static str {
             "license"
         }
         (_, IncidentSubject::Destination(_)) => "notifications",
-        ("gossip-blocked" | "certificate-expiring", IncidentSubject::Group)
+        ("gossip-blocked" | "fleet-missing" | "certificate-expiring", IncidentSubject::Group)
         | (_, IncidentSubject::Fleet | IncidentSubject::Node(_)) => "nodes",
         (_, IncidentSubject::Group | IncidentSubject::Manager(_)) => "managers",
     }

@@ -3,14 +3,16 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use krakend_domain::{
-    FleetName, LiveSample, LiveSeries, LiveStatisticsSnapshot, NodeId, SampleStreamId,
-    StatisticsQuery,
+    DEFAULT_STATISTICS_BYTES, FleetName, LiveSample, LiveSeries, LiveStatisticsSnapshot,
+    MIN_STATISTICS_BYTES, NodeId, SampleStreamId, StatisticsQuery,
 };
 
-use crate::clock;
+use crate::{clock, settings::ManagerConfig};
 
 /// Live statistics may use at most `statistics_max_bytes` divided by this.
 const BUDGET_DIVISOR: u64 = 8;
+/// They may also use at most the manager's memory divided by this.
+const MEMORY_DIVISOR: u64 = 16;
 
 /// The samples received since this manager became leader; `None` while it is not the leader.
 #[derive(Debug, Default)]
@@ -18,8 +20,12 @@ pub struct LiveStatistics(Mutex<Option<LiveSeries>>);
 
 impl LiveStatistics {
     /// Starts collecting when this manager becomes leader.
-    pub fn start(&self, statistics_max_bytes: u64) {
-        let max_bytes = statistics_max_bytes / BUDGET_DIVISOR;
+    pub fn start(&self, settings: &ManagerConfig) {
+        let statistics_bytes = settings
+            .statistics_max_bytes
+            .unwrap_or(DEFAULT_STATISTICS_BYTES);
+        let max_bytes = statistics_bytes.max(MIN_STATISTICS_BYTES) / BUDGET_DIVISOR;
+        let max_bytes = max_bytes.min(settings.memory_limit_bytes / MEMORY_DIVISOR);
         *self.lock() = Some(LiveSeries::new(clock::now_ms(), max_bytes));
     }
 

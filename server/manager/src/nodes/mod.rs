@@ -16,6 +16,7 @@ mod lease;
 mod limited_clients;
 mod limiter_peers;
 mod live_statistics;
+mod missing_fleets;
 mod operations;
 mod orders;
 mod profiles;

@@ -63,6 +63,15 @@ pub async fn register(
     let registration = build_registration(context, node_id, fleet, hello)?;
     let state = context.group.stale().state;
     let now_ms = clock::group_time_ms(&state);
+    if state.fleet(&registration.fleet).is_none() {
+        let missing_fleets = &context.sessions.missing_fleets;
+        missing_fleets.record(
+            node_id,
+            &registration.name,
+            &registration.fleet,
+            Instant::now(),
+        );
+    }
     // Do not propose a registration that `apply` is certain to reject, because rejected nodes retry every few seconds.
     if !state.has_seat_for(node_id, now_ms) {
         let error = CommandError::NoSeat {

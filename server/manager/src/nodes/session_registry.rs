@@ -22,6 +22,7 @@ use super::{
     duplicate_id::SESSION_TIME_SLICE,
     limiter_peers::LimiterPeerCache,
     live_statistics::LiveStatistics,
+    missing_fleets::MissingFleets,
     removed_endpoints::RemovedEndpointsCache,
     request_queue::{NodeRequestQueue, QueuedNodeRequest},
     rollouts::SharedRolloutState,
@@ -53,6 +54,7 @@ pub struct SessionRegistry {
     pub(super) sample_archives: SampleArchives,
     /// The statistics that the nodes have reported in the last few minutes.
     pub live_statistics: LiveStatistics,
+    pub missing_fleets: MissingFleets,
     pub rollouts: SharedRolloutState,
     pub access: AccessReports,
     pub(super) limiter_peers: LimiterPeerCache,

@@ -1,6 +1,9 @@
 //! Commits the statistics that a node reports to the replicated state.
 
-use krakend_domain::{Command, CommandOutput, LiveSample, NodeId, ReportedSample, SampleStreamId};
+use krakend_domain::{
+    BUDGET_LEVEL, Command, CommandOutput, CompactSample, LiveSample, NodeId, ReportedSample,
+    SampleStreamId,
+};
 use krakend_proto::{
     decode_served_sample, node as wire, node::manager_message::Message as OutgoingMessage,
     uuid_from,
@@ -83,10 +86,21 @@ async fn record(
     }
     let stream = SampleStreamId(stream);
     let live: Vec<LiveSample> = samples.iter().map(LiveSample::from_sample).collect();
-    let command = Command::RecordStatistics {
-        node_id,
-        stream,
-        samples,
+    let level = context.group.inspect(|state| state.meta().feature_level);
+    let command = if level >= BUDGET_LEVEL {
+        let samples = samples.into_iter().zip(&live);
+        let samples = samples.map(|(sample, live)| CompactSample::new(&sample, live));
+        Command::RecordSamples {
+            node_id,
+            stream,
+            samples: samples.collect(),
+        }
+    } else {
+        Command::RecordStatistics {
+            node_id,
+            stream,
+            samples,
+        }
     };
     match propose(&context.group, command).await {
         Ok(proposed) => {

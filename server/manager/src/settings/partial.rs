@@ -138,17 +138,24 @@ pub struct PartialSettings {
     /// Bytes of Raft log after which a manager writes a snapshot [default: 67108864, 64 MiB]
     #[arg(long, value_name = "BYTES")]
     pub raft_snapshot_threshold_bytes: Option<u64>,
-    /// Maximum time between snapshots, for example 1m [default: 10m]
+    /// Maximum time between snapshots, for example 1m [default: 6h]
     #[arg(long, value_name = "TIME")]
     pub raft_snapshot_interval: Option<String>,
     /// Number of log entries to retain after a snapshot; a manager that lags further behind receives the whole snapshot [default:
     /// 100000]
     #[arg(long, value_name = "NUMBER")]
     pub raft_trailing_logs: Option<u64>,
-    /// Size limit of the stored statistics, in bytes; beyond it the oldest are dropped. The leader's value applies [default:
-    /// 805306368, 768 MiB]
+    /// Bytes of log to retain after a snapshot, at most a sixteenth of the disk [default: 67108864, 64 MiB]
+    #[arg(long, value_name = "BYTES")]
+    pub raft_trailing_bytes: Option<u64>,
+    /// Size limit of the stored statistics, in bytes; beyond it the oldest are dropped. The leader's value applies, and cuts
+    /// existing history only after `budget confirm` [default: what the managers' memory and disks allow, at most 768 MiB]
     #[arg(long, value_name = "BYTES")]
     pub statistics_max_bytes: Option<u64>,
+    /// Memory that this manager may use, in bytes, which bounds the state's budget [default: the limit of its container or
+    /// service, or the machine's memory]
+    #[arg(long, value_name = "BYTES")]
+    pub memory_limit_bytes: Option<u64>,
     /// Number of newest versions per fleet whose documents are retained, in addition to versions that nodes serve. The leader's
     /// value applies [default: 100]
     #[arg(long, value_name = "NUMBER")]
@@ -233,7 +240,9 @@ impl PartialSettings {
                 .or(other.raft_snapshot_threshold_bytes),
             raft_snapshot_interval: self.raft_snapshot_interval.or(other.raft_snapshot_interval),
             raft_trailing_logs: self.raft_trailing_logs.or(other.raft_trailing_logs),
+            raft_trailing_bytes: self.raft_trailing_bytes.or(other.raft_trailing_bytes),
             statistics_max_bytes: self.statistics_max_bytes.or(other.statistics_max_bytes),
+            memory_limit_bytes: self.memory_limit_bytes.or(other.memory_limit_bytes),
             keep_versions: self.keep_versions.or(other.keep_versions),
             influx_url: self.influx_url.or(other.influx_url),
             influx_ca_file: self.influx_ca_file.or(other.influx_ca_file),

@@ -12,6 +12,8 @@ const THRESHOLD_BYTES: RangeInclusive<u64> = 4_096..=68_719_476_736;
 /// The snapshot interval may range from one second to a week.
 const INTERVAL_S: RangeInclusive<u64> = 1..=604_800;
 const TRAILING_LOGS: RangeInclusive<u64> = 1..=10_000_000;
+/// Up to 64 GiB.
+const TRAILING_BYTES: RangeInclusive<u64> = 0..=68_719_476_736;
 
 /// Resolves when snapshots are written, and how many log entries are retained behind them.
 pub(super) fn resolve(partial: &PartialSettings) -> Result<SnapshotSettings, SettingsError> {
@@ -34,6 +36,12 @@ pub(super) fn resolve(partial: &PartialSettings) -> Result<SnapshotSettings, Set
             TRAILING_LOGS,
         )?
         .unwrap_or(default.keep_entries),
+        keep_bytes: check_range(
+            "raft_trailing_bytes",
+            partial.raft_trailing_bytes,
+            TRAILING_BYTES,
+        )?
+        .unwrap_or(default.keep_bytes),
         poll_interval: default.poll_interval.min(interval),
     })
 }
@@ -74,10 +82,11 @@ mod tests {
     }
 
     #[test]
-    fn snapshots_are_written_after_64_mib_or_ten_minutes_unless_the_settings_say_otherwise() {
+    fn snapshots_are_written_after_64_mib_or_six_hours_unless_the_settings_say_otherwise() {
         let defaults = resolved("name: x").expect("settings");
         assert_eq!(defaults.threshold_bytes, 64 << 20);
-        assert_eq!(defaults.interval, Duration::from_secs(600));
+        assert_eq!(defaults.interval, Duration::from_secs(6 * 3_600));
+        assert_eq!(defaults.keep_bytes, 64 << 20);
         assert_eq!(defaults.keep_entries, 100_000);
         let text = "raft_snapshot_threshold_bytes: 8192\nraft_snapshot_interval: 2s\nraft_trailing_logs: 16";
         let frequent = resolved(text).expect("settings");
@@ -98,6 +107,7 @@ mod tests {
             ("raft_snapshot_interval", "8d"),
             ("raft_snapshot_interval", "often"),
             ("raft_trailing_logs", "0"),
+            ("raft_trailing_bytes", "99999999999999"),
         ] {
             let error = resolved(&format!("{key}: {value}")).expect_err(value);
             let text = error.to_string();

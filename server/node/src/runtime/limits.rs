@@ -8,11 +8,6 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// The file descriptors reserved for listeners, stored state and sessions with managers.
 const RESERVED_FILES: usize = 128;
-/// The files in which a container sees its memory limit, for cgroups v2 and v1.
-const MEMORY_LIMIT_FILES: [&str; 2] = [
-    "/sys/fs/cgroup/memory.max",
-    "/sys/fs/cgroup/memory/memory.limit_in_bytes",
-];
 
 /// The limits that the operator configured.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::Args)]
@@ -35,7 +30,9 @@ impl LimitSettings {
     /// Raises the process's limit of open files, installs the buffer limits, and returns the connection limits for the public
     /// port.
     pub fn install(&self) -> ConnectionLimits {
-        self.buffers(container_memory_bytes()).install();
+        let memory_bytes = krakend_allocator::memory_limit_bytes();
+        self.buffers(memory_bytes.and_then(|bytes| bytes.try_into().ok()))
+            .install();
         let max_files = raise_open_files();
         let limits = self.connections(max_files);
         if self
@@ -99,11 +96,6 @@ fn raise_open_files() -> usize {
     current
         .and_then(|it| it.try_into().ok())
         .unwrap_or(usize::MAX)
-}
-
-fn container_memory_bytes() -> Option<usize> {
-    let read = |path| std::fs::read_to_string(path).ok()?.trim().parse().ok();
-    MEMORY_LIMIT_FILES.into_iter().find_map(read)
 }
 
 #[cfg(test)]

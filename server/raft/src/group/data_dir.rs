@@ -13,10 +13,11 @@ use krakend_storage::{
     finish_replacement, quarantine_files,
 };
 
-use super::{GroupConfig, divergence, known_managers};
+use super::{GroupConfig, disk, divergence, known_managers};
 use crate::{
     codec,
     error::OpenError,
+    feature_level::check_identity,
     store::{LogStore, SharedAppliedState, WriteBehind},
 };
 
@@ -47,6 +48,8 @@ pub(super) fn open(config: &GroupConfig) -> Result<OpenedStorage, OpenError> {
     let lock = DataDirLock::acquire(dir)?;
     finish_replacement(dir).map_err(StateStoreError::from)?;
     let mut identity = ManagerIdentity::load_or_create(dir)?;
+    check_identity(&identity)?;
+    disk::release_reserve_if_full(dir, &config.disk);
     let known = known_managers::read(dir);
     let own_address = &config.manager.raft_address;
     let peer_addresses =

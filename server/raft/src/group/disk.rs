@@ -1,8 +1,8 @@
 //! Handles a disk that is nearly full or has stalled.
 //!
-//! A leader rejects non-essential commands while its free space is below the reserve, and also while the voters with enough space
-//! are not a majority. Commands that keep the group running are still written. When the disk is almost completely full, a reserve
-//! file is released to make space for them. If log I/O stalls, the manager transfers leadership and stops.
+//! While free space is below the reserve, [`super::admission`] rejects non-essential commands and [`super::retention`] purges the
+//! log. When the disk is almost completely full, a reserve file is released to make space for the essential commands. If log I/O
+//! stalls, the manager transfers leadership and stops.
 
 use std::{
     fmt, io,
@@ -11,12 +11,10 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use krakend_domain::AccessChange;
-use krakend_domain::Command;
-use krakend_storage::{DiskSpace, ReserveFile, SnapshotFiles};
+use krakend_storage::{DiskSpace, ReserveFile, SnapshotFiles, directory_bytes};
 
 use super::{AlarmKind, GroupInner, status::report_fatal};
-use crate::{error::ProposeError, rt};
+use crate::rt;
 
 const MIB: u64 = 1024 * 1024;
 /// Size of the reserve file: enough for many votes, a purge and a small snapshot.
@@ -65,6 +63,37 @@ pub struct DiskStats {
     /// Space available to this process on the data directory's disk; `None` before the first check.
     pub available_bytes: Option<u64>,
     pub snapshot: Option<SnapshotStats>,
+    pub usage: DiskUsage,
+}
+
+impl DiskStats {
+    /// The space that the data directory takes or can still take; `None` before the first check.
+    pub fn capacity_bytes(&self) -> Option<u64> {
+        Some(self.available_bytes? + self.usage.total_bytes())
+    }
+}
+
+/// The size of the data directory's parts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskUsage {
+    pub log_bytes: u64,
+    /// The applied state in sled.
+    pub state_bytes: u64,
+    pub snapshot_bytes: u64,
+}
+
+impl DiskUsage {
+    fn measure(data_dir: &Path) -> Self {
+        Self {
+            log_bytes: directory_bytes(&data_dir.join("log")),
+            state_bytes: directory_bytes(&data_dir.join("state")),
+            snapshot_bytes: directory_bytes(&data_dir.join("snapshots")),
+        }
+    }
+
+    pub fn total_bytes(&self) -> u64 {
+        self.log_bytes + self.state_bytes + self.snapshot_bytes
+    }
 }
 
 /// Describes the newest snapshot file.
@@ -157,17 +186,22 @@ impl GroupInner {
             let space = probe(&dir)?;
             let reserve = reserve.unwrap_or_else(|| space.default_reserve());
             maintain_reserve_file(&dir, space, reserve);
-            io::Result::Ok((space, reserve, newest_snapshot(&files)))
+            let stats = DiskStats {
+                available_bytes: Some(space.available),
+                snapshot: newest_snapshot(&files),
+                usage: DiskUsage::measure(&dir),
+            };
+            io::Result::Ok((space, reserve, stats))
         });
-        let (space, reserve, snapshot) = match check.await {
+        let (space, reserve, stats) = match check.await {
             Ok(Ok(stats)) => stats,
             Ok(Err(error)) => return tracing::warn!(%error, "cannot read the disk's free space"),
             Err(_) => return,
         };
-        self.disk.send_replace(DiskStats {
-            available_bytes: Some(space.available),
-            snapshot,
-        });
+        self.disk.send_replace(stats);
+        self.local
+            .capacities
+            .set_own_disk(stats.capacity_bytes().unwrap_or(0));
         // Hysteresis, so that the alarm does not flap with each write.
         let threshold = if self.alarms.is_raised(AlarmKind::DiskLow) {
             reserve + reserve / 10
@@ -208,110 +242,15 @@ impl GroupInner {
         }
         report_fatal(&self, reason);
     }
+}
 
-    /// Rejects non-essential commands while the disk is nearly full.
-    pub(super) fn reject_if_disk_low(&self, command: &Command) -> Option<ProposeError> {
-        if is_essential(command) {
-            return None;
-        }
-        let alarms = self.alarms.list();
-        let own = alarms
-            .into_iter()
-            .find(|it| it.kind == AlarmKind::DiskLow)
-            .map(|it| it.message);
-        let reason = own.or_else(|| self.low_disk_quorum_reason())?;
-        Some(ProposeError::ReadOnly { reason })
+/// Releases the reserve file of a full disk before the data directory is opened, because a start has to write.
+pub(super) fn release_reserve_if_full(dir: &Path, settings: &DiskSettings) {
+    if (settings.probe)(dir).is_ok_and(|space| space.available < MIB)
+        && let Err(error) = ReserveFile::new(dir, 0).release()
+    {
+        tracing::warn!(%error, "cannot release the reserve file");
     }
-
-    /// Returns the rejection reason if the leader has enough disk space, but the voters with enough space do not form a quorum.
-    fn low_disk_quorum_reason(&self) -> Option<String> {
-        let low_disks = &self.local.low_disks;
-        if !low_disks.is_any_low() {
-            return None;
-        }
-        let low_voters = low_disks.blocking_voters(&self.voters(), self.local.id())?;
-        let members = self.status().members;
-        let names = low_voters.iter().map(|id| {
-            let member = members.iter().find(|it| it.id == id.0);
-            member.map_or_else(|| id.to_string(), |it| it.node.name.clone())
-        });
-        let names = names.collect::<Vec<_>>().join(", ");
-        Some(format!(
-            "the disks of these managers are nearly full: {names}; the others are not a majority, so free some space"
-        ))
-    }
-}
-
-/// Whether a command is accepted even when disk space is low: it either frees space, or is small and needed for unattended
-/// operation. The latter includes everything that a node's session writes except statistics, because a node loses its lease when
-/// its session ends.
-fn is_essential(command: &Command) -> bool {
-    is_manager_upkeep(command.unwrapped())
-        || is_node_upkeep(command.unwrapped())
-        || frees_space(command.unwrapped())
-}
-
-fn is_manager_upkeep(command: &Command) -> bool {
-    matches!(
-        command,
-        Command::Tick
-            | Command::CheckState
-            | Command::EnrollManager { .. }
-            | Command::RegisterManager(_)
-            | Command::ChangeManager { .. }
-            | Command::LeaderElected { .. }
-            | Command::ReportBackup(_)
-            | Command::ReportLicense { .. }
-            // No leases are granted while a clock jump has put the group's time on hold.
-            | Command::ReportClock { .. }
-            | Command::ConfirmClock { .. }
-            | Command::ResetClock { .. }
-    )
-}
-
-fn is_node_upkeep(command: &Command) -> bool {
-    // A leaked key or token cannot wait for disk space.
-    if let Command::Access(access) = command {
-        return matches!(
-            access.change,
-            AccessChange::RevokeKey { .. }
-                | AccessChange::AddRevocation { .. }
-                | AccessChange::Recover(_)
-        );
-    }
-    matches!(
-        command,
-        Command::EnrollNode { .. }
-            | Command::RegisterNode(_)
-            | Command::RenewLease { .. }
-            | Command::SetNodeState { .. }
-            | Command::LeaveNode { .. }
-            | Command::ReturnLease { .. }
-            | Command::AcknowledgeVersion { .. }
-            | Command::AcknowledgeKeyring { .. }
-            | Command::RecordCertificate { .. }
-            | Command::SetMetricsAddress { .. }
-            | Command::SetNodeProfile { .. }
-            | Command::RegisterNodeWith { .. }
-            | Command::RevokeNode { .. }
-            | Command::ReportAlarmEvent { .. }
-            | Command::Incident(_)
-            | Command::Notification(_)
-            | Command::ReportGossip { .. }
-            | Command::ReportDrift { .. }
-            | Command::DrainNode { .. }
-            | Command::ReportRestart { .. }
-    )
-}
-
-fn frees_space(command: &Command) -> bool {
-    matches!(
-        command,
-        Command::PruneVersions { .. }
-            | Command::RemoveFleet { .. }
-            | Command::DropUpload { .. }
-            | Command::RevokeToken { .. }
-    )
 }
 
 /// Allocates the reserve file while space is plentiful, and releases it just before space runs out.

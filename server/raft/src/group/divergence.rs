@@ -26,6 +26,9 @@ const DIVERGED_MARKER: &str = "diverged.txt";
 const REBUILT_MARKER: &str = "rebuilt.txt";
 /// If a manager diverges again within this time of a rebuild, another restart will not help, so it waits for an operator.
 const MIN_REBUILD_INTERVAL: Duration = Duration::from_secs(3_600);
+/// A state up to this size is hashed at every interval.
+const LARGE_STATE_BYTES: u64 = 16 * 1024 * 1024;
+const MAX_COMPARISON_INTERVAL: Duration = Duration::from_secs(3_600);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A large state takes some seconds to hash.
@@ -69,22 +72,46 @@ fn marker_path(dir: &Path) -> PathBuf {
     dir.join(DIVERGED_MARKER)
 }
 
-/// Compares the states once per `interval` while this manager is the leader. A quarantined manager transfers leadership instead,
-/// regardless of how it became leader.
+/// Compares the states while this manager is the leader, at most once per `interval`. A quarantined manager transfers leadership
+/// instead, regardless of how it became leader.
 pub(super) async fn run(inner: Weak<GroupInner>, interval: Duration) {
     let mut next = Instant::now() + interval;
+    let mut compared_at = Instant::now();
+    let mut compared_offset = None;
     loop {
         rt::sleep(POLL_INTERVAL.min(interval)).await;
         let Some(inner) = inner.upgrade() else { return };
         if inner.is_quarantined() {
             inner.step_down().await;
-        } else if Instant::now() >= next {
-            if inner.is_leader() {
-                inner.compare_states().await;
-            }
-            next = Instant::now() + interval;
+            continue;
         }
+        if Instant::now() < next {
+            continue;
+        }
+        if inner.is_leader()
+            && let Ok(log) = inner.log.summary().await
+        {
+            let logged_bytes = compared_offset.map(|offset| log.end_offset.saturating_sub(offset));
+            if is_comparison_due(
+                inner.write_behind.bytes(),
+                logged_bytes,
+                compared_at.elapsed(),
+            ) {
+                inner.compare_states().await;
+                compared_at = Instant::now();
+                compared_offset = Some(log.end_offset);
+            }
+        }
+        next = Instant::now() + interval;
     }
+}
+
+/// A large state is hashed after as many bytes of log as it has itself, so that hashing costs a share of the work that changed it.
+/// `logged_bytes` is `None` if this process has compared no states yet.
+fn is_comparison_due(state_bytes: u64, logged_bytes: Option<u64>, elapsed: Duration) -> bool {
+    state_bytes <= LARGE_STATE_BYTES
+        || logged_bytes.is_none_or(|bytes| bytes >= state_bytes)
+        || elapsed >= MAX_COMPARISON_INTERVAL
 }
 
 /// Returns the hash reported by more than half of the voters. Learners are compared against it, but do not count towards it.
@@ -282,6 +309,17 @@ impl GroupInner {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_large_state_is_compared_after_as_much_log_or_an_hour() {
+        let minutes = Duration::from_secs(300);
+        assert!(is_comparison_due(LARGE_STATE_BYTES, Some(0), minutes));
+        let large = 100 << 20;
+        assert!(!is_comparison_due(large, Some(large - 1), minutes));
+        assert!(is_comparison_due(large, Some(large), minutes));
+        assert!(is_comparison_due(large, None, minutes));
+        assert!(is_comparison_due(large, Some(0), MAX_COMPARISON_INTERVAL));
+    }
 
     #[test]
     fn learners_have_no_say_in_which_state_is_right() {

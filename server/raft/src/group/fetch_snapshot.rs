@@ -19,7 +19,6 @@ use crate::{
     },
     rt,
     store::{LogStore, build_snapshot},
-    types::SnapshotMeta,
 };
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -93,7 +92,7 @@ async fn fetch_from(
         .await
         .map_err(status_message)?
         .ok_or("no answer")?;
-    let meta: SnapshotMeta = codec::decode(&head.payload).map_err(|it| to_message(&it))?;
+    let meta = codec::decode_snapshot_meta(&head.payload).map_err(|it| to_message(&it))?;
     let position = meta.last_log_id.as_ref().map(codec::position);
     let position = position
         .filter(|it| it.index >= min_index)

@@ -7,7 +7,9 @@ use std::{
     time::Duration,
 };
 
-use krakend_domain::{ClusterEvent, ClusterState, Command, ManagerSecrets, SecretId};
+use krakend_domain::{
+    ClusterEvent, ClusterState, Command, ManagerSecrets, SecretId, VoterCapacity,
+};
 use krakend_proto::{manager::manager_peer_server::ManagerPeerServer, tls::ReloadableTls};
 use krakend_storage::{HistogramSnapshot, ManagerIdentity};
 use tokio::{
@@ -250,6 +252,25 @@ impl GroupHandle {
     /// Returns the free disk space and the newest snapshot. The values are cached for about a second.
     pub fn disk(&self) -> DiskStats {
         *self.inner.disk.borrow()
+    }
+
+    /// Returns each voter with its memory and disk space. A leader knows them for every voter that has responded.
+    pub fn voter_capacities(&self) -> Vec<VoterCapacity> {
+        let local = &self.inner.local;
+        let voters = self
+            .status()
+            .members
+            .into_iter()
+            .filter(|member| member.voter);
+        let with_capacity = voters.map(|voter| VoterCapacity {
+            capacity: if voter.id == local.id().0 {
+                local.capacities.own()
+            } else {
+                local.capacities.of_peer(MemberId(voter.id))
+            },
+            name: voter.node.name,
+        });
+        with_capacity.collect()
     }
 
     /// Returns how many changes of leader or term this manager has seen since startup.

@@ -26,6 +26,7 @@ use crate::{
     },
     rt,
     types::{GroupMember, LogId, MemberId},
+    wire,
 };
 
 const OPEN_STREAM_TIMEOUT: Duration = Duration::from_secs(1);
@@ -168,7 +169,7 @@ impl GroupInner {
         let observed = rt::timeout(CONFIRM_TIMEOUT, observed).await;
         ConfirmLeaderExitReply {
             is_confirmed: matches!(observed, Ok(Ok(_))),
-            last_log: self.last_log(),
+            last_log: self.last_log().map(Into::into),
         }
     }
 
@@ -222,7 +223,7 @@ impl GroupInner {
             )
             .await;
         let response = response.ok().filter(|it| it.is_confirmed)?;
-        Some((id, response.last_log))
+        Some((id, response.last_log.map(Into::into)))
     }
 
     /// Sends a leadership transfer on the dead leader's behalf, first to the other witnesses and then to the local Raft. It ends
@@ -233,10 +234,10 @@ impl GroupInner {
         let request = TransferLeaderRequest::new(vote, me, self.last_log());
         let others = witnesses.iter().map(|(id, _)| *id).filter(|id| *id != me);
         let sent = others.map(|id| {
-            let request = request.clone();
+            let request = wire::TransferLeaderRequest::from(&request);
             async move {
                 let (address, member) = self.member_address(id)?;
-                let sent: Result<openraft::raft::TransferLeaderResponse<_>, PeerRequestError> = self
+                let sent: Result<wire::TransferLeaderReply, PeerRequestError> = self
                     .peers
                     .send(
                         &address,
@@ -246,9 +247,7 @@ impl GroupInner {
                         |mut client, request| async move { client.transfer_leader(request).await },
                     )
                     .await;
-                let _: openraft::raft::TransferLeaderResponse<crate::types::TypeConfig> =
-                    sent.ok()?;
-                Some(())
+                sent.ok()
             }
         });
         join_all(sent).await;

@@ -8,7 +8,7 @@ use std::{
 use openraft::{
     ChangeMembers,
     async_runtime::WatchReceiver,
-    errors::{ClientWriteError, RaftError},
+    errors::{ChangeMembershipError, ClientWriteError, RaftError},
 };
 use uuid::Uuid;
 
@@ -322,6 +322,10 @@ pub(super) async fn await_change<T>(
         Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => {
             Err(MembershipError::NoLeader)
         }
+        // A new leader accepts no change until it has committed an entry of its own term, so the caller retries.
+        Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
+            ChangeMembershipError::UncommittedLeaderLog(_),
+        )))) => Err(MembershipError::NoLeader),
         Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => {
             Err(MembershipError::Refused(error.to_string()))
         }

@@ -1,5 +1,6 @@
 //! [`GroupHandle`], its implementation and its background tasks.
 
+mod admission;
 mod alarms;
 mod announce;
 mod bootstrap;
@@ -26,6 +27,7 @@ mod read_coalescer;
 mod relay;
 mod replace;
 mod replication_lag;
+mod retention;
 mod secret;
 mod serve;
 mod snapshots;
@@ -34,14 +36,15 @@ mod status;
 pub use alarms::{Alarm, AlarmKind};
 pub use clock_skew::{ClockReading, ClockStatus};
 pub use confirm::LeadershipConfirmationCounts;
-pub use disk::{DiskProbe, DiskSettings, DiskStats, SnapshotStats};
+pub use disk::{DiskProbe, DiskSettings, DiskStats, DiskUsage, SnapshotStats};
 pub use handle::GroupHandle;
 pub use membership::MEMBERSHIP_CHANGE_TIMEOUT;
-pub use open::{GroupConfig, SnapshotSettings};
+pub use open::GroupConfig;
 pub use propose::AppliedProposal;
 pub use read::StateView;
 pub use relay::{RelayError, RelayHandler};
 pub use replication_lag::ReplicationLag;
+pub use retention::SnapshotSettings;
 pub use status::{GroupStatus, LeadershipStatus, MemberStatus, RaftRole};
 
 #[cfg(test)]

@@ -20,11 +20,14 @@ use super::{
     divergence, fetch_snapshot, known_managers, leader_watch,
     proposal_queue::ProposalQueue,
     read_coalescer::PerRuntimeReadCoalescers,
-    replace, snapshots, status,
+    replace,
+    retention::SnapshotSettings,
+    snapshots, status,
     status::LeadershipStatus,
 };
 use crate::{
     error::OpenError,
+    feature_level::record_level,
     network::{LocalManager, NetworkFactory, PeerClient, PeerDialer, WallClock},
     rt,
     store::{LatestVote, LogStorage, LogStore, StateMachine, build_snapshot},
@@ -39,32 +42,8 @@ fn raft_thread_count() -> usize {
     (processors / 2).clamp(1, 4)
 }
 
-/// Hashing a whole state costs each manager some CPU.
+/// The shortest interval between state comparisons. Hashing a whole state costs each manager some CPU.
 const DIVERGENCE_CHECK_INTERVAL: Duration = Duration::from_secs(300);
-
-/// When snapshots are written, and how much of the log is retained afterwards.
-#[derive(Clone, Copy, Debug)]
-pub struct SnapshotSettings {
-    /// A snapshot is due after this many bytes have been appended to the log.
-    pub threshold_bytes: u64,
-    /// A snapshot is also due this long after the previous one, if any entry was applied since.
-    pub interval: Duration,
-    /// Number of entries retained after a snapshot, so that a manager that was down briefly can catch up from the log.
-    pub keep_entries: u64,
-    /// How often to check whether a snapshot is due.
-    pub poll_interval: Duration,
-}
-
-impl Default for SnapshotSettings {
-    fn default() -> Self {
-        Self {
-            threshold_bytes: 64 * 1024 * 1024,
-            interval: Duration::from_secs(600),
-            keep_entries: 100_000,
-            poll_interval: Duration::from_secs(5),
-        }
-    }
-}
 
 /// The configuration of this manager's Raft instance.
 #[derive(Clone, Debug)]
@@ -80,6 +59,8 @@ pub struct GroupConfig {
     pub disk: DiskSettings,
     /// How often the leader compares the managers' states.
     pub divergence_check_interval: Duration,
+    /// The memory that this manager may use, which it reports to the leader.
+    pub memory_bytes: u64,
     /// Lets tests fail the fsyncs of the log.
     pub sync_fault: Option<DiskFaultInjector>,
 }
@@ -95,6 +76,7 @@ impl GroupConfig {
             snapshots: SnapshotSettings::default(),
             disk: DiskSettings::default(),
             divergence_check_interval: DIVERGENCE_CHECK_INTERVAL,
+            memory_bytes: u64::MAX,
             sync_fault: None,
         }
     }
@@ -131,6 +113,7 @@ impl GroupInner {
             storage.shared.clone(),
             clock.clone(),
         ));
+        local.capacities.set_own_memory(config.memory_bytes);
         fetch_missing_snapshot(&storage, &dialer, &local).await?;
         build_missing_snapshot(&storage).await?;
         let OpenedStorage {
@@ -144,7 +127,17 @@ impl GroupInner {
         } = storage;
         let runtime =
             rt::RaftThreadPool::new(raft_thread_count(), "raft").map_err(OpenError::Thread)?;
-        let machine = StateMachine::new(shared.clone(), write_behind.clone(), files.clone());
+        let identity_owner = local.clone();
+        let level_recorder = Arc::new(move |level| {
+            let saved = identity_owner.update_identity(|identity| record_level(identity, level));
+            saved.map_err(std::io::Error::other)
+        });
+        let machine = StateMachine::new(
+            shared.clone(),
+            write_behind.clone(),
+            files.clone(),
+            level_recorder,
+        );
         let network = NetworkFactory::new(dialer.clone(), local.clone());
         let latest_vote = LatestVote::default();
         let start = Raft::new(

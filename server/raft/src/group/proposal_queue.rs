@@ -186,7 +186,8 @@ async fn submit(
         .into_iter()
         .map(|it| (it.payload, it.responder))
         .unzip();
-    (responders, raft.client_write_many(payloads).await)
+    let options = openraft::raft::WriteOption::default();
+    (responders, raft.client_write_many(payloads, options).await)
 }
 
 async fn respond_all(

@@ -130,7 +130,8 @@ impl GroupInner {
         if let Err(error) = self.check_secret(command) {
             return ProposeAttemptOutcome::Done(Err(error));
         }
-        if let Some(error) = self.reject_if_disk_low(command) {
+        let rejection = self.reject_if_disk_low(command);
+        if let Some(error) = rejection.or_else(|| self.reject_if_state_full(command)) {
             return ProposeAttemptOutcome::Done(Err(error));
         }
         let payload = match encode_payload(now_ms, command) {

@@ -225,17 +225,10 @@ impl GroupInner {
         }
     }
 
-    /// Verifies the result of a heartbeat round against the voters' current votes. openraft counts a response as acknowledging
-    /// every message up to its log position. After a process pause, an old response in the socket can therefore acknowledge a
-    /// newer message at the same position, although that voter has since voted for another leader. Heartbeats alone are trusted
-    /// only if a voter lacks the `Confirm` RPC.
+    /// Verifies the result of a heartbeat round against the voters' current votes, so that reads do not depend on how openraft
+    /// matches responses to messages: after a process pause, an old response may be waiting in the socket. Heartbeats alone are
+    /// trusted only if a voter lacks the `Confirm` RPC.
     async fn verify_by_votes(&self, index: u64, timeout: Duration) -> ReadIndexOutcome {
-        #[cfg(any(test, feature = "planted-bugs"))]
-        if crate::planted_bugs::is_active(
-            crate::planted_bugs::PlantedBug::HeartbeatTrustedWithoutVotes,
-        ) {
-            return ReadIndexOutcome::Index(index);
-        }
         match self.confirm_leadership(timeout).await {
             LeadershipVerdict::Confirmed => ReadIndexOutcome::Index(index),
             LeadershipVerdict::Unknown if self.voter_connections.has_unsupported_voter() => {

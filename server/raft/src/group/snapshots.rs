@@ -1,20 +1,18 @@
-//! Decides when to write a snapshot, and checks that the disk has space for it.
+//! Triggers snapshots and purges within the limits that [`super::retention`] plans.
 
 use std::{sync::Weak, time::Duration};
 
+use krakend_storage::LogSummary;
 use openraft::{async_runtime::WatchReceiver, errors::Fatal};
 
-use super::{AlarmKind, GroupInner, open::SnapshotSettings};
+use super::{
+    AlarmKind, GroupInner,
+    retention::{LogDisk, LogLimits, SnapshotSettings, uncovered_file_bytes},
+};
 use crate::{
     rt::{self, Instant},
     types::TypeConfig,
 };
-
-/// Snapshots larger than this are written less often.
-const LARGE_SNAPSHOT_BYTES: u64 = 16 * 1024 * 1024;
-/// A large snapshot is due after this many log bytes per byte of the newest snapshot file. Compression shrinks a snapshot to
-/// about a quarter.
-const LOG_TO_SNAPSHOT_RATIO: u64 = 4;
 
 /// Delay before retrying a failed snapshot, unless the configured interval is shorter.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
@@ -22,10 +20,14 @@ const RETRY_DELAY: Duration = Duration::from_secs(60);
 const LOG_HEADROOM_BYTES: u64 = 1024 * 1024;
 const MIB: u64 = 1024 * 1024;
 
-/// Triggers a snapshot when enough log bytes or time have accumulated. Every manager does this independently.
+/// Keeps the log within its limits. Every manager does this independently.
 pub(super) async fn run(inner: Weak<GroupInner>, settings: SnapshotSettings) {
     let mut ticker = rt::interval(settings.poll_interval);
-    let mut last = LastSnapshot::default();
+    let mut compactor = LogCompactor {
+        settings,
+        last_snapshot: None,
+        requested_purge: None,
+    };
     loop {
         ticker.tick().await;
         let Some(inner) = inner.upgrade() else { return };
@@ -33,49 +35,113 @@ pub(super) async fn run(inner: Weak<GroupInner>, settings: SnapshotSettings) {
         let Ok(summary) = inner.log.summary().await else {
             return;
         };
+        if compactor.step(&inner, &summary).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Remembers the snapshot and the purge that were triggered last.
+struct LogCompactor {
+    settings: SnapshotSettings,
+    last_snapshot: Option<LastSnapshot>,
+    requested_purge: Option<u64>,
+}
+
+/// The time and the log's byte offset when the last snapshot was triggered.
+#[derive(Clone, Copy)]
+struct LastSnapshot {
+    at: Instant,
+    end_offset: u64,
+}
+
+impl LogCompactor {
+    async fn step(
+        &mut self,
+        inner: &GroupInner,
+        summary: &LogSummary,
+    ) -> Result<(), Fatal<TypeConfig>> {
+        let stats = *inner.disk.borrow();
+        let disk = LogDisk {
+            capacity_bytes: stats.capacity_bytes().unwrap_or(u64::MAX),
+            snapshot_bytes: stats.snapshot.map_or(0, |snapshot| snapshot.bytes),
+            is_low: inner.local.low_disks.own_low() || inner.snapshot_space_error().is_some(),
+        };
+        let limits = LogLimits::plan(&self.settings, disk);
+        if disk.is_low {
+            remove_older_snapshots(inner).await;
+        }
+        self.purge(inner, summary, limits).await?;
+        self.snapshot_if_due(inner, summary, limits).await
+    }
+
+    async fn purge(
+        &mut self,
+        inner: &GroupInner,
+        summary: &LogSummary,
+        limits: LogLimits,
+    ) -> Result<(), Fatal<TypeConfig>> {
+        // Raft postpones a purge while a follower is being sent those entries. After one poll interval, that follower gets a
+        // snapshot instead.
+        let purged = summary.purged.map(|position| position.index);
+        if let Some(requested) = self.requested_purge.take()
+            && purged < Some(requested)
+        {
+            inner.local.purge_floor.raise(requested);
+        }
+        let Some(snapshot) = inner.raft.metrics().borrow_watched().snapshot else {
+            return Ok(());
+        };
+        let Some(index) = limits.purge_index(&summary.closed_files, snapshot.index) else {
+            return Ok(());
+        };
+        self.requested_purge = Some(index);
+        inner.raft.trigger().purge_log(index).await
+    }
+
+    async fn snapshot_if_due(
+        &mut self,
+        inner: &GroupInner,
+        summary: &LogSummary,
+        limits: LogLimits,
+    ) -> Result<(), Fatal<TypeConfig>> {
         let (applied, snapshot, purged) = {
             let metrics = inner.raft.metrics();
             let metrics = metrics.borrow_watched();
             (metrics.last_applied, metrics.snapshot, metrics.purged)
         };
-        let Some(since) = last.at else {
-            last = LastSnapshot {
-                at: Some(Instant::now()),
-                bytes: summary.end_offset,
-            };
+        let Some(last) = self.last_snapshot else {
+            let snapshot_index = snapshot.map_or(0, |id| id.index);
+            let uncovered_bytes = uncovered_file_bytes(&summary.closed_files, snapshot_index);
+            self.last_snapshot = Some(LastSnapshot {
+                at: Instant::now(),
+                end_offset: summary.end_offset.saturating_sub(uncovered_bytes),
+            });
             // If the log was purged beyond the newest snapshot, a lagging follower could not catch up, so write one now.
-            if purged > snapshot && trigger_snapshot(&inner).await.is_err() {
-                return;
+            if purged > snapshot {
+                trigger_snapshot(inner).await?;
             }
-            continue;
+            return Ok(());
         };
         let last_error = &inner.shared.snapshot_error;
         if applied <= snapshot {
             last_error.clear();
-            continue;
+            return Ok(());
         }
-        let written = summary.end_offset.saturating_sub(last.bytes);
-        let newest = inner.files.newest().ok().flatten();
-        let threshold_bytes =
-            scaled_threshold(settings.threshold_bytes, newest.map_or(0, |it| it.bytes));
         let interval = match last_error.reason() {
-            Some(_) => settings.interval.min(RETRY_DELAY),
-            None => settings.interval,
+            Some(_) => self.settings.interval.min(RETRY_DELAY),
+            None => self.settings.interval,
         };
-        if written < threshold_bytes && since.elapsed() < interval {
-            continue;
+        let written_bytes = summary.end_offset.saturating_sub(last.end_offset);
+        let is_due = written_bytes >= limits.uncovered_bytes || last.at.elapsed() >= interval;
+        // Without enough space the snapshot stays due, and is retried at the next poll.
+        if is_due && trigger_snapshot(inner).await? {
+            self.last_snapshot = Some(LastSnapshot {
+                at: Instant::now(),
+                end_offset: summary.end_offset,
+            });
         }
-        match trigger_snapshot(&inner).await {
-            Ok(true) => {
-                last = LastSnapshot {
-                    at: Some(Instant::now()),
-                    bytes: summary.end_offset,
-                };
-            }
-            // There is not enough space. The snapshot stays due and is retried at the next tick.
-            Ok(false) => {}
-            Err(_) => return,
-        }
+        Ok(())
     }
 }
 
@@ -86,6 +152,14 @@ async fn trigger_snapshot(inner: &GroupInner) -> Result<bool, Fatal<TypeConfig>>
         return Ok(false);
     }
     inner.raft.trigger().snapshot().await.map(|()| true)
+}
+
+/// Gives up the second snapshot, which is only a spare for a damaged newest one.
+async fn remove_older_snapshots(inner: &GroupInner) {
+    let files = inner.files.clone();
+    if let Ok(Err(error)) = rt::spawn_blocking(move || files.remove_older()).await {
+        tracing::warn!(%error, "cannot delete the older snapshot");
+    }
 }
 
 impl GroupInner {
@@ -113,15 +187,6 @@ fn required_space(newest_bytes: Option<u64>, state_bytes: u64) -> u64 {
     grown.min(state_bytes).saturating_add(LOG_HEADROOM_BYTES)
 }
 
-/// Returns the number of log bytes after which a snapshot is due, given the newest snapshot's size. Each snapshot writes the
-/// whole state, so the threshold grows with the state. That keeps snapshot I/O proportional to log I/O.
-fn scaled_threshold(threshold_bytes: u64, newest_bytes: u64) -> u64 {
-    match newest_bytes {
-        ..=LARGE_SNAPSHOT_BYTES => threshold_bytes,
-        _ => threshold_bytes.max(newest_bytes.saturating_mul(LOG_TO_SNAPSHOT_RATIO)),
-    }
-}
-
 /// Keeps an alarm raised until an operator has inspected and deleted the damaged files that were set aside.
 async fn update_damaged_files_alarm(inner: &GroupInner) {
     let (dir, files) = (inner.local.data_dir().to_owned(), inner.files.clone());
@@ -144,25 +209,9 @@ async fn update_damaged_files_alarm(inner: &GroupInner) {
     );
 }
 
-/// The time and the log's byte offset when the last snapshot was triggered.
-#[derive(Default)]
-struct LastSnapshot {
-    at: Option<Instant>,
-    bytes: u64,
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_large_state_is_written_after_as_much_log_as_it_is_large() {
-        let threshold = 64 << 20;
-        assert_eq!(scaled_threshold(threshold, 0), threshold);
-        assert_eq!(scaled_threshold(threshold, LARGE_SNAPSHOT_BYTES), threshold);
-        assert_eq!(scaled_threshold(threshold, 100 << 20), 400 << 20);
-        assert_eq!(scaled_threshold(1, LARGE_SNAPSHOT_BYTES), 1);
-    }
 
     #[test]
     fn a_state_that_has_shrunk_needs_no_more_room_than_it_takes() {

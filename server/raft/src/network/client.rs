@@ -15,8 +15,8 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::RPCOption,
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use serde::{Serialize, de::DeserializeOwned};
@@ -27,6 +27,7 @@ use super::{LocalManager, MAX_MESSAGE_BYTES, Transport, message::SnapshotHeader}
 use crate::{
     codec, rt,
     types::{GroupMember, MemberId, Snapshot, TypeConfig, Vote},
+    wire,
 };
 
 /// Size of one snapshot chunk on the wire.
@@ -41,6 +42,7 @@ const MAX_APPENDS_IN_FLIGHT: usize = 2;
 const COMMIT_PIGGYBACK_DELAY: Duration = Duration::from_millis(1);
 
 type RpcError = RPCError<TypeConfig>;
+type AppendResults<'s> = BoxStream<'s, Result<AppendResult<TypeConfig>, RpcError>>;
 type AppendRequest = AppendEntriesRequest<TypeConfig>;
 
 /// One of Raft's connections to another manager. It connects lazily, on first use.
@@ -112,14 +114,35 @@ impl PeerConnection {
         codec::decode(&reply.payload).map_err(|error| network_error(&error))
     }
 
+    /// Fails the stream once the follower needs entries that must be purged. Raft then purges them, and sends a snapshot.
+    fn until_purged<'s>(&'s self, results: AppendResults<'s>, matched: u64) -> AppendResults<'s> {
+        let next = async |progress: Option<(AppendResults<'s>, u64)>| {
+            let (mut results, matched) = progress?;
+            let result = tokio::select! {
+                biased;
+                () = self.local.purge_floor.passed(matched) => {
+                    let reason = format!("manager {} is too far behind for the log", self.target);
+                    return Some((Err(network_error_from_text(reason)), None));
+                }
+                result = results.next() => result?,
+            };
+            let matched = match &result {
+                Ok(Ok(Some(last))) => last.index,
+                _ => matched,
+            };
+            Some((result, Some((results, matched))))
+        };
+        futures::stream::unfold(Some((results, matched)), next).boxed()
+    }
+
     async fn send_snapshot(
         &self,
         vote: Vote,
         snapshot: Snapshot,
     ) -> Result<SnapshotResponse<TypeConfig>, RpcError> {
         let head = self.envelope(&SnapshotHeader {
-            vote,
-            meta: snapshot.meta,
+            vote: vote.into(),
+            meta: (&snapshot.meta).into(),
         })?;
         let chunks = read_chunks(&snapshot.snapshot)
             .await
@@ -130,7 +153,9 @@ impl PeerConnection {
             .install_snapshot(messages)
             .await
             .map_err(|status| status_to_error(&self.local, &self.target, &status))?;
-        codec::decode(&reply.get_ref().payload).map_err(|error| network_error(&error))
+        let reply: wire::SnapshotReply =
+            codec::decode(&reply.get_ref().payload).map_err(|error| network_error(&error))?;
+        Ok(SnapshotResponse::new(reply.vote.into()))
     }
 }
 
@@ -141,25 +166,23 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
-        let request = self.envelope(&rpc)?;
+    ) -> Result<AppendResult<TypeConfig>, RpcError> {
+        let request = self.envelope(&wire::AppendRequest::from(&rpc))?;
         self.local.record_sent_commit(rpc.leader_commit);
-        self.call(
-            request,
-            option.hard_ttl(),
-            |mut client, request| async move { client.append(request).await },
-        )
-        .await
+        let call = |mut client: ManagerPeerClient<Transport>, request| async move {
+            client.append(request).await
+        };
+        let reply: wire::AppendReply = self.call(request, option.hard_ttl(), call).await?;
+        reply
+            .into_result(&rpc)
+            .map_err(|error| network_error(&error))
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         mut input: S,
         option: RPCOption,
-    ) -> BoxFuture<
-        's,
-        Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>,
-    >
+    ) -> BoxFuture<'s, Result<AppendResults<'s>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -170,12 +193,10 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
             let second = input.next().now_or_never();
             if matches!(second, Some(None)) {
                 // For a single message, such as a heartbeat, a unary call is cheaper for both sides than a stream.
-                let (prev, last) = (first.prev_log_id, first.entries.last());
-                let last = last.map(|entry| entry.log_id).or(prev);
-                let response = self.append_entries(first, option).await?;
-                let result = Ok(response.into_stream_result(prev, last));
+                let result = Ok(self.append_entries(first, option).await?);
                 return Ok(futures::stream::iter([result]).boxed());
             }
+            let matched = first.prev_log_id.map_or(0, |id| id.index);
             let peeked = futures::stream::iter([first].into_iter().chain(second.flatten()));
             let permits = Arc::new(Semaphore::new(MAX_APPENDS_IN_FLIGHT));
             let input = futures::stream::unfold(
@@ -196,7 +217,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
             let messages = input
                 .map(move |rpc| {
                     local_manager.record_sent_commit(rpc.leader_commit);
-                    codec::encode(&rpc).map(|payload| Envelope {
+                    codec::encode(&wire::AppendRequest::from(&rpc)).map(|payload| Envelope {
                         handshake: handshake.take(),
                         payload: payload.into(),
                     })
@@ -222,12 +243,13 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
                     if let Some(sent_at) = sent_at.take() {
                         local.record_response(sent_at, target, &reply);
                     }
-                    codec::decode::<StreamAppendResult<TypeConfig>>(&reply.payload)
-                        .map_err(|error| network_error(&error))
+                    let reply: wire::StreamAppendReply =
+                        codec::decode(&reply.payload).map_err(|error| network_error(&error))?;
+                    Ok(reply.map(|last| last.map(Into::into)).map_err(Into::into))
                 }
                 Err(status) => Err(status_to_error(&local, &target, &status)),
             });
-            Ok(results.boxed())
+            Ok(self.until_purged(results.boxed(), matched))
         })
     }
 
@@ -236,13 +258,14 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let request = self.envelope(&rpc)?;
+        let request = self.envelope(&wire::VoteRequest::from(rpc))?;
         self.call(
             request,
             option.hard_ttl(),
             |mut client, request| async move { client.vote(request).await },
         )
         .await
+        .map(wire::VoteReply::into)
     }
 
     async fn pre_vote(
@@ -250,13 +273,14 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let request = self.envelope(&rpc)?;
+        let request = self.envelope(&wire::VoteRequest::from(rpc))?;
         self.call(
             request,
             option.hard_ttl(),
             |mut client, request| async move { client.pre_vote(request).await },
         )
         .await
+        .map(wire::VoteReply::into)
     }
 
     async fn full_snapshot(
@@ -283,13 +307,14 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         req: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
-        let request = self.envelope(&req)?;
+        let request = self.envelope(&wire::TransferLeaderRequest::from(&req))?;
         self.call(
             request,
             option.hard_ttl(),
             |mut client, request| async move { client.transfer_leader(request).await },
         )
         .await
+        .map(wire::TransferLeaderReply::into_response)
     }
 }
 

@@ -16,9 +16,9 @@ use uuid::Uuid;
 
 use super::{
     AddressBook, PROTOCOL_VERSION, PeerClocks, WallClock, address_checks::AddressChecks,
-    clocks::RequestSendTime, freshness::FreshnessTracker, low_disks::LowDiskTracker,
-    rejection_log::RejectionLogThrottle, release, secrets::PeerSecretTracker,
-    unresponsive_peers::UnresponsivePeers,
+    capacities::CapacityTracker, clocks::RequestSendTime, freshness::FreshnessTracker,
+    low_disks::LowDiskTracker, purge_floor::PurgeFloor, rejection_log::RejectionLogThrottle,
+    release, secrets::PeerSecretTracker, unresponsive_peers::UnresponsivePeers,
 };
 use crate::{
     feature_level::supported_level,
@@ -54,6 +54,8 @@ pub(crate) struct LocalManager {
     pub(crate) secrets: PeerSecretTracker,
     /// The managers whose disk is nearly full.
     pub(crate) low_disks: LowDiskTracker,
+    pub(crate) capacities: CapacityTracker,
+    pub(crate) purge_floor: PurgeFloor,
     pub(super) rejection_log: RejectionLogThrottle,
     pub(crate) unresponsive_peers: UnresponsivePeers,
     pub(crate) address_checks: AddressChecks,
@@ -95,6 +97,8 @@ impl LocalManager {
             supported: Mutex::default(),
             secrets: PeerSecretTracker::default(),
             low_disks: LowDiskTracker::default(),
+            capacities: CapacityTracker::default(),
+            purge_floor: PurgeFloor::default(),
             rejection_log: RejectionLogThrottle::default(),
             unresponsive_peers: UnresponsivePeers::default(),
             address_checks: AddressChecks::default(),
@@ -153,6 +157,7 @@ impl LocalManager {
         self.clocks.record_response(sent_at, from, reply.time_ms);
         self.secrets.record_response(from, &reply.secrets);
         self.low_disks.record_response(from, reply.disk_low);
+        self.capacities.record_response(from, reply);
         self.record_level(from, reply.feature_level, |it| &mut it.in_response);
     }
 
@@ -431,69 +436,4 @@ fn parse_id(field: &str, bytes: &[u8]) -> Result<Option<Uuid>, Status> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use krakend_domain::{Command, FEATURE_LEVEL, LogEntry};
-
-    #[test]
-    fn an_incompatible_caller_is_rejected_before_anything_else_is_read() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let identity = ManagerIdentity::load_or_create(dir.path()).expect("an identity");
-        let shared = SharedAppliedState::new(crate::store::AppliedState::default());
-        let node = ManagerNode::default();
-        let local = LocalManager::new(
-            dir.path().into(),
-            node,
-            identity,
-            shared.clone(),
-            Arc::new(|| 1),
-        );
-        let ours = local.handshake(None);
-        local
-            .verify_non_member(Some(&ours))
-            .expect("the same program");
-        let rejection = |change: &dyn Fn(&mut Handshake)| {
-            let mut theirs = ours.clone();
-            change(&mut theirs);
-            let rejection = local.verify_non_member(Some(&theirs));
-            rejection.expect_err("it does not fit").message().to_owned()
-        };
-        let text = rejection(&|it| it.release = "0.9.0".into());
-        assert!(
-            text.contains("0.9.0") && text.contains("one minor version"),
-            "{text}"
-        );
-        let text = rejection(&|it| it.protocol += 1);
-        assert!(text.contains("protocol"), "{text}");
-        let raise = Command::RaiseFeatureLevel {
-            level: FEATURE_LEVEL + 1,
-            by: "admin".into(),
-        };
-        let begin = Command::Bootstrap {
-            group_id: Uuid::nil(),
-            first_token: krakend_domain::TokenRecord {
-                id: Uuid::nil(),
-                name: String::new(),
-                role: krakend_domain::TokenRole::Admin,
-                sha256: krakend_domain::Digest([0; 32]),
-                created_by: String::new(),
-                expires_ms: None,
-            },
-        };
-        for (index, command) in [(1, begin), (2, raise)] {
-            let entry = LogEntry {
-                time_ms: 1,
-                command,
-            };
-            shared
-                .write()
-                .state
-                .apply(index, &entry)
-                .result
-                .expect("applied");
-        }
-        let text = rejection(&|_| {});
-        let level = format!("feature level {}", FEATURE_LEVEL + 1);
-        assert!(text.contains(&level), "{text}");
-    }
-}
+mod tests;

@@ -7,7 +7,8 @@ use uuid::Uuid;
 
 use crate::{
     error::MembershipError,
-    types::{LogId, ManagerNode, MemberId, SnapshotMeta, Vote},
+    types::{ManagerNode, MemberId},
+    wire::{LogId, SnapshotMeta, Vote},
 };
 
 /// A command forwarded to the leader.

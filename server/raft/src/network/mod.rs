@@ -2,6 +2,7 @@
 
 mod address_book;
 mod address_checks;
+mod capacities;
 mod client;
 mod clocks;
 mod dialer;
@@ -11,6 +12,7 @@ mod local_manager;
 mod low_disks;
 mod message;
 mod peer_client;
+mod purge_floor;
 mod rejection_log;
 mod release;
 mod secrets;

@@ -8,7 +8,7 @@ use std::{
 
 use futures::stream::BoxStream;
 use krakend_proto::manager::{Envelope, Handshake, Reply, manager_peer_server::ManagerPeer};
-use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::mpsc;
 use tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream};
@@ -28,7 +28,8 @@ use crate::{
     feature_level::supported_level,
     group::GroupInner,
     rt::{self, Instant},
-    types::{MemberId, Snapshot, TypeConfig},
+    types::{MemberId, Snapshot, SnapshotMeta, TypeConfig},
+    wire,
 };
 
 /// Checks that a client certificate (in DER) belongs to a manager. The error gives the reason for rejecting it.
@@ -99,6 +100,11 @@ impl PeerService {
         Ok((from, decode_payload(envelope)?))
     }
 
+    fn decode_vote(&self, request: &Request<Envelope>) -> Result<VoteRequest<TypeConfig>, Status> {
+        let (_, rpc): (_, wire::VoteRequest) = self.decode_member(request)?;
+        Ok(rpc.into_request(self.inner.latest_vote.get()))
+    }
+
     /// Verifies a caller that need not belong to the group, and decodes its message.
     fn decode_non_member<T: DeserializeOwned>(
         &self,
@@ -125,7 +131,10 @@ impl PeerService {
 
     fn encode<T: Serialize>(&self, message: &T) -> Result<Reply, Status> {
         let payload = codec::encode(message).map_err(internal)?;
+        let capacity = self.inner.local.capacities.own();
         Ok(Reply {
+            memory_bytes: capacity.map_or(0, |own| own.memory_bytes),
+            disk_bytes: capacity.map_or(0, |own| own.disk_bytes),
             payload: payload.into(),
             time_ms: self.inner.local.clocks().now_ms(),
             feature_level: supported_level(),
@@ -156,7 +165,8 @@ impl PeerService {
         header: SnapshotHeader,
         chunks: Streaming<Envelope>,
     ) -> Result<Response<Reply>, Status> {
-        let last = header.meta.last_log_id.as_ref();
+        let meta = SnapshotMeta::try_from(header.meta).map_err(invalid)?;
+        let last = meta.last_log_id.as_ref();
         let position = last
             .map(codec::position)
             .ok_or_else(|| Status::invalid_argument("the snapshot contains nothing"))?;
@@ -165,17 +175,19 @@ impl PeerService {
         let file = receive_snapshot(&self.inner.files, position, chunks).await?;
         let bytes = file.bytes;
         let snapshot = Snapshot {
-            meta: header.meta,
+            meta,
             snapshot: file,
         };
         let installed = self
             .inner
             .raft
-            .install_full_snapshot(header.vote, snapshot)
+            .install_full_snapshot(header.vote.into(), snapshot)
             .await;
         let installed = installed.map_err(internal)?;
         tracing::info!(index = position.index, bytes, "received a snapshot");
-        self.reply(&installed)
+        self.reply(&wire::SnapshotReply {
+            vote: installed.vote.into(),
+        })
     }
 }
 
@@ -187,7 +199,8 @@ impl ManagerPeer for PeerService {
     type FetchSnapshotStream = ReceiverStream<Result<Reply, Status>>;
 
     async fn append(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        let (_, rpc): (_, AppendEntriesRequest<TypeConfig>) = self.decode_member(&request)?;
+        let (_, rpc): (_, wire::AppendRequest) = self.decode_member(&request)?;
+        let rpc = rpc.try_into().map_err(invalid)?;
         let contact = leader_contact(&rpc);
         let response = self
             .inner
@@ -195,10 +208,10 @@ impl ManagerPeer for PeerService {
             .append_entries(rpc)
             .await
             .map_err(internal)?;
-        if response.is_success() {
+        if response.is_ok() {
             self.inner.local.record_leader_contact(contact.0, contact.1);
         }
-        self.reply(&response)
+        self.reply(&wire::AppendReply::from(response))
     }
 
     async fn append_stream(
@@ -227,9 +240,12 @@ impl ManagerPeer for PeerService {
                 if let Ok(Ok(_)) = &result {
                     service.record_leader_contact(&pending);
                 }
-                let message = result
-                    .map_err(internal)
-                    .and_then(|result| service.encode(&result));
+                let message = result.map_err(internal).and_then(|result| {
+                    let reply: wire::StreamAppendReply = result
+                        .map(|last| last.map(Into::into))
+                        .map_err(wire::AppendRejection::from);
+                    service.encode(&reply)
+                });
                 if sender.send(message).await.is_err() {
                     return;
                 }
@@ -239,19 +255,21 @@ impl ManagerPeer for PeerService {
     }
 
     async fn vote(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        let (_, rpc): (_, VoteRequest<TypeConfig>) = self.decode_member(&request)?;
-        self.reply(&self.inner.raft.vote(rpc).await.map_err(internal)?)
+        let response = self.inner.raft.vote(self.decode_vote(&request)?).await;
+        self.reply(&wire::VoteReply::from(response.map_err(internal)?))
     }
 
     async fn pre_vote(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        let (_, rpc): (_, VoteRequest<TypeConfig>) = self.decode_member(&request)?;
-        self.reply(&self.inner.raft.pre_vote(rpc).await.map_err(internal)?)
+        let response = self.inner.raft.pre_vote(self.decode_vote(&request)?).await;
+        self.reply(&wire::VoteReply::from(response.map_err(internal)?))
     }
 
     async fn transfer_leader(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        let (_, rpc): (_, TransferLeaderRequest<TypeConfig>) = self.decode_member(&request)?;
-        let response = self.inner.raft.handle_transfer_leader(rpc).await;
-        self.reply(&response.map_err(internal)?)
+        let (_, rpc): (_, wire::TransferLeaderRequest) = self.decode_member(&request)?;
+        let response = self.inner.raft.handle_transfer_leader(rpc.into()).await;
+        self.reply(&wire::TransferLeaderReply::from(
+            response.map_err(internal)?,
+        ))
     }
 
     async fn install_snapshot(
@@ -396,7 +414,9 @@ fn decode_appends(
     tokio_stream::once(Ok(first))
         .chain(rest)
         .map_while(move |message| {
-            let request = message.and_then(|message| decode_payload(&message));
+            let request = message
+                .and_then(|message| decode_payload::<wire::AppendRequest>(&message))
+                .and_then(|request| request.try_into().map_err(invalid));
             let request = request
                 .inspect_err(|status| {
                     tracing::debug!(reason = status.message(), "an append stream ended");
@@ -413,7 +433,11 @@ fn decode_appends(
 }
 
 fn decode_payload<T: DeserializeOwned>(envelope: &Envelope) -> Result<T, Status> {
-    codec::decode(&envelope.payload).map_err(|error| Status::invalid_argument(error.to_string()))
+    codec::decode(&envelope.payload).map_err(invalid)
+}
+
+fn invalid(error: impl fmt::Display) -> Status {
+    Status::invalid_argument(error.to_string())
 }
 
 fn internal(error: impl fmt::Display) -> Status {

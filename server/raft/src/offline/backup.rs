@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::OfflineError;
-use crate::store::AppliedState;
+use crate::store::{AppliedState, StatisticsChoice};
 
 /// Describes the origin of a backup. Stored as JSON, so that any tool can read it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -126,7 +126,10 @@ fn parse_meta(meta: &[u8], file: &Path) -> Result<BackupMeta, OfflineError> {
 }
 
 /// Reads a backup and verifies the digest, every record, and that the header and the state belong to the same group.
-pub fn read_backup(file: &Path) -> Result<BackupContents, OfflineError> {
+pub fn read_backup(
+    file: &Path,
+    statistics: StatisticsChoice,
+) -> Result<BackupContents, OfflineError> {
     let invalid = |reason: String| OfflineError::BackupContent {
         file: file.into(),
         reason,
@@ -147,11 +150,12 @@ pub fn read_backup(file: &Path) -> Result<BackupContents, OfflineError> {
         });
         counted.map_err(|error| failure = Some(error)).ok()
     });
-    let state = ClusterState::from_records(records);
+    let state = ClusterState::from_records(records.filter(|(key, _)| statistics.includes(key)));
     if let Some(failure) = failure {
         return Err(failure);
     }
     let state = state?;
+    crate::check_level(state.meta().feature_level)?;
     let state_meta = state.meta();
     if state_meta.group_id != Some(meta.group_id) || state_meta.epoch != meta.epoch {
         return Err(invalid(format!(
@@ -180,6 +184,7 @@ fn kind_label(key: &RecordKey) -> &'static str {
         | RecordKey::LicenseNotes
         | RecordKey::NodeNote(_)
         | RecordKey::KeyringHeld(_)
+        | RecordKey::Budget
         | RecordKey::Changes => "group",
         RecordKey::Manager(_) | RecordKey::RemovedManagers => "managers",
         RecordKey::Node(_) => "nodes",
@@ -205,6 +210,7 @@ fn kind_label(key: &RecordKey) -> &'static str {
         RecordKey::Recent(_)
         | RecordKey::Window(_)
         | RecordKey::Series(_)
+        | RecordKey::ClosedWindows
         | RecordKey::SeriesMeta => "statistics",
         RecordKey::Event(..) | RecordKey::Troubles => "events",
         RecordKey::Incident(_) | RecordKey::Silences => "incidents",

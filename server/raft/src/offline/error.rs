@@ -42,6 +42,8 @@ pub enum OfflineError {
     #[error(transparent)]
     Record(#[from] RecordDecodeError),
     #[error(transparent)]
+    FeatureLevel(#[from] crate::FeatureLevelError),
+    #[error(transparent)]
     Lock(#[from] DataDirLockError),
     #[error(transparent)]
     Identity(#[from] IdentityError),

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use krakend_domain::{ClusterState, LogEntry};
+use krakend_domain::{ClusterState, Command, LogEntry};
 use krakend_storage::{
     DataDirLock, LogPosition, LogSettings, LogStore, ManagerIdentity, SnapshotFiles,
     finish_replacement,
@@ -13,7 +13,8 @@ use uuid::Uuid;
 use super::{OfflineError, new_group::NewGroupInitialState};
 use crate::{
     codec,
-    store::{check_level_supported, read_state},
+    feature_level::check_identity,
+    store::{StatisticsChoice, check_level_supported, read_state},
     types::{ManagerNode, MemberId, StoredMembership},
 };
 
@@ -70,11 +71,17 @@ pub(super) struct LockedDataDir {
 
 /// Inspects a data directory that no manager is using. Makes only the changes that any start would make: it finishes an
 /// interrupted directory replacement, and truncates a torn record at the end of the log.
-pub async fn inspect_data_dir(data_dir: &Path) -> Result<DataDirReport, OfflineError> {
-    Ok(lock_and_read(data_dir).await?.report)
+pub async fn inspect_data_dir(
+    data_dir: &Path,
+    statistics: StatisticsChoice,
+) -> Result<DataDirReport, OfflineError> {
+    Ok(lock_and_read(data_dir, statistics).await?.report)
 }
 
-pub(super) async fn lock_and_read(data_dir: &Path) -> Result<LockedDataDir, OfflineError> {
+pub(super) async fn lock_and_read(
+    data_dir: &Path,
+    statistics: StatisticsChoice,
+) -> Result<LockedDataDir, OfflineError> {
     let dir = || data_dir.to_path_buf();
     if !data_dir.is_dir() {
         return Err(OfflineError::NoDirectory { dir: dir() });
@@ -83,9 +90,10 @@ pub(super) async fn lock_and_read(data_dir: &Path) -> Result<LockedDataDir, Offl
     let lock = DataDirLock::acquire(data_dir)?;
     finish_replacement(data_dir)?;
     let identity = ManagerIdentity::load(data_dir)?.ok_or_else(no_group)?;
+    check_identity(&identity)?;
     let group_id = identity.group_id.ok_or_else(no_group)?;
     let log = LogStore::open(&data_dir.join("log"), LogSettings::default())?;
-    let replayed = replay(data_dir, &log).await;
+    let replayed = replay(data_dir, &log, statistics).await;
     let summary = log.summary().await;
     log.close().await;
     let (replayed, summary) = (replayed?, summary?);
@@ -132,9 +140,13 @@ struct ReplayedState {
 /// Loads the newest snapshot and applies all later log entries, including those not known to be committed: a quorum may have
 /// acknowledged an entry without this manager having learnt of it. The stored applied state is ignored, because it can only be
 /// older.
-async fn replay(data_dir: &Path, log: &LogStore) -> Result<ReplayedState, OfflineError> {
+async fn replay(
+    data_dir: &Path,
+    log: &LogStore,
+    statistics: StatisticsChoice,
+) -> Result<ReplayedState, OfflineError> {
     let summary = log.summary().await?;
-    let mut replayed = newest_snapshot(data_dir)?;
+    let mut replayed = newest_snapshot(data_dir, statistics)?;
     let start = replayed.position.map_or(0, |it| it.index + 1);
     if summary.purged > replayed.position {
         let purged = summary.purged.map_or(0, |it| it.index);
@@ -157,7 +169,7 @@ async fn replay(data_dir: &Path, log: &LogStore) -> Result<ReplayedState, Offlin
         }
         for record in records {
             next = record.position.index + 1;
-            let apply = apply(&mut replayed, &record);
+            let apply = apply(&mut replayed, &record, statistics);
             apply.map_err(|error| OfflineError::Entry {
                 dir: data_dir.into(),
                 index: record.position.index,
@@ -168,7 +180,10 @@ async fn replay(data_dir: &Path, log: &LogStore) -> Result<ReplayedState, Offlin
     Ok(replayed)
 }
 
-fn newest_snapshot(data_dir: &Path) -> Result<ReplayedState, OfflineError> {
+fn newest_snapshot(
+    data_dir: &Path,
+    statistics: StatisticsChoice,
+) -> Result<ReplayedState, OfflineError> {
     let files = SnapshotFiles::open(&data_dir.join("snapshots"))?;
     let Some(file) = files.newest()? else {
         return Ok(ReplayedState {
@@ -178,7 +193,7 @@ fn newest_snapshot(data_dir: &Path) -> Result<ReplayedState, OfflineError> {
             snapshot: None,
         });
     };
-    let read = read_state(&file, &ClusterState::default());
+    let read = read_state(&file, &ClusterState::default(), statistics);
     let (meta, state) = read.map_err(|error| OfflineError::Incomplete {
         dir: data_dir.into(),
         reason: error.to_string(),
@@ -192,14 +207,24 @@ fn newest_snapshot(data_dir: &Path) -> Result<ReplayedState, OfflineError> {
     })
 }
 
-fn apply(replayed: &mut ReplayedState, record: &krakend_storage::LogRecord) -> std::io::Result<()> {
+fn apply(
+    replayed: &mut ReplayedState,
+    record: &krakend_storage::LogRecord,
+    statistics: StatisticsChoice,
+) -> std::io::Result<()> {
     let entry = codec::record_to_entry(record)?;
     match entry.payload {
         EntryPayload::Normal(payload) => {
             check_level_supported(entry.log_id.index, replayed.state.meta().feature_level)?;
             let command: LogEntry = codec::decode(&payload.0)?;
-            // No client is waiting for the result of a replayed command.
-            drop(replayed.state.apply(entry.log_id.index, &command));
+            let is_sample = matches!(
+                command.command,
+                Command::RecordStatistics { .. } | Command::RecordSamples { .. }
+            );
+            if statistics == StatisticsChoice::Keep || !is_sample {
+                // No client is waiting for the result of a replayed command.
+                drop(replayed.state.apply(entry.log_id.index, &command));
+            }
         }
         EntryPayload::Membership(membership) => {
             replayed.membership = StoredMembership::new(Some(entry.log_id), membership);
@@ -224,7 +249,7 @@ fn members(membership: &StoredMembership) -> Vec<StoredMember> {
 
 #[cfg(test)]
 mod tests {
-    use krakend_domain::{Command, Digest, FEATURE_LEVEL, TokenRecord, TokenRole};
+    use krakend_domain::{Digest, FEATURE_LEVEL, TokenRecord, TokenRole};
 
     use super::*;
     use crate::types::{LogId, RaftEntry};
@@ -257,7 +282,11 @@ mod tests {
                 log_id: LogId::new_term_index(1, index),
                 payload: EntryPayload::Normal(codec::encode_command(1, command)?),
             };
-            super::apply(&mut replayed, &codec::entry_to_record(&entry)?)
+            super::apply(
+                &mut replayed,
+                &codec::entry_to_record(&entry)?,
+                StatisticsChoice::Keep,
+            )
         };
         apply(1, &begin).expect("applied");
         apply(2, &raise).expect("applied");

@@ -7,6 +7,7 @@
 //! secret, and therefore the CA, stays the same.
 
 mod backup;
+mod backup_dir;
 mod error;
 mod inspect;
 mod new_group;
@@ -17,6 +18,7 @@ pub use backup::{
     BackupContents, BackupMeta, BackupSource, RecordKindStats, peek_backup, read_backup,
     verify_backup,
 };
+pub use backup_dir::{BackupDirectory, BackupDirectoryError, StoredBackup, backup_file_name};
 pub use error::OfflineError;
 pub use inspect::{DataDirReport, StoredMember, inspect_data_dir};
 pub use new_group::NewGroup;

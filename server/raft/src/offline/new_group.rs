@@ -18,6 +18,7 @@ use uuid::Uuid;
 use super::OfflineError;
 use crate::{
     codec,
+    feature_level::record_level,
     types::{GroupMember, ManagerNode, MemberId, SnapshotMeta, StoredMembership, Vote},
 };
 
@@ -111,11 +112,12 @@ pub(super) async fn create_group(
         },
     };
     base.state.apply(index, &entry).result?;
-    let identity = ManagerIdentity {
+    let mut identity = ManagerIdentity {
         manager_id: options.manager_id,
         group_id: Some(group_id),
         ..ManagerIdentity::generate()
     };
+    record_level(&mut identity, base.state.meta().feature_level);
     let member = GroupMember {
         node: options.node,
         store_id: identity.store_id,
@@ -153,7 +155,11 @@ fn write_snapshot(
         last_membership: StoredMembership::new(Some(log_id), membership),
     };
     let files = SnapshotFiles::open(&dir.join("snapshots"))?;
-    files.write(position, &codec::encode(&meta)?, state.records())?;
+    files.write(
+        position,
+        &codec::encode_snapshot_meta(&meta)?,
+        state.records(),
+    )?;
     Ok(())
 }
 

@@ -10,6 +10,7 @@ use super::{
     inspect::lock_and_read,
     new_group::{NewGroupOptions, create_group},
 };
+use crate::store::StatisticsChoice;
 
 /// Turns this directory's manager into a single-member group that keeps everything in its log. Use it when the other managers are
 /// permanently lost. `group_id` is the group that the operator intends to recover, `user` is the operating system user, and
@@ -19,8 +20,9 @@ pub async fn recover(
     group_id: Uuid,
     user: &str,
     now_ms: u64,
+    statistics: StatisticsChoice,
 ) -> Result<NewGroup, OfflineError> {
-    let locked = lock_and_read(data_dir).await?;
+    let locked = lock_and_read(data_dir, statistics).await?;
     let report = locked.report;
     if report.group_id != group_id {
         return Err(OfflineError::OtherGroup {

@@ -60,6 +60,14 @@ impl openraft::Instant for RaftInstant {
     fn now() -> Self {
         Self(test_runtime::Instant::now().0)
     }
+
+    fn checked_add(&self, duration: Duration) -> Option<Self> {
+        self.0.checked_add(duration).map(Self)
+    }
+
+    fn checked_sub(&self, duration: Duration) -> Option<Self> {
+        self.0.checked_sub(duration).map(Self)
+    }
 }
 
 /// The async runtime for openraft's tasks.

@@ -212,6 +212,15 @@ impl SimulatedDisk {
             vote: files.vote.clone(),
             bytes_on_disk: files.written,
             end_offset: files.written,
+            // Each entry stands for a file, so that any of them can end a purge.
+            closed_files: files
+                .entries
+                .values()
+                .map(|entry| krakend_storage::ClosedLogFile {
+                    last_index: entry.position.index,
+                    bytes: entry.bytes.len() as u64,
+                })
+                .collect(),
         }
     }
 }

@@ -87,7 +87,9 @@ pub(crate) fn summarize_entry(entry: &RaftEntry) -> EntrySummary {
     EntrySummary {
         index: entry.log_id.index,
         term: entry.log_id.leader_id.term,
-        hash: hash(&codec::encode(&entry.payload).unwrap_or_default()),
+        hash: hash(
+            &codec::encode(&crate::wire::EntryPayload::from(&entry.payload)).unwrap_or_default(),
+        ),
         voters,
     }
 }
@@ -185,7 +187,8 @@ impl InvariantChecker {
         {
             let overlaps = history.voters.is_empty()
                 || history.voters == voters
-                || history.voters.iter().any(|old| voters.contains(old));
+                || history.voters.iter().any(|old| voters.contains(old))
+                || differ_by_one_voter(&history.voters, &voters);
             if !overlaps {
                 world().fail(format!(
                     "membership: the voters went from {:?} to {voters:?}, whose majorities need not meet",
@@ -319,4 +322,12 @@ impl InvariantChecker {
             &[count.0 as u64, count.1 as u64, published.len() as u64],
         );
     }
+}
+
+/// Whether a single voter was added or removed, which needs no joint membership because all majorities still meet.
+fn differ_by_one_voter(before: &[BTreeSet<MemberId>], after: &[BTreeSet<MemberId>]) -> bool {
+    let ([before], [after]) = (before, after) else {
+        return false;
+    };
+    before.symmetric_difference(after).count() == 1
 }

@@ -303,6 +303,7 @@ impl SimulatedMachine {
             threshold_bytes: 4 * 1024,
             interval: Duration::from_secs(3),
             keep_entries: 8,
+            keep_bytes: 512,
             poll_interval: Duration::from_millis(500),
         };
         config.disk = DiskSettings {

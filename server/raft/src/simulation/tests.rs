@@ -157,28 +157,13 @@ fn reads_never_go_backwards_when_the_leader_applies_late() {
 
 /// Checks that the simulation finds each planted bug. Otherwise a passing run would prove nothing.
 mod planted {
-    use super::{
-        MAX_SEEDS_PER_BUG, PlantedBug, SIMULATED_BUG, first_failure, run, run_with_late_response,
-    };
+    use super::{MAX_SEEDS_PER_BUG, PlantedBug, first_failure, run};
 
     fn assert_found(bug: PlantedBug) {
         let failure = first_failure(0..MAX_SEEDS_PER_BUG, Some(bug), run).failure;
         let (seed, outcome) = failure.unwrap_or_else(|| panic!("{bug:?} is not found"));
         let reason = outcome.result.unwrap_err();
         println!("{bug:?} is found by seed {seed}: {reason}");
-    }
-
-    /// Uses the scenario that was built to trigger this bug, instead of random faults.
-    #[test]
-    fn heartbeats_that_are_believed_are_found() {
-        for seed in 0..5 {
-            SIMULATED_BUG.set(Some(PlantedBug::HeartbeatTrustedWithoutVotes));
-            let outcome = run_with_late_response(seed);
-            SIMULATED_BUG.set(None);
-            let reason = outcome.result.expect_err("it is found");
-            assert!(reason.starts_with("linearizable reads"), "{reason}");
-            println!("HeartbeatTrustedWithoutVotes is found with seed {seed}: {reason}");
-        }
     }
 
     #[test]

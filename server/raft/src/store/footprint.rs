@@ -15,7 +15,7 @@ use openraft::storage::RaftStateMachine;
 use uuid::Uuid;
 
 use super::{AppliedState, SharedAppliedState, StateMachine, WriteBehind, build_snapshot};
-use crate::{codec, types::SnapshotMeta};
+use crate::codec;
 
 const DIR_VAR: &str = "FOOTPRINT_TEST_DIR";
 const INDEX_VAR: &str = "FOOTPRINT_TEST_INDEX";
@@ -24,7 +24,7 @@ const STATE_BYTES: usize = 128 * 1024 * 1024;
 /// Memory allowed for caches, buffers and the binary. It is too small for a second copy of the state.
 const MAX_OVERHEAD_BYTES: usize = 120 * 1024 * 1024;
 
-pub(super) fn publish(number: u64) -> Command {
+pub(crate) fn publish(number: u64) -> Command {
     let digest = |number: u64| {
         let mut digest = [0; 32];
         digest[..8].copy_from_slice(&number.to_be_bytes());
@@ -41,7 +41,7 @@ pub(super) fn publish(number: u64) -> Command {
     })
 }
 
-pub(super) fn bootstrap() -> Command {
+pub(crate) fn bootstrap() -> Command {
     let first_token = TokenRecord {
         id: Uuid::nil(),
         name: "admin".into(),
@@ -124,14 +124,19 @@ async fn the_process_that_installs() {
     let file = sent.newest().expect("listed").expect("one");
     assert_eq!(file.position.index, index);
     let reader = SnapshotReader::open(&file.path).expect("opened");
-    let meta: SnapshotMeta = codec::decode(reader.meta()).expect("readable");
+    let meta = codec::decode_snapshot_meta(reader.meta()).expect("readable");
 
     let (store, current) = WriteBehind::load(&dir.join("state")).expect("opened");
     let previous_index = current.last_applied.map(|it| it.index);
     let shared = SharedAppliedState::new(current);
     let write_behind = WriteBehind::start(store, shared.clone()).expect("started");
     let files = SnapshotFiles::open(&dir.join("snapshots")).expect("opened");
-    let mut machine = StateMachine::new(shared.clone(), write_behind.clone(), files);
+    let mut machine = StateMachine::new(
+        shared.clone(),
+        write_behind.clone(),
+        files,
+        std::sync::Arc::new(|_| Ok(())),
+    );
     let installed = machine.install_snapshot(&meta, file).await;
     installed.expect("installed");
     write_behind.close();

@@ -19,6 +19,10 @@ impl LatestVote {
         *self.lock() = Some(*vote);
     }
 
+    pub(crate) fn get(&self) -> Option<Vote> {
+        *self.lock()
+    }
+
     /// Whether this manager has voted neither in a later term than `term`, nor for a candidate other than `leader` in `term`.
     pub(crate) fn confirms_leader(&self, leader: MemberId, term: u64) -> bool {
         #[cfg(any(test, feature = "planted-bugs"))]

@@ -6,7 +6,7 @@ use krakend_domain::{ClusterEvent, ClusterState, RecordKey};
 use tokio::sync::{broadcast, watch};
 
 use super::{LastWriteError, StateHashCache, dirty_keys::DirtyKeys};
-use crate::types::{LogId, StoredMembership};
+use crate::types::{LogId, SnapshotMeta, StoredMembership};
 
 /// Number of event batches that a slow subscriber may fall behind before it loses some.
 const EVENT_QUEUE_CAPACITY: usize = 4096;
@@ -40,6 +40,16 @@ pub(crate) struct UnwrittenChanges {
     pub needs_full_rewrite: bool,
     /// Whether anything must be written, even if only the log position.
     pub is_dirty: bool,
+}
+
+impl AppliedState {
+    /// The log position and the membership, as a snapshot of this state has them.
+    pub(crate) fn snapshot_meta(&self) -> SnapshotMeta {
+        SnapshotMeta {
+            last_log_id: self.last_applied,
+            last_membership: self.membership.clone(),
+        }
+    }
 }
 
 impl UnwrittenChanges {

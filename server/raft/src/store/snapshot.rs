@@ -75,16 +75,17 @@ fn placeholder_snapshot() -> Snapshot {
 
 /// Writes a snapshot file, blocking until it is durable.
 pub(crate) fn build(applied: &AppliedState, files: &SnapshotFiles) -> io::Result<Snapshot> {
-    let meta = SnapshotMeta {
-        last_log_id: applied.last_applied,
-        last_membership: applied.membership.clone(),
-    };
+    let meta = applied.snapshot_meta();
     let position = applied
         .last_applied
         .as_ref()
         .map_or(LogPosition { term: 0, index: 0 }, codec::position);
     let started = std::time::Instant::now();
-    let file = files.write(position, &codec::encode(&meta)?, applied.state.records())?;
+    let file = files.write(
+        position,
+        &codec::encode_snapshot_meta(&meta)?,
+        applied.state.records(),
+    )?;
     tracing::info!(
         index = position.index,
         bytes = file.bytes,

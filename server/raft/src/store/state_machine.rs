@@ -11,7 +11,7 @@ use openraft::{
 };
 
 use super::{
-    SharedAppliedState, WriteBehind,
+    SharedAppliedState, StatisticsChoice, WriteBehind,
     shared_state::{AppliedState, UnwrittenChanges},
     snapshot::{SnapshotBuilder, build as build_snapshot},
 };
@@ -27,12 +27,15 @@ use crate::{
 /// Maximum number of responses that are buffered to be sent together.
 const MAX_BUFFERED_RESPONSES: usize = 64;
 
+/// Durably records a state's feature level. It is called before any of that state can reach the disk.
+pub(crate) type LevelRecorder = Arc<dyn Fn(u32) -> io::Result<()> + Send + Sync>;
+
 /// Applies entries to the in-memory state and responds immediately. The state is written to disk in the background.
-#[derive(Debug)]
 pub(crate) struct StateMachine {
     shared: Arc<SharedAppliedState>,
     write_behind: Arc<WriteBehind>,
     files: SnapshotFiles,
+    record_level: LevelRecorder,
 }
 
 impl StateMachine {
@@ -40,12 +43,21 @@ impl StateMachine {
         shared: Arc<SharedAppliedState>,
         write_behind: Arc<WriteBehind>,
         files: SnapshotFiles,
+        record_level: LevelRecorder,
     ) -> Self {
         Self {
             shared,
             write_behind,
             files,
+            record_level,
         }
+    }
+
+    /// Also has the applied state written. If that were older than the snapshot, the next start would rewrite all of it.
+    fn snapshot_builder(&self, is_required: bool) -> SnapshotBuilder {
+        let builder = SnapshotBuilder::new(self.shared.clone(), self.files.clone(), is_required);
+        self.write_behind.write_soon();
+        builder
     }
 
     /// Publishes `last` as the applied index, and sends the buffered responses.
@@ -80,7 +92,8 @@ impl StateMachine {
         let Some(command) = command else {
             return Ok(ApplyResponse::None);
         };
-        check_level_supported(index, current.state.meta().feature_level)?;
+        let level = current.state.meta().feature_level;
+        check_level_supported(index, level)?;
         #[cfg(any(test, feature = "planted-bugs"))]
         let command = crate::planted_bugs::distort_entry(&current.state, command);
         #[cfg(any(test, feature = "planted-bugs"))]
@@ -91,6 +104,9 @@ impl StateMachine {
         }
         let outcome = current.state.apply(index, &command);
         current.unwritten.extend(outcome.changed);
+        if current.state.meta().feature_level != level {
+            (self.record_level)(current.state.meta().feature_level)?;
+        }
         let to_hash = matches!(command.command, Command::CheckState).then(|| current.state.clone());
         drop(current);
         if let Some(state) = to_hash {
@@ -123,9 +139,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         // Send the responses in batches, because sending them one by one would wake a thread for each.
         let mut responses = Vec::new();
         let mut last = None;
+        let mut applied_bytes = 0;
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             let index = entry.log_id.index;
+            if let EntryPayload::Normal(payload) = &entry.payload {
+                applied_bytes += payload.0.len() as u64;
+            }
             #[cfg(test)]
             crate::simulation::before_applying().await;
             #[cfg(test)]
@@ -143,17 +163,16 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         if let Some(last) = last {
             self.respond(last, &mut responses);
         }
-        self.write_behind.wake();
+        self.write_behind.record_applied(applied_bytes);
         Ok(())
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
-        let (shared, files) = (self.shared.clone(), self.files.clone());
-        Some(SnapshotBuilder::new(shared, files, force))
+        Some(self.snapshot_builder(force))
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        SnapshotBuilder::new(self.shared.clone(), self.files.clone(), true)
+        self.snapshot_builder(true)
     }
 
     async fn install_snapshot(
@@ -162,10 +181,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         snapshot: SnapshotFile,
     ) -> Result<(), io::Error> {
         let (shared, files, meta) = (self.shared.clone(), self.files.clone(), meta.clone());
-        rt::spawn_blocking(move || install(&shared, &files, &meta, &snapshot))
+        let record_level = self.record_level.clone();
+        rt::spawn_blocking(move || install(&shared, &files, &meta, &snapshot, &record_level))
             .await
             .map_err(io::Error::other)??;
-        self.write_behind.wake();
+        self.write_behind.write_soon();
         Ok(())
     }
 
@@ -183,11 +203,12 @@ fn install(
     files: &SnapshotFiles,
     meta: &SnapshotMeta,
     snapshot: &SnapshotFile,
+    record_level: &LevelRecorder,
 ) -> io::Result<()> {
     // Store the file first, because the log may be purged as soon as this function returns.
     let file = files.adopt(snapshot)?;
     let previous = shared.read().state.clone();
-    let (file_meta, state) = read_state(&file, &previous)?;
+    let (file_meta, state) = read_state(&file, &previous, StatisticsChoice::Keep)?;
     if file_meta != *meta {
         return Err(io::Error::other(format!(
             "the snapshot file holds {file_meta}, not {meta}"
@@ -195,6 +216,7 @@ fn install(
     }
     let index = meta.last_log_id.map_or(0, |it| it.index);
     check_level_supported(index, state.meta().feature_level)?;
+    record_level(state.meta().feature_level)?;
     failpoint::reach("install-adopted");
     let installed = AppliedState {
         state,
@@ -235,7 +257,7 @@ fn current_snapshot(state: &AppliedState, files: &SnapshotFiles) -> io::Result<O
     let Some(file) = verified else {
         return Ok(None);
     };
-    let meta = codec::decode(SnapshotReader::open(&file.path)?.meta())?;
+    let meta = codec::decode_snapshot_meta(SnapshotReader::open(&file.path)?.meta())?;
     Ok(Some(Snapshot {
         meta,
         snapshot: file,
@@ -247,9 +269,10 @@ fn current_snapshot(state: &AppliedState, files: &SnapshotFiles) -> io::Result<O
 pub(crate) fn read_state(
     file: &SnapshotFile,
     previous: &ClusterState,
+    statistics: StatisticsChoice,
 ) -> io::Result<(SnapshotMeta, ClusterState)> {
     let mut reader = SnapshotReader::open(&file.path)?;
-    let meta = codec::decode(reader.meta())?;
+    let meta = codec::decode_snapshot_meta(reader.meta())?;
     let mut failure = None;
     let records = std::iter::from_fn(|| match reader.next()? {
         Ok(record) => Some(record),
@@ -258,7 +281,7 @@ pub(crate) fn read_state(
             None
         }
     });
-    let state = previous.rebuild_from_records(records);
+    let state = previous.rebuild_from_records(records.filter(|(key, _)| statistics.includes(key)));
     if let Some(error) = failure {
         return Err(error.into());
     }

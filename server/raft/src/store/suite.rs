@@ -20,7 +20,8 @@ impl StoreBuilder<TypeConfig, LogStorage, StateMachine, TempDir> for TestStoreBu
         let (store, current) = WriteBehind::load(&dir.path().join("state")).unwrap();
         let shared = SharedAppliedState::new(current);
         let write_behind = WriteBehind::start(store, shared.clone()).unwrap();
-        let machine = StateMachine::new(shared, write_behind, files);
+        let machine =
+            StateMachine::new(shared, write_behind, files, std::sync::Arc::new(|_| Ok(())));
         Ok((dir, LogStorage::new(log, Default::default()), machine))
     }
 }

@@ -1,11 +1,10 @@
 //! Persists the applied state in the background, in batches.
 
 use std::{
-    io,
     panic::{AssertUnwindSafe, catch_unwind},
     path::Path,
     sync::{
-        Arc, Condvar, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicU64, Ordering},
         mpsc::{Receiver, SyncSender, sync_channel},
     },
@@ -20,20 +19,10 @@ use super::{
     SharedAppliedState,
     dirty_keys::DirtyKeys,
     shared_state::{AppliedState, UnwrittenChanges},
+    write_pacer::{BatchDelay, WritePacer},
 };
-use crate::{
-    codec,
-    error::OpenError,
-    types::{LogId, StoredMembership},
-};
+use crate::{codec, error::OpenError, types::SnapshotMeta, wire};
 
-/// Changes are collected into one batch for at least this long, or for [`BATCH_DELAY_FACTOR`] times the last batch's write time
-/// if that is longer. Under load, most records then change several times per write, and writing takes a fixed share of the
-/// machine's time.
-const MIN_BATCH_DELAY: Duration = Duration::from_millis(50);
-const BATCH_DELAY_FACTOR: u32 = 20;
-/// Upper limit on the delay between batches, because after a crash the log is replayed from the last batch.
-const MAX_BATCH_DELAY: Duration = Duration::from_secs(5);
 /// Delay after a failed batch. It doubles with each further failure.
 const MIN_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
@@ -45,58 +34,9 @@ const LOG_LOADING_THRESHOLD_MIB: u64 = 128;
 /// so the backlog never exceeds the size of the state.
 #[derive(Debug)]
 pub(crate) struct WriteBehind {
-    notifier: Arc<FlushNotifier>,
+    pacer: Arc<WritePacer>,
     thread: Mutex<Option<JoinHandle<()>>>,
     bytes: Arc<AtomicU64>,
-}
-
-/// Notifies the writer thread of changes. The thread is not woken while it waits for a batch to fill.
-#[derive(Debug, Default)]
-struct FlushNotifier {
-    state: Mutex<NotifierState>,
-    condvar: Condvar,
-}
-
-#[derive(Debug, Default)]
-struct NotifierState {
-    /// Whether the writer is waiting for the first change of a batch.
-    idle: bool,
-    dirty: bool,
-    closed: bool,
-}
-
-impl FlushNotifier {
-    fn state(&self) -> MutexGuard<'_, NotifierState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn notify(&self) {
-        let mut state = self.state();
-        state.dirty = true;
-        if state.idle {
-            self.condvar.notify_one();
-        }
-    }
-
-    fn close(&self) {
-        self.state().closed = true;
-        self.condvar.notify_one();
-    }
-
-    /// Waits for a change, and then for `delay` so that more can accumulate. Returns `true` if the notifier was closed.
-    fn wait(&self, delay: Duration) -> bool {
-        let mut state = self.state();
-        state.idle = true;
-        let waiting = self.condvar.wait_while(state, |it| !it.dirty && !it.closed);
-        state = waiting.unwrap_or_else(PoisonError::into_inner);
-        state.idle = false;
-        let delayed = self
-            .condvar
-            .wait_timeout_while(state, delay, |it| !it.closed);
-        (state, _) = delayed.unwrap_or_else(PoisonError::into_inner);
-        state.dirty = false;
-        state.closed
-    }
 }
 
 impl WriteBehind {
@@ -123,15 +63,15 @@ impl WriteBehind {
         store: StateStore,
         shared: Arc<SharedAppliedState>,
     ) -> Result<Arc<Self>, OpenError> {
-        let notifier = Arc::<FlushNotifier>::default();
-        let thread_notifier = notifier.clone();
+        let pacer = Arc::<WritePacer>::default();
+        let thread_pacer = pacer.clone();
         let bytes = store.bytes();
         let thread = std::thread::Builder::new()
             .name("state-writer".into())
-            .spawn(move || run(&store, &shared, &thread_notifier))
+            .spawn(move || run(&store, &shared, &thread_pacer))
             .map_err(OpenError::Thread)?;
         Ok(Arc::new(Self {
-            notifier,
+            pacer,
             thread: Mutex::new(Some(thread)),
             bytes,
         }))
@@ -141,7 +81,7 @@ impl WriteBehind {
     #[cfg(test)]
     pub(crate) fn disabled() -> Arc<Self> {
         Arc::new(Self {
-            notifier: Arc::default(),
+            pacer: Arc::default(),
             thread: Mutex::default(),
             bytes: Arc::default(),
         })
@@ -152,14 +92,19 @@ impl WriteBehind {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Notifies the writer thread that there are changes to write.
-    pub(crate) fn wake(&self) {
-        self.notifier.notify();
+    /// Notifies the writer thread that entries of this size were applied.
+    pub(crate) fn record_applied(&self, bytes: u64) {
+        self.pacer.record_applied(bytes);
+    }
+
+    /// Has the changes written without waiting for more statistics.
+    pub(crate) fn write_soon(&self) {
+        self.pacer.write_soon();
     }
 
     /// Writes the remaining changes and blocks until the thread has exited.
     pub(crate) fn close(&self) {
-        self.notifier.close();
+        self.pacer.close();
         let thread = self
             .thread
             .lock()
@@ -176,14 +121,14 @@ impl WriteBehind {
 impl Drop for WriteBehind {
     /// Stops the writer thread even if `close` was never called.
     fn drop(&mut self) {
-        self.notifier.close();
+        self.pacer.close();
     }
 }
 
 /// Runs two threads: this one takes each batch under the lock that Raft also needs, and a second one writes it. Neither runs at
 /// low priority, because a thread that is starved during a write holds the file system's journal open, which blocks every fsync
 /// of the log.
-fn run(store: &StateStore, shared: &SharedAppliedState, notifier: &FlushNotifier) {
+fn run(store: &StateStore, shared: &SharedAppliedState, pacer: &WritePacer) {
     let (batch_sender, batches) = sync_channel(0);
     let (written, results) = sync_channel(1);
     std::thread::scope(move |scope| {
@@ -193,32 +138,34 @@ fn run(store: &StateStore, shared: &SharedAppliedState, notifier: &FlushNotifier
         if let Err(error) = background {
             return tracing::error!(%error, "the applied state is not written: no thread for it");
         }
-        let mut delay = MIN_BATCH_DELAY;
+        let mut delay = BatchDelay::default();
         let mut backoff = MIN_BACKOFF;
         loop {
-            let closed = notifier.wait(delay);
+            let closed = pacer.wait(delay);
             let started = Instant::now();
-            let failure = match take_batch(shared, store) {
-                Ok(None) => None,
+            let written = match take_batch(shared, store) {
+                Ok(None) => Ok(0),
                 Ok(Some(batch)) => {
                     let Ok(()) = batch_sender.send(batch) else {
                         return;
                     };
                     let Ok(written) = results.recv() else { return };
-                    written.err()
+                    written
                 }
-                Err(space_error) => Some(space_error),
+                Err(space_error) => Err(space_error),
             };
-            if let Some(reason) = failure {
-                record_failure(shared, reason);
-                notifier.notify();
-                delay = backoff;
-                backoff = (2 * backoff).min(MAX_BACKOFF);
-            } else {
-                shared.state_error.clear();
-                delay = (started.elapsed() * BATCH_DELAY_FACTOR)
-                    .clamp(MIN_BATCH_DELAY, MAX_BATCH_DELAY);
-                backoff = MIN_BACKOFF;
+            match written {
+                Ok(statistics_bytes) => {
+                    shared.state_error.clear();
+                    delay = BatchDelay::after_batch(started.elapsed(), statistics_bytes);
+                    backoff = MIN_BACKOFF;
+                }
+                Err(reason) => {
+                    record_failure(shared, reason);
+                    pacer.write_soon();
+                    delay = BatchDelay::fixed(backoff);
+                    backoff = (2 * backoff).min(MAX_BACKOFF);
+                }
             }
             if closed {
                 return;
@@ -234,7 +181,7 @@ fn run(store: &StateStore, shared: &SharedAppliedState, notifier: &FlushNotifier
 fn write_all(
     store: &StateStore,
     batches: &Receiver<AppliedState>,
-    results: &SyncSender<Result<(), String>>,
+    results: &SyncSender<Result<u64, String>>,
 ) {
     for batch in batches {
         // The storage engine panics on some disk errors.
@@ -286,29 +233,37 @@ fn take_batch(
     }))
 }
 
-fn write(store: &StateStore, batch: AppliedState) -> Result<(), StateStoreError> {
+/// Writes a batch, and returns the size of the statistics records that had changed.
+fn write(store: &StateStore, batch: AppliedState) -> Result<u64, StateStoreError> {
+    let position = wire::AppliedPosition::from(&batch.snapshot_meta());
+    let meta = codec::encode(&position).unwrap_or_default();
     let UnwrittenChanges {
         keys,
         needs_full_rewrite: everything,
         ..
     } = batch.unwritten;
-    let meta = codec::encode(&(batch.last_applied, batch.membership)).unwrap_or_default();
     let state = batch.state;
-    if !everything {
+    if !everything && !store.is_bloated() {
         // Sort the keys in tree order, so that adjacent records are written together.
         let keys = keys.into_sorted();
-        let changes = keys
-            .iter()
-            .map(|key| (key.to_bytes(), state.encode_record(key)));
+        let mut statistics_bytes = 0;
+        let changes = keys.iter().map(|key| {
+            let value = state.encode_record(key);
+            if key.is_statistics() {
+                statistics_bytes += value.as_ref().map_or(0, Vec::len) as u64;
+            }
+            (key.to_bytes(), value)
+        });
         match store.write(&meta, changes) {
             Err(error @ StateStoreError::Open { .. }) => {
                 tracing::warn!(%error, "rewriting the applied state");
             }
-            written => return written,
+            written => return written.map(|()| statistics_bytes),
         }
     }
     let encode_record = |key: &[u8]| state.encode_record(&RecordKey::from_bytes(key).ok()?);
-    store.replace(&meta, state.records(), encode_record)
+    store.replace(&meta, state.records(), encode_record)?;
+    Ok(0)
 }
 
 fn restore(
@@ -318,13 +273,13 @@ fn restore(
     let Some(meta) = meta else {
         return Ok(AppliedState::default());
     };
-    let (last_applied, membership): (Option<LogId>, StoredMembership) =
-        codec::decode(meta).map_err(|error: io::Error| error.to_string())?;
+    let position = codec::decode::<wire::AppliedPosition>(meta).and_then(SnapshotMeta::try_from);
+    let position = position.map_err(|error| error.to_string())?;
     let state = ClusterState::from_records(records).map_err(|error| error.to_string())?;
     Ok(AppliedState {
         state,
-        last_applied,
-        membership,
+        last_applied: position.last_log_id,
+        membership: position.last_membership,
         unwritten: UnwrittenChanges::default(),
     })
 }

@@ -29,6 +29,7 @@ fn frequent_snapshots() -> SnapshotSettings {
         threshold_bytes: 1,
         interval: Duration::from_secs(3600),
         keep_entries: 5,
+        keep_bytes: u64::MAX,
         poll_interval: Duration::from_millis(100),
     }
 }

@@ -22,7 +22,7 @@ use uuid::Uuid;
 
 const MIB: u64 = 1024 * 1024;
 
-async fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
+pub async fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + TEST_TIMEOUT;
     while !condition() {
         assert!(Instant::now() < deadline, "{description}");
@@ -44,13 +44,13 @@ async fn eventually<T, F: Future<Output = Option<T>>>(
     }
 }
 
-fn is_low(handle: &GroupHandle) -> bool {
+pub fn is_low(handle: &GroupHandle) -> bool {
     let alarms = handle.alarms();
     alarms.iter().any(|it| it.kind == AlarmKind::DiskLow)
 }
 
 /// Returns settings for a fake 1 GiB disk whose free space the test controls.
-fn fake_disk(available: &Arc<AtomicU64>) -> DiskSettings {
+pub fn fake_disk(available: &Arc<AtomicU64>) -> DiskSettings {
     let available = available.clone();
     DiskSettings {
         reserve_bytes: Some(100 * MIB),

@@ -1,7 +1,7 @@
 //! Tests that every version opens the data directories of earlier versions without losing data.
 //!
 //! `fixtures/data-7` is in the format of the first release. It has every kind of record that commands can create, in a group that
-//! was recovered once and has removed a manager. `fixtures/data-8` is the same at feature level 11. `fixtures/forming` was
+//! was recovered once and has removed a manager. `fixtures/data-8` is the same at feature level 11, and `data-9` at 12. `fixtures/forming` was
 //! written by the first release's `krakend-cluster-manager`, which exited before raising its group from level 1, and later had a
 //! node reporting for a few seconds. Each format change gets a new directory, and existing ones are never removed or regenerated.
 //! `cargo test -p krakend-raft-tests --test all formats -- --ignored` writes the next one.
@@ -13,14 +13,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::fixture_commands::{self, NODES, record_kind};
+use crate::fixture_commands::{self, NODES};
 use crate::offline::{differing_kinds, records};
 use crate::support::*;
 use krakend_domain::{
     ClusterState, Command, CommandError, EventKind, FEATURE_LEVEL, FleetName, GatewayKind,
     GossipKeyId, NodeId, NodeState, RELEASED_LEVEL, RecordKey, SeatStatus, SecretId,
 };
-use krakend_raft::{ProposeError, recover};
+use krakend_raft::{ManagerIdentity, ProposeError, StatisticsChoice, inspect_data_dir, recover};
 
 /// Record kinds that no numbered fixture has: the first needs 100,000 writes, and the second is migrated when the feature level
 /// is raised.
@@ -158,7 +158,7 @@ fn assert_lifecycles(state: &ClusterState) {
 
 fn kinds(state: &ClusterState) -> BTreeSet<&'static str> {
     let keys = state.records().map(|(key, _)| RecordKey::from_bytes(&key));
-    keys.map(|key| record_kind(&key.unwrap())).collect()
+    keys.map(|key| key.unwrap().kind_name()).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -191,7 +191,7 @@ async fn every_data_directory_of_earlier_versions_opens() {
 /// releases.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_of_a_release_gives_the_state_that_its_program_has_stored() {
-    for name in ["data-7", "data-8", "forming"] {
+    for name in ["data-7", "data-8", "data-9", "forming"] {
         let mut manager = TestManager::new().await;
         copy_dir(&fixture(name), &manager.data_dir());
         let handle = manager.start().await;
@@ -236,6 +236,7 @@ async fn a_group_that_is_held_at_its_level_stores_nothing_that_came_later() {
     for (name, level, newer_steps) in [
         ("data-7", RELEASED_LEVEL, fixture_commands::level_11_steps()),
         ("data-8", 11, fixture_commands::level_12_steps()),
+        ("data-9", 12, fixture_commands::level_13_steps()),
     ] {
         let mut manager = TestManager::new().await;
         copy_dir(&fixture(name), &manager.data_dir());
@@ -290,6 +291,49 @@ async fn a_program_applies_nothing_of_a_level_that_it_does_not_know() {
     }
 }
 
+/// Returns the content of every file below `dir`.
+fn read_files(dir: &Path) -> BTreeSet<(PathBuf, Vec<u8>)> {
+    let mut files = BTreeSet::new();
+    for entry in fs::read_dir(dir).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            files.extend(read_files(&path));
+        } else {
+            files.insert((path.clone(), fs::read(path).unwrap()));
+        }
+    }
+    files
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_data_directory_of_a_newer_level_is_named_and_left_unchanged() {
+    let mut manager = TestManager::new().await;
+    let dir = manager.data_dir();
+    copy_dir(&fixture("data-9"), &dir);
+    let handle = manager.start().await;
+    propose(&handle, Command::Tick).await;
+    assert_eq!(
+        handle.identity().feature_level,
+        None,
+        "0.2.0 still opens it"
+    );
+    propose(&handle, raise_level(FEATURE_LEVEL)).await;
+    manager.shutdown().await;
+    let mut identity = ManagerIdentity::load(&dir).unwrap().unwrap();
+    assert_eq!(identity.feature_level, Some(FEATURE_LEVEL));
+
+    identity.require_feature_level(FEATURE_LEVEL + 1);
+    identity.save(&dir).unwrap();
+    let before = read_files(&dir);
+    let started = manager.try_start().await.unwrap_err().to_string();
+    let inspected = inspect_data_dir(&dir, StatisticsChoice::Keep).await;
+    for error in [started, inspected.unwrap_err().to_string()] {
+        let level = format!("feature level {}", FEATURE_LEVEL + 1);
+        assert!(error.contains(&level), "{error}");
+    }
+    assert!(read_files(&dir) == before);
+}
+
 /// Not a test: writes the next fixture in this version's format.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "writes a fixture"]
@@ -304,9 +348,15 @@ async fn write_the_next_fixture() {
     }
     propose(&handle, raise_level(FEATURE_LEVEL)).await;
     manager.shutdown().await;
-    recover(&manager.data_dir(), group_id, "ann", now_ms())
-        .await
-        .unwrap();
+    recover(
+        &manager.data_dir(),
+        group_id,
+        "ann",
+        now_ms(),
+        StatisticsChoice::Keep,
+    )
+    .await
+    .unwrap();
 
     let handle = manager.start().await;
     handle.form(&[], 1).await.unwrap();
@@ -323,11 +373,13 @@ async fn write_the_next_fixture() {
     for step in steps
         .chain(fixture_commands::level_11_steps())
         .chain(fixture_commands::level_12_steps())
+        .chain(fixture_commands::level_13_steps())
     {
         let state = handle.stale().state;
         let order = state.fleet(&fleet).map(|it| it.generation);
         propose(&handle, step(&state, order.unwrap_or_default())).await;
     }
+    propose(&handle, Command::Tick).await;
     let rejected = handle
         .propose(fixture_commands::rejected_command(), test_deadline())
         .await;

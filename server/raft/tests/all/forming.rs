@@ -182,6 +182,7 @@ async fn a_manager_far_behind_gets_a_snapshot() {
         threshold_bytes: 1,
         interval: Duration::from_secs(3600),
         keep_entries: 5,
+        keep_bytes: u64::MAX,
         poll_interval: Duration::from_millis(100),
     };
     let mut managers = start_group(3, frequent_snapshots).await;

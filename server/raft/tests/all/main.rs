@@ -12,6 +12,7 @@ mod fixture_commands;
 mod formats;
 mod forming;
 mod leader_watch;
+mod log_size;
 mod membership;
 mod metrics;
 mod offline;

@@ -133,17 +133,22 @@ async fn a_newcomer_that_was_removed_before_it_heard_of_its_admission_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_change_of_voters_left_half_done_is_finished_by_the_next_leader() {
+async fn a_promotion_left_uncommitted_is_finished_by_the_next_leader() {
     let (mut first, mut second) = leader_and_learner().await;
     let id = second.handle().identity().manager_id;
-    // With the second manager's disk stalled, the joint membership is appended but not committed.
-    second.fault.stall(true);
     let leader = first.handle();
+    wait_until("the learner has responded", || {
+        let mut members = leader.status().members.into_iter();
+        members.any(|member| member.id == id && member.reachable == Some(true))
+    })
+    .await;
+    // With the second manager's disk stalled, the new membership is appended but not committed.
+    second.fault.stall(true);
     let promoting = tokio::spawn({
         let leader = leader.clone();
         async move { leader.promote(id, test_deadline()).await }
     });
-    wait_until("the joint membership", || leader.status().joint).await;
+    wait_until("the new membership", || is_voter(&leader, id) == Some(true)).await;
     promoting.abort();
     drop(leader);
     first.crash().await;
@@ -155,7 +160,6 @@ async fn a_change_of_voters_left_half_done_is_finished_by_the_next_leader() {
     let index = wait_for_leader(&managers).await;
     let leader = managers[index].handle();
     leader.linearizable(test_deadline()).await.unwrap();
-    assert!(leader.status().joint, "nobody has finished it yet");
     leader.finish_joint().await.unwrap();
     wait_until("both are voters", || {
         let status = leader.status();

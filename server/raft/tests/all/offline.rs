@@ -6,11 +6,11 @@ use std::{
     path::Path,
 };
 
-use crate::{fixture_commands::record_kind, formats, support::*};
+use crate::{formats, support::*};
 use krakend_domain::{ClusterState, Command, EventKind, FEATURE_LEVEL, RecordKey};
 use krakend_raft::{
     BackupContents, FormGroupError, GroupHandle, ManagerNode, OfflineError, RestoreOptions,
-    SnapshotSettings, inspect_data_dir, read_backup, recover, restore,
+    SnapshotSettings, StatisticsChoice, inspect_data_dir, read_backup, recover, restore,
 };
 use uuid::Uuid;
 
@@ -30,7 +30,7 @@ fn back_up(handle: &GroupHandle, file: &Path) -> BackupContents {
     let meta = frozen.meta().expect("a group that has begun");
     let (content, written) = frozen.write(Vec::new(), &meta).unwrap();
     fs::write(file, &content).unwrap();
-    let read = read_backup(file).unwrap();
+    let read = read_backup(file, StatisticsChoice::Keep).unwrap();
     assert_eq!((read.bytes, read.sha256), (written.bytes, written.sha256));
     assert_eq!(read.meta, meta);
     read
@@ -148,7 +148,7 @@ pub fn differing_kinds(
         .iter()
         .filter(|(key, value)| other.get(*key) != Some(value));
     differ
-        .map(|(key, _)| record_kind(&RecordKey::from_bytes(key).unwrap()))
+        .map(|(key, _)| RecordKey::from_bytes(key).unwrap().kind_name())
         .collect()
 }
 
@@ -214,24 +214,37 @@ async fn a_manager_that_lost_its_quorum_recovers_alone_with_everything_in_its_lo
     for manager in &managers {
         wait_applied(&manager.handle(), last).await;
     }
-    let in_use = inspect_data_dir(&managers[2].data_dir()).await.unwrap_err();
+    let in_use = inspect_data_dir(&managers[2].data_dir(), StatisticsChoice::Keep)
+        .await
+        .unwrap_err();
     assert!(matches!(in_use, OfflineError::Lock(_)), "{in_use}");
     for manager in &mut managers {
         manager.crash().await;
     }
     let data_dir = managers[2].data_dir();
     let identity = fs::read(data_dir.join("identity.json")).unwrap();
-    let report = inspect_data_dir(&data_dir).await.unwrap();
+    let report = inspect_data_dir(&data_dir, StatisticsChoice::Keep)
+        .await
+        .unwrap();
     assert_eq!(report.group_id, old);
     assert!(report.last_index >= last);
     assert_eq!(report.dropped_members().count(), 2);
     assert_eq!(register_value(&report.state), Some(31));
-    let other = recover(&data_dir, Uuid::from_u128(9), "ann", now_ms()).await;
+    let other = recover(
+        &data_dir,
+        Uuid::from_u128(9),
+        "ann",
+        now_ms(),
+        StatisticsChoice::Keep,
+    )
+    .await;
     assert!(matches!(other, Err(OfflineError::OtherGroup { .. })));
     let after = fs::read(data_dir.join("identity.json")).unwrap();
     assert_eq!(after, identity, "a refused recovery changes nothing");
 
-    let new_group = recover(&data_dir, old, "ann", now_ms()).await.unwrap();
+    let new_group = recover(&data_dir, old, "ann", now_ms(), StatisticsChoice::Keep)
+        .await
+        .unwrap();
     assert_eq!((new_group.epoch, new_group.former_group_id), (2, old));
     let archive = new_group.archive.expect("the old content is kept");
     assert!(archive.join("log").is_dir() && archive.join("identity.json").is_file());
@@ -298,19 +311,23 @@ async fn a_directory_that_is_in_use_or_in_a_group_takes_no_backup() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_directory_without_a_group_has_nothing_to_recover() {
     let dir = tempfile::tempdir().unwrap();
-    let missing = inspect_data_dir(&dir.path().join("none"))
+    let missing = inspect_data_dir(&dir.path().join("none"), StatisticsChoice::Keep)
         .await
         .unwrap_err();
     assert!(
         matches!(missing, OfflineError::NoDirectory { .. }),
         "{missing}"
     );
-    let empty = inspect_data_dir(dir.path()).await.unwrap_err();
+    let empty = inspect_data_dir(dir.path(), StatisticsChoice::Keep)
+        .await
+        .unwrap_err();
     assert!(matches!(empty, OfflineError::NoGroup { .. }), "{empty}");
     let mut fresh = TestManager::new().await;
     fresh.start().await;
     fresh.crash().await;
-    let fresh = inspect_data_dir(&fresh.data_dir()).await.unwrap_err();
+    let fresh = inspect_data_dir(&fresh.data_dir(), StatisticsChoice::Keep)
+        .await
+        .unwrap_err();
     assert!(matches!(fresh, OfflineError::NoGroup { .. }), "{fresh}");
 }
 
@@ -333,7 +350,9 @@ async fn a_group_recovers_from_its_snapshot_and_the_log_behind_it_more_than_once
     for round in 1..=2u64 {
         let group_id = managers[0].handle().group_id().unwrap();
         managers[0].crash().await;
-        let new_group = recover(&data_dir, group_id, "ann", now_ms()).await.unwrap();
+        let new_group = recover(&data_dir, group_id, "ann", now_ms(), StatisticsChoice::Keep)
+            .await
+            .unwrap();
         assert_eq!(new_group.epoch, round + 1);
         let handle = managers[0].start().await;
         propose(&handle, write(100 + round)).await;

@@ -5,7 +5,7 @@ use std::{fs, io, path::Path};
 
 use serde_json::Value;
 
-use super::{FORMAT, IdentityError, ManagerIdentity};
+use super::{FORMAT_WITH_LEVEL, IdentityError, ManagerIdentity};
 use crate::FileError;
 
 const CHECKSUM: &str = "checksum";
@@ -27,7 +27,9 @@ pub(super) fn decode(path: &Path, content: &[u8]) -> Result<ManagerIdentity, Ide
     let mut value: Value =
         serde_json::from_slice(content).map_err(|error| damaged(error.to_string()))?;
     let format = value.get("format").and_then(Value::as_u64);
-    if let Some(found) = format.filter(|format| *format == 0 || *format > u64::from(FORMAT)) {
+    if let Some(found) =
+        format.filter(|format| *format == 0 || *format > u64::from(FORMAT_WITH_LEVEL))
+    {
         return Err(IdentityError::UnknownFormat {
             path: path.into(),
             found: found.try_into().unwrap_or(u32::MAX),

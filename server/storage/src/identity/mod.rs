@@ -14,8 +14,12 @@ use uuid::Uuid;
 use crate::{FileError, write_atomic};
 
 const FILE: &str = "identity.json";
-/// The current file format. Format 1 had no checksum; such a file is still read, and upgraded immediately.
+/// The format of an identity without a feature level. Format 1 had no checksum; such a file is still read, and upgraded
+/// immediately.
 const FORMAT: u32 = 2;
+/// The format of an identity with a feature level. Releases that know no such field stop at this format, before they open anything
+/// else in the directory.
+const FORMAT_WITH_LEVEL: u32 = 3;
 
 /// Identifies the manager that owns a data directory. Created at the first start and stored permanently.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +40,9 @@ pub struct ManagerIdentity {
     /// it as their replacement.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaces: Vec<GrantMember>,
+    /// The feature level that a program must support to open the directory. See [`Self::require_feature_level`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub feature_level: Option<u32>,
 }
 
 /// Whether a log directory belongs to this identity.
@@ -75,7 +82,7 @@ pub struct GrantMember {
 pub enum IdentityError {
     #[error("{} is damaged: {reason}. Restore it from a backup of this data directory, or move the directory away and let this manager join as a new one", path.display())]
     Damaged { path: PathBuf, reason: String },
-    #[error("{} has format {found}; this program knows format {FORMAT}: use the version that wrote it", path.display())]
+    #[error("{} has format {found}; this program knows up to {FORMAT_WITH_LEVEL}: use the version that wrote it", path.display())]
     UnknownFormat { path: PathBuf, found: u32 },
     #[error(transparent)]
     File(#[from] FileError),
@@ -91,7 +98,14 @@ impl ManagerIdentity {
             group_id: None,
             grant: None,
             replaces: Vec::new(),
+            feature_level: None,
         }
+    }
+
+    /// Makes programs below this feature level refuse the directory, once the identity is saved.
+    pub fn require_feature_level(&mut self, level: u32) {
+        self.format = FORMAT_WITH_LEVEL;
+        self.feature_level = self.feature_level.max(Some(level));
     }
 
     /// Reads the identity of `dir`, or creates one if there is none. If the file is damaged and the manager belongs to a group,
@@ -104,7 +118,7 @@ impl ManagerIdentity {
                 fresh.save(dir)?;
                 return Ok(fresh);
             }
-            Ok(Some(identity)) if identity.format == FORMAT => return Ok(identity),
+            Ok(Some(identity)) if identity.format >= FORMAT => return Ok(identity),
             Ok(Some(mut older)) => {
                 older.format = FORMAT;
                 older.save(dir)?;

@@ -76,10 +76,10 @@ fn an_identity_of_the_first_format_is_read_and_written_anew() {
     assert_eq!(ManagerIdentity::load_or_create(dir.path()).unwrap(), old);
     let written = fs::read_to_string(dir.path().join(FILE)).unwrap();
     assert!(written.contains("checksum"), "{written}");
-    fs::write(dir.path().join(FILE), written.replace(": 2", ": 3")).unwrap();
+    fs::write(dir.path().join(FILE), written.replace(": 2", ": 4")).unwrap();
     let error = ManagerIdentity::load_or_create(dir.path()).unwrap_err();
     assert!(
-        matches!(error, IdentityError::UnknownFormat { found: 3, .. }),
+        matches!(error, IdentityError::UnknownFormat { found: 4, .. }),
         "{error}"
     );
 }

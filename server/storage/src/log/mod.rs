@@ -16,5 +16,5 @@ mod watermark;
 mod writer;
 
 pub use fault::DiskFaultInjector;
-pub use position::{LogPosition, LogRecord, LogSummary, VoteRecord};
+pub use position::{ClosedLogFile, LogPosition, LogRecord, LogSummary, VoteRecord};
 pub use store::{LogSettings, LogStore};

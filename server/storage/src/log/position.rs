@@ -42,7 +42,15 @@ pub struct LogSummary {
     pub vote: Option<VoteRecord>,
     /// Size of all log files, in bytes.
     pub bytes_on_disk: u64,
-    /// The offset of the next record, in bytes since the log was created. It never decreases, except that it is 0 between opening
-    /// and the first write.
+    /// The offset of the next record, in bytes since the log was created. It never decreases.
     pub end_offset: u64,
+    /// The files that are no longer written, oldest first.
+    pub closed_files: Vec<ClosedLogFile>,
+}
+
+/// A complete log file. A purge frees its space only if it includes the file's last entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClosedLogFile {
+    pub last_index: u64,
+    pub bytes: u64,
 }

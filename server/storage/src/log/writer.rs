@@ -11,7 +11,7 @@ use raft_log::{api::raft_log_writer::RaftLogWriter, codeq::Span, types::Segment}
 use tokio::sync::oneshot;
 
 use super::{
-    DiskFaultInjector, LogPosition, LogRecord, LogSettings, LogSummary, VoteRecord,
+    ClosedLogFile, DiskFaultInjector, LogPosition, LogRecord, LogSettings, LogSummary, VoteRecord,
     engine::{EntryPayload, FsyncCallback, LogEngine},
     shared_log::SharedRaftLog,
     stall_tracker::DiskStallTracker,
@@ -300,13 +300,19 @@ impl LogWriter {
     fn summary(&self) -> LogSummary {
         let state = self.engine.log_state();
         let position = |id: Option<&(u64, u64)>| id.map(|id| LogPosition::from(*id));
+        let files = self.engine.stat();
+        let closed_files = files.closed_chunks.iter().map(|file| ClosedLogFile {
+            last_index: file.log_state.last().map_or(0, |id| id.1),
+            bytes: file.size,
+        });
         LogSummary {
             last: position(state.last()),
             purged: position(state.purged()),
             committed: position(state.committed()),
             vote: state.vote().cloned(),
             bytes_on_disk: self.engine.on_disk_size(),
-            end_offset: self.end_offset,
+            end_offset: files.open_chunk.global_end,
+            closed_files: closed_files.collect(),
         }
     }
 

@@ -183,6 +183,23 @@ impl SnapshotFiles {
         Ok(quarantined)
     }
 
+    /// Deletes every snapshot but the newest intact one, to free disk space.
+    pub fn remove_older(&self) -> Result<(), SnapshotError> {
+        if self.list()?.len() < 2 {
+            return Ok(());
+        }
+        let Some(newest) = self.newest_verified(drop)? else {
+            return Ok(());
+        };
+        for file in self.list()? {
+            if file.position.index < newest.position.index {
+                ignore_not_found(fs::remove_file(&file.path))
+                    .map_err(FileError::of("remove", &file.path))?;
+            }
+        }
+        Ok(())
+    }
+
     /// The newest snapshot.
     pub fn newest(&self) -> Result<Option<SnapshotFile>, SnapshotError> {
         Ok(self.list()?.into_iter().next())

@@ -22,7 +22,7 @@ use std::{
     },
 };
 
-use crate::{DiskSpace, FileError, StateStoreError, failpoint, record};
+use crate::{DiskSpace, FileError, StateStoreError, directory_bytes, failpoint, record};
 use batch_builder::StateBatchBuilder;
 use bulk_write::write_chunks;
 use engine::SledEngine;
@@ -36,6 +36,14 @@ const FINGERPRINT_KEY: &[u8] = b"t";
 
 /// The disk space that must remain free for other writers after the store is rewritten.
 const REPLACE_HEADROOM_BYTES: u64 = 2 * 1024 * 1024;
+
+/// A write is split into batches of this size, because sled holds several copies of a batch in memory.
+const MAX_BATCH_BYTES: usize = 16 * 1024 * 1024;
+/// The store is bloated if its files exceed this multiple of its records by [`MIN_BLOATED_BYTES`], or on a small disk by its size
+/// divided by [`BLOAT_DISK_DIVISOR`].
+const MAX_SPACE_FACTOR: u64 = 3;
+const MIN_BLOATED_BYTES: u64 = 64 * 1024 * 1024;
+const BLOAT_DISK_DIVISOR: u64 = 8;
 
 /// A record to be written (`Some`) or deleted (`None`).
 pub type RecordChange = (Vec<u8>, Option<Vec<u8>>);
@@ -90,29 +98,57 @@ impl StateStore {
         Ok((store, restored))
     }
 
-    /// Writes the changes and the log position (`meta`) as one atomic batch. It is not durable on return, and need not be. After
-    /// an error, only [`Self::replace`] makes the store usable again.
+    /// Writes the changes and the log position (`meta`). They are not durable on return, and need not be. After an error, only
+    /// [`Self::replace`] makes the store usable again.
+    ///
+    /// The write is one atomic batch unless it is very large. Then it is split to save memory, and an interruption makes the store
+    /// fail to open.
     pub fn write(
         &self,
         meta: &[u8],
         changes: impl IntoIterator<Item = RecordChange>,
     ) -> Result<(), StateStoreError> {
         let EngineAndIndex { engine, index } = &mut *self.lock();
-        let mut builder = StateBatchBuilder::begin(index);
-        for (key, value) in changes {
-            builder.add_change(&key, value.as_deref());
+        let mut changes = changes.into_iter().peekable();
+        loop {
+            let mut builder = StateBatchBuilder::begin(index);
+            while builder.io_bytes() < MAX_BATCH_BYTES
+                && let Some((key, value)) = changes.next()
+            {
+                builder.add_change(&key, value.as_deref());
+            }
+            let db = engine.db().map_err(|error| open_error(&self.dir, error))?;
+            builder
+                .compact_packs(db)
+                .map_err(|reason| self.write_error(&reason))?;
+            let io_bytes = builder.io_bytes();
+            let mut batch = builder.finish();
+            let is_last = changes.peek().is_none();
+            if is_last {
+                self.apply(engine, batch, meta, index)?;
+            } else {
+                batch.remove(META_KEY);
+                engine
+                    .write(batch)
+                    .map_err(|error| self.write_error(&error))?;
+            }
+            catch_engine_panic(&self.dir, || {
+                let counted = engine.count_batch_io(io_bytes);
+                counted.map_err(|error| open_error(&self.dir, error))
+            })?;
+            if is_last {
+                return Ok(());
+            }
         }
-        let db = engine.db().map_err(|error| open_error(&self.dir, error))?;
-        builder
-            .compact_packs(db)
-            .map_err(|reason| self.write_error(&reason))?;
-        let io_bytes = builder.io_bytes();
-        let batch = builder.finish();
-        self.apply(engine, batch, meta, index)?;
-        catch_engine_panic(&self.dir, || {
-            let io_bytes = engine.count_batch_io(io_bytes);
-            io_bytes.map_err(|error| open_error(&self.dir, error))
-        })
+    }
+
+    /// Whether the files are so much larger than the records that [`Self::replace`] is worthwhile. sled reuses free space, but
+    /// rarely returns it.
+    pub fn is_bloated(&self) -> bool {
+        let disk_bytes = DiskSpace::of(&self.dir).map_or(u64::MAX, |space| space.total);
+        let slack_bytes = MIN_BLOATED_BYTES.min(disk_bytes / BLOAT_DISK_DIVISOR);
+        let max_bytes = self.bytes.load(Ordering::Relaxed) * MAX_SPACE_FACTOR + slack_bytes;
+        directory_bytes(&self.dir) > max_bytes
     }
 
     /// Replaces the whole content in several batches, for example after a snapshot is installed. If this is interrupted, the
@@ -134,8 +170,11 @@ impl StateStore {
     }
 
     /// Returns a message if [`Self::replace`] should wait because it would use disk space that the log needs. The old content is
-    /// about as large as the new, and is deleted first.
+    /// deleted first, so replacing a bloated store frees space.
     pub fn replace_space_shortage(&self) -> Option<String> {
+        if self.is_bloated() {
+            return None;
+        }
         let parent = self.dir.parent()?;
         let available = DiskSpace::of(parent).ok()?.available;
         let required = self.bytes.load(Ordering::Relaxed) + REPLACE_HEADROOM_BYTES;

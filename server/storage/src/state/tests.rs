@@ -98,6 +98,23 @@ fn an_interrupted_replacement_never_loads_as_a_partial_state() {
 }
 
 #[test]
+fn an_interrupted_large_write_never_loads_as_a_partial_state() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, _) = open(dir.path()).unwrap();
+    store.write(b"old", [(vec![0], Some(vec![0]))]).unwrap();
+    let changes = (1..=5_u8).map(|key| {
+        if key == 5 {
+            std::panic::resume_unwind(Box::new("interrupted after the first batch"));
+        }
+        (vec![key], Some(vec![key; MAX_BATCH_BYTES / 2]))
+    });
+    catch_unwind(AssertUnwindSafe(|| store.write(b"new", changes))).unwrap_err();
+    drop(store);
+    let error = open(dir.path()).map(drop).unwrap_err();
+    assert!(error.to_string().contains("position is missing"), "{error}");
+}
+
+#[test]
 fn a_damaged_record_is_named() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = open(dir.path()).unwrap();

@@ -30,6 +30,7 @@ pub(crate) fn status() -> GroupStatus {
         incidents: Vec::new(),
         health: None,
         last_backup: None,
+        budget: None,
         now: "2026-11-17T13:32:08Z".to_owned(),
         version: "0.1.0".to_owned(),
     }

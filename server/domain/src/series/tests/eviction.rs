@@ -36,7 +36,7 @@ fn tier_bytes(group: &TestCluster, tier: WindowTier) -> u64 {
 
 #[test]
 fn yesterdays_minutes_go_before_any_hour_and_the_day_is_answered_from_hours() {
-    let mut group = TestCluster::bootstrapped();
+    let mut group = TestCluster::at_level(12);
     for _ in 0..DAYS * 24 {
         group.record(1, group.now, many_endpoints());
         group.advance(HOUR_MS);
@@ -73,7 +73,7 @@ fn yesterdays_minutes_go_before_any_hour_and_the_day_is_answered_from_hours() {
 
 #[test]
 fn hours_go_when_only_the_newest_minutes_are_left_and_the_total_stays() {
-    let mut group = TestCluster::bootstrapped();
+    let mut group = TestCluster::at_level(12);
     for _ in 0..DAYS * 24 {
         group.record(1, group.now, many_endpoints());
         group.advance(HOUR_MS);
@@ -85,6 +85,34 @@ fn hours_go_when_only_the_newest_minutes_are_left_and_the_total_stays() {
     assert_eq!(oldest(&group, WindowTier::FleetMinute), Some(newest));
     assert_eq!(oldest(&group, WindowTier::NodeDetail), Some(newest));
     assert!(oldest(&group, WindowTier::FleetHour).is_some_and(|hour| hour > START_MS));
+    assert!(tier_bytes(&group, WindowTier::FleetTotal) > 0);
+}
+
+#[test]
+fn old_history_goes_first_and_what_rollouts_and_alarms_read_goes_last() {
+    let mut group = TestCluster::bootstrapped();
+    for _ in 0..9 * 24 * 2 {
+        group.record(1, group.now, one_endpoint("/a", 1));
+        group.now += 30 * MINUTE_MS;
+        group.apply(Command::Tick);
+    }
+    // Evict one window at a time, and note how far back hours and minutes reach whenever the other tier takes over.
+    let age_h = |group: &TestCluster, tier| {
+        oldest(group, tier).map_or(0, |start_ms| (group.now - start_ms) / HOUR_MS)
+    };
+    let mut reaches = Vec::new();
+    while group.state.series_count() > 1 {
+        group.state.series_meta.max_bytes = group.state.series_bytes() - 1;
+        assert!(group.state.has_windows_to_evict());
+        group.apply(Command::Tick);
+        reaches.push((
+            age_h(&group, WindowTier::FleetHour),
+            age_h(&group, WindowTier::FleetMinute),
+        ));
+    }
+    for reach in [(7 * 24, 24), (7 * 24, 2), (25, 2), (25, 0)] {
+        assert!(reaches.contains(&reach), "{reach:?} is not in {reaches:?}");
+    }
     assert!(tier_bytes(&group, WindowTier::FleetTotal) > 0);
 }
 

@@ -21,7 +21,13 @@ use uuid::Uuid;
 
 use super::{ApiContext, handlers::secret};
 use crate::{
-    alarm::ActiveAlarm, alarm::AlarmReport, backups, clock, control, epoch, group_metrics,
+    alarm::ActiveAlarm,
+    alarm::AlarmReport,
+    backups, budget, clock, control, epoch,
+    group_metrics::{
+        self,
+        alarm::{FLEET_MISSING, NO_SEAT},
+    },
     incidents::IncidentView,
 };
 
@@ -66,6 +72,7 @@ pub fn all_alarms(api: &ApiContext, view: &StateView) -> Vec<ActiveAlarm> {
     // Without a leader, no node can deliver statistics.
     let health = health::alarms(api, state).into_iter();
     alarms.extend(health.filter(|it| view.leader.is_some() || it.kind() != "statistics-silent"));
+    alarms.extend(budget::alarms(state, clock::group_time_ms(state)));
     alarms.extend(clock_problems::alarms(api, view));
     alarms.extend(crate::licensing::alarms(&api.licensing, view));
     alarms.extend(gossip_blocked_alarm(&view.state));
@@ -140,7 +147,8 @@ fn with_manager_names(
             if manager.voter && alarm.kind == AlarmKind::DiskLow.as_str() {
                 low_disks.push((alarm.since_ms, manager.name.as_str()));
             }
-            alarms.push(if alarm.kind == group_metrics::alarm::NO_SEAT {
+            let is_about_nodes = [NO_SEAT, FLEET_MISSING].contains(&alarm.kind.as_str());
+            alarms.push(if is_about_nodes {
                 ActiveAlarm::new(&alarm.kind, alarm.since_ms, &alarm.message)
             } else {
                 let description = format!("{}: {}", manager.name, alarm.message);

@@ -270,6 +270,7 @@ pub fn group_status(api: &ApiContext, view: &StateView, status: &GroupStatus) ->
         alarms: report.alarms.iter().map(|it| it.to_api()).collect(),
         incidents: alarms::incident_view_of(view, report).open(),
         last_backup: backups::last_backup(&view.state),
+        budget: Some(crate::budget::to_api(&view.state)),
         now: clock::rfc3339(clock::now_ms()),
         version: env!("CARGO_PKG_VERSION").into(),
     };

@@ -4,6 +4,7 @@ pub mod access;
 mod apply_steps;
 pub mod assets;
 pub mod audit;
+pub mod budget;
 pub mod bundles;
 pub mod clock;
 pub mod configuration;

@@ -21,15 +21,14 @@ use krakend_raft::{BackupMeta, BackupSource, WrittenBackup};
 use tokio::sync::Semaphore;
 use tokio_util::io::ReaderStream;
 
-use crate::{
-    headroom::{DiskHeadroom, SpaceCheckedWriter},
-    http::{
-        ApiContext,
-        auth::access::RequireAdmin,
-        openapi::common,
-        problem::ApiError,
-        read::{ReadOptions, read_state},
-    },
+use krakend_storage::{DiskHeadroom, SpaceCheckedWriter};
+
+use crate::http::{
+    ApiContext,
+    auth::access::RequireAdmin,
+    openapi::common,
+    problem::ApiError,
+    read::{ReadOptions, read_state},
 };
 
 /// Limits concurrent backups across all callers, because each needs a temporary file of its full size.
@@ -164,7 +163,7 @@ fn response_headers(spooled: &SpooledBackup, api: &ApiContext) -> Result<HeaderM
             header::CONTENT_DISPOSITION,
             format!(
                 "attachment; filename=\"{}\"",
-                crate::backups::file_name(meta)
+                krakend_raft::backup_file_name(meta)
             ),
         ),
         (

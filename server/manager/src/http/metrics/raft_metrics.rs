@@ -39,6 +39,7 @@ pub fn register(api: &ApiContext, view: &StateView, registry: &mut Registry) {
         api.group.state_bytes(),
     );
     register_disk_metrics(&api.group.disk(), registry);
+    register_memory_metrics(api, view, registry);
     let changes: Counter = Counter::default();
     changes.inc_by(api.group.leader_changes());
     registry.register(
@@ -144,6 +145,36 @@ fn register_member_metrics(status: &GroupStatus, registry: &mut Registry) {
     );
 }
 
+fn register_memory_metrics(api: &ApiContext, view: &StateView, registry: &mut Registry) {
+    let budget = view.state.budget();
+    for (name, help, bytes) in [
+        (
+            "memory_resident_bytes",
+            "Resident memory of this manager",
+            krakend_allocator::resident_bytes(),
+        ),
+        (
+            "memory_limit_bytes",
+            "Memory that this manager may use",
+            Some(api.settings.memory_limit_bytes),
+        ),
+        (
+            "state_budget_bytes",
+            "Size of the whole state that every voter can hold",
+            budget.map(|budget| budget.state_bytes),
+        ),
+        (
+            "state_other_bytes",
+            "Estimated memory of all records except statistics",
+            budget.map(|budget| budget.other_bytes),
+        ),
+    ] {
+        if let Some(bytes) = bytes {
+            register_gauge(registry, name, help, bytes);
+        }
+    }
+}
+
 /// Registers the disk metrics. Unknown values are omitted, because 0 would look like a full disk.
 fn register_disk_metrics(metrics: &DiskStats, registry: &mut Registry) {
     if let Some(available) = metrics.available_bytes {
@@ -153,6 +184,22 @@ fn register_disk_metrics(metrics: &DiskStats, registry: &mut Registry) {
             "Room on the disk where the data directory lies",
             available,
         );
+        let usage = metrics.usage;
+        for (name, help, bytes) in [
+            ("raft_log_bytes", "Disk space of the log", usage.log_bytes),
+            (
+                "raft_state_disk_bytes",
+                "Disk space of the applied state",
+                usage.state_bytes,
+            ),
+            (
+                "raft_snapshots_disk_bytes",
+                "Disk space of all snapshot files",
+                usage.snapshot_bytes,
+            ),
+        ] {
+            register_gauge(registry, name, help, bytes);
+        }
     }
     let Some(snapshot) = metrics.snapshot else {
         return;

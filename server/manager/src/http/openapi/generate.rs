@@ -6,7 +6,7 @@ use utoipa::OpenApi;
 use super::{rules, schemas};
 use crate::http::{
     handlers::{
-        access, audit, bundles, clock, configuration, cookie, difference, discovery,
+        access, audit, budget, bundles, clock, configuration, cookie, difference, discovery,
         embedded_features, events, feature_level, fleets, format, group, incidents, join_tokens,
         keyring, licensing, managers, measurements, nodes, notifications, operations, requests,
         restart, rollout, secret, snapshot, staged, statistics, timeline, tokens,
@@ -35,6 +35,8 @@ use crate::http::{
         bundles::export,
         bundles::render,
         bundles::store,
+        budget::confirm,
+        budget::show,
         clock::confirm,
         clock::reset,
         clock::show,

@@ -64,10 +64,11 @@ async fn every_route_is_described_with_each_of_its_methods() {
 
 /// Operations that change nothing in this test: browser sign-in and sign-out, read-only requests with a body, and writes that are
 /// no-ops in a new group.
-const UNAUDITED_OPERATIONS: [&str; 12] = [
+const UNAUDITED_OPERATIONS: [&str; 13] = [
     "delete_license",
     "delete_session",
     "diff_document",
+    "post_budget_confirm",
     "post_feature_level",
     "post_fleets_fleet_check",
     "post_keyring_key_use",

@@ -4,10 +4,7 @@ use krakend_domain::LogEntry;
 use krakend_storage::LogPosition;
 
 use super::*;
-use crate::store::{footprint, state_hash};
-
-#[path = "../../../tests/all/support/small_disk.rs"]
-mod small_disk;
+use crate::store::{footprint, small_disk, state_hash};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -28,7 +25,7 @@ fn apply(shared: &SharedAppliedState, write_behind: &WriteBehind, index: u64) {
     current.unwritten.extend(outcome.changed);
     current.unwritten.is_dirty = true;
     drop(current);
-    write_behind.wake();
+    write_behind.record_applied(0);
 }
 
 fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {

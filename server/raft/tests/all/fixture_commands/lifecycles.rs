@@ -1,10 +1,11 @@
 //! Fixture steps that create and remove versions, fleets and nodes.
 
 use krakend_domain::{
-    AccessChange, AccessCommand, ApiKeyUsage, Command, DestinationConfig, Digest, FleetName,
-    GatewayKind, IncidentCommand, IncidentKey, IncidentObservation, IncidentSeverity,
-    IncidentSubject, IncidentValue, JoinTokenRecord, NewApiKey, NodeId, NotificationCommand,
-    NotificationFormat, SecretText, VersionPublication,
+    AccessChange, AccessCommand, ApiKeyUsage, Bottleneck, Command, CompactSample,
+    DestinationConfig, Digest, FleetName, GatewayKind, HOUR_MS, IncidentCommand, IncidentKey,
+    IncidentObservation, IncidentSeverity, IncidentSubject, IncidentValue, JoinTokenRecord,
+    ManagerResource, NewApiKey, NodeId, NotificationCommand, NotificationFormat, SampleStreamId,
+    SecretText, StateBudget, StatisticsSample, VersionPublication,
 };
 use uuid::Uuid;
 
@@ -252,6 +253,44 @@ pub fn level_12_steps() -> Vec<FixtureStep> {
             expires_ms: None,
         }),
     ]
+}
+
+/// The commands that feature level 13 adds. The next tick closes the windows of the late sample.
+pub fn level_13_steps() -> Vec<FixtureStep> {
+    let Command::RecordStatistics {
+        node_id, samples, ..
+    } = sample(1)
+    else {
+        unreachable!("`sample` records statistics");
+    };
+    let late = samples.into_iter().map(|sample| StatisticsSample {
+        start_ms: sample.start_ms - 3 * HOUR_MS,
+        end_ms: sample.end_ms - 3 * HOUR_MS,
+        ..sample
+    });
+    let statistics_bytes = 100 << 20;
+    let budget = StateBudget {
+        state_bytes: 160 << 20,
+        bottleneck: Bottleneck {
+            manager: "first".into(),
+            resource: ManagerResource::Memory,
+            bytes: 512 << 20,
+        },
+        other_bytes: 0,
+        statistics_bytes,
+        is_configured: true,
+        is_full: false,
+    };
+    let commands = [
+        Command::RecordSamples {
+            node_id,
+            stream: SampleStreamId(Uuid::from_u128(13)),
+            samples: late.map(|sample| CompactSample::from(&sample)).collect(),
+        },
+        Command::SetBudget(Box::new(budget)),
+        Command::ConfirmBudget { statistics_bytes },
+    ];
+    commands.into_iter().map(fixed_step).collect()
 }
 
 fn access_step(change: AccessChange) -> FixtureStep {

@@ -6,14 +6,14 @@ use krakend_domain::{
     AuditActor, AuditChannel, BackendSample, BackupReport, ClusterState, Command, Digest,
     EndpointSample, FileDrift, FleetName, GatewayKind, GossipKeyId, GossipKeyRecord, JoinRole,
     JoinTokenRecord, LatencySketch, LicenseClaims, LicenseRecord, ManagerId, ManagerRecord,
-    NodeCertificateInfo, NodeId, NodeRegistration, NodeState, RecordKey, SampleStreamId, SecretId,
+    NodeCertificateInfo, NodeId, NodeRegistration, NodeState, SampleStreamId, SecretId,
     StatisticsSample, TokenRecord, TokenRole, TokenScope, UploadChunk, VersionPublication,
 };
 use uuid::Uuid;
 
 use crate::support::now_ms;
 pub use lifecycles::{
-    EMPTY_FLEET, REMOVED_FLEET, level_11_steps, level_12_steps, rejected_command,
+    EMPTY_FLEET, REMOVED_FLEET, level_11_steps, level_12_steps, level_13_steps, rejected_command,
 };
 
 /// The ids of an active node, a node that is down, and a node that was stopped.
@@ -27,68 +27,6 @@ const REMOVED_MANAGER: &str = "departed";
 
 /// Builds a command from the current state and the generation of the fleet's order.
 pub type FixtureStep = Box<dyn Fn(&ClusterState, u64) -> Command + Send>;
-
-/// Returns a readable name for the kind of a record.
-pub fn record_kind(key: &RecordKey) -> &'static str {
-    match key {
-        RecordKey::Meta => "meta",
-        RecordKey::Manager(_) => "manager",
-        RecordKey::Node(_) => "node",
-        RecordKey::Recent(_) => "recent samples",
-        RecordKey::Fleet(_) => "fleet",
-        RecordKey::Version(..) => "version",
-        RecordKey::License => "licence",
-        RecordKey::Token(_) => "token",
-        RecordKey::JoinToken(_) => "join token",
-        RecordKey::Window(_) => "minute of a group that forms",
-        RecordKey::Event(..) => "event",
-        RecordKey::Idempotency(_) => "idempotency key",
-        RecordKey::IdempotencyAge(..) => "idempotency age",
-        RecordKey::Lineage => "lineage",
-        RecordKey::Backup => "backup",
-        RecordKey::Clock => "clock",
-        RecordKey::Changes => "changes",
-        RecordKey::StagedBody(_) => "staged body",
-        RecordKey::StagedChunk(..) => "staged chunk",
-        RecordKey::Secret => "secret",
-        RecordKey::Certificate(_) => "certificate",
-        RecordKey::LicenseNotes => "licence notes",
-        RecordKey::NodeNote(_) => "node note",
-        RecordKey::Keyring => "key ring",
-        RecordKey::KeyringHeld(_) => "key ring held",
-        RecordKey::Series(_) => "window",
-        RecordKey::SeriesMeta => "statistics",
-        RecordKey::MetricsAddress(_) => "metrics address",
-        RecordKey::Audit(_) => "audit",
-        RecordKey::AuditAnchor => "audit anchor",
-        RecordKey::TokenScope(_) => "token scope",
-        RecordKey::Drain(_) => "drain",
-        RecordKey::Drift(_) => "drift",
-        RecordKey::RemovedManagers => "removed managers",
-        RecordKey::NodeMove(_) => "node move",
-        RecordKey::FormerNode(_) => "former node",
-        RecordKey::FleetGateway(_) => "fleet's gateway",
-        RecordKey::Troubles => "troubles",
-        RecordKey::Policy(_) => "policy",
-        RecordKey::Freeze(_) => "freeze",
-        RecordKey::Orders(_) => "orders",
-        RecordKey::Rollout(..) => "rollout",
-        RecordKey::Labels(_) => "labels",
-        RecordKey::File(..) => "file",
-        RecordKey::Bundle(..) => "bundle",
-        RecordKey::NodeProfile(_) => "node profile",
-        RecordKey::RevokedNode(_) => "revoked node",
-        RecordKey::FleetJudge(_) => "fleet's judge",
-        RecordKey::RolloutJudge(..) => "rollout's judge",
-        RecordKey::VersionHistory(..) => "version history",
-        RecordKey::Incident(_) => "incident",
-        RecordKey::Silences => "silences",
-        RecordKey::Destination(_) => "destination",
-        RecordKey::AccessList(_) => "access list",
-        RecordKey::AccessEntry(..) => "access entry",
-        RecordKey::ApiKeyUsage(..) => "usage of a key",
-    }
-}
 
 /// Returns the record kinds that a binary of this feature level can read.
 pub fn kinds_at_level(level: u32) -> Vec<&'static str> {
@@ -150,6 +88,9 @@ pub fn kinds_at_level(level: u32) -> Vec<&'static str> {
             "access entry",
             "usage of a key",
         ]);
+    }
+    if level >= 13 {
+        kinds.extend(["closed windows", "budget"]);
     }
     kinds
 }

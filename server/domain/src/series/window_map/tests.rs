@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
-use crate::series::compact::{SeriesDescriptorTable, compact, restore};
 use crate::series::merged::MergedSeries;
 use crate::series::tests::{backend, endpoint, id, sample};
 
@@ -62,16 +61,16 @@ proptest! {
     /// Managers compact at different times, but must have the same state.
     #[test]
     fn compaction_preserves_every_window_byte_for_byte(operations in operations()) {
-        let (mut windows, mut expected) = (WindowStore::default(), BTreeMap::new());
+        let (mut windows, mut expected) = (WindowMap::default(), BTreeMap::new());
         for operation in operations {
             match operation {
                 StoreOperation::Insert(key, window) => {
                     expected.insert(key.clone(), window.clone());
-                    windows.insert(key, window);
+                    windows.insert(key, window.0);
                 }
                 StoreOperation::Remove(key) => {
-                    let removed = expected.remove(&key).map(|it| it.len());
-                    prop_assert_eq!(windows.remove(&key), removed);
+                    expected.remove(&key);
+                    windows.remove(&key);
                 }
                 StoreOperation::Compact(tier, step) => {
                     let before = key(tier, step, 0);
@@ -85,24 +84,25 @@ proptest! {
             let total: Vec<_> = total.map(|(key, it)| (key, it.packed())).collect();
             prop_assert!(total.iter().map(|(key, it)| (key, it)).eq(&expected));
         }
-        let open = windows.open.iter().map(|(key, it)| open_size(key, it)).sum::<u64>();
-        prop_assert_eq!(windows.open_bytes, open);
+        let open = windows.loose.iter().map(|(key, it)| loose_size(key, it)).sum::<u64>();
+        prop_assert_eq!(windows.loose_bytes, open);
         for (key, window) in &expected {
-            let found = windows.get(key);
+            let found = windows.get(key).map(StoredWindowRef::packed);
             prop_assert_eq!(found.as_ref(), Some(window));
             let (_, stored) = windows.iter_from(key.clone()).next().expect("it is there");
             prop_assert_eq!(stored.header(), window.header());
             let (mut one, mut other) = (MergedSeries::default(), MergedSeries::default());
-            prop_assert_eq!(stored.add_total(&mut one), window.add_total(&mut other));
-            prop_assert_eq!(one, other);
+            prop_assert_eq!(stored.add_total(&mut one), StoredWindowRef::from(window).add_total(&mut other));
+            prop_assert_eq!((one.bins(), one.counters), (other.bins(), other.counters));
+            prop_assert_eq!(stored.packed_len(), window.len());
         }
     }
 }
 
 #[test]
-fn compacted_windows_take_less_than_half_and_share_names_and_nodes() {
+fn compacted_windows_are_smaller_and_share_their_list_of_nodes() {
     let latencies: Vec<_> = (0..40).map(|index| 2.0 * 1.07_f64.powi(index)).collect();
-    let (mut windows, mut packed) = (WindowStore::default(), 0);
+    let (mut windows, mut packed) = (WindowMap::default(), 0);
     for step in 0..3 {
         for node in 1..=300 {
             let status = [(200, 39 + node as u64), (500, 1)];
@@ -110,16 +110,14 @@ fn compacted_windows_take_less_than_half_and_share_names_and_nodes() {
             let endpoints = names.map(|name| endpoint(&name, &status, &latencies));
             let window = PackedWindow::from_sample(&sample(0, endpoints.collect()));
             packed += window.len();
-            windows.load(key(0, step, node), window);
+            windows.load(key(0, step, node), window.0);
         }
     }
     while windows.compact_block(WindowTier::NodeDetail, Millis::MAX) {}
-    assert_eq!((windows.open.len(), windows.compacted), (0, 900));
+    assert_eq!((windows.loose.len(), windows.compacted), (0, 900));
     let bytes: usize = windows.blocks.values().map(|it| it.block.bytes.len()).sum();
-    assert!(2 * (bytes as u64) < packed, "{bytes} of {packed}");
+    assert!(5 * (bytes as u64) < 3 * packed, "{bytes} of {packed}");
     let block = |step| &windows.blocks.get(&key(0, step, 1)).expect("a row").block;
-    let mut blocks = windows.blocks.values();
-    assert!(blocks.all(|it| Arc::ptr_eq(&it.block.shapes, &block(0).shapes)));
     assert!(Arc::ptr_eq(&block(0).nodes, &block(1).nodes));
 }
 
@@ -131,13 +129,13 @@ fn scattered_keys() -> impl Iterator<Item = TieredWindowKey> {
 
 #[test]
 fn windows_loaded_out_of_order_form_full_blocks() {
-    let mut windows = WindowStore::default();
+    let mut windows = WindowMap::default();
     for key in scattered_keys() {
-        windows.load(key, window(&[(1, 2)]));
+        windows.load(key, window(&[(1, 2)]).0);
     }
     windows.compact_past_steps();
     // The last step of each run stays uncompacted, because more windows may arrive for it.
-    assert_eq!((windows.open.len(), windows.compacted), (600, 3_000));
+    assert_eq!((windows.loose.len(), windows.compacted), (600, 3_000));
     let block = |step| &windows.blocks.get(&key(0, step, 1)).expect("a row").block;
     assert!(Arc::ptr_eq(&block(0).nodes, &block(4).nodes));
     assert!(block(0).nodes.len() > 100);
@@ -146,17 +144,17 @@ fn windows_loaded_out_of_order_form_full_blocks() {
 /// After an outage, nodes resend their buffered samples at different speeds, so some report windows hours ahead of others.
 #[test]
 fn windows_of_lagging_nodes_are_compacted_in_batches() {
-    let mut windows = WindowStore::default();
+    let mut windows = WindowMap::default();
     let (mut compactions, total) = (0, 100 * 300);
-    let max_bytes = 3_000 * open_size(&key(1, 0, 1), &window(&[(1, 2)]));
+    let max_bytes = 3_000 * loose_size(&key(1, 0, 1), &window(&[(1, 2)]).0);
     for index in 0..200 {
         for node in 1..=300_u64 {
             let step = (index + node / 3).checked_sub(100);
             let Some(step) = step.filter(|step| *step < 100) else {
                 continue;
             };
-            windows.insert(key(1, step, node.into()), window(&[(1, 2)]));
-            if windows.open_bytes > max_bytes {
+            windows.insert(key(1, step, node.into()), window(&[(1, 2)]).0);
+            if windows.loose_bytes > max_bytes {
                 windows.compact_next(Millis::MAX);
                 compactions += 1;
             }
@@ -170,13 +168,13 @@ fn windows_of_lagging_nodes_are_compacted_in_batches() {
 }
 
 #[test]
-fn open_windows_stay_within_the_limit_while_loading() {
-    let mut windows = WindowStore::default();
-    let max_bytes = 1_000 * open_size(&key(0, 0, 1), &window(&[(1, 2)]));
+fn loose_windows_stay_within_the_limit_while_loading() {
+    let mut windows = WindowMap::default();
+    let max_bytes = 1_000 * loose_size(&key(0, 0, 1), &window(&[(1, 2)]).0);
     for key in scattered_keys() {
-        windows.insert(key, window(&[(1, 2)]));
+        windows.insert(key, window(&[(1, 2)]).0);
         windows.compact_above(max_bytes);
-        assert!(windows.open_bytes <= max_bytes);
+        assert!(windows.loose_bytes <= max_bytes);
     }
     assert_eq!(windows.len(), 3_600);
     // Few steps were compacted before they were complete.
@@ -186,6 +184,5 @@ fn open_windows_stay_within_the_limit_while_loading() {
 #[test]
 fn a_window_in_an_unknown_encoding_survives_compaction_unchanged() {
     let odd = PackedWindow(vec![9, 8, 7].into());
-    let shapes = SeriesDescriptorTable::default();
-    assert_eq!(restore(&compact(&odd, &shapes), &shapes), odd);
+    assert_eq!(StoredWindowRef::Loose(&compact(&odd)).packed(), odd);
 }

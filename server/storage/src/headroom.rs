@@ -6,13 +6,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use krakend_storage::DiskSpace;
+use crate::DiskSpace;
 
 const MIB: u64 = 1024 * 1024;
 /// Number of bytes written between two checks of the free disk space.
 const CHECK_INTERVAL_BYTES: u64 = 4 * MIB;
 
 /// Limits the space that a backup may use on the Raft log's disk, because a manager exits when its log runs out of space.
+#[derive(Clone, Debug)]
 pub struct DiskHeadroom {
     dir: PathBuf,
     /// Number of bytes that must stay free.

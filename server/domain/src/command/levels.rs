@@ -1,0 +1,70 @@
+//! The feature level that each command needs.
+
+use super::Command;
+use crate::{
+    ACCESS_LEVEL, ALARM_EVENT_LEVEL, BUDGET_LEVEL, INCIDENT_LEVEL, JUDGE_LEVEL, PROFILE_LEVEL,
+    RELEASED_LEVEL, ROLLOUT_LEVEL, RolloutPolicy,
+};
+
+impl Command {
+    /// The lowest feature level at which every voter can apply this command. A leader does not propose the command below that
+    /// level.
+    pub fn needs_level(&self) -> u32 {
+        match self {
+            Self::SetNodeProfile { .. }
+            | Self::RegisterNodeWith { .. }
+            | Self::RevokeNode { .. }
+            | Self::ReportRefusedEnrollment { .. } => PROFILE_LEVEL,
+            Self::WithJudgeOptions { .. }
+            | Self::SetJudgeSettings { .. }
+            | Self::SetExternalCheck { .. }
+            | Self::RetryRollout(_) => JUDGE_LEVEL,
+            Self::Incident(_) | Self::Notification(_) => INCIDENT_LEVEL,
+            Self::Access(_) => ACCESS_LEVEL,
+            Self::RecordSamples { .. } | Self::SetBudget(_) | Self::ConfirmBudget { .. } => {
+                BUDGET_LEVEL
+            }
+            Self::AdvanceRollout { step, .. } => step.needs_level(),
+            Self::PublishWith { options, .. } | Self::BeginRollout { options, .. } => {
+                options.policy.needs_level()
+            }
+            Self::SetPolicy { policy, .. } => policy
+                .as_ref()
+                .map_or(ROLLOUT_LEVEL, RolloutPolicy::needs_level),
+            Self::DeclareFleet { .. } => 11,
+            Self::ReportAlarmEvent { .. } => ALARM_EVENT_LEVEL,
+            Self::SetFreeze { .. }
+            | Self::SteerRollout { .. }
+            | Self::SetLabels { .. }
+            | Self::StoreFile { .. } => ROLLOUT_LEVEL,
+            Self::ConfirmClock { .. }
+            | Self::ResetClock { .. }
+            | Self::ReportClock { .. }
+            | Self::UseSecret { .. }
+            | Self::RecordCertificate { .. }
+            | Self::RenewLease { .. }
+            | Self::ReportLicense { .. }
+            | Self::ReportGossip { .. }
+            | Self::InstallGossipKey(_)
+            | Self::UseGossipKey { .. }
+            | Self::RemoveGossipKey { .. }
+            | Self::AcknowledgeKeyring { .. }
+            | Self::SetStatisticsLimit { .. }
+            | Self::ReportExport { .. }
+            | Self::SetMetricsAddress { .. }
+            | Self::RecordAction { .. }
+            | Self::CreateScopedToken { .. }
+            | Self::DrainNode { .. }
+            | Self::ReportRestart { .. }
+            | Self::ReportDrift { .. }
+            | Self::PruneVersions { .. }
+            | Self::RemoveFleet { .. }
+            | Self::ReturnLease { .. } => RELEASED_LEVEL,
+            Self::Audited { command, .. } => command.needs_level().max(RELEASED_LEVEL),
+            Self::Idempotent { command, .. } => command.needs_level(),
+            // All other commands are allowed from level 1, because a new group needs them before its feature level has been raised.
+            // They include the command that raises it.
+            _ => 1,
+        }
+    }
+}

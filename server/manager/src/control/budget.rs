@@ -1,0 +1,46 @@
+//! Keeps the state within its budget: proposes the budget, and the ticks that shrink the statistics.
+
+use std::time::{Duration, Instant};
+
+use krakend_domain::{BudgetObservation, ClusterState, Command, plan_budget};
+
+use super::ControlLoopContext;
+
+const MIN_PLAN_INTERVAL: Duration = Duration::from_secs(1);
+/// Estimating the state's size visits every version, so the interval is at least this multiple of the time that it took.
+const PLAN_INTERVAL_FACTOR: u32 = 200;
+
+/// Plans the budget periodically.
+#[derive(Debug, Default)]
+pub struct BudgetPlanner {
+    next_plan: Option<Instant>,
+}
+
+impl BudgetPlanner {
+    /// Returns the commands to propose now.
+    pub fn due_commands(
+        &mut self,
+        control: &ControlLoopContext,
+        state: &ClusterState,
+    ) -> Vec<Command> {
+        let mut commands = Vec::new();
+        // A tick does a bounded amount of work, so a migration or a lower limit takes many.
+        if state.has_windows_to_close() || state.has_windows_to_evict() {
+            commands.push(Command::Tick);
+        }
+        let started = Instant::now();
+        if self.next_plan.is_some_and(|next| started < next) {
+            return commands;
+        }
+        let observed = BudgetObservation {
+            leader: control.settings.name.clone(),
+            voters: control.group.voter_capacities(),
+            configured_bytes: control.settings.statistics_max_bytes,
+            other_bytes: state.estimate_other_bytes(),
+        };
+        commands.extend(plan_budget(state, &observed));
+        let interval = MIN_PLAN_INTERVAL.max(started.elapsed() * PLAN_INTERVAL_FACTOR);
+        self.next_plan = Some(started + interval);
+        commands
+    }
+}

@@ -1,0 +1,255 @@
+//! The directory of scheduled backups: writes one, and deletes the oldest to fit their number and their volume.
+
+#[cfg(test)]
+mod tests;
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    time::{Duration, SystemTime},
+};
+
+use krakend_storage::{
+    BackupFile, BackupTargetError, DiskHeadroom, DiskSpace, FileError, SpaceCheckedWriter,
+    directory_bytes,
+};
+use uuid::Uuid;
+
+use super::{BackupMeta, BackupSource, peek_backup, verify_backup};
+
+const PREFIX: &str = "krakend-";
+const SUFFIX: &str = ".backup";
+/// Partial files left by a crash are removed at this age. A younger one may still be being written.
+const MAX_PARTIAL_FILE_AGE: Duration = Duration::from_secs(3600);
+
+/// Where scheduled backups go, and how many are retained.
+#[derive(Clone, Debug)]
+pub struct BackupDirectory {
+    pub dir: PathBuf,
+    pub retain_count: usize,
+    /// The manager's data directory, which has priority if it is on the same disk.
+    pub data_dir: PathBuf,
+    /// The setting for the data disk's reserve.
+    pub reserve_bytes: Option<u64>,
+}
+
+/// A scheduled backup that was written.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredBackup {
+    pub bytes: u64,
+    /// The number of this group's backups in the directory, including this one.
+    pub retained_count: usize,
+    /// Whether the volume has no space for as many backups as are to be retained.
+    pub is_volume_full: bool,
+    /// The newest backup of another group. Those are never deleted: if the managers have lost their data, they are the only copy.
+    pub newest_foreign: Option<String>,
+}
+
+/// A scheduled backup cannot be written.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupDirectoryError {
+    #[error("{} is not a directory: create or mount it", .0.display())]
+    Missing(PathBuf),
+    #[error("writing the backup: {0}")]
+    Write(#[from] io::Error),
+    #[error(transparent)]
+    Target(#[from] BackupTargetError),
+    #[error(transparent)]
+    File(#[from] FileError),
+}
+
+/// The names of the backups in a directory, oldest first.
+struct BackupListing {
+    own: Vec<String>,
+    foreign: Vec<String>,
+}
+
+/// Returns `krakend-<time of the newest entry>-<index>.backup`, so that sorting by name sorts by time.
+pub fn backup_file_name(meta: &BackupMeta) -> String {
+    let time = i64::try_from(meta.time_ms).ok();
+    let time = time.and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+    let time = time.unwrap_or_default().strftime("%Y%m%dT%H%M%S%3fZ");
+    format!("{PREFIX}{time}-{:020}{SUFFIX}", meta.index)
+}
+
+impl BackupDirectory {
+    /// Writes a backup, blocking until it is durable. To make space it deletes this group's oldest backups, but never the newest
+    /// intact one.
+    pub fn store(
+        &self,
+        source: &BackupSource,
+        meta: &BackupMeta,
+    ) -> Result<StoredBackup, BackupDirectoryError> {
+        if !self.dir.is_dir() {
+            return Err(BackupDirectoryError::Missing(self.dir.clone()));
+        }
+        self.remove_abandoned()?;
+        let lineage = source.lineage();
+        let has_freed_space = self.make_space(&lineage)?;
+        let (bytes, has_retried) = self.write_with_retries(source, meta, &lineage)?;
+
+        let BackupListing { own, mut foreign } = self.list(&lineage)?;
+        let surplus = own.len().saturating_sub(self.retain_count);
+        for name in &own[..surplus] {
+            self.remove(name)?;
+        }
+        let retained_count = own.len() - surplus;
+        let lacks_space = has_freed_space || has_retried || !self.has_space_for(bytes)?;
+        Ok(StoredBackup {
+            bytes,
+            retained_count,
+            is_volume_full: lacks_space && retained_count < self.retain_count,
+            newest_foreign: foreign.pop(),
+        })
+    }
+
+    /// Deletes old backups until one like the newest fits. Returns whether it deleted any.
+    fn make_space(&self, lineage: &[Uuid]) -> Result<bool, BackupDirectoryError> {
+        let own = self.list(lineage)?.own;
+        let newest = own.last().map(|name| fs::metadata(self.dir.join(name)));
+        let Some(Ok(newest)) = newest else {
+            return Ok(false);
+        };
+        if self.has_space_for(newest.len())? {
+            return Ok(false);
+        }
+        let expendable = self.expendable(own);
+        for name in &expendable {
+            self.remove(name)?;
+            if self.has_space_for(newest.len())? {
+                break;
+            }
+        }
+        Ok(!expendable.is_empty())
+    }
+
+    /// Deletes one more old backup whenever the volume runs full, which happens if the state has grown. Returns the backup's size,
+    /// and whether that happened.
+    fn write_with_retries(
+        &self,
+        source: &BackupSource,
+        meta: &BackupMeta,
+        lineage: &[Uuid],
+    ) -> Result<(u64, bool), BackupDirectoryError> {
+        let mut has_retried = false;
+        loop {
+            let error = match self.write(source, meta) {
+                Ok(bytes) => return Ok((bytes, has_retried)),
+                Err(error) => error,
+            };
+            if !error.is_out_of_space() {
+                return Err(error);
+            }
+            let expendable = self.expendable(self.list(lineage)?.own);
+            let Some(oldest) = expendable.first() else {
+                return Err(error);
+            };
+            self.remove(oldest)?;
+            has_retried = true;
+        }
+    }
+
+    fn write(&self, source: &BackupSource, meta: &BackupMeta) -> Result<u64, BackupDirectoryError> {
+        // Backups at the same log index have the same content, so overwriting is safe.
+        let file = BackupFile::create(&self.dir.join(backup_file_name(meta)), true)?;
+        let out = io::BufWriter::new(SpaceCheckedWriter::new(file, self.headroom()?));
+        let (out, written) = source.write(out, meta)?;
+        let file = out.into_inner().map_err(io::IntoInnerError::into_error)?;
+        file.into_file().publish(true)?;
+        Ok(written.bytes)
+    }
+
+    fn headroom(&self) -> io::Result<Option<DiskHeadroom>> {
+        DiskHeadroom::if_same_disk(&self.data_dir, &self.dir, self.reserve_bytes)
+    }
+
+    /// Whether a slightly larger backup than `bytes` fits. On the data disk, backups also leave space for the data directory to
+    /// triple, so that they never shrink the state's budget below the state.
+    fn has_space_for(&self, bytes: u64) -> io::Result<bool> {
+        let space = DiskSpace::of(&self.dir)?;
+        let mut required_bytes = bytes + bytes / 8;
+        if self.headroom()?.is_some() {
+            let parts = ["log", "state", "snapshots"].into_iter();
+            let data_bytes: u64 = parts
+                .map(|part| directory_bytes(&self.data_dir.join(part)))
+                .sum();
+            let reserve_bytes = self
+                .reserve_bytes
+                .unwrap_or_else(|| space.default_reserve());
+            required_bytes += 2 * data_bytes + reserve_bytes;
+        }
+        Ok(space.available >= required_bytes)
+    }
+
+    /// Returns `own` without its newest intact backup. If none is intact, the newest is spared instead.
+    fn expendable(&self, mut own: Vec<String>) -> Vec<String> {
+        let is_intact = |name: &String| verify_backup(&self.dir.join(name)).is_ok();
+        match own.iter().rposition(is_intact) {
+            Some(newest_intact) => drop(own.remove(newest_intact)),
+            None => drop(own.pop()),
+        }
+        own
+    }
+
+    /// Lists the backups. Those of the groups in `lineage` are this group's own. Other files are ignored.
+    fn list(&self, lineage: &[Uuid]) -> Result<BackupListing, FileError> {
+        let mut names = self.file_names()?;
+        names.retain(|name| name.ends_with(SUFFIX));
+        names.sort();
+        let (foreign, own) = names.into_iter().partition(|name| {
+            peek_backup(&self.dir.join(name)).is_ok_and(|meta| !lineage.contains(&meta.group_id))
+        });
+        Ok(BackupListing { own, foreign })
+    }
+
+    fn remove_abandoned(&self) -> Result<(), FileError> {
+        for name in self.file_names()? {
+            let modified = fs::metadata(self.dir.join(&name)).and_then(|file| file.modified());
+            let age = modified
+                .ok()
+                .and_then(|at| SystemTime::now().duration_since(at).ok());
+            if name.ends_with(".part") && age.is_some_and(|age| age > MAX_PARTIAL_FILE_AGE) {
+                self.remove(&name)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn file_names(&self) -> Result<Vec<String>, FileError> {
+        let mut names = Vec::new();
+        for entry in fs::read_dir(&self.dir).map_err(file_error("list", &self.dir))? {
+            let name = entry.map_err(file_error("list", &self.dir))?.file_name();
+            names.push(name.to_string_lossy().into_owned());
+        }
+        names.retain(|name| name.starts_with(PREFIX));
+        Ok(names)
+    }
+
+    fn remove(&self, name: &str) -> Result<(), FileError> {
+        let file = self.dir.join(name);
+        fs::remove_file(&file).map_err(file_error("remove", &file))
+    }
+}
+
+fn file_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> FileError {
+    let path = path.to_owned();
+    move |source| FileError {
+        action,
+        path,
+        source,
+    }
+}
+
+impl BackupDirectoryError {
+    fn is_out_of_space(&self) -> bool {
+        let cause = match self {
+            Self::Write(cause) => cause,
+            Self::File(error) | Self::Target(BackupTargetError::File(error)) => &error.source,
+            _ => return false,
+        };
+        matches!(
+            cause.kind(),
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+        )
+    }
+}
