@@ -16,6 +16,7 @@ pub struct BenchArgs {
     /// Passed on: group [--quick] [--json] [--seconds-each N] [--kills N] [--nodes N] [--to leader|each] [--dir DIR], nodes [--nodes N]
     /// [--kept-h N] [--rest-s N] [--no-gossip] [--json] [--dir DIR], gossip [--quick] [--hour-of N] [--json] [--seed N], statistics [--nodes N] [--endpoints N] [--days N]
     /// [--json], gateway [--quick] [--json] [--row NAME] [--server NAME] [--connections N] [--other-node FILE], soak [--seconds N], judge [--seed N] [--rollouts N] [--json],
+    /// storage --released FILE [--fleets N] [--minutes N] [--json], longevity [--days N] [--json], capacity [--memory-mib N] [--disk-mib N] [--json],
     /// limits [--quick] [--seed N] [--json], limiter (only its simulation), --help
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<String>,
@@ -36,7 +37,8 @@ pub fn run(args: &BenchArgs) -> Result<()> {
         return exec_help(&args.arguments);
     }
     let peer = match benchmark {
-        "nodes" | "statistics" | "gateway" | "soak" | "limits" => None,
+        "nodes" | "statistics" | "gateway" | "soak" | "limits" | "storage" | "longevity"
+        | "capacity" => None,
         "gossip" => Some(ensure_peer(
             "memberlist",
             "memberlist to compare with",
@@ -56,13 +58,23 @@ pub fn run(args: &BenchArgs) -> Result<()> {
     let release = build::optimised_dir()?;
     let program = release.join("krakend-bench");
     let mut bench = Command::new(&program);
+    if benchmark == "capacity" {
+        // Its disks are mounted in a namespace, so that they disappear with the benchmark.
+        bench = Command::new("unshare");
+        bench.arg("--mount").arg(&program);
+    }
     bench.args(&args.arguments);
-    if matches!(benchmark, "group" | "nodes" | "limits") {
+    if matches!(
+        benchmark,
+        "group" | "nodes" | "limits" | "storage" | "longevity" | "capacity"
+    ) {
         if let Some(etcd) = peer {
             bench.arg("--etcd").arg(etcd);
         }
-        if benchmark == "limits" {
+        if matches!(benchmark, "limits" | "longevity") {
             bench.arg("--node").arg(release.join("krakend-node"));
+        }
+        if benchmark == "limits" {
             bench
                 .arg("--redis")
                 .arg(REDIS.require()?.join(REDIS.program));

@@ -32,6 +32,12 @@ pub enum BenchCommand {
     Gossip(GossipArguments),
     /// A month of a large fleet's statistics: what the state takes, and how long questions take
     Statistics(StatisticsArguments),
+    /// A manager with a month of history beside release 0.2.0: memory, writes, restart and queries
+    Storage(crate::storage::StorageArguments),
+    /// Two years in compressed time: the size of every kind of record and of every directory
+    Longevity(crate::longevity::LongevityArguments),
+    /// Three managers with little memory and small disks take in more samples than their disks hold
+    Capacity(crate::capacity::CapacityArguments),
     /// The embedded gateway beside KrakenD, HAProxy and a bare proxy: requests per second, latency, processor time, memory
     Gateway(GatewayArguments),
     /// The embedded gateway under slow, stalled and vanishing clients and backends: memory, open files and health

@@ -21,6 +21,8 @@
 
 pub mod args;
 pub mod bare;
+pub mod capacity;
+pub mod commands;
 pub mod etcd;
 pub mod failover;
 pub mod gateway;
@@ -29,12 +31,16 @@ pub mod group;
 pub mod http;
 pub mod limits;
 pub mod load;
+pub mod longevity;
 pub mod managers;
 pub mod nodes;
 pub mod process;
 pub mod report;
+pub mod run_dir;
 pub mod soak;
 pub mod statistics;
+pub mod storage;
 pub mod summary;
 pub mod system_under_test;
+pub mod traffic;
 pub mod value;

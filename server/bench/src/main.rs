@@ -1,5 +1,8 @@
 //! The `krakend-bench` binary, which `cargo xtask bench` runs.
 
+// The futures of the benchmarks that run openraft are deeply nested.
+#![recursion_limit = "256"]
+
 use std::process::ExitCode;
 
 use clap::Parser;
@@ -11,6 +14,9 @@ async fn main() -> ExitCode {
         BenchCommand::Group(arguments) => krakend_bench::group::run(&arguments).await,
         BenchCommand::Nodes(arguments) => krakend_bench::nodes::run(&arguments).await,
         BenchCommand::Statistics(arguments) => krakend_bench::statistics::run(&arguments),
+        BenchCommand::Storage(arguments) => krakend_bench::storage::run(&arguments).await,
+        BenchCommand::Longevity(arguments) => krakend_bench::longevity::run(&arguments).await,
+        BenchCommand::Capacity(arguments) => krakend_bench::capacity::run(&arguments).await,
         BenchCommand::Bare(arguments) => krakend_bench::bare::serve(&arguments).await,
         BenchCommand::Fill(arguments) => krakend_bench::nodes::fill(&arguments).await,
         BenchCommand::Gateway(arguments) => krakend_bench::gateway::run(&arguments).await,

@@ -21,9 +21,10 @@ use crate::value::ValueGenerator;
 /// Each client needs its own fleet, so this equals a group's fleet limit, including the default fleet.
 pub const MAX_CLIENTS: usize = 1_000;
 
-/// Three managers on one machine.
+/// A group of managers on one machine.
 #[derive(Debug)]
 pub struct ManagerGroup {
+    dir: PathBuf,
     members: MemberProcesses,
     api: Vec<SocketAddr>,
     node_addresses: Vec<SocketAddr>,
@@ -65,22 +66,30 @@ impl ManagerGroup {
     /// # Errors
     /// A directory or file cannot be written, or no ports are free.
     pub fn new(dir: &Path, program: &Path) -> Result<Self> {
+        Self::with_size(dir, program, GROUP_SIZE)
+    }
+
+    /// Like [`Self::new`], for a group of `size` managers.
+    ///
+    /// # Errors
+    /// A directory or file cannot be written, or no ports are free.
+    pub fn with_size(dir: &Path, program: &Path, size: usize) -> Result<Self> {
         std::fs::create_dir_all(dir).with_context(|| format!("make {}", dir.display()))?;
         let secret = dir.join("group-secret");
         write_secret(&secret)?;
-        let ports = free_ports(3 * GROUP_SIZE)?;
-        let (api, rest) = ports.split_at(GROUP_SIZE);
-        let (nodes, managers) = rest.split_at(GROUP_SIZE);
+        let ports = free_ports(3 * size)?;
+        let (api, rest) = ports.split_at(size);
+        let (nodes, managers) = rest.split_at(size);
         let peers: String = managers
             .iter()
             .map(|port| format!("  - {}\n", loopback(*port)))
             .collect();
-        let specs = (0..GROUP_SIZE).map(|member| {
+        let specs = (0..size).map(|member| {
             let name = format!("manager-{}", member + 1);
             let data = dir.join(&name);
             let settings = dir.join(format!("{name}.yml"));
             let text = format!(
-                "name: {name}\ndata_dir: {}\nlisten_http: {}\nlisten_nodes: {}\nlisten_managers: {}\nadvertise: 127.0.0.1\npeers:\n{peers}bootstrap_expect: {GROUP_SIZE}\nsecret_file: {}\n",
+                "name: {name}\ndata_dir: {}\nlisten_http: {}\nlisten_nodes: {}\nlisten_managers: {}\nadvertise: 127.0.0.1\npeers:\n{peers}bootstrap_expect: {size}\nsecret_file: {}\n",
                 data.display(),
                 loopback(api[member]),
                 loopback(nodes[member]),
@@ -97,6 +106,7 @@ impl ManagerGroup {
             })
         });
         Ok(Self {
+            dir: dir.to_owned(),
             members: MemberProcesses::new(specs.collect::<Result<_>>()?),
             api: api.iter().map(|port| loopback(*port)).collect(),
             node_addresses: nodes.iter().map(|port| loopback(*port)).collect(),
@@ -128,6 +138,31 @@ impl ManagerGroup {
     /// The addresses at which nodes connect to the managers.
     pub fn node_addresses(&self) -> &[SocketAddr] {
         &self.node_addresses
+    }
+
+    pub fn data_dir(&self, member: usize) -> PathBuf {
+        self.dir.join(format!("manager-{}", member + 1))
+    }
+
+    pub fn settings_file(&self, member: usize) -> PathBuf {
+        self.data_dir(member).with_extension("yml")
+    }
+
+    /// Authenticates with `token` instead of the group's first token.
+    ///
+    /// # Errors
+    /// The token's file cannot be written.
+    pub fn use_token(&mut self, token: &str) -> Result<()> {
+        self.admin_token = self.dir.join("token");
+        write_private(&self.admin_token, token)
+    }
+
+    /// Returns the command-line flags that address the first manager.
+    pub fn client_flags(&self) -> [String; 2] {
+        [
+            format!("--server=http://{}", self.api[0]),
+            format!("--token-file={}", self.admin_token.display()),
+        ]
     }
 
     /// The file with the group's secret.
@@ -230,7 +265,7 @@ impl SystemUnderTest for ManagerGroup {
     }
 
     async fn leader(&self) -> Result<usize> {
-        for member in 0..GROUP_SIZE {
+        for member in 0..self.api.len() {
             // A member that does not respond is not considered the leader.
             let Ok(status) = self.status(member).await else {
                 continue;
@@ -255,7 +290,7 @@ impl SystemUnderTest for ManagerGroup {
 }
 
 /// Each client has its own fleet, so that publications never conflict.
-fn fleet_name(client: usize) -> String {
+pub(crate) fn fleet_name(client: usize) -> String {
     match client {
         0 => "default".into(),
         client => format!("bench-{client}"),

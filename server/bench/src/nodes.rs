@@ -4,6 +4,8 @@
 mod gossip_pool;
 mod key_changes;
 mod publishing;
+pub(crate) mod real_node;
+pub(crate) mod reporting_fleet;
 mod simulated_node;
 
 use std::path::Path;
@@ -26,6 +28,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::args::{FillFleetArguments, NodesArguments};
 use crate::group::await_leader;
 use crate::managers::ManagerGroup;
+use crate::run_dir::in_run_dir;
 use crate::system_under_test::{GROUP_SIZE, SystemUnderTest, ready};
 
 /// How many times `fill` tries to register each node.
@@ -38,7 +41,7 @@ const FAST_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 use gossip_pool::{GossipMembership, GossipPoolReport, SharedGossipPool};
 use publishing::PublishingReport;
-use simulated_node::{SimulatedNode, enrol, hello};
+use simulated_node::{SampleBacklog, SimulatedNode, enrol, hello, small_sample};
 
 /// The results of the `nodes` benchmark.
 #[derive(Debug, Serialize)]
@@ -76,14 +79,8 @@ pub struct NodesReport {
 /// The group does not start, or nodes fail to join. Data and logs are then retained.
 pub async fn run(arguments: &NodesArguments) -> Result<()> {
     let _ = rustls::crypto::ring::default_provider().install_default();
-    std::fs::create_dir_all(&arguments.dir)?;
-    let dir = arguments.dir.join(format!("nodes-{}", std::process::id()));
-    let measured = tokio::select! {
-        measured = measure(arguments, &dir) => measured,
-        _ = tokio::signal::ctrl_c() => bail!("interrupted; data and logs are in {}", dir.display()),
-    };
-    let report = measured.with_context(|| format!("data and logs are in {}", dir.display()))?;
-    std::fs::remove_dir_all(&dir)?;
+    let measuring = async |dir: &Path| measure(arguments, dir).await;
+    let report = in_run_dir(&arguments.dir, "nodes", measuring).await?;
     if arguments.json {
         println!("{}", serde_json::to_string(&report)?);
     } else {
@@ -100,7 +97,7 @@ async fn measure(arguments: &NodesArguments, dir: &Path) -> Result<NodesReport> 
     managers.create_fleets(GROUP_SIZE).await?;
     ready(&mut managers).await?;
     install_license(&managers, &arguments.manager, arguments.nodes).await?;
-    let token = create_join_token(&managers, arguments.nodes).await?;
+    let token = create_join_token(&managers, "default", arguments.nodes).await?;
     let token = JoinToken::parse(&token).map_err(|error| anyhow::anyhow!("the token: {error}"))?;
     let leader = managers.leader().await?;
     eprintln!("enrolling {} nodes", arguments.nodes);
@@ -124,7 +121,8 @@ async fn measure(arguments: &NodesArguments, dir: &Path) -> Result<NodesReport> 
         identity: Arc::new(identity),
         managers: addresses.clone(),
         leader,
-        backlog_minutes,
+        samples: Arc::new(small_sample),
+        backlog: SampleBacklog::of_minutes(backlog_minutes),
         total_backlog: total_backlog.clone(),
     });
     let mut fleet = SimulatedFleet::start(nodes.collect(), pool.clone());
@@ -193,7 +191,7 @@ async fn measure(arguments: &NodesArguments, dir: &Path) -> Result<NodesReport> 
 pub async fn populate(managers: &mut ManagerGroup, program: &Path, nodes: usize) -> Result<()> {
     let _ = rustls::crypto::ring::default_provider().install_default();
     install_license(managers, program, nodes).await?;
-    let token = create_join_token(managers, nodes).await?;
+    let token = create_join_token(managers, "default", nodes).await?;
     let token = JoinToken::parse(&token).map_err(|error| anyhow::anyhow!("the token: {error}"))?;
     let leader = managers.leader().await?;
     let address = managers.node_addresses()[leader].to_string();
@@ -281,7 +279,11 @@ async fn register(number: usize, token: &JoinToken, address: &str) -> Result<()>
     bail!("node {number} was not taken")
 }
 
-async fn install_license(managers: &ManagerGroup, program: &Path, nodes: usize) -> Result<()> {
+pub(crate) async fn install_license(
+    managers: &ManagerGroup,
+    program: &Path,
+    nodes: usize,
+) -> Result<()> {
     let issued = tokio::process::Command::new(program)
         .args(["license", "issue", "--subscriber", "Bench", "--secret-file"])
         .arg(managers.secret())
@@ -297,8 +299,12 @@ async fn install_license(managers: &ManagerGroup, program: &Path, nodes: usize) 
         .map(drop)
 }
 
-pub(crate) async fn create_join_token(managers: &ManagerGroup, uses: usize) -> Result<String> {
-    let body = serde_json::json!({"fleet": "default", "ttl_s": 86_400, "max_uses": uses});
+pub(crate) async fn create_join_token(
+    managers: &ManagerGroup,
+    fleet: &str,
+    uses: usize,
+) -> Result<String> {
+    let body = serde_json::json!({"fleet": fleet, "ttl_s": 86_400, "max_uses": uses});
     let body = Bytes::from(body.to_string());
     let response = managers
         .send_to_leader(Method::POST, "/v1/join-tokens", body)
@@ -356,7 +362,7 @@ impl SimulatedFleet {
         for index in 0..dying {
             let node = self.nodes[index].clone();
             self.spawn_node(SimulatedNode {
-                backlog_minutes: 0,
+                backlog: SampleBacklog::of_minutes(0),
                 ..node
             });
         }

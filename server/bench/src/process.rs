@@ -59,6 +59,11 @@ impl MemberProcesses {
         Ok(())
     }
 
+    /// Changes how a member is started from now on.
+    pub fn spec_mut(&mut self, member: usize) -> &mut ProcessSpec {
+        &mut self.list[member].0
+    }
+
     /// Sends SIGKILL to a member, and waits for it to exit.
     ///
     /// # Errors
@@ -151,6 +156,30 @@ impl MemberProcesses {
         let pid = pid(self.list.get(member)?.1.as_ref()?)?;
         Some(format!("/proc/{pid}").into())
     }
+
+    /// Returns the highest resident memory of a running member so far, in MiB.
+    ///
+    /// # Errors
+    /// The value cannot be read from `/proc`.
+    pub fn peak_memory_mb(&self, member: usize) -> Result<f64> {
+        Ok(self.proc_field(member, "status", "VmHWM:")? as f64 / 1024.0)
+    }
+
+    /// Returns how many bytes a running member has caused to be written to disks.
+    ///
+    /// # Errors
+    /// The value cannot be read from `/proc`.
+    pub fn written_bytes(&self, member: usize) -> Result<u64> {
+        self.proc_field(member, "io", "write_bytes:")
+    }
+
+    fn proc_field(&self, member: usize, file: &str, label: &str) -> Result<u64> {
+        let dir = self.proc_dir(member).context("a member does not run")?;
+        let text = std::fs::read_to_string(dir.join(file))?;
+        let rest = text.lines().find_map(|line| line.strip_prefix(label));
+        let number = rest.and_then(|rest| rest.split_whitespace().next()?.parse().ok());
+        number.with_context(|| format!("{}/{file} has no {label}", dir.display()))
+    }
 }
 
 /// Returns user plus system time in seconds. Linux reports them in hundredths of a second, in fields 14 and 15 of
@@ -184,6 +213,22 @@ fn parse_resident_mb(status: &str) -> Option<f64> {
         .find_map(|line| line.strip_prefix("VmRSS:"))?;
     let kib: f64 = line.split_whitespace().next()?.parse().ok()?;
     Some(kib / 1024.0)
+}
+
+/// Runs a command to its end.
+///
+/// # Errors
+/// It cannot be started, or fails. The error includes its output.
+pub fn run_to_end(command: &mut std::process::Command) -> Result<()> {
+    let output = command
+        .output()
+        .with_context(|| format!("start {command:?}"))?;
+    if !output.status.success() {
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        bail!("{command:?} failed ({}): {stdout}{stderr}", output.status);
+    }
+    Ok(())
 }
 
 fn spawn(spec: &ProcessSpec) -> Result<Child> {

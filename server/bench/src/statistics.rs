@@ -9,10 +9,9 @@ use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use krakend_domain::{
-    ClusterState, Command, DEFAULT_STATISTICS_BYTES, Digest, FleetName, GatewayKind, LiveSample,
-    LiveSeries, LogEntry, MINUTE_MS, NodeId, NodeRegistration, RecordKey, RowSortOrder,
-    SampleStreamId, StatisticsQuery, StatisticsSample, TokenRecord, TokenRole, WindowTier,
-    plan_step, query_statistics,
+    ClusterState, Command, DEFAULT_STATISTICS_BYTES, FEATURE_LEVEL, FleetName, LiveSample,
+    LiveSeries, LogEntry, MINUTE_MS, RecordKey, RowSortOrder, SampleStreamId, StatisticsQuery,
+    StatisticsSample, WindowTier, plan_step, query_statistics,
 };
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -20,6 +19,7 @@ use serde::Serialize;
 use uuid::Uuid;
 
 use crate::args::StatisticsArguments;
+use crate::commands::{founding_commands, node_id, registration};
 use crate::process::own_memory_mb;
 use samples::{endpoint_name, sample_variants};
 
@@ -254,7 +254,7 @@ fn measure_queries(
     simulation: &StateSimulation,
     arguments: &StatisticsArguments,
 ) -> BTreeMap<String, TimingSummary> {
-    let node = Some(id(u128::from(arguments.nodes / 2 + 1)));
+    let node = Some(node_id(u128::from(arguments.nodes / 2 + 1)));
     let cases = [
         ("fleet, 1 hour", HOUR_MS, None, None, None),
         ("fleet, 24 hours", DAY_MS, None, None, None),
@@ -317,7 +317,7 @@ fn measure_live_series(
                 start_ms,
                 ..sample.clone()
             };
-            let from = (id(node), SampleStreamId(Uuid::from_u128(node)));
+            let from = (node_id(node), SampleStreamId(Uuid::from_u128(node)));
             let started = Instant::now();
             live.add(
                 start_ms + STEP_MS,
@@ -330,7 +330,7 @@ fn measure_live_series(
     }
     let mut query_ms = BTreeMap::new();
     for (name, node, endpoint) in [
-        ("one node", Some(id(1)), None),
+        ("one node", Some(node_id(1)), None),
         ("one endpoint", None, Some(7)),
     ] {
         let mut times = Vec::new();
@@ -361,10 +361,6 @@ fn measure_live_series(
     }
 }
 
-fn id(number: u128) -> NodeId {
-    NodeId(Uuid::from_u128(number))
-}
-
 impl StateSimulation {
     fn new(nodes: u32) -> Result<Self> {
         let mut simulation = Self {
@@ -375,36 +371,12 @@ impl StateSimulation {
             apply_us: Vec::new(),
             tick_ms: Vec::new(),
         };
-        let first_token = TokenRecord {
-            id: Uuid::from_u128(1),
-            name: "admin".into(),
-            role: TokenRole::Admin,
-            sha256: Digest([7; 32]),
-            created_by: "bench".into(),
-            expires_ms: None,
-        };
-        simulation.apply(Command::Bootstrap {
-            group_id: Uuid::from_u128(1),
-            first_token,
-        })?;
-        simulation.apply(Command::RaiseFeatureLevel {
-            level: krakend_domain::FEATURE_LEVEL,
-            by: "bench".into(),
-        })?;
-        simulation.apply(Command::InstallLicense(license(nodes)))?;
+        for command in founding_commands(Uuid::from_u128(1), FEATURE_LEVEL, nodes) {
+            simulation.apply(command)?;
+        }
         for node in 1..=u128::from(nodes) {
-            simulation.apply(Command::RegisterNode(NodeRegistration {
-                node_id: id(node),
-                store_id: Uuid::from_u128(node),
-                fleet: FleetName::default_fleet(),
-                name: format!("node-{node}"),
-                gateway_address: String::new(),
-                gossip_address: String::new(),
-                gateway: GatewayKind::Embedded,
-                gateway_version: String::new(),
-                version: String::new(),
-                lease_until_ms: u64::MAX,
-            }))?;
+            let registration = registration(node, &FleetName::default_fleet());
+            simulation.apply(Command::RegisterNode(registration))?;
         }
         Ok(simulation)
     }
@@ -427,7 +399,7 @@ impl StateSimulation {
             (sample.seq, sample.start_ms) = (self.seq, self.now);
             sample.end_ms = self.now + MINUTE_MS;
             let command = Command::RecordStatistics {
-                node_id: id(u128::from(node)),
+                node_id: node_id(u128::from(node)),
                 stream: SampleStreamId(Uuid::from_u128(9)),
                 samples: vec![sample],
             };
@@ -446,22 +418,5 @@ impl StateSimulation {
             self.tick_ms.push(started.elapsed().as_secs_f64() * 1e3);
         }
         Ok(())
-    }
-}
-
-fn license(nodes: u32) -> krakend_domain::LicenseRecord {
-    krakend_domain::LicenseRecord {
-        claims: krakend_domain::LicenseClaims {
-            subscriber: "bench".into(),
-            level: "business".into(),
-            max_nodes: nodes,
-            features: vec![],
-            not_before_ms: 0,
-            expires_ms: u64::MAX,
-            grace_days: Some(1),
-        },
-        token: "bench".into(),
-        installed_by: "bench".into(),
-        installed_ms: 0,
     }
 }

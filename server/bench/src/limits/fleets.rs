@@ -14,7 +14,7 @@ use super::{CLIENT_HEADER, LIMITS, LimitsArguments, OPEN_ENDPOINT, load};
 use crate::gateway::{process_spec, wait_for_port};
 use crate::group::await_leader;
 use crate::managers::{ManagerGroup, write_private};
-use crate::nodes::create_join_token;
+use crate::nodes::{create_join_token, real_node::RealNodeFactory};
 use crate::process::{MemberProcesses, ProcessSpec, free_ports, loopback};
 use crate::system_under_test::{GROUP_SIZE, SystemUnderTest, ready};
 
@@ -70,23 +70,21 @@ impl LimitedFleet {
             .publish(parent, document(backend).to_string().into())
             .await?;
         let token = dir.join("join-token");
-        write_private(&token, &create_join_token(&managers, GATEWAYS).await?)?;
+        write_private(
+            &token,
+            &create_join_token(&managers, "default", GATEWAYS).await?,
+        )?;
+        let factory = RealNodeFactory {
+            managers: &managers,
+            program: &arguments.node,
+            dir,
+            join_token_file: token,
+        };
         let (mut specs, mut gateways) = (Vec::new(), Vec::new());
         for (index, ports) in free_ports(3 * GATEWAYS)?.chunks(3).enumerate() {
-            let name = format!("node-{}", index + 1);
-            let settings = json!({
-                "name": name, "seed": managers.node_addresses(), "data_dir": dir.join(&name), "join_token_file": token, "gateway": "embedded",
-                "listen": loopback(ports[0]), "gossip_listen": loopback(ports[1]), "api_listen": loopback(ports[2]),
-            });
-            let file = dir.join(format!("{name}.yml"));
-            std::fs::write(&file, settings.to_string())?;
-            gateways.push(loopback(ports[0]));
-            specs.push(ProcessSpec {
-                log: dir.join(format!("{name}.log")),
-                name,
-                program: arguments.node.clone(),
-                arguments: vec!["--settings".into(), file.display().to_string()],
-            });
+            let node = factory.prepare(&format!("node-{}", index + 1), ports)?;
+            gateways.push(node.gateway);
+            specs.push(node.spec);
         }
         let mut processes = MemberProcesses::new(specs);
         processes.start_all()?;

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -21,11 +21,33 @@ use tokio_stream::wrappers::ReceiverStream;
 use uuid::Uuid;
 
 use super::gossip_pool::GossipMembership;
+use crate::commands::now_ms;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 const SAMPLE_PERIOD_MS: u64 = 10_000;
-/// The number of backlog samples per batch. `krakend-node` sends batches of up to 32 KiB, and a sample is about 4 KB.
-const BACKLOG_BATCH_SIZE: u64 = 8;
+
+/// Generates the content of a sample of the given length. The caller sets its sequence number and times.
+pub type SampleSource = Arc<dyn Fn(Duration) -> StatisticsSample + Send + Sync>;
+
+/// The buffered samples that a node uploads before any new ones. Each covers a minute.
+#[derive(Clone, Copy, Debug)]
+pub struct SampleBacklog {
+    pub samples: u64,
+    /// The minutes from the start of one sample to the start of the next.
+    pub spacing_minutes: u64,
+    pub batch_size: u64,
+}
+
+impl SampleBacklog {
+    /// A backlog of [`small_sample`]s. `krakend-node` sends batches of up to 32 KiB, and such a sample is about 4 KB.
+    pub fn of_minutes(minutes: u64) -> Self {
+        Self {
+            samples: minutes,
+            spacing_minutes: 1,
+            batch_size: 8,
+        }
+    }
+}
 
 /// The identity and credentials that a node has after enrolment.
 pub struct NodeIdentity {
@@ -43,14 +65,15 @@ pub struct SimulatedNode {
     pub managers: Arc<[SocketAddr]>,
     /// The index of the manager that the node connects to first.
     pub leader: usize,
-    /// The minutes of buffered statistics that the node uploads before any new samples.
-    pub backlog_minutes: u64,
-    /// The minutes of buffered statistics that all nodes together have yet to upload.
+    pub samples: SampleSource,
+    pub backlog: SampleBacklog,
+    /// The buffered samples that all nodes together have yet to upload.
     pub total_backlog: Arc<AtomicU64>,
 }
 
 /// Generates a node's statistics samples within one session.
 struct SampleGenerator {
+    source: SampleSource,
     stream: [u8; 16],
     seq: u64,
 }
@@ -139,7 +162,7 @@ impl SimulatedNode {
         let mut incoming = incoming.await?.into_inner();
         let mut heartbeat = tokio::time::interval(HEARTBEAT_INTERVAL);
         let mut heartbeats = self.number as u64 % 10;
-        let mut generator = SampleGenerator::new();
+        let mut generator = SampleGenerator::new(self.samples.clone());
         let mut is_welcomed = false;
         loop {
             tokio::select! {
@@ -147,16 +170,16 @@ impl SimulatedNode {
                     match message?.and_then(|message| message.message) {
                         Some(InboundMessage::Welcome(_)) => {
                             is_welcomed = true;
-                            if self.backlog_minutes > 0 {
-                                send(generator.backlog_batch(self.backlog_minutes))?;
+                            if self.backlog.samples > 0 {
+                                send(generator.backlog_batch(self.backlog))?;
                             }
                         }
-                        Some(InboundMessage::StatisticsAcknowledged(_)) if self.backlog_minutes > 0 => {
-                            let acknowledged = self.backlog_minutes.min(BACKLOG_BATCH_SIZE);
-                            self.backlog_minutes -= acknowledged;
+                        Some(InboundMessage::StatisticsAcknowledged(_)) if self.backlog.samples > 0 => {
+                            let acknowledged = self.backlog.samples.min(self.backlog.batch_size);
+                            self.backlog.samples -= acknowledged;
                             self.total_backlog.fetch_sub(acknowledged, Ordering::Relaxed);
-                            if self.backlog_minutes > 0 {
-                                send(generator.backlog_batch(self.backlog_minutes))?;
+                            if self.backlog.samples > 0 {
+                                send(generator.backlog_batch(self.backlog))?;
                             }
                         }
                         Some(InboundMessage::Desired(order)) if order.number > 0 => {
@@ -180,7 +203,7 @@ impl SimulatedNode {
                     }
                     send(OutboundMessage::Heartbeat(wire::Heartbeat { ready: true, ..Default::default() }))?;
                     heartbeats += 1;
-                    if self.backlog_minutes == 0 && heartbeats.is_multiple_of(SAMPLE_PERIOD_MS / 1000) {
+                    if self.backlog.samples == 0 && heartbeats.is_multiple_of(SAMPLE_PERIOD_MS / 1000) {
                         send(generator.latest_batch())?;
                     }
                 }
@@ -212,10 +235,14 @@ async fn download_and_acknowledge(
 }
 
 impl SampleGenerator {
-    fn new() -> Self {
+    fn new(source: SampleSource) -> Self {
         let mut stream = [0; 16];
         rand::rng().fill_bytes(&mut stream);
-        Self { stream, seq: 0 }
+        Self {
+            source,
+            stream,
+            seq: 0,
+        }
     }
 
     /// Returns a batch for the last ten seconds. As on a real node, a sample never crosses a minute boundary.
@@ -225,11 +252,12 @@ impl SampleGenerator {
         self.batch(vec![sample])
     }
 
-    /// Returns the oldest batch of a backlog that covers the last `minutes` minutes.
-    fn backlog_batch(&mut self, minutes: u64) -> OutboundMessage {
-        let begin_ms = (now_ms() / MINUTE_MS - minutes) * MINUTE_MS;
-        let samples = (0..minutes.min(BACKLOG_BATCH_SIZE))
-            .map(|minute| self.sample(begin_ms + minute * MINUTE_MS, MINUTE_MS));
+    /// Returns the oldest batch of a backlog that ends now.
+    fn backlog_batch(&mut self, backlog: SampleBacklog) -> OutboundMessage {
+        let spacing_ms = backlog.spacing_minutes * MINUTE_MS;
+        let begin_ms = now_ms() / MINUTE_MS * MINUTE_MS - backlog.samples * spacing_ms;
+        let samples = (0..backlog.samples.min(backlog.batch_size))
+            .map(|position| self.sample(begin_ms + position * spacing_ms, MINUTE_MS));
         let samples = samples.collect();
         self.batch(samples)
     }
@@ -241,36 +269,40 @@ impl SampleGenerator {
         })
     }
 
-    /// Generates an encoded sample for a gateway with five endpoints.
     fn sample(&mut self, start_ms: u64, length_ms: u64) -> Bytes {
         self.seq += 1;
-        let endpoints = (0..5).map(|endpoint| {
-            let mut latency = LatencySketch::default();
-            // Latencies are between 1 and 50 ms, and mostly short.
-            (1..50).for_each(|_| latency.add(50_f64.powf(rand::rng().random())));
-            EndpointSample {
-                endpoint: format!("/endpoint/{endpoint}"),
-                method: "GET".into(),
-                status: vec![(200, 49)],
-                latency,
-            }
-        });
         let sample = StatisticsSample {
             seq: self.seq,
             start_ms,
             end_ms: start_ms + length_ms,
-            endpoints: endpoints.collect(),
-            backends: Vec::new(),
-            connections: 10,
-            memory_bytes: rand::rng().random_range(50 << 20..60 << 20),
-            cpu_ms: length_ms / 20,
-            restarts: 0,
+            ..(self.source)(Duration::from_millis(length_ms))
         };
         encode_sample(&sample).into()
     }
 }
 
-fn now_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    since.map_or(0, |since| since.as_millis() as u64)
+/// Generates a sample for a gateway with five endpoints.
+pub fn small_sample(length: Duration) -> StatisticsSample {
+    let endpoints = (0..5).map(|endpoint| {
+        let mut latency = LatencySketch::default();
+        // Latencies are between 1 and 50 ms, and mostly short.
+        (1..50).for_each(|_| latency.add(50_f64.powf(rand::rng().random())));
+        EndpointSample {
+            endpoint: format!("/endpoint/{endpoint}"),
+            method: "GET".into(),
+            status: vec![(200, 49)],
+            latency,
+        }
+    });
+    StatisticsSample {
+        seq: 0,
+        start_ms: 0,
+        end_ms: 0,
+        endpoints: endpoints.collect(),
+        backends: Vec::new(),
+        connections: 10,
+        memory_bytes: rand::rng().random_range(50 << 20..60 << 20),
+        cpu_ms: length.as_millis() as u64 / 20,
+        restarts: 0,
+    }
 }

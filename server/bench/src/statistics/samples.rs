@@ -1,27 +1,16 @@
 //! Generates the synthetic samples that the simulated nodes report.
 
-use krakend_domain::{BackendSample, EndpointSample, LatencySketch, StatisticsSample};
-use rand::Rng;
+use krakend_domain::{BackendSample, EndpointSample, StatisticsSample};
 use rand::rngs::StdRng;
 
 use crate::args::StatisticsArguments;
+use crate::traffic::latency;
 
 /// The number of distinct samples that are generated. Nodes and minutes cycle through them.
 const SAMPLE_VARIANTS: usize = 32;
 
 pub fn endpoint_name(index: u32) -> String {
     format!("/v1/resource-{index:03}/{{id}}/items")
-}
-
-/// Generates log-normal latencies around `median_ms`, which differs for each endpoint.
-fn latency(median_ms: f64, requests: u64, rng: &mut StdRng) -> LatencySketch {
-    let mut sketch = LatencySketch::default();
-    for _ in 0..requests {
-        // The sum of twelve uniform numbers approximates a normal distribution well enough.
-        let normal = (0..12).map(|_| rng.random::<f64>()).sum::<f64>() - 6.0;
-        sketch.add(median_ms * (0.5 * normal).exp());
-    }
-    sketch
 }
 
 pub fn sample_variants(
