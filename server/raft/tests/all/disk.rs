@@ -370,11 +370,14 @@ async fn snapshots_that_are_due_wait_for_room_on_the_disk() {
     let handle = manager.handle();
     wait_until("all is in a snapshot", || is_snapshot_current(&handle)).await;
     disk.fill();
+    // The manager frees space by itself, such as that of its spare snapshot.
     wait_until("the reserve file is given up", || {
+        disk.top_up();
         is_low(&handle) && !manager.data_dir().join("reserve").exists()
     })
     .await;
     for _ in 0..20 {
+        disk.top_up();
         propose(&handle, Command::Tick).await;
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
