@@ -72,7 +72,7 @@ pub struct VoterCapacity {
     pub capacity: Option<ManagerCapacity>,
 }
 
-/// What the leader observes for [`plan_budget`].
+/// The leader's inputs to [`plan_budget`].
 #[derive(Clone, Debug)]
 pub struct BudgetObservation {
     pub leader: String,

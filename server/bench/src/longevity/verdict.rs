@@ -13,7 +13,7 @@ const DEFAULT_SETTLING_DAYS: u32 = 35;
 const SLACK_BYTES: u64 = 512;
 const SLACK_DIVISOR: u64 = 10;
 
-/// What becomes of a size in the long run.
+/// The long-term trend of a size.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {

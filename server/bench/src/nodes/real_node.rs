@@ -15,7 +15,7 @@ pub struct RealNode {
     pub gateway: SocketAddr,
 }
 
-/// What the real nodes of one fleet have in common.
+/// The settings that the real nodes of one fleet share.
 pub struct RealNodeFactory<'a> {
     pub managers: &'a ManagerGroup,
     pub program: &'a Path,
