@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    io::Write,
     path::Path,
     sync::{
         Arc, Mutex,
@@ -337,6 +338,16 @@ async fn on_small_disk(disk: &SmallDisk, configure: impl FnOnce(&mut TestManager
     manager
 }
 
+/// Takes up the space that was freed since the disk was filled, except for 1.5 MiB.
+fn top_up(disk: &SmallDisk) {
+    let available = DiskSpace::of(disk.path()).unwrap().available;
+    let surplus = available.saturating_sub(1536 * 1024);
+    let ballast = disk.path().join("ballast");
+    let mut ballast = fs::File::options().append(true).open(ballast).unwrap();
+    // The manager may take the space first.
+    let _ = ballast.write_all(&vec![0; surplus as usize]);
+}
+
 fn is_snapshot_current(handle: &GroupHandle) -> bool {
     let status = handle.status();
     status.snapshot.is_some() && status.snapshot == status.applied
@@ -372,12 +383,12 @@ async fn snapshots_that_are_due_wait_for_room_on_the_disk() {
     disk.fill();
     // The manager frees space by itself, such as that of its spare snapshot.
     wait_until("the reserve file is given up", || {
-        disk.top_up();
+        top_up(&disk);
         is_low(&handle) && !manager.data_dir().join("reserve").exists()
     })
     .await;
     for _ in 0..20 {
-        disk.top_up();
+        top_up(&disk);
         propose(&handle, Command::Tick).await;
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

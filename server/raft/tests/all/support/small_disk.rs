@@ -1,6 +1,6 @@
 //! A small file system for tests that fill up a disk.
 
-use std::{fs, io::Write, path::Path, process::Command};
+use std::{fs, path::Path, process::Command};
 
 use krakend_storage::DiskSpace;
 
@@ -33,16 +33,6 @@ impl SmallDisk {
             .arg(self.0.path().join("ballast"))
             .status();
         assert!(filled.unwrap().success());
-    }
-
-    /// Takes up the space that was freed since [`Self::fill`], except for 1.5 MiB.
-    pub fn top_up(&self) {
-        let available = DiskSpace::of(self.0.path()).unwrap().available;
-        let surplus = available.saturating_sub(1536 * 1024);
-        let ballast = self.0.path().join("ballast");
-        let mut ballast = fs::File::options().append(true).open(ballast).unwrap();
-        // The manager may take the space first.
-        let _ = ballast.write_all(&vec![0; surplus as usize]);
     }
 
     pub fn free_space(&self) {
