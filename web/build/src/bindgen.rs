@@ -71,9 +71,10 @@ pub fn ensure_built(root: &Path, cache: &Path) -> Result<BindgenTool> {
     eprintln!("dashboard: building wasm-bindgen {version}, once for all clones");
     std::fs::create_dir_all(dir.join("src"))
         .with_context(|| format!("create {}", dir.display()))?;
+    // The tool runs for seconds, and optimising it would take minutes.
     let manifest = format!(
         "[package]\nname = \"bindgen\"\nversion = \"0.0.0\"\nedition = \"2024\"\n\n[workspace]\n\n[dependencies]\n\
-         wasm-bindgen-cli-support = \"={version}\"\nwalrus = \"{WALRUS_VERSION}\"\n\n[profile.release]\nopt-level = 2\ndebug = false\n"
+         wasm-bindgen-cli-support = \"={version}\"\nwalrus = \"{WALRUS_VERSION}\"\n\n[profile.release]\nopt-level = 0\ndebug = false\n"
     );
     std::fs::write(dir.join("Cargo.toml"), manifest)
         .context("write the manifest of wasm-bindgen's program")?;
