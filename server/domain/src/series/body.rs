@@ -41,6 +41,7 @@ pub(super) struct SeriesValues<C, B> {
 }
 
 /// Decodes a series body with sparse bins, converting their delta-coded keys to absolute ones.
+#[inline]
 pub(super) fn read_body(
     body: &[u8],
 ) -> SeriesValues<impl Iterator<Item = (u64, u64)>, impl Iterator<Item = (i64, u64)>> {
@@ -95,33 +96,71 @@ pub(super) fn write_bins(bins: &[(i64, u64)], out: &mut Vec<u8>) {
     }
 }
 
-pub(super) fn merge_bodies(a: &[u8], b: &[u8], out: &mut Vec<u8>) {
-    let (a, b) = (read_body(a), read_body(b));
-    let counters = merge_pairs(a.counters, b.counters);
-    let bins = merge_pairs(a.bins, b.bins);
-    let sum_us = a.sum_us.saturating_add(b.sum_us);
-    write_body(&counters, sum_us, a.zeros + b.zeros, &bins, out);
+/// Appends the sum of two bodies. Every sample and every replayed entry runs this for each series, so it allocates nothing.
+pub(super) fn merge_bodies(left: &[u8], right: &[u8], out: &mut Vec<u8>) {
+    let left = read_body(left);
+    let right = read_body(right);
+
+    let counters_start = out.len();
+    let counter_count = merge_pairs(left.counters, right.counters, |id, count| {
+        put_varint(out, id);
+        put_varint(out, count);
+    });
+    insert_varint(out, counters_start, counter_count);
+    put_varint(out, left.sum_us.saturating_add(right.sum_us));
+    put_varint(out, left.zeros + right.zeros);
+
+    let bins_start = out.len();
+    let mut previous_key = None;
+    let bin_count = merge_pairs(left.bins, right.bins, |key, count| {
+        match previous_key.replace(key) {
+            Some(previous) => put_varint(out, (key - previous) as u64),
+            None => put_varint(out, zigzag(key)),
+        }
+        put_varint(out, count);
+    });
+    if bin_count == 0 {
+        return write_bins(&[], out);
+    }
+    insert_varint(out, bins_start, bin_count);
 }
 
-fn merge_pairs<K: Ord>(
-    a: impl Iterator<Item = (K, u64)>,
-    b: impl Iterator<Item = (K, u64)>,
-) -> Vec<(K, u64)> {
-    let (mut a, mut b) = (a.peekable(), b.peekable());
-    let mut out = Vec::with_capacity(64);
+fn insert_varint(out: &mut Vec<u8>, position: usize, value: u64) {
+    let end = out.len();
+    put_varint(out, value);
+    let length = out.len() - end;
+    out[position..].rotate_right(length);
+}
+
+/// Calls `emit` for each key of two sorted sequences, with the sum of its counts. Returns the number of keys.
+fn merge_pairs<K: Copy + Ord>(
+    mut left: impl Iterator<Item = (K, u64)>,
+    mut right: impl Iterator<Item = (K, u64)>,
+    mut emit: impl FnMut(K, u64),
+) -> u64 {
+    let mut next_left = left.next();
+    let mut next_right = right.next();
+    let mut key_count = 0;
     loop {
-        let order = match (a.peek(), b.peek()) {
-            (None, None) => return out,
-            (Some(_), None) => std::cmp::Ordering::Less,
-            (None, Some(_)) => std::cmp::Ordering::Greater,
-            (Some(a), Some(b)) => a.0.cmp(&b.0),
+        let key = match (next_left, next_right) {
+            (Some((left_key, _)), Some((right_key, _))) => left_key.min(right_key),
+            (Some((key, _)), None) | (None, Some((key, _))) => key,
+            (None, None) => return key_count,
         };
-        let left = a.next_if(|_| order.is_le());
-        let right = b.next_if(|_| order.is_ge());
-        match (left, right) {
-            (Some((key, x)), Some((_, y))) => out.push((key, x + y)),
-            (Some(one), None) | (None, Some(one)) => out.push(one),
-            (None, None) => return out,
+        let mut sum = 0;
+        if let Some((left_key, count)) = next_left
+            && left_key == key
+        {
+            sum += count;
+            next_left = left.next();
         }
+        if let Some((right_key, count)) = next_right
+            && right_key == key
+        {
+            sum += count;
+            next_right = right.next();
+        }
+        emit(key, sum);
+        key_count += 1;
     }
 }

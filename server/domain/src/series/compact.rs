@@ -21,18 +21,18 @@ pub(super) fn is_compact(bytes: &[u8]) -> bool {
     bytes.first() == Some(&FORMAT_VERSION)
 }
 
-/// Encodes a window in the compact form. A window that would not expand to the same bytes stays as it is, because managers compare
-/// their states byte for byte.
-pub(super) fn compact(window: &PackedWindow) -> Bytes {
-    let encoded = encode(window);
+/// Like [`compact`], for a window whose record is still the packed form. One that would not expand to the same bytes stays as it
+/// is, because managers compare their records byte for byte.
+pub(super) fn compact_reversibly(window: &PackedWindow) -> Bytes {
+    let encoded = compact(window);
     if expand(&encoded) != *window {
         return window.0.clone();
     }
-    // The copy has no spare capacity, which a long-lived window would hold on to.
-    Bytes::copy_from_slice(&encoded)
+    encoded
 }
 
-fn encode(window: &PackedWindow) -> Vec<u8> {
+/// Encodes a window in the compact form.
+pub(super) fn compact(window: &PackedWindow) -> Bytes {
     let mut out = Vec::with_capacity(window.0.len() / 2);
     out.push(FORMAT_VERSION);
     put_varint(&mut out, window.len());
@@ -61,7 +61,8 @@ fn encode(window: &PackedWindow) -> Vec<u8> {
         put_varint(&mut out, (body.len() as u64) << 1 | u64::from(is_dense));
         out.extend(body);
     }
-    out
+    // The copy has no spare capacity, which a long-lived window would hold on to.
+    Bytes::copy_from_slice(&out)
 }
 
 fn shared_prefix_len(previous: &str, name: &str) -> usize {

@@ -104,6 +104,7 @@ impl<'a> WindowReader<'a> {
         self.long_varint()
     }
 
+    #[inline]
     fn long_varint(&mut self) -> Option<u64> {
         let mut value = 0_u64;
         for shift in (0..64).step_by(7) {
@@ -160,6 +161,7 @@ impl<'a> WindowReader<'a> {
     }
 }
 
+#[inline]
 pub(super) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
@@ -203,6 +205,10 @@ impl WindowWriter {
             count: 0,
             series: Vec::new(),
         }
+    }
+
+    pub fn reserve(&mut self, bytes: usize) {
+        self.series.reserve(bytes);
     }
 
     pub fn push_series(&mut self, key: SeriesName<'_>, body: &[u8]) {
@@ -296,6 +302,7 @@ impl PackedWindow {
             self.merge_bounded(other, &mut writer);
             return writer.finish();
         }
+        writer.reserve(self.0.len() + other.0.len());
         let (mut left, mut right) = (self.series().peekable(), other.series().peekable());
         let mut body = Vec::new();
         loop {

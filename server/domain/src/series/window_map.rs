@@ -8,7 +8,7 @@ use bytes::Bytes;
 use imbl::OrdMap;
 
 use super::block::{BlockEntry, WindowBlock, WindowBlockSlice};
-use super::compact::{compact, is_compact};
+use super::compact::{compact_reversibly, is_compact};
 use super::stored::StoredWindowRef;
 use super::{HOUR_MS, MINUTE_MS, PackedWindow, TieredWindowKey, WINDOW_OVERHEAD_BYTES, WindowTier};
 use crate::{FleetName, Millis, NodeId};
@@ -118,7 +118,12 @@ impl WindowMap {
 
     /// Inserts a window loaded from storage. Storage returns windows in several runs, each roughly ordered by time, and most will
     /// not change again.
-    pub fn load(&mut self, key: TieredWindowKey, window: Bytes) {
+    pub fn load(&mut self, key: TieredWindowKey, mut window: Bytes) {
+        // Compacting a fleet's history now, at any feature level, spares the migration from holding both of its forms.
+        let is_history = matches!(key.tier, WindowTier::FleetMinute | WindowTier::FleetHour);
+        if is_history && !is_compact(&window) {
+            window = compact_reversibly(&PackedWindow(window));
+        }
         self.insert(key, window);
         self.compact_above(MAX_LOADING_BYTES);
     }
@@ -209,7 +214,7 @@ impl WindowMap {
             let window = if is_compact(window) {
                 window.clone()
             } else {
-                compact(&PackedWindow(window.clone()))
+                compact_reversibly(&PackedWindow(window.clone()))
             };
             windows.push((key.node_id, window));
         }

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::ClusterState;
 use crate::record::{decode, encode};
 use crate::{
@@ -266,12 +268,12 @@ impl ClusterState {
 
     /// Rebuilds a state from its records. They may come in any order, but each must occur only once.
     pub fn from_records(
-        records: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>,
+        records: impl IntoIterator<Item = (Vec<u8>, impl Into<Bytes>)>,
     ) -> Result<Self, RecordDecodeError> {
         Self::default().rebuild_from_records(records)
     }
 
-    pub(super) fn load(&mut self, key: RecordKey, value: &[u8]) -> Result<(), RecordDecodeError> {
+    pub(super) fn load(&mut self, key: RecordKey, value: &Bytes) -> Result<(), RecordDecodeError> {
         match &key {
             RecordKey::Meta => self.meta = decode(&key, value)?,
             RecordKey::Manager(id) => {
@@ -334,7 +336,11 @@ impl ClusterState {
             RecordKey::KeyringHeld(id) => {
                 self.keyring_acks.insert(*id, decode(&key, value)?);
             }
-            RecordKey::Series(series) => self.series.load(series.clone(), decode(&key, value)?),
+            RecordKey::Series(series) => {
+                // Windows are most of the state, so they share the record's allocation.
+                let window = value.slice_ref(decode(&key, value)?);
+                self.series.load(series.clone(), window);
+            }
             RecordKey::ClosedWindows => self.series.closed_through = decode(&key, value)?,
             RecordKey::Budget => self.budget = Some(decode(&key, value)?),
             RecordKey::SeriesMeta => self.series_meta = decode(&key, value)?,

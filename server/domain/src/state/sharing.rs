@@ -1,5 +1,7 @@
 //! Builds a state from records while sharing memory with the state that it replaces.
 
+use bytes::Bytes;
+
 use super::ClusterState;
 use crate::{FEATURE_LEVEL, RecordDecodeError, RecordKey};
 
@@ -8,11 +10,12 @@ impl ClusterState {
     /// complete, so memory use could otherwise double.
     pub fn rebuild_from_records(
         &self,
-        records: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>,
+        records: impl IntoIterator<Item = (Vec<u8>, impl Into<Bytes>)>,
     ) -> Result<Self, RecordDecodeError> {
         let mut state = Self::default();
         for (key, value) in records {
             let key = RecordKey::from_bytes(&key)?;
+            let value: Bytes = value.into();
             if state.share_record(self, &key, &value).is_none() {
                 state.load(key, &value)?;
             }

@@ -1,7 +1,7 @@
 //! Tests of closed windows, of the migration to them, and of compact samples.
 
 use super::*;
-use crate::series::compact::{compact, expand};
+use crate::series::compact::{compact, expand, is_compact};
 
 const DAY_MS: u64 = 24 * HOUR_MS;
 
@@ -77,6 +77,19 @@ fn closed_windows_give_the_same_results_in_much_less_space() {
     assert!(5 * sizes.0 < 3 * sizes.1, "{sizes:?}");
     closed.assert_round_trip();
     open.assert_round_trip();
+}
+
+#[test]
+fn the_history_of_an_earlier_level_is_compact_in_memory_before_its_migration() {
+    let mut group = TestCluster::at_level(12);
+    record_two_days(&mut group);
+    let results = query_results(&group);
+    group.state = ClusterState::from_records(group.state.records()).unwrap();
+    for tier in [WindowTier::FleetMinute, WindowTier::FleetHour] {
+        let mut windows = group.state.window_refs_from(tier, 0);
+        assert!(windows.all(|(_, window)| is_compact(window.bytes())));
+    }
+    assert_eq!(query_results(&group), results);
 }
 
 #[test]

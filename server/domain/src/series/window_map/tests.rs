@@ -184,5 +184,8 @@ fn loose_windows_stay_within_the_limit_while_loading() {
 #[test]
 fn a_window_in_an_unknown_encoding_survives_compaction_unchanged() {
     let odd = PackedWindow(vec![9, 8, 7].into());
-    assert_eq!(StoredWindowRef::Loose(&compact(&odd)).packed(), odd);
+    assert_eq!(
+        StoredWindowRef::Loose(&compact_reversibly(&odd)).packed(),
+        odd
+    );
 }
