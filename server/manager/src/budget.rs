@@ -37,18 +37,23 @@ pub fn alarms(state: &ClusterState, now_ms: Millis) -> Vec<ActiveAlarm> {
     let mut alarms = Vec::new();
     if let Some(budget) = state.unconfirmed_budget() {
         let description = format!(
-            "statistics take {} MiB, more than the {} MiB that {} allows; at {} MiB new ones displace the oldest",
+            "statistics take {} MiB, more than the {} MiB that {} allows; they stop growing at {} MiB",
             state.series_bytes().div_ceil(1 << 20),
             budget.statistics_bytes >> 20,
             describe_cause(budget),
             state.series_meta().max_bytes >> 20
         );
-        let advice =
-            ": raise that limit again, or run `budget confirm` to delete the oldest history";
+        let is_disk = !budget.is_configured && budget.bottleneck.resource == ManagerResource::Disk;
+        let remedy = if is_disk {
+            "free or add disk space"
+        } else {
+            "raise that limit again"
+        };
+        let advice = format!(": {remedy}, or run `budget confirm` to delete the oldest history");
         alarms.push(ActiveAlarm::new(
             "budget-unconfirmed",
             now_ms,
-            description + advice,
+            description + &advice,
         ));
     }
     if let Some(budget) = state.budget().filter(|budget| budget.is_full) {

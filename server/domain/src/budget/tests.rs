@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::series::tests::{TestCluster, endpoint, sample};
-use crate::{HOUR_MS, MINUTE_MS};
+use crate::{HOUR_MS, MINUTE_MS, WindowTier};
 
 fn voter(name: &str, memory_mib: u64, disk_mib: u64) -> VoterCapacity {
     VoterCapacity {
@@ -122,6 +122,25 @@ fn a_mistyped_limit_stops_growth_and_erases_nothing_until_it_is_confirmed() {
         assert!(range.contains(&group.state.series_bytes()));
     }
     assert_eq!(group.state.unconfirmed_budget(), None);
+}
+
+#[test]
+fn under_an_unconfirmed_budget_new_hours_take_the_space_of_minutes() {
+    let mut group = TestCluster::bootstrapped();
+    record_hours(&mut group, 8 * 24);
+    let oldest_hour = |group: &TestCluster| group.state.oldest_window_key(WindowTier::FleetHour);
+    let history_start = oldest_hour(&group);
+    let used_bytes = group.state.series_bytes();
+    let mut observed = observation(vec![voter("a", 4_096, 80_000)]);
+    // The statistics are at their limit when it is mistyped, so they have no margin.
+    for configured_bytes in [used_bytes, 768] {
+        observed.configured_bytes = Some(configured_bytes);
+        reconcile(&mut group, &observed);
+    }
+    record_hours(&mut group, 12);
+    assert!(group.state.series_bytes() <= used_bytes);
+    assert!(group.state.series_meta().evicted > 0);
+    assert_eq!(oldest_hour(&group), history_start);
 }
 
 #[test]

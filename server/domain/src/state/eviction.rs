@@ -94,6 +94,9 @@ impl ClusterState {
     fn eviction_stage(&self, key: &TieredWindowKey, now: Millis) -> usize {
         let stages = if self.meta.feature_level < BUDGET_LEVEL {
             &STAGES[STAGES.len() - STAGES_BEFORE_LEVEL_13..]
+        } else if self.unconfirmed_budget().is_some() {
+            // New windows take the space of minutes, which expire within a day anyway and whose requests remain in the hours.
+            &STAGES[1..]
         } else {
             STAGES
         };
