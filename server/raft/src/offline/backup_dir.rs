@@ -6,7 +6,6 @@ mod tests;
 use std::{
     fs, io,
     path::{Path, PathBuf},
-    time::{Duration, SystemTime},
 };
 
 use krakend_storage::{
@@ -19,8 +18,6 @@ use super::{BackupMeta, BackupSource, peek_backup, verify_backup};
 
 const PREFIX: &str = "krakend-";
 const SUFFIX: &str = ".backup";
-/// Partial files left by a crash are removed at this age. A younger one may still be being written.
-const MAX_PARTIAL_FILE_AGE: Duration = Duration::from_secs(3600);
 
 /// Where scheduled backups go, and how many are retained.
 #[derive(Clone, Debug)]
@@ -204,11 +201,7 @@ impl BackupDirectory {
 
     fn remove_abandoned(&self) -> Result<(), FileError> {
         for name in self.file_names()? {
-            let modified = fs::metadata(self.dir.join(&name)).and_then(|file| file.modified());
-            let age = modified
-                .ok()
-                .and_then(|at| SystemTime::now().duration_since(at).ok());
-            if name.ends_with(".part") && age.is_some_and(|age| age > MAX_PARTIAL_FILE_AGE) {
+            if BackupFile::is_abandoned(&self.dir.join(&name)) {
                 self.remove(&name)?;
             }
         }

@@ -1,7 +1,7 @@
 //! Writes a backup to a temporary file and moves it to its target path atomically.
 
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{self, File, OpenOptions, TryLockError},
     io::{self, Write},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
@@ -55,11 +55,24 @@ impl BackupFile {
             .mode(0o600)
             .open(&temporary)
             .map_err(FileError::of("create", &temporary))?;
+        // On a file system without locks, a concurrent backup may delete this file, and `publish` then fails.
+        let _ = file.try_lock();
         Ok(Self {
             file,
             temporary,
             target: target.into(),
         })
+    }
+
+    /// Whether `path` is a temporary file that no process is writing, as after a crash.
+    pub fn is_abandoned(path: &Path) -> bool {
+        if path.extension().is_none_or(|suffix| suffix != TEMP_SUFFIX) {
+            return false;
+        }
+        let Ok(file) = File::open(path) else {
+            return false;
+        };
+        !matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock))
     }
 
     /// Returns the path of the temporary file.

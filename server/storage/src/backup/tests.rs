@@ -160,3 +160,16 @@ fn a_name_that_was_taken_meanwhile_is_not_replaced() {
     ));
     assert_eq!(fs::read(&target).unwrap(), b"somebody else's");
 }
+
+#[test]
+fn a_partial_file_is_abandoned_unless_it_is_being_written() {
+    let dir = tempfile::tempdir().unwrap();
+    let target = dir.path().join("new.backup");
+    let file = BackupFile::create(&target, false).unwrap();
+    assert!(!BackupFile::is_abandoned(file.path()));
+    let leftover = dir.path().join("crashed.backup.1.part");
+    std::fs::write(&leftover, "half").unwrap();
+    assert!(BackupFile::is_abandoned(&leftover));
+    file.publish(false).unwrap();
+    assert!(!BackupFile::is_abandoned(&target));
+}
