@@ -59,6 +59,14 @@ impl DataDirReplacement {
     }
 }
 
+impl Drop for DataDirReplacement {
+    /// Frees the space of content that was not committed, because a full disk is the usual reason for that.
+    fn drop(&mut self) {
+        // The next start tries again.
+        let _ = remove_tree(&self.path());
+    }
+}
+
 /// Completes a committed replacement that was interrupted, and discards an uncommitted one. Call this under the directory's lock,
 /// before reading anything in it.
 pub fn finish_replacement(data_dir: &Path) -> Result<Option<PathBuf>, FileError> {
@@ -211,6 +219,9 @@ mod tests {
     fn an_uncommitted_replacement_is_discarded() {
         let dir = old_directory();
         drop(prepare(dir.path()));
+        assert!(!dir.path().join(PREPARED_DIR).exists());
+        // A crash runs no destructor.
+        std::mem::forget(prepare(dir.path()));
         assert!(!is_replacement_pending(dir.path()));
         finish_replacement(dir.path()).unwrap();
         assert_eq!(content(dir.path()), ["old"; 3]);

@@ -10,7 +10,8 @@ use krakend_domain::{
     AuditActor, AuditChannel, ClusterState, Command, LogEntry, NewEpoch, NewEpochReason,
 };
 use krakend_storage::{
-    DataDirReplacement, LogPosition, LogSettings, LogStore, ManagerIdentity, SnapshotFiles,
+    DataDirReplacement, LogPosition, LogSettings, LogStore, ManagerIdentity, ReserveFile,
+    SnapshotFiles,
 };
 use openraft::vote::RaftVote;
 use uuid::Uuid;
@@ -122,6 +123,8 @@ pub(super) async fn create_group(
         node: options.node,
         store_id: identity.store_id,
     };
+    // The disk may be full, and the manager allocates its reserve again.
+    ReserveFile::new(data_dir, 0).release()?;
     let replacement = DataDirReplacement::begin(data_dir, &group_id.simple().to_string())?;
     let position = LogPosition { term, index };
     let dir = replacement.path();
