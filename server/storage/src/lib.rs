@@ -47,4 +47,4 @@ pub use priority::lower_thread_priority;
 pub use quarantine::{quarantine_dirs, quarantine_files};
 pub use replacement::{DataDirReplacement, finish_replacement, is_replacement_pending};
 pub use snapshot::{IncomingSnapshot, SnapshotFile, SnapshotFiles, SnapshotReader, SnapshotWriter};
-pub use state::{RecordChange, StateRecord, StateStore};
+pub use state::{LoadedRecord, RecordChange, StateRecord, StateStore};

@@ -246,7 +246,7 @@ impl GroupInner {
 
 /// Releases the reserve file of a full disk before the data directory is opened, because a start has to write.
 pub(super) fn release_reserve_if_full(dir: &Path, settings: &DiskSettings) {
-    if (settings.probe)(dir).is_ok_and(|space| space.available < MIB)
+    if (settings.probe)(dir).is_ok_and(|space| space.available < RESERVE_FILE_BYTES)
         && let Err(error) = ReserveFile::new(dir, 0).release()
     {
         tracing::warn!(%error, "cannot release the reserve file");

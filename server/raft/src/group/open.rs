@@ -2,7 +2,10 @@
 
 use std::{
     path::PathBuf,
-    sync::{Arc, Mutex, atomic::AtomicU64},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -140,6 +143,7 @@ impl GroupInner {
         );
         let network = NetworkFactory::new(dialer.clone(), local.clone());
         let latest_vote = LatestVote::default();
+        shared.is_starting.store(true, Ordering::SeqCst);
         let start = Raft::new(
             local.id(),
             raft_config,
@@ -152,6 +156,7 @@ impl GroupInner {
             Ok(Err(error)) => return Err(abort_start(runtime, &log, error.to_string()).await),
             Err(error) => return Err(abort_start(runtime, &log, error.to_string()).await),
         };
+        shared.is_starting.store(false, Ordering::SeqCst);
         let inner = Arc::new(Self {
             raft,
             peers: PeerClient::new(dialer, local.clone()),

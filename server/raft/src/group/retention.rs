@@ -107,6 +107,12 @@ pub(super) fn uncovered_file_bytes(files: &[ClosedLogFile], snapshot_index: u64)
     uncovered.skip(1).map(|file| file.bytes).sum()
 }
 
+/// Whether the statistics have shrunk so much since the last snapshot that it must be replaced. A manager that installs a snapshot
+/// needs the memory for its state, which a lower budget may no longer provide.
+pub(super) fn has_shrunk(snapshot_bytes: u64, current_bytes: u64) -> bool {
+    snapshot_bytes > current_bytes + (current_bytes / 4).max(MIB)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

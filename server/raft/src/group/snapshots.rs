@@ -7,7 +7,7 @@ use openraft::{async_runtime::WatchReceiver, errors::Fatal};
 
 use super::{
     AlarmKind, GroupInner,
-    retention::{LogDisk, LogLimits, SnapshotSettings, uncovered_file_bytes},
+    retention::{LogDisk, LogLimits, SnapshotSettings, has_shrunk, uncovered_file_bytes},
 };
 use crate::{
     rt::{self, Instant},
@@ -48,11 +48,12 @@ struct LogCompactor {
     requested_purge: Option<u64>,
 }
 
-/// The time and the log's byte offset when the last snapshot was triggered.
+/// The time, the log's byte offset and the size of the statistics when the last snapshot was triggered.
 #[derive(Clone, Copy)]
 struct LastSnapshot {
     at: Instant,
     end_offset: u64,
+    statistics_bytes: u64,
 }
 
 impl LogCompactor {
@@ -110,12 +111,15 @@ impl LogCompactor {
             let metrics = metrics.borrow_watched();
             (metrics.last_applied, metrics.snapshot, metrics.purged)
         };
+        let state = inner.shared.read().state.clone();
+        let statistics_bytes = state.series_bytes();
         let Some(last) = self.last_snapshot else {
             let snapshot_index = snapshot.map_or(0, |id| id.index);
             let uncovered_bytes = uncovered_file_bytes(&summary.closed_files, snapshot_index);
             self.last_snapshot = Some(LastSnapshot {
                 at: Instant::now(),
                 end_offset: summary.end_offset.saturating_sub(uncovered_bytes),
+                statistics_bytes,
             });
             // If the log was purged beyond the newest snapshot, a lagging follower could not catch up, so write one now.
             if purged > snapshot {
@@ -133,12 +137,17 @@ impl LogCompactor {
             None => self.settings.interval,
         };
         let written_bytes = summary.end_offset.saturating_sub(last.end_offset);
-        let is_due = written_bytes >= limits.uncovered_bytes || last.at.elapsed() >= interval;
+        let is_shrinking = state.has_windows_to_close() || state.has_windows_to_evict();
+        let is_oversized = !is_shrinking && has_shrunk(last.statistics_bytes, statistics_bytes);
+        let is_due = is_oversized
+            || written_bytes >= limits.uncovered_bytes
+            || last.at.elapsed() >= interval;
         // Without enough space the snapshot stays due, and is retried at the next poll.
         if is_due && trigger_snapshot(inner).await? {
             self.last_snapshot = Some(LastSnapshot {
                 at: Instant::now(),
                 end_offset: summary.end_offset,
+                statistics_bytes,
             });
         }
         Ok(())

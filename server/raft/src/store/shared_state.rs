@@ -1,6 +1,6 @@
 //! The in-memory applied state, and the channels that announce its changes.
 
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, atomic::AtomicBool};
 
 use krakend_domain::{ClusterEvent, ClusterState, RecordKey};
 use tokio::sync::{broadcast, watch};
@@ -21,6 +21,8 @@ pub(crate) struct SharedAppliedState {
     pub(crate) state_hashes: Arc<StateHashCache>,
     pub(crate) snapshot_error: LastWriteError,
     pub(crate) state_error: LastWriteError,
+    /// Set while Raft starts and replays the log.
+    pub(crate) is_starting: AtomicBool,
 }
 
 /// The cluster state with its log position and membership, which are always updated together.
@@ -80,6 +82,7 @@ impl SharedAppliedState {
             state_hashes: Arc::default(),
             snapshot_error: LastWriteError::default(),
             state_error: LastWriteError::default(),
+            is_starting: AtomicBool::new(false),
         })
     }
 

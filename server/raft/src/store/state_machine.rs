@@ -1,6 +1,9 @@
 //! Implements openraft's state machine: applies entries and installs snapshots.
 
-use std::{io, sync::Arc};
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering},
+};
 
 use futures::{Stream, StreamExt};
 use krakend_domain::{ClusterState, Command, LogEntry};
@@ -109,7 +112,10 @@ impl StateMachine {
         }
         let to_hash = matches!(command.command, Command::CheckState).then(|| current.state.clone());
         drop(current);
-        if let Some(state) = to_hash {
+        // No leader waits for the hash of a replayed entry.
+        if let Some(state) = to_hash
+            && !self.shared.is_starting.load(Ordering::SeqCst)
+        {
             self.shared.state_hashes.start_hashing(index, state);
         }
         self.shared.publish_events(index, outcome.events);
@@ -191,7 +197,15 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
         let (state, files) = (self.shared.read().clone(), self.files.clone());
-        rt::spawn_blocking(move || current_snapshot(&state, &files))
+        // Opening the data directory has just verified the newest snapshot.
+        let is_verified = self.shared.is_starting.load(Ordering::SeqCst);
+        let find_snapshot = move || {
+            if is_verified {
+                return files.newest()?.map(open_snapshot).transpose();
+            }
+            current_snapshot(&state, &files)
+        };
+        rt::spawn_blocking(find_snapshot)
             .await
             .map_err(io::Error::other)?
     }
@@ -254,14 +268,15 @@ fn current_snapshot(state: &AppliedState, files: &SnapshotFiles) -> io::Result<O
     if verified.as_ref() != Some(&newest) && applied >= newest.position.index {
         return build_snapshot(state, files).map(Some);
     }
-    let Some(file) = verified else {
-        return Ok(None);
-    };
+    verified.map(open_snapshot).transpose()
+}
+
+fn open_snapshot(file: SnapshotFile) -> io::Result<Snapshot> {
     let meta = codec::decode_snapshot_meta(SnapshotReader::open(&file.path)?.meta())?;
-    Ok(Some(Snapshot {
+    Ok(Snapshot {
         meta,
         snapshot: file,
-    }))
+    })
 }
 
 /// Reads a whole snapshot, and returns it only after the final checksum is verified. Data that `previous` also has is shared with

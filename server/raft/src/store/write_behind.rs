@@ -13,7 +13,7 @@ use std::{
 };
 
 use krakend_domain::{ClusterState, RecordKey};
-use krakend_storage::{StateRecord, StateStore, StateStoreError};
+use krakend_storage::{LoadedRecord, StateStore, StateStoreError};
 
 use super::{
     SharedAppliedState,
@@ -26,6 +26,10 @@ use crate::{codec, error::OpenError, types::SnapshotMeta, wire};
 /// Delay after a failed batch. It doubles with each further failure.
 const MIN_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
+
+/// After a batch with this many bytes of statistics, sled's cache is freed. It holds the neighbours of each changed window too, which
+/// take ten times as much, and the next batch is minutes away.
+const RELEASE_CACHE_BYTES: u64 = 1024 * 1024;
 
 /// Loading the state is logged from this size upwards. A smaller state loads without a noticeable delay.
 const LOG_LOADING_THRESHOLD_MIB: u64 = 128;
@@ -55,8 +59,7 @@ impl WriteBehind {
             reason,
             "the applied state is rebuilt from snapshot file and log"
         );
-        StateStore::delete(dir)?;
-        Ok(StateStore::open(dir, restore)?)
+        Ok((StateStore::recreate(dir)?, AppliedState::default()))
     }
 
     pub(crate) fn start(
@@ -243,9 +246,11 @@ fn write(store: &StateStore, batch: AppliedState) -> Result<u64, StateStoreError
         ..
     } = batch.unwritten;
     let state = batch.state;
-    if !everything && !store.is_bloated() {
-        // Sort the keys in tree order, so that adjacent records are written together.
-        let keys = keys.into_sorted();
+    if !everything {
+        // The encoded keys sort differently from their values. In any order but the tree's, each part of a large write would load
+        // most of sled's leaves.
+        let mut keys = keys.into_sorted();
+        keys.sort_by_cached_key(RecordKey::to_bytes);
         let mut statistics_bytes = 0;
         let changes = keys.iter().map(|key| {
             let value = state.encode_record(key);
@@ -258,7 +263,14 @@ fn write(store: &StateStore, batch: AppliedState) -> Result<u64, StateStoreError
             Err(error @ StateStoreError::Open { .. }) => {
                 tracing::warn!(%error, "rewriting the applied state");
             }
-            written => return written.map(|()| statistics_bytes),
+            Err(error) => return Err(error),
+            Ok(()) if store.is_bloated() => {}
+            Ok(()) => {
+                if statistics_bytes >= RELEASE_CACHE_BYTES {
+                    store.release_cache()?;
+                }
+                return Ok(statistics_bytes);
+            }
         }
     }
     let encode_record = |key: &[u8]| state.encode_record(&RecordKey::from_bytes(key).ok()?);
@@ -268,7 +280,7 @@ fn write(store: &StateStore, batch: AppliedState) -> Result<u64, StateStoreError
 
 fn restore(
     meta: Option<&[u8]>,
-    records: &mut dyn Iterator<Item = StateRecord>,
+    records: &mut dyn Iterator<Item = LoadedRecord>,
 ) -> Result<AppliedState, String> {
     let Some(meta) = meta else {
         return Ok(AppliedState::default());

@@ -15,6 +15,7 @@ mod leader_watch;
 mod log_size;
 mod membership;
 mod metrics;
+mod migration;
 mod offline;
 mod released_statistics;
 mod secrets;

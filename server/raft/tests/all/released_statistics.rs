@@ -34,21 +34,6 @@ impl Scenario {
         self.state.apply(self.index, &entry).result.unwrap();
     }
 
-    fn register(&mut self, node: u64) {
-        self.apply(Command::RegisterNode(NodeRegistration {
-            node_id: node_id(node),
-            store_id: Uuid::from_u128(node.into()),
-            fleet: FleetName::default_fleet(),
-            name: format!("node-{node}"),
-            gateway_address: String::new(),
-            gossip_address: String::new(),
-            gateway: GatewayKind::Embedded,
-            gateway_version: String::new(),
-            version: String::new(),
-            lease_until_ms: u64::MAX,
-        }));
-    }
-
     fn record(&mut self, node: u64, start_ms: u64) {
         let seq = self.index;
         let mut latency = LatencySketch::default();
@@ -116,7 +101,22 @@ impl Scenario {
     }
 }
 
-fn node_id(node: u64) -> NodeId {
+pub fn register_node(node: u64) -> Command {
+    Command::RegisterNode(NodeRegistration {
+        node_id: node_id(node),
+        store_id: Uuid::from_u128(node.into()),
+        fleet: FleetName::default_fleet(),
+        name: format!("node-{node}"),
+        gateway_address: String::new(),
+        gossip_address: String::new(),
+        gateway: GatewayKind::Embedded,
+        gateway_version: String::new(),
+        version: String::new(),
+        lease_until_ms: u64::MAX,
+    })
+}
+
+pub fn node_id(node: u64) -> NodeId {
     NodeId(Uuid::from_u128(node.into()))
 }
 
@@ -132,7 +132,7 @@ fn late_samples_and_evictions_give_the_records_of_the_release() {
         by: "admin".into(),
     });
     for node in 1..=NODES {
-        scenario.register(node);
+        scenario.apply(register_node(node));
     }
     let digests = [8 << 20, 2 << 20, 1 << 20].map(|max_bytes| {
         scenario.apply(Command::SetStatisticsLimit {

@@ -2,12 +2,16 @@
 
 use super::{
     PACK_PREFIX, RECORD_PREFIX,
+    engine::{REOPEN_AFTER_BYTES, SledEngine, WRITE_AMPLIFICATION},
+    leaves::TouchedLeaves,
     location_table::RecordLocation,
     packs::{MAX_PACKED_VALUE_BYTES, RecordPackBuilder, parse_entries},
     record_index::RecordIndex,
 };
 use crate::record;
 
+/// A write is split into batches of this size, because sled holds several copies of a batch in memory.
+pub(super) const MAX_BATCH_BYTES: usize = 16 * 1024 * 1024;
 /// The compaction budget that every batch gets, however small it is.
 const MIN_COMPACTION_BYTES: usize = 64 * 1024;
 
@@ -32,6 +36,7 @@ pub(super) struct StateBatchBuilder<'a> {
     first_new_pack: u64,
     bytes: usize,
     compacted_bytes: usize,
+    leaves: TouchedLeaves,
 }
 
 impl<'a> StateBatchBuilder<'a> {
@@ -44,13 +49,18 @@ impl<'a> StateBatchBuilder<'a> {
             batch: sled::Batch::default(),
             bytes: 0,
             compacted_bytes: 0,
+            leaves: TouchedLeaves::default(),
         }
     }
 
     pub(super) fn add_change(&mut self, key: &[u8], value: Option<&[u8]>) {
         self.bytes += key.len() + value.map_or(0, <[u8]>::len);
+        let is_large = value.is_some_and(|value| value.len() > MAX_PACKED_VALUE_BYTES);
+        if is_large || self.index.standalone_sizes.contains_key(key) {
+            self.leaves.touch(key, &self.index.standalone_sizes);
+        }
         match value {
-            Some(value) if value.len() <= MAX_PACKED_VALUE_BYTES => self.pack(key, value),
+            Some(value) if !is_large => self.pack(key, value),
             Some(value) => {
                 let full_key = record_key(key);
                 let sealed = record::seal(&full_key, value);
@@ -86,13 +96,13 @@ impl<'a> StateBatchBuilder<'a> {
 
     /// Copies the live records of the oldest packs into new packs. Processes twice as many bytes as the batch writes, so that
     /// compaction keeps up.
-    pub(super) fn compact_packs(&mut self, db: &sled::Db) -> Result<(), CompactionError> {
+    pub(super) fn compact_packs(&mut self, engine: &mut SledEngine) -> Result<(), CompactionError> {
         let mut budget = MIN_COMPACTION_BYTES + 2 * self.bytes;
         while let Some(oldest) = self.index.packs.next_to_compact()
             && oldest < self.first_new_pack
         {
             let key = pack_key(oldest);
-            let stored = db.get(key)?;
+            let stored = engine.read(|db| db.get(key))?;
             let sealed = stored.ok_or(CompactionError::MissingPack(oldest))?;
             let content = record::open(&key, &sealed)?;
             let entries = parse_entries(content).ok_or(CompactionError::IncompletePack(oldest))?;
@@ -113,9 +123,19 @@ impl<'a> StateBatchBuilder<'a> {
         Ok(())
     }
 
-    /// Returns an upper bound on the bytes that sled reads and writes for this batch.
+    /// Whether further changes would take too much memory.
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes >= MAX_BATCH_BYTES || self.io_bytes() >= REOPEN_AFTER_BYTES
+    }
+
+    /// Estimates the bytes that this batch adds to sled's cache.
     pub(super) fn io_bytes(&self) -> usize {
-        self.bytes + 2 * self.compacted_bytes
+        self.bytes + 2 * self.compacted_bytes + self.leaves.bytes
+    }
+
+    /// Estimates the most disk space that this batch takes, which is when sled rewrites every touched leaf.
+    pub(super) fn disk_bytes(&self) -> usize {
+        (self.bytes + self.compacted_bytes) * WRITE_AMPLIFICATION + self.leaves.bytes
     }
 
     pub(super) fn finish(mut self) -> sled::Batch {

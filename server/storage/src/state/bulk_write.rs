@@ -1,8 +1,11 @@
 //! Writes a complete state to the store in chunks of bounded size.
 
 use super::{
-    StateRecord, batch_builder::StateBatchBuilder, engine::SledEngine,
-    packs::MAX_PACKED_VALUE_BYTES, record_index::RecordIndex,
+    StateRecord,
+    batch_builder::StateBatchBuilder,
+    engine::{SledEngine, WRITE_AMPLIFICATION},
+    packs::MAX_PACKED_VALUE_BYTES,
+    record_index::RecordIndex,
 };
 use crate::failpoint;
 
@@ -16,13 +19,16 @@ struct RecordChunk {
     bytes: usize,
 }
 
-/// Writes all records except the last chunk. Returns that chunk's batch, so that the caller can add the log position to it.
+/// Empties the store and writes all records except the last chunk. Returns that chunk's batch, so that the caller can add the log
+/// position to it.
 pub(super) fn write_chunks(
     engine: &mut SledEngine,
     index: &mut RecordIndex,
     records: impl IntoIterator<Item = StateRecord>,
     fetch_value: impl Fn(&[u8]) -> Option<Vec<u8>>,
 ) -> sled::Result<sled::Batch> {
+    engine.clear()?;
+    engine.resume()?;
     failpoint::reach("install-part");
     let mut chunk = RecordChunk::default();
     // Standalone records are written in key order. In any other order, sled would read their neighbours repeatedly and end up
@@ -41,6 +47,7 @@ pub(super) fn write_chunks(
             chunk.add((key, value), engine, index)?;
         }
     }
+    engine.check_space(chunk.bytes * WRITE_AMPLIFICATION)?;
     Ok(chunk.into_batch(index))
 }
 
@@ -56,6 +63,7 @@ impl RecordChunk {
         if self.bytes >= CHUNK_BYTES {
             let full = std::mem::take(self);
             let bytes = full.bytes;
+            engine.check_space(bytes * WRITE_AMPLIFICATION)?;
             engine.write(full.into_batch(index))?;
             engine.count_io(bytes)?;
             failpoint::reach("install-part");

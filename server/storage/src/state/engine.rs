@@ -9,6 +9,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use crate::DiskSpace;
+
+/// sled writes a value when it is inserted, and again when its leaf is consolidated or split.
+pub(super) const WRITE_AMPLIFICATION: usize = 3;
+/// The disk space that writes leave free.
+pub(super) const LOG_HEADROOM_BYTES: u64 = 2 * 1024 * 1024;
 const CACHE_BYTES: u64 = 32 * 1024 * 1024;
 /// sled is reopened after this many bytes have been read or written, because it retains them in memory regardless of its cache
 /// size. It only considers eviction on every 64th access to one of its 256 cache shards, and leaves each shard one page of any
@@ -20,6 +26,8 @@ const REOPEN_COOLDOWN_FACTOR: u32 = 50;
 /// This many bytes force a reopen even during the cooldown. Otherwise a burst, such as many nodes sending a day of statistics at
 /// once, would exhaust the memory.
 pub(super) const FORCE_REOPEN_AFTER_BYTES: usize = 4 * REOPEN_AFTER_BYTES;
+/// Garbage is freed two epochs later, a few hundred objects in each round.
+const GARBAGE_COLLECTION_ROUNDS: usize = 16;
 /// A flush is retried after this time, which it exceeds only if the disk is stalled.
 const FLUSH_RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for sled's file lock to be released. Its threads normally end within milliseconds.
@@ -29,7 +37,7 @@ const UNLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) struct SledEngine {
     dir: PathBuf,
-    /// `None` only if reopening failed.
+    /// `None` while it is suspended, or if reopening failed.
     db: Option<sled::Db>,
     /// Whether a write has failed. Any later write, flush or close could block forever, because sled still waits for the
     /// abandoned write, and all other sled instances in this process would block with it.
@@ -40,16 +48,15 @@ pub(super) struct SledEngine {
 }
 
 impl SledEngine {
-    pub(super) fn open(dir: &Path) -> sled::Result<Self> {
-        let mut engine = Self {
+    /// Returns an engine that [`Self::resume`] opens.
+    pub(super) fn suspended(dir: &Path) -> Self {
+        Self {
             dir: dir.into(),
             db: None,
             failed: false,
             io_bytes: 0,
             cooldown_until: Instant::now(),
-        };
-        engine.reopen()?;
-        Ok(engine)
+        }
     }
 
     pub(super) fn db(&self) -> sled::Result<&sled::Db> {
@@ -57,15 +64,25 @@ impl SledEngine {
         db.ok_or_else(|| io::Error::other("it did not open again").into())
     }
 
-    /// Returns the entry that follows `key`. Used for full scans.
-    pub(super) fn next_after(
+    /// Runs a read. Its failure counts like that of a write, because sled splits and merges the leaves that a read passes.
+    pub(super) fn read<T>(
         &mut self,
-        key: &[u8],
-    ) -> sled::Result<Option<(sled::IVec, sled::IVec)>> {
-        let found = self.db()?.get_gt(key)?;
-        let bytes = found.as_ref().map_or(0, |(key, it)| key.len() + it.len());
-        self.count_io(bytes)?;
-        Ok(found)
+        read: impl FnOnce(&sled::Db) -> sled::Result<T>,
+    ) -> sled::Result<T> {
+        let had_failed = std::mem::replace(&mut self.failed, true);
+        let value = read(self.db()?)?;
+        self.failed = had_failed;
+        Ok(value)
+    }
+
+    /// Fails unless writing this much leaves space for the log. The store can be rewritten later, but a manager stops if it cannot
+    /// write its log.
+    pub(super) fn check_space(&self, bytes: usize) -> io::Result<()> {
+        if DiskSpace::of(&self.dir)?.available < bytes as u64 + LOG_HEADROOM_BYTES {
+            let reason = "the disk is nearly full, and the log needs what is left: free some space";
+            return Err(io::Error::new(io::ErrorKind::StorageFull, reason));
+        }
+        Ok(())
     }
 
     /// Writes the batch atomically.
@@ -82,10 +99,12 @@ impl SledEngine {
 
     pub(super) fn flush(&self) -> sled::Result<()> {
         if self.failed {
-            Err(io::Error::other("an earlier write failed").into())
-        } else {
-            self.flush_with_retry()
+            return Err(io::Error::other("an earlier write failed").into());
         }
+        if self.db.is_none() {
+            return Ok(());
+        }
+        self.flush_with_retry()
     }
 
     /// Flushes on a separate thread, and flushes again after a timeout. A write that fails at the wrong time does not wake the
@@ -122,33 +141,46 @@ impl SledEngine {
         self.count_io(bytes)
     }
 
-    /// Deletes everything, starting with the entry `first_key`. If sled can no longer write, its main file is truncated first
-    /// instead, which invalidates the other files.
-    pub(super) fn clear(&mut self, first_key: &[u8]) -> sled::Result<()> {
-        if self.db.is_some() && !self.failed {
-            let mut batch = sled::Batch::default();
-            batch.remove(first_key);
-            if self.write(batch).is_ok() {
-                self.close()?;
-            }
-        }
+    /// Deletes everything, and leaves the engine suspended.
+    pub(super) fn clear(&mut self) -> io::Result<()> {
         self.abandon();
-        // Truncate the file before removing it. Otherwise its space is not freed while a failed sled instance still has it open.
+        // Truncating the main file invalidates the others. It also frees its space while a failed sled instance has it open.
         let main_file = File::options().write(true).open(self.dir.join("db"));
         ignore_not_found(main_file.and_then(|it| it.set_len(0)))?;
-        ignore_not_found(fs::remove_dir_all(&self.dir))?;
-        self.reopen()
+        ignore_not_found(fs::remove_dir_all(&self.dir))
     }
 
     /// Closes sled and waits for its file lock, because its threads may use the files a little longer.
     pub(super) fn close(&mut self) -> sled::Result<()> {
         self.db = None;
         File::open(self.dir.join("db"))?.lock()?;
+        // sled frees replaced pages by epoch, which advances only while it is used.
+        for _ in 0..GARBAGE_COLLECTION_ROUNDS {
+            sled::pin().flush();
+        }
         Ok(())
+    }
+
+    /// Closes sled until [`Self::resume`], which frees its cache.
+    pub(super) fn suspend(&mut self) -> sled::Result<()> {
+        if self.failed || self.db.is_none() {
+            return Ok(());
+        }
+        self.close()
+    }
+
+    pub(super) fn resume(&mut self) -> sled::Result<()> {
+        if self.db.is_some() {
+            return Ok(());
+        }
+        self.reopen()
     }
 
     fn reopen(&mut self) -> sled::Result<()> {
         let started = Instant::now();
+        fs::create_dir_all(&self.dir)?;
+        // sled writes while it is opened, and can block forever if that fails.
+        self.check_space(0)?;
         self.wait_for_unlock();
         // Disable the periodic flush: sled would fsync its file each second, and every fsync of the log would wait for that in
         // the file system's journal. Data that a power failure loses or mixes up is detected by the checksums and the index's

@@ -2,9 +2,11 @@
 
 mod batch_builder;
 mod bulk_write;
+mod cursor;
 mod engine;
 #[cfg(test)]
 mod footprint;
+mod leaves;
 mod loading;
 mod location_table;
 mod packs;
@@ -25,7 +27,7 @@ use std::{
 use crate::{DiskSpace, FileError, StateStoreError, directory_bytes, failpoint, record};
 use batch_builder::StateBatchBuilder;
 use bulk_write::write_chunks;
-use engine::SledEngine;
+use engine::{LOG_HEADROOM_BYTES, SledEngine};
 use record_index::RecordIndex;
 
 /// All kinds of entries share one sled tree and differ by key prefix, because a batch is atomic only within one tree.
@@ -34,11 +36,6 @@ const PACK_PREFIX: u8 = b'p';
 const META_KEY: &[u8] = b"m";
 const FINGERPRINT_KEY: &[u8] = b"t";
 
-/// The disk space that must remain free for other writers after the store is rewritten.
-const REPLACE_HEADROOM_BYTES: u64 = 2 * 1024 * 1024;
-
-/// A write is split into batches of this size, because sled holds several copies of a batch in memory.
-const MAX_BATCH_BYTES: usize = 16 * 1024 * 1024;
 /// The store is bloated if its files exceed this multiple of its records by [`MIN_BLOATED_BYTES`], or on a small disk by its size
 /// divided by [`BLOAT_DISK_DIVISOR`].
 const MAX_SPACE_FACTOR: u64 = 3;
@@ -50,6 +47,9 @@ pub type RecordChange = (Vec<u8>, Option<Vec<u8>>);
 
 /// A record's key and value.
 pub type StateRecord = (Vec<u8>, Vec<u8>);
+
+/// A record that was read. Retaining a large value costs less memory than copying it, because sled's cache shares it.
+pub type LoadedRecord = (Vec<u8>, bytes::Bytes);
 
 /// The applied records on disk, always stored together with the log position that they reflect.
 ///
@@ -69,33 +69,43 @@ struct EngineAndIndex {
 }
 
 impl StateStore {
-    /// Opens the store and verifies every checksum. Only then is `restore` called, with the `meta` of the last [`Self::write`]
-    /// (`None` in a new, empty store) and an iterator that yields each record once, roughly in write order. `restore` must
-    /// consume all records. They are read lazily, so only those that it retains stay in memory.
+    /// Opens the store, and calls `restore` with the `meta` of the last [`Self::write`] (`None` in a new, empty store) and an
+    /// iterator that yields each record once. `restore` must consume all records. They are read lazily, so only those that it
+    /// retains stay in memory.
     ///
-    /// Fails if a [`Self::replace`] was interrupted, or if `restore` returns an error.
+    /// Fails if a [`Self::replace`] was interrupted, if a record is damaged or missing, or if `restore` returns an error. A missing
+    /// record is detected only at the end, so `restore` must have no effect besides its result.
     pub fn open<T>(
         dir: &Path,
-        restore: impl FnOnce(Option<&[u8]>, &mut dyn Iterator<Item = StateRecord>) -> Result<T, String>,
+        restore: impl FnOnce(Option<&[u8]>, &mut dyn Iterator<Item = LoadedRecord>) -> Result<T, String>,
     ) -> Result<(Self, T), StateStoreError> {
         catch_engine_panic(dir, || Self::open_unguarded(dir, restore))
     }
 
     fn open_unguarded<T>(
         dir: &Path,
-        restore: impl FnOnce(Option<&[u8]>, &mut dyn Iterator<Item = StateRecord>) -> Result<T, String>,
+        restore: impl FnOnce(Option<&[u8]>, &mut dyn Iterator<Item = LoadedRecord>) -> Result<T, String>,
     ) -> Result<(Self, T), StateStoreError> {
-        let mut engine = SledEngine::open(dir).map_err(|error| open_error(dir, error))?;
-        let (index, meta) = loading::verify(&mut engine, dir)?;
-        let restored = loading::restore(&mut engine, dir, &index, |records| {
-            restore(meta.as_deref(), records)
-        })?;
-        let store = Self {
+        let mut engine = SledEngine::suspended(dir);
+        engine.resume().map_err(|error| open_error(dir, error))?;
+        let (index, restored) = loading::load(&mut engine, dir, restore)?;
+        Ok((Self::new(dir, engine, index), restored))
+    }
+
+    /// Deletes a store that cannot be opened, and returns an empty one, which needs no disk space until its first write. The caller
+    /// rebuilds it from snapshot file and log.
+    pub fn recreate(dir: &Path) -> Result<Self, StateStoreError> {
+        let mut engine = SledEngine::suspended(dir);
+        engine.clear().map_err(FileError::of("delete", dir))?;
+        Ok(Self::new(dir, engine, RecordIndex::default()))
+    }
+
+    fn new(dir: &Path, engine: SledEngine, index: RecordIndex) -> Self {
+        Self {
             dir: dir.into(),
             bytes: Arc::new(index.bytes.into()),
             inner: Mutex::new(EngineAndIndex { engine, index }),
-        };
-        Ok((store, restored))
+        }
     }
 
     /// Writes the changes and the log position (`meta`). They are not durable on return, and need not be. After an error, only
@@ -109,19 +119,26 @@ impl StateStore {
         changes: impl IntoIterator<Item = RecordChange>,
     ) -> Result<(), StateStoreError> {
         let EngineAndIndex { engine, index } = &mut *self.lock();
+        catch_engine_panic(&self.dir, || {
+            engine
+                .resume()
+                .map_err(|error| open_error(&self.dir, error))
+        })?;
         let mut changes = changes.into_iter().peekable();
         loop {
             let mut builder = StateBatchBuilder::begin(index);
-            while builder.io_bytes() < MAX_BATCH_BYTES
+            while !builder.is_full()
                 && let Some((key, value)) = changes.next()
             {
                 builder.add_change(&key, value.as_deref());
             }
-            let db = engine.db().map_err(|error| open_error(&self.dir, error))?;
             builder
-                .compact_packs(db)
+                .compact_packs(engine)
                 .map_err(|reason| self.write_error(&reason))?;
             let io_bytes = builder.io_bytes();
+            engine
+                .check_space(builder.disk_bytes())
+                .map_err(|error| self.write_error(&error))?;
             let mut batch = builder.finish();
             let is_last = changes.peek().is_none();
             if is_last {
@@ -133,13 +150,25 @@ impl StateStore {
                     .map_err(|error| self.write_error(&error))?;
             }
             catch_engine_panic(&self.dir, || {
-                let counted = engine.count_batch_io(io_bytes);
+                let counted = if is_last {
+                    engine.count_batch_io(io_bytes)
+                } else {
+                    engine.count_io(io_bytes)
+                };
                 counted.map_err(|error| open_error(&self.dir, error))
             })?;
             if is_last {
                 return Ok(());
             }
         }
+    }
+
+    /// Frees the memory that sled has cached. The next write has to open sled again, so this is for long pauses.
+    pub fn release_cache(&self) -> Result<(), StateStoreError> {
+        catch_engine_panic(&self.dir, || {
+            let suspended = self.lock().engine.suspend();
+            suspended.map_err(|error| self.write_error(&error))
+        })
     }
 
     /// Whether the files are so much larger than the records that [`Self::replace`] is worthwhile. sled reuses free space, but
@@ -162,22 +191,23 @@ impl StateStore {
     ) -> Result<(), StateStoreError> {
         let EngineAndIndex { engine, index } = &mut *self.lock();
         *index = RecordIndex::default();
-        // Delete the log position first, because a store without one is treated as invalid.
-        let cleared = engine.clear(META_KEY);
-        let last_batch = cleared.and_then(|()| write_chunks(engine, index, records, fetch_value));
-        let last_batch = last_batch.map_err(|error| self.write_error(&error))?;
-        self.apply(engine, last_batch, meta, index)
+        match write_chunks(engine, index, records, fetch_value) {
+            Ok(last_batch) => self.apply(engine, last_batch, meta, index),
+            Err(error) => {
+                // The next attempt waits for more space than this one has used, and a partial store would only occupy it.
+                self.bytes.fetch_max(index.bytes, Ordering::Relaxed);
+                engine.clear().map_err(|error| self.write_error(&error))?;
+                Err(self.write_error(&error))
+            }
+        }
     }
 
-    /// Returns a message if [`Self::replace`] should wait because it would use disk space that the log needs. The old content is
-    /// deleted first, so replacing a bloated store frees space.
+    /// Returns a message if [`Self::replace`] should wait because it would not fit. The old content is deleted first, so its space
+    /// counts as available.
     pub fn replace_space_shortage(&self) -> Option<String> {
-        if self.is_bloated() {
-            return None;
-        }
         let parent = self.dir.parent()?;
-        let available = DiskSpace::of(parent).ok()?.available;
-        let required = self.bytes.load(Ordering::Relaxed) + REPLACE_HEADROOM_BYTES;
+        let available = DiskSpace::of(parent).ok()?.available + directory_bytes(&self.dir);
+        let required = self.bytes.load(Ordering::Relaxed) * MAX_SPACE_FACTOR + LOG_HEADROOM_BYTES;
         let mib = |bytes: u64| bytes.div_ceil(1024 * 1024);
         (available < required).then(|| {
             format!(
@@ -204,14 +234,6 @@ impl StateStore {
     pub fn flush(&self) -> Result<(), StateStoreError> {
         let flushed = self.lock().engine.flush();
         flushed.map_err(|error| self.write_error(&error))
-    }
-
-    /// Deletes a store that is damaged. The caller rebuilds it from snapshot file and log.
-    pub fn delete(dir: &Path) -> Result<(), StateStoreError> {
-        if dir.exists() {
-            fs::remove_dir_all(dir).map_err(FileError::of("delete", dir))?;
-        }
-        Ok(())
     }
 
     fn lock(&self) -> MutexGuard<'_, EngineAndIndex> {

@@ -3,6 +3,7 @@
 use std::hash::{BuildHasher, RandomState};
 
 use super::{
+    leaves::StandaloneSizes,
     location_table::{RecordIndexEntry, RecordLocation, RecordLocationTable},
     packs::{PackUsageTable, entry_size},
 };
@@ -20,6 +21,7 @@ pub(super) struct RecordIndex {
     /// The total size of all records.
     pub(super) bytes: u64,
     pub(super) packs: PackUsageTable,
+    pub(super) standalone_sizes: StandaloneSizes,
 }
 
 impl RecordIndex {
@@ -34,6 +36,9 @@ impl RecordIndex {
         let bytes = entry_size(key, Some(value));
         if let Some(number) = pack {
             self.packs.add(number, key, Some(value));
+            self.standalone_sizes.remove(key);
+        } else {
+            self.standalone_sizes.insert(key.into(), value.len());
         }
         self.bytes += bytes;
         self.sum = self.sum.wrapping_add(mix_checksum(checksum));
@@ -48,6 +53,7 @@ impl RecordIndex {
 
     /// Removes a record, and returns its previous location.
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<RecordLocation> {
+        self.standalone_sizes.remove(key);
         let previous = self.entries.remove(self.hash(key));
         self.subtract_entry(previous)
     }

@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{
-    batch_builder::pack_key,
+    batch_builder::{MAX_BATCH_BYTES, pack_key},
     bulk_write::CHUNK_BYTES,
     engine::{FORCE_REOPEN_AFTER_BYTES, REOPEN_AFTER_BYTES},
     packs::MAX_PACKED_VALUE_BYTES,
@@ -22,7 +22,7 @@ struct LoadedState {
 
 fn open(dir: &Path) -> Result<(StateStore, LoadedState), StateStoreError> {
     StateStore::open(dir, |meta, records| {
-        let mut records: Vec<_> = records.collect();
+        let mut records: Vec<_> = records.map(|(key, value)| (key, value.to_vec())).collect();
         records.sort_unstable();
         let meta = meta.map(<[u8]>::to_vec);
         Ok(LoadedState { meta, records })
@@ -129,7 +129,7 @@ fn a_damaged_record_is_named() {
         matches!(&error, StateStoreError::DamagedRecord { key, .. } if key == "726b"),
         "{error}"
     );
-    StateStore::delete(dir.path()).unwrap();
+    StateStore::recreate(dir.path()).unwrap();
     open(dir.path()).unwrap();
 }
 
@@ -248,20 +248,43 @@ fn a_record_that_one_batch_writes_twice_is_the_later_one() {
 }
 
 #[test]
-fn no_record_is_given_before_all_are_verified() {
+fn a_damaged_record_never_reaches_the_caller() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = open(dir.path()).unwrap();
-    for n in 0..3_u8 {
-        store.write(b"1", [(vec![n], Some(vec![n; 10]))]).unwrap();
-    }
-    db(&store).remove(pack_key(3)).unwrap();
+    let changes = [1, 2].map(|key| (vec![key], Some(vec![key; 50_000])));
+    store.write(b"1", changes).unwrap();
+    let mut sealed = db(&store).get(b"r\x02").unwrap().unwrap().to_vec();
+    sealed[1_000] ^= 1;
+    db(&store).insert(b"r\x02", sealed).unwrap();
     drop(store);
-    let mut was_called = false;
-    let opened = StateStore::open(dir.path(), |_, _| {
-        was_called = true;
+    let mut keys = Vec::new();
+    let opened = StateStore::open(dir.path(), |_, records| {
+        keys.extend(records.map(|(key, _)| key));
         Ok(())
     });
-    assert!(opened.is_err() && !was_called);
+    assert!(opened.is_err());
+    assert_eq!(keys, [[1]]);
+}
+
+#[test]
+fn a_loaded_value_counts_towards_reopening_once_it_is_dropped_or_its_leaf_changes() {
+    const VALUE_BYTES: usize = 100_000;
+    let counted_values = |store: &StateStore| store.lock().engine.io_bytes / VALUE_BYTES;
+    let dir = tempfile::tempdir().unwrap();
+    let (store, _) = open(dir.path()).unwrap();
+    let changes = (0..20).map(|key| (vec![key], Some(vec![key; VALUE_BYTES])));
+    store.write(b"1", changes).unwrap();
+    drop(store);
+
+    // The scan of the packs ends at the first large value, and drops it.
+    let (store, _) = open(dir.path()).unwrap();
+    assert_eq!(counted_values(&store), 1 + 20);
+    drop(store);
+    let retaining = StateStore::open(dir.path(), |_, records| Ok(records.collect::<Vec<_>>()));
+    let (store, _retained) = retaining.unwrap();
+    assert_eq!(counted_values(&store), 1);
+    store.write(b"2", [(vec![10], None)]).unwrap();
+    assert_eq!(counted_values(&store), 1 + 12);
 }
 
 #[test]
@@ -277,11 +300,12 @@ fn opening_fails_if_restore_does_not_consume_all_records() {
 
 /// Writes enough batches to reach the reopen limit twice. Returns how often sled was actually reopened.
 fn count_reopens(store: &StateStore, cooldown_until: impl Fn() -> Instant) -> usize {
-    let value = vec![1; REOPEN_AFTER_BYTES / 8];
+    // Each batch writes this value, and loads the previous one.
+    let value = vec![1; REOPEN_AFTER_BYTES / 16];
     let batches = (0..17_u8).filter(|n| {
         store.lock().engine.cooldown_until = cooldown_until();
         let before = store.lock().engine.io_bytes;
-        let change = (vec![*n], Some(value.clone()));
+        let change = (vec![0], Some(value.clone()));
         store.write(&[*n], [change]).unwrap();
         store.lock().engine.io_bytes < before
     });
@@ -298,7 +322,7 @@ fn ordinary_batches_reopen_the_engine_periodically() {
     drop(store);
     let (_, loaded) = open(dir.path()).unwrap();
     assert_eq!(loaded.meta.as_deref(), Some(&[16][..]));
-    assert_eq!(loaded.records.len(), 17);
+    assert_eq!(loaded.records.len(), 1);
 }
 
 #[test]
@@ -345,7 +369,8 @@ fn a_store_that_did_not_open_again_can_be_replaced() {
     let (store, _) = open(dir.path()).unwrap();
     let record = |n: u8| (vec![n], vec![n; 10]);
     store.write(b"1", [(vec![1], Some(vec![1; 10]))]).unwrap();
-    store.lock().engine.close().unwrap();
+    store.release_cache().unwrap();
+    fs::write(dir.path().join("conf"), "not the settings of sled").unwrap();
     let error = store.write(b"2", [(vec![2], None)]).unwrap_err();
     assert!(matches!(error, StateStoreError::Open { .. }), "{error}");
     store.replace(b"2", [record(2)], |_| None).unwrap();
@@ -353,4 +378,20 @@ fn a_store_that_did_not_open_again_can_be_replaced() {
     let (_, loaded) = open(dir.path()).unwrap();
     assert_eq!(loaded.meta.as_deref(), Some(&b"2"[..]));
     assert_eq!(loaded.records, [record(2)]);
+}
+
+#[test]
+fn a_store_that_released_its_cache_takes_further_writes() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, _) = open(dir.path()).unwrap();
+    for key in 1..=3 {
+        store.write(&[key], [(vec![key], Some(vec![key]))]).unwrap();
+        store.release_cache().unwrap();
+        assert!(store.lock().engine.db().is_err());
+    }
+    store.flush().unwrap();
+    drop(store);
+    let (_, loaded) = open(dir.path()).unwrap();
+    assert_eq!(loaded.meta, Some(vec![3]));
+    assert_eq!(loaded.records.len(), 3);
 }

@@ -1,7 +1,7 @@
 //! Tests that the write-behind recovers from a full disk.
 
 use krakend_domain::LogEntry;
-use krakend_storage::LogPosition;
+use krakend_storage::{DiskSpace, LogPosition};
 
 use super::*;
 use crate::store::{footprint, small_disk, state_hash};
@@ -53,6 +53,8 @@ fn the_state_is_written_again_once_its_disk_has_room() {
     wait_until("the writer says that it cannot", || {
         shared.state_error.reason().is_some()
     });
+    let available_bytes = DiskSpace::of(disk.path()).unwrap().available;
+    assert!(available_bytes >= 512 * 1024, "the log has lost its space");
     (21..=30).for_each(|index| apply(&shared, &write_behind, index));
     let dirty_keys = shared.read().unwritten.keys.clone().into_sorted();
     assert!(dirty_keys.is_empty(), "all is written anew: {dirty_keys:?}");
@@ -66,4 +68,53 @@ fn the_state_is_written_again_once_its_disk_has_room() {
     let applied = shared.read();
     assert_eq!(written.last_applied, applied.last_applied);
     assert_eq!(state_hash(&written.state), state_hash(&applied.state));
+}
+
+#[test]
+fn a_start_on_a_disk_without_any_space_leaves_sled_closed() {
+    let Some(disk) = small_disk::SmallDisk::mount(8) else {
+        eprintln!("skipped: mounting a small disk needs root");
+        return;
+    };
+    std::fs::write(disk.path().join("ballast"), vec![0; 9 << 20]).unwrap_err();
+    let dir = disk.path().join("state");
+    let (store, current) = WriteBehind::load(&dir).expect("opened");
+    let shared = SharedAppliedState::new(current);
+    let write_behind = WriteBehind::start(store, shared.clone()).expect("started");
+    apply(&shared, &write_behind, 1);
+    wait_until("the write fails", || shared.state_error.reason().is_some());
+    assert!(!dir.join("db").exists());
+    disk.free_space();
+    wait_until("it is written", || shared.state_error.reason().is_none());
+    write_behind.close();
+    let (_, written) = WriteBehind::load(&dir).expect("opened again");
+    assert_eq!(written.last_applied, shared.read().last_applied);
+}
+
+#[test]
+fn a_start_ends_even_if_reading_sled_fills_the_disk() {
+    let Some(disk) = small_disk::SmallDisk::mount(64) else {
+        eprintln!("skipped: mounting a small disk needs root");
+        return;
+    };
+    // Together with the position, the fingerprint and a pack, one of these counts leaves a leaf that the next read has to split.
+    for documents in 13..=15 {
+        let dir = disk.path().join("state");
+        let shared = SharedAppliedState::new(AppliedState::default());
+        for index in 1..=1 + documents {
+            apply(&shared, &WriteBehind::disabled(), index);
+        }
+        let store = StateStore::recreate(&dir).expect("created");
+        write(&store, shared.read().clone()).expect("written");
+        drop(store);
+        let spare = disk.path().join("spare");
+        std::fs::write(&spare, vec![0; 2 << 20]).unwrap();
+        disk.fill();
+        std::fs::remove_file(spare).unwrap();
+
+        let starting = std::thread::spawn(move || WriteBehind::load(&dir).map(drop));
+        wait_until("the start ends", || starting.is_finished());
+        starting.join().unwrap().expect("opened");
+        disk.free_space();
+    }
 }
