@@ -5,6 +5,29 @@ mod limit;
 
 pub use limit::{memory_limit_bytes, resident_bytes};
 
+/// `mi_option_purge_delay` of `mimalloc.h`, which the bindings omit.
+const PURGE_DELAY_OPTION: libmimalloc_sys::mi_option_t = 15;
+const DEFAULT_PURGE_DELAY_MS: std::ffi::c_long = 1_000;
+
+/// When freed pages are returned to the kernel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PurgeMode {
+    /// After a second, so that most are reused without a page fault.
+    Delayed,
+    /// At once, which lowers the peak of a burst and costs CPU time.
+    Immediate,
+}
+
+#[expect(unsafe_code, reason = "calls a C function")]
+pub fn set_purge_mode(mode: PurgeMode) {
+    let delay_ms = match mode {
+        PurgeMode::Delayed => DEFAULT_PURGE_DELAY_MS,
+        PurgeMode::Immediate => 0,
+    };
+    // SAFETY: this stores one integer, and mimalloc works with either value at any time.
+    unsafe { libmimalloc_sys::mi_option_set(PURGE_DELAY_OPTION, delay_ms) }
+}
+
 /// Frees the calling thread's empty pages, and returns to the kernel all pages that have been free for a second.
 ///
 /// mimalloc has no background thread and does this only during allocations, so a process that becomes idle after a burst would
@@ -13,4 +36,20 @@ pub use limit::{memory_limit_bytes, resident_bytes};
 pub fn release_unused_memory() {
     // SAFETY: `mi_collect` takes no pointers, touches no live allocation, and may be called on any thread.
     unsafe { libmimalloc_sys::mi_collect(false) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// No other option has this default, so the test fails if a new mimalloc renumbers them.
+    #[test]
+    #[expect(unsafe_code, reason = "calls a C function")]
+    fn the_purge_mode_sets_the_option_whose_default_is_a_second() {
+        // SAFETY: this reads one integer.
+        let delay_ms = || unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY_OPTION) };
+        assert_eq!(delay_ms(), DEFAULT_PURGE_DELAY_MS);
+        set_purge_mode(PurgeMode::Immediate);
+        assert_eq!(delay_ms(), 0);
+    }
 }

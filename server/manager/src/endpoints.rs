@@ -1,6 +1,10 @@
 //! Extracts and caches the endpoints of versions and the impacts of their changes, so that documents are not parsed repeatedly.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use krakend_domain::{ChangeImpact, Digest, EndpointSet, RolloutChange, VersionRecord};
 use krakend_gateway::coerce_like_krakend;
@@ -10,15 +14,24 @@ use crate::document::parse_document;
 
 /// Maximum number of cached documents. The least recently used one is evicted first.
 const MAX_CACHE_ENTRIES: usize = 256;
+/// Beyond this many endpoints, of about 400 bytes each, idle documents are evicted. Those in use stay, or they would be parsed again
+/// every few seconds.
+const MAX_CACHED_ENDPOINTS: usize = 10_000;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_CACHED_IMPACTS: usize = 64;
 
 /// An LRU cache of endpoints by document digest. An unreadable document is cached as `None`.
 #[derive(Debug, Default)]
 pub struct EndpointCache {
-    by_digest: BTreeMap<Digest, (u64, Option<Arc<EndpointSet>>)>,
-    access_count: u64,
+    by_digest: BTreeMap<Digest, CachedEndpoints>,
     /// By the digests of the old and the new document. It is emptied when it is full.
     impacts: BTreeMap<[Digest; 2], Arc<ChangeImpact>>,
+}
+
+#[derive(Debug)]
+struct CachedEndpoints {
+    endpoints: Option<Arc<EndpointSet>>,
+    last_used: Instant,
 }
 
 #[derive(Deserialize)]
@@ -36,24 +49,39 @@ struct EndpointDefinition {
 
 impl EndpointCache {
     pub fn get(&mut self, version: &VersionRecord) -> Option<Arc<EndpointSet>> {
-        self.access_count += 1;
+        let now = Instant::now();
+        if let Some(cached) = self.by_digest.get_mut(&version.digest) {
+            cached.last_used = now;
+            return cached.endpoints.clone();
+        }
         // Do not cache a failure for a pruned version: another version with the same digest may still have its document.
-        if !version.has_document() && !self.by_digest.contains_key(&version.digest) {
+        if !version.has_document() {
             return None;
         }
-        let entry = self.by_digest.entry(version.digest);
-        let entry = entry.or_insert_with(|| (0, parse_endpoints(version)));
-        entry.0 = self.access_count;
-        let found = entry.1.clone();
-        if self.by_digest.len() > MAX_CACHE_ENTRIES {
-            let oldest = self
-                .by_digest
-                .iter()
-                .min_by_key(|(_, (last_used, _))| *last_used);
-            let oldest = oldest.map(|(digest, _)| *digest);
-            oldest.map(|digest| self.by_digest.remove(&digest));
+        let endpoints = parse_endpoints(version);
+        let cached = CachedEndpoints {
+            endpoints: endpoints.clone(),
+            last_used: now,
+        };
+        self.by_digest.insert(version.digest, cached);
+        while let Some(digest) = self.next_to_evict(now) {
+            self.by_digest.remove(&digest);
         }
-        found
+        endpoints
+    }
+
+    fn next_to_evict(&self, now: Instant) -> Option<Digest> {
+        let (digest, oldest) = self
+            .by_digest
+            .iter()
+            .min_by_key(|(_, cached)| cached.last_used)?;
+        let sets = self.by_digest.values().flat_map(|cached| &cached.endpoints);
+        let is_large = sets.map(|set| set.len()).sum::<usize>() > MAX_CACHED_ENDPOINTS;
+        let is_idle = now - oldest.last_used >= IDLE_TIMEOUT;
+        if self.by_digest.len() > MAX_CACHE_ENTRIES || (is_large && is_idle) {
+            return Some(*digest);
+        }
+        None
     }
 
     pub fn impact(&mut self, old: &VersionRecord, new: &VersionRecord) -> Arc<ChangeImpact> {
@@ -109,6 +137,21 @@ mod tests {
             size_bytes: document.len() as u64,
             body: compress(document.as_bytes()).expect("compressed").into(),
         }
+    }
+
+    #[test]
+    fn a_large_document_is_evicted_once_it_is_idle() {
+        let endpoint = |number| serde_json::json!({"endpoint": format!("/{number}")});
+        let endpoints: Vec<_> = (0..=MAX_CACHED_ENDPOINTS).map(endpoint).collect();
+        let large = version(&serde_json::json!({"endpoints": endpoints}).to_string());
+        let mut cache = EndpointCache::default();
+        cache.get(&large).unwrap();
+        let last_used = cache.by_digest[&large.digest].last_used;
+        assert_eq!(cache.next_to_evict(last_used), None);
+        assert_eq!(
+            cache.next_to_evict(last_used + IDLE_TIMEOUT),
+            Some(large.digest)
+        );
     }
 
     #[test]

@@ -29,6 +29,7 @@ mod join;
 pub mod license;
 mod licensing;
 pub mod log;
+mod memory;
 mod nodes;
 mod notifications;
 mod propose;

@@ -31,6 +31,7 @@ use crate::{
     http::{self, ApiContext},
     influx, join,
     licensing::{self, LicenseService, LicenseVerifier},
+    memory,
     nodes::{self, NodeServiceContext, RejectionReporter, SessionRegistry},
     notifications,
     provision::{self, Provisioner},
@@ -44,7 +45,6 @@ use listeners::ManagerListeners;
 
 /// Time allowed at shutdown for transferring leadership and flushing pending writes.
 const GROUP_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
-const RELEASE_MEMORY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A manager that is ready to run.
 pub(crate) struct ManagerApp {
@@ -62,6 +62,7 @@ pub async fn run(settings: ManagerConfig) -> anyhow::Result<()> {
     let _ = rustls::crypto::ring::default_provider().install_default();
     raise_open_file_limit();
     data_dir::restrict_permissions(&settings.data_dir);
+    tokio::spawn(memory::manage(settings.memory_limit_bytes));
     let settings = join::prepare(settings).await?;
     let (app, ports) = open(settings).await?;
     let mut tasks = spawn_tasks(&app, ports);
@@ -112,7 +113,6 @@ fn spawn_tasks(app: &ManagerApp, ports: ManagerListeners) -> JoinSet<anyhow::Res
         api.metrics.backup_volume.clone(),
         stop(),
     ));
-    tasks.spawn(release_memory_periodically(stop()));
     tasks.spawn(influx::run(api.settings.influx.clone(), group(), stop()));
     tasks.spawn(trust::run(api.trust.clone(), group(), gossip(), stop()));
     tasks.spawn(licensing::run(
@@ -127,17 +127,6 @@ fn spawn_tasks(app: &ManagerApp, ports: ManagerListeners) -> JoinSet<anyhow::Res
     ));
     tasks.spawn(group_metrics::run(api.metrics.clone(), stop()));
     tasks
-}
-
-/// Returns freed memory to the kernel, which the allocator does not do by itself on an idle thread.
-async fn release_memory_periodically(stop: CancellationToken) -> anyhow::Result<()> {
-    loop {
-        krakend_allocator::release_unused_memory();
-        tokio::select! {
-            () = tokio::time::sleep(RELEASE_MEMORY_INTERVAL) => {}
-            () = stop.cancelled() => return Ok(()),
-        }
-    }
 }
 
 /// Builds all components of a manager and binds its ports, without serving them yet.

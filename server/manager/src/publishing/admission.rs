@@ -12,7 +12,6 @@ use krakend_domain::{
 use krakend_gateway::{
     ConfigReport, Finding, FindingSeverity, dropped_protections, may_have_wildcards,
 };
-use tokio::task::spawn_blocking;
 
 use super::{
     AdmissionContext, AdmissionError, PublishError, edition::require_enforcement, validate_document,
@@ -21,6 +20,7 @@ use crate::{
     bundled_certificates::warn_of_invalid_certificates,
     clock,
     document::{parse_manifest, raw_document},
+    memory::GENERAL_QUEUE,
     nodes::required_capabilities,
 };
 
@@ -44,22 +44,27 @@ pub async fn admit<C: AdmissionContext>(
     if !allow_warnings && report.warnings().any(|it| it.drops_protection) {
         let state = Box::pin(context.latest_view()).await?.state;
         let fleet = fleet.clone();
-        let served = spawn_blocking(move || served_ineffective_protections(&state, &fleet)).await?;
+        let served = GENERAL_QUEUE
+            .run(move || served_ineffective_protections(&state, &fleet))
+            .await?;
         require_protection(&report, &served)?;
     }
     if may_have_wildcards(body) {
         let state = Box::pin(context.latest_view()).await?.state;
         let (fleet, body) = (fleet.clone(), body.clone());
-        report = spawn_blocking(move || with_removed_routes(report, &state, &fleet, &body)).await?;
+        report = GENERAL_QUEUE
+            .run(move || with_removed_routes(report, &state, &fleet, &body))
+            .await?;
     }
     if parse_manifest(body)?.is_some_and(|it| !it.files.is_empty()) {
         let state = Box::pin(context.latest_view()).await?.state;
         let (fleet, body) = (fleet.clone(), body.clone());
-        report = spawn_blocking(move || {
-            warn_of_invalid_certificates(&mut report, &state, &fleet, &body, clock::now_ms());
-            report
-        })
-        .await?;
+        report = GENERAL_QUEUE
+            .run(move || {
+                warn_of_invalid_certificates(&mut report, &state, &fleet, &body, clock::now_ms());
+                report
+            })
+            .await?;
     }
     Ok((report, digest))
 }
@@ -101,7 +106,9 @@ async fn require_capabilities<C: AdmissionContext>(
         return Ok(());
     }
     let body = body.clone();
-    let required = spawn_blocking(move || required_capabilities(&body)).await?;
+    let required = GENERAL_QUEUE
+        .run(move || required_capabilities(&body))
+        .await?;
     if local_error(&required).is_none() {
         return Ok(());
     }
@@ -155,8 +162,8 @@ async fn require_unedited_preview<E>(body: &Bytes) -> Result<(), PublishError<E>
         return Ok(());
     };
     let body = body.clone();
-    let digest =
-        spawn_blocking(move || preview_digest(&serde_json::from_slice(&body).unwrap_or_default()));
+    let digest = GENERAL_QUEUE
+        .run(move || preview_digest(&serde_json::from_slice(&body).unwrap_or_default()));
     if digest.await? == rendering.preview_sha256 {
         return Ok(());
     }

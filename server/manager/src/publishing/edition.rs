@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use krakend_domain::{ACCESS_LEVEL, ClusterState, FleetName, NodeRecord, NodeState};
-use tokio::task::spawn_blocking;
 
 use super::{AdmissionContext, AdmissionError, PublishError, admission::list_names};
+use crate::memory::GENERAL_QUEUE;
 use crate::nodes::{required_capabilities, unenforced_features};
 
 fn community_nodes<'s>(
@@ -31,7 +31,9 @@ pub(super) async fn require_enforcement<C: AdmissionContext>(
         return Ok(());
     }
     let body = body.clone();
-    let mut features = spawn_blocking(move || required_capabilities(&body)).await?;
+    let mut features = GENERAL_QUEUE
+        .run(move || required_capabilities(&body))
+        .await?;
     features.retain(|it| it.is_ignored_by_community_edition());
     if features.is_empty() {
         return Ok(());

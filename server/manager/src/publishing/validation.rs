@@ -5,11 +5,11 @@ use krakend_bundle::{depends_on_node_values, has_reference};
 use krakend_domain::{ClusterState, CommandError, Digest, FleetName, GatewayKind, NodeState};
 use krakend_gateway::{CheckStrictness, ConfigReport, Finding, FindingSeverity};
 use serde_json::Value;
-use tokio::task::spawn_blocking;
 
 use super::{AdmissionContext, PublishError};
 use crate::{
     document::{LARGE_DOCUMENT_BYTES, canonical_digest, parse_manifest},
+    memory::GENERAL_QUEUE,
     nodes,
 };
 
@@ -143,7 +143,7 @@ async fn validate_with_rules<C: AdmissionContext>(
     let (mut report, digest) = match body.len() {
         LARGE_DOCUMENT_BYTES.. => {
             let body = Bytes::copy_from_slice(body);
-            spawn_blocking(move || check(&body)).await?
+            GENERAL_QUEUE.run(move || check(&body)).await?
         }
         _ => check(body),
     };
@@ -175,7 +175,9 @@ async fn run_krakend_check<C: AdmissionContext>(
     }
     // Merging searches the large document for the text of KrakenD's error, so it runs on the blocking pool.
     let body = Bytes::copy_from_slice(body);
-    Ok(spawn_blocking(move || report.merge_krakend_check(&body, &check_result)).await?)
+    Ok(GENERAL_QUEUE
+        .run(move || report.merge_krakend_check(&body, &check_result))
+        .await?)
 }
 
 pub fn require_fleet(state: &ClusterState, fleet: &FleetName) -> Result<(), CommandError> {

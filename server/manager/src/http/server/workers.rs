@@ -15,21 +15,21 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::http::problem::ApiError;
+use crate::{http::problem::ApiError, memory::GENERAL_QUEUE};
 
 /// Maximum number of worker threads. More would only contend for Raft.
 const MAX_WORKERS: usize = 8;
 /// Maximum number of accepted connections that are queued for one worker.
 const ACCEPT_QUEUE_CAPACITY: usize = 64;
 
-/// Runs slow work, such as a scan of much of the state, on the blocking pool, where it delays no other request.
+/// Runs slow work, such as a scan of much of the state, on the blocking pool, where it delays only other slow work.
 ///
 /// # Errors
 /// Fails if the work panics or the manager is shutting down.
 pub async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
-    Ok(tokio::task::spawn_blocking(work).await?)
+    Ok(GENERAL_QUEUE.run(work).await?)
 }
 
 type AcceptedSocket = (std::net::TcpStream, SocketAddr);

@@ -10,7 +10,8 @@ use krakend_domain::MINUTE_MS;
 use super::{StatisticsParams, bad_range, parse_query, to_api_statistics};
 use crate::{
     clock::{self, parse_rfc3339},
-    http::{ApiContext, problem::ApiError, read, server::workers::run_blocking},
+    http::{ApiContext, problem::ApiError, read},
+    memory::STATISTICS_QUEUE,
     relay,
 };
 
@@ -75,11 +76,11 @@ async fn query_local(api: &ApiContext, query: StatisticsParams) -> Result<Statis
     parsed.fit_to_retention(&state, true).map_err(bad_range)?;
     let steps = api.nodes.sessions.live_statistics.steps(&parsed);
     let steps = steps.ok_or_else(no_leader_error)?;
-    run_blocking(move || {
+    let running = STATISTICS_QUEUE.run(move || {
         let result = steps.run_query(&state, &mut parsed);
         to_api_statistics(&state, &parsed, &result, now)
-    })
-    .await
+    });
+    Ok(running.await?)
 }
 
 fn no_leader_error() -> ApiError {

@@ -24,9 +24,9 @@ use crate::{
         openapi::common,
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
-        server::workers::run_blocking,
         to_api::latency,
     },
+    memory::STATISTICS_QUEUE,
 };
 
 pub use params::{StatisticsParams, bad_range, parse_query};
@@ -75,7 +75,7 @@ pub async fn query(
             let needs_leader_series = parsed.step_ms < MINUTE_MS && parsed.top != Some(1);
             let work =
                 move || to_api_statistics(&state, &parsed, &query_statistics(&state, &parsed), now);
-            match (run_blocking(work).await?, needs_leader_series) {
+            match (STATISTICS_QUEUE.run(work).await?, needs_leader_series) {
                 (body, true) => live_statistics::add_leader_series(&api, &query, body).await,
                 (body, false) => body,
             }
