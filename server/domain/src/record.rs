@@ -165,6 +165,7 @@ impl RecordKey {
             Self::NodeNote(_) => "node note",
             Self::Keyring => "key ring",
             Self::KeyringHeld(_) => "key ring held",
+            Self::Series(key) if key.tier == crate::WindowTier::FleetTotal => "all-time totals",
             Self::Series(_) => "window",
             Self::SeriesMeta => "statistics",
             Self::MetricsAddress(_) => "metrics address",

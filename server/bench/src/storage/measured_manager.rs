@@ -91,6 +91,8 @@ impl MeasuredManager {
             );
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
+        // The migration ends with a snapshot.
+        tokio::time::sleep(SETTLING_TIME).await;
         let members = self.group.members();
         Ok(UpgradeCost {
             cpu_s: members.cpu_s()?[0],
