@@ -57,6 +57,7 @@ pub fn kinds_at_level(level: u32) -> Vec<&'static str> {
         "key ring",
         "key ring held",
         "window",
+        "all-time totals",
         "statistics",
         "metrics address",
         "audit",
