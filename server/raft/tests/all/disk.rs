@@ -339,7 +339,7 @@ async fn on_small_disk(disk: &SmallDisk, configure: impl FnOnce(&mut TestManager
 }
 
 /// Takes up the space that was freed since the disk was filled, except for 1.5 MiB.
-fn top_up(disk: &SmallDisk) {
+pub fn top_up(disk: &SmallDisk) {
     let available = DiskSpace::of(disk.path()).unwrap().available;
     let surplus = available.saturating_sub(1536 * 1024);
     let ballast = disk.path().join("ballast");

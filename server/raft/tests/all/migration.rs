@@ -9,7 +9,7 @@ use krakend_domain::{
 use krakend_raft::{AlarmKind, GroupHandle};
 use uuid::Uuid;
 
-use crate::disk::wait_until;
+use crate::disk::{top_up, wait_until};
 use crate::released_statistics::{node_id, register_node};
 use crate::support::{small_disk::SmallDisk, *};
 
@@ -107,8 +107,10 @@ async fn a_migration_survives_a_full_disk_and_a_crash() {
     let handle = upgrade_with_history(&mut manager).await;
     let history = hourly_windows(&handle);
     let former_bytes = handle.stale().state.series_bytes();
-    disk.fill();
+    // The manager is still writing, so a single allocation of the free space could fail.
+    std::fs::write(disk.path().join("ballast"), "").unwrap();
     wait_until("the disk is low", || {
+        top_up(&disk);
         let alarms = handle.alarms();
         alarms.iter().any(|alarm| alarm.kind == AlarmKind::DiskLow)
     })
