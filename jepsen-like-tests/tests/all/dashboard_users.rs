@@ -236,14 +236,14 @@ async fn times_have_the_offset_of_their_day(page: &DashboardPage<'_>) -> Result<
     page.browser.set_time_zone("Europe/Berlin").await?;
     for (from, to, expected) in [
         (
-            "2026-07-01T10:00:00Z",
-            "2026-07-01T11:00:00Z",
-            "12:00 to 1 Jul, 13:00",
+            "2025-07-01T10:00:00Z",
+            "2025-07-01T11:00:00Z",
+            "12:00 to 1 Jul 2025, 13:00",
         ),
         (
-            "2026-01-15T10:00:00Z",
-            "2026-01-15T11:00:00Z",
-            "11:00 to 15 Jan, 12:00",
+            "2025-01-15T10:00:00Z",
+            "2025-01-15T11:00:00Z",
+            "11:00 to 15 Jan 2025, 12:00",
         ),
     ] {
         page.open(&format!("/traffic?from={from}&to={to}"), "Traffic")
