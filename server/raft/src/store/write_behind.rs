@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use krakend_domain::{ClusterState, RecordKey};
+use krakend_domain::{BUDGET_LEVEL, ClusterState, RecordKey};
 use krakend_storage::{LoadedRecord, StateStore, StateStoreError};
 
 use super::{
@@ -246,7 +246,10 @@ fn write(store: &StateStore, batch: AppliedState) -> Result<u64, StateStoreError
         ..
     } = batch.unwritten;
     let state = batch.state;
-    if !everything {
+    if state.meta().feature_level >= BUDGET_LEVEL {
+        store.split_large_records();
+    }
+    if !everything && !store.has_unsplit_records() {
         // The encoded keys sort differently from their values. In any order but the tree's, each part of a large write would load
         // most of sled's leaves.
         let mut keys = keys.into_sorted();

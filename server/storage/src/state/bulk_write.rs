@@ -5,6 +5,7 @@ use super::{
     batch_builder::StateBatchBuilder,
     engine::{SledEngine, WRITE_AMPLIFICATION},
     packs::MAX_PACKED_VALUE_BYTES,
+    parts::RecordSplitter,
     record_index::RecordIndex,
 };
 use crate::failpoint;
@@ -24,6 +25,7 @@ struct RecordChunk {
 pub(super) fn write_chunks(
     engine: &mut SledEngine,
     index: &mut RecordIndex,
+    splitter: &mut RecordSplitter,
     records: impl IntoIterator<Item = StateRecord>,
     fetch_value: impl Fn(&[u8]) -> Option<Vec<u8>>,
 ) -> sled::Result<sled::Batch> {
@@ -43,8 +45,11 @@ pub(super) fn write_chunks(
     }
     standalone_keys.sort_unstable();
     for key in standalone_keys {
-        if let Some(value) = fetch_value(&key) {
-            chunk.add((key, value), engine, index)?;
+        let value = fetch_value(&key);
+        for (key, value) in splitter.split((key, value)) {
+            if let Some(value) = value {
+                chunk.add((key, value), engine, index)?;
+            }
         }
     }
     engine.check_space(chunk.bytes * WRITE_AMPLIFICATION)?;

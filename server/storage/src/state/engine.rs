@@ -25,7 +25,7 @@ pub(super) const REOPEN_AFTER_BYTES: usize = 32 * 1024 * 1024;
 const REOPEN_COOLDOWN_FACTOR: u32 = 50;
 /// This many bytes force a reopen even during the cooldown. Otherwise a burst, such as many nodes sending a day of statistics at
 /// once, would exhaust the memory.
-pub(super) const FORCE_REOPEN_AFTER_BYTES: usize = 4 * REOPEN_AFTER_BYTES;
+pub(super) const FORCE_REOPEN_AFTER_BYTES: usize = 2 * REOPEN_AFTER_BYTES;
 /// Garbage is freed two epochs later, a few hundred objects in each round.
 const GARBAGE_COLLECTION_ROUNDS: usize = 16;
 /// A flush is retried after this time, which it exceeds only if the disk is stalled.

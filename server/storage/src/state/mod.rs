@@ -10,6 +10,7 @@ mod leaves;
 mod loading;
 mod location_table;
 mod packs;
+mod parts;
 mod record_index;
 #[cfg(test)]
 mod tests;
@@ -28,6 +29,7 @@ use crate::{DiskSpace, FileError, StateStoreError, directory_bytes, failpoint, r
 use batch_builder::StateBatchBuilder;
 use bulk_write::write_chunks;
 use engine::{LOG_HEADROOM_BYTES, SledEngine};
+use parts::{MAX_WHOLE_BYTES, RecordSplitter};
 use record_index::RecordIndex;
 
 /// All kinds of entries share one sled tree and differ by key prefix, because a batch is atomic only within one tree.
@@ -58,14 +60,15 @@ pub type LoadedRecord = (Vec<u8>, bytes::Bytes);
 #[derive(Debug)]
 pub struct StateStore {
     dir: PathBuf,
-    inner: Mutex<EngineAndIndex>,
+    inner: Mutex<StoreInner>,
     bytes: Arc<AtomicU64>,
 }
 
 #[derive(Debug)]
-struct EngineAndIndex {
+struct StoreInner {
     engine: SledEngine,
     index: RecordIndex,
+    splitter: RecordSplitter,
 }
 
 impl StateStore {
@@ -88,8 +91,11 @@ impl StateStore {
     ) -> Result<(Self, T), StateStoreError> {
         let mut engine = SledEngine::suspended(dir);
         engine.resume().map_err(|error| open_error(dir, error))?;
-        let (index, restored) = loading::load(&mut engine, dir, restore)?;
-        Ok((Self::new(dir, engine, index), restored))
+        let mut splitter = RecordSplitter::default();
+        let (index, restored) = loading::load(&mut engine, dir, |meta, stored| {
+            restore(meta, &mut splitter.join(stored))
+        })?;
+        Ok((Self::new(dir, engine, index, splitter), restored))
     }
 
     /// Deletes a store that cannot be opened, and returns an empty one, which needs no disk space until its first write. The caller
@@ -97,15 +103,36 @@ impl StateStore {
     pub fn recreate(dir: &Path) -> Result<Self, StateStoreError> {
         let mut engine = SledEngine::suspended(dir);
         engine.clear().map_err(FileError::of("delete", dir))?;
-        Ok(Self::new(dir, engine, RecordIndex::default()))
+        Ok(Self::new(
+            dir,
+            engine,
+            RecordIndex::default(),
+            RecordSplitter::default(),
+        ))
     }
 
-    fn new(dir: &Path, engine: SledEngine, index: RecordIndex) -> Self {
+    fn new(dir: &Path, engine: SledEngine, index: RecordIndex, splitter: RecordSplitter) -> Self {
         Self {
             dir: dir.into(),
             bytes: Arc::new(index.bytes.into()),
-            inner: Mutex::new(EngineAndIndex { engine, index }),
+            inner: Mutex::new(StoreInner {
+                engine,
+                index,
+                splitter,
+            }),
         }
+    }
+
+    /// Has large records stored in parts from now on, which releases before 0.3 cannot read.
+    pub fn split_large_records(&self) {
+        self.lock().splitter.is_enabled = true;
+    }
+
+    /// Whether records that belong in parts are still stored whole, until the next [`Self::replace`].
+    pub fn has_unsplit_records(&self) -> bool {
+        let inner = self.lock();
+        let mut sizes = inner.index.standalone_sizes.values();
+        inner.splitter.is_enabled && sizes.any(|bytes| *bytes > MAX_WHOLE_BYTES)
     }
 
     /// Writes the changes and the log position (`meta`). They are not durable on return, and need not be. After an error, only
@@ -118,13 +145,20 @@ impl StateStore {
         meta: &[u8],
         changes: impl IntoIterator<Item = RecordChange>,
     ) -> Result<(), StateStoreError> {
-        let EngineAndIndex { engine, index } = &mut *self.lock();
+        let StoreInner {
+            engine,
+            index,
+            splitter,
+        } = &mut *self.lock();
         catch_engine_panic(&self.dir, || {
             engine
                 .resume()
                 .map_err(|error| open_error(&self.dir, error))
         })?;
-        let mut changes = changes.into_iter().peekable();
+        let mut changes = changes
+            .into_iter()
+            .flat_map(|change| splitter.split(change))
+            .peekable();
         loop {
             let mut builder = StateBatchBuilder::begin(index);
             while !builder.is_full()
@@ -189,9 +223,14 @@ impl StateStore {
         records: impl IntoIterator<Item = StateRecord>,
         fetch_value: impl Fn(&[u8]) -> Option<Vec<u8>>,
     ) -> Result<(), StateStoreError> {
-        let EngineAndIndex { engine, index } = &mut *self.lock();
+        let StoreInner {
+            engine,
+            index,
+            splitter,
+        } = &mut *self.lock();
         *index = RecordIndex::default();
-        match write_chunks(engine, index, records, fetch_value) {
+        splitter.clear();
+        match write_chunks(engine, index, splitter, records, fetch_value) {
             Ok(last_batch) => self.apply(engine, last_batch, meta, index),
             Err(error) => {
                 // The next attempt waits for more space than this one has used, and a partial store would only occupy it.
@@ -236,7 +275,7 @@ impl StateStore {
         flushed.map_err(|error| self.write_error(&error))
     }
 
-    fn lock(&self) -> MutexGuard<'_, EngineAndIndex> {
+    fn lock(&self) -> MutexGuard<'_, StoreInner> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -317,8 +317,9 @@ fn ordinary_batches_reopen_the_engine_periodically() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = open(dir.path()).unwrap();
     assert_eq!(count_reopens(&store, Instant::now), 2);
+    // During the cooldown only the forced reopen remains.
     let later = || Instant::now() + Duration::from_secs(3_600);
-    assert_eq!(count_reopens(&store, later), 0);
+    assert_eq!(count_reopens(&store, later), 1);
     drop(store);
     let (_, loaded) = open(dir.path()).unwrap();
     assert_eq!(loaded.meta.as_deref(), Some(&[16][..]));
@@ -394,4 +395,37 @@ fn a_store_that_released_its_cache_takes_further_writes() {
     let (_, loaded) = open(dir.path()).unwrap();
     assert_eq!(loaded.meta, Some(vec![3]));
     assert_eq!(loaded.records.len(), 3);
+}
+
+#[test]
+fn a_large_record_is_stored_in_parts_and_leaves_none_behind() {
+    let dir = tempfile::tempdir().unwrap();
+    let value = |bytes: usize| Vec::from_iter((0..251).cycle().take(bytes));
+    let neighbour = (b"kk".to_vec(), value(MAX_WHOLE_BYTES + 7));
+    let (mut store, _) = open(dir.path()).unwrap();
+    let change = (neighbour.0.clone(), Some(neighbour.1.clone()));
+    store.write(b"1", [change]).unwrap();
+    assert!(!store.has_unsplit_records());
+    store.split_large_records();
+    assert!(store.has_unsplit_records());
+    let fetch_value = |_: &[u8]| Some(neighbour.1.clone());
+    store
+        .replace(b"1", [neighbour.clone()], fetch_value)
+        .unwrap();
+
+    let large = MAX_WHOLE_BYTES + 1;
+    for bytes in [10, 3 * large, large, large, MAX_WHOLE_BYTES, large, 10] {
+        store.split_large_records();
+        store
+            .write(b"2", [(b"k".to_vec(), Some(value(bytes)))])
+            .unwrap();
+        assert!(!store.has_unsplit_records());
+        drop(store);
+        let (opened, loaded) = open(dir.path()).unwrap();
+        let expected = [(b"k".to_vec(), value(bytes)), neighbour.clone()];
+        assert!(loaded.records == expected, "{bytes}");
+        store = opened;
+    }
+    store.write(b"3", [(neighbour.0, None)]).unwrap();
+    assert_eq!(store.lock().index.record_count(), 1);
 }
