@@ -92,12 +92,11 @@ impl Bottleneck {
         }
     }
 
-    /// The other records may exceed the budget: an installed snapshot shares most of them with the old state, and they change
-    /// too rarely to fill the log.
+    /// On disk the other records may exceed the budget, because they change too rarely to fill the log.
     fn max_other_bytes(&self) -> u64 {
         match self.resource {
-            ManagerResource::Memory => usable_memory(self.bytes) / 4 * 3,
-            ManagerResource::Disk => self.bytes / DISK_FACTOR * 3 / 2,
+            ManagerResource::Memory => self.state_bytes(),
+            ManagerResource::Disk => self.state_bytes() * 3 / 2,
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::series::tests::{TestCluster, endpoint, sample};
-use crate::{HOUR_MS, MINUTE_MS, WindowTier};
+use crate::{Digest, FleetName, HOUR_MS, MINUTE_MS, VersionPublication, WindowTier};
 
 fn voter(name: &str, memory_mib: u64, disk_mib: u64) -> VoterCapacity {
     VoterCapacity {
@@ -170,7 +170,7 @@ fn history_gives_way_to_other_records_without_a_confirmation() {
     assert!(group.state.series_bytes() <= 2 * MIB);
     assert!(!group.state.budget().unwrap().is_full);
 
-    observed.other_bytes = 250 * MIB;
+    observed.other_bytes = 165 * MIB;
     reconcile(&mut group, &observed);
     assert!(group.state.budget().unwrap().is_full);
 }
@@ -205,4 +205,28 @@ fn below_level_13_a_small_disk_changes_no_limit_and_the_first_budget_waits_for_t
     }
     assert!(reconcile(&mut group, &observed));
     assert!(group.state.unconfirmed_budget().is_some());
+}
+
+#[test]
+fn a_rollback_takes_no_memory_for_its_document_even_after_a_restart() {
+    let mut group = TestCluster::bootstrapped();
+    let fleet = FleetName::default_fleet();
+    for content in [1, 2, 1] {
+        let parent = group.state.newest_version(&fleet);
+        group.apply(Command::Publish(VersionPublication {
+            fleet: fleet.clone(),
+            parent: parent.map(|version| version.digest),
+            digest: Digest([content; 32]),
+            body: vec![content; 100_000].into(),
+            size_bytes: 100_000,
+            author: "admin".into(),
+            message: String::new(),
+        }));
+    }
+    let loaded = ClusterState::from_records(group.state.records()).unwrap();
+    for state in [&group.state, &loaded] {
+        let address = |number| state.version(&fleet, number).unwrap().body.as_ptr();
+        assert_eq!(address(1), address(3));
+        assert_ne!(address(1), address(2));
+    }
 }

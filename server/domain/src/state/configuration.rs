@@ -10,6 +10,9 @@ use crate::{
     VersionPublication, VersionRecord, VersionRefusal,
 };
 
+/// Smaller documents are not worth a search for an equal one.
+const MIN_SHARED_DOCUMENT_BYTES: usize = 64 * 1024;
+
 impl ClusterState {
     pub(super) fn ensure_parent(
         &self,
@@ -29,8 +32,16 @@ impl ClusterState {
         &mut self,
         fleet: &FleetName,
         number: u64,
-        version: Arc<VersionRecord>,
+        mut version: Arc<VersionRecord>,
     ) {
+        // Rollbacks are accepted even when the state is full, so they must not take memory for another copy.
+        if version.body.len() >= MIN_SHARED_DOCUMENT_BYTES
+            && let Some(equal) = self
+                .versions(fleet)
+                .find(|other| other.body == version.body)
+        {
+            Arc::make_mut(&mut version).body = equal.body.clone();
+        }
         match self.versions.get_mut(fleet) {
             Some(versions) => versions.insert(number, version),
             None => {

@@ -34,7 +34,7 @@ pub(crate) fn publish(number: u64) -> Command {
         fleet: FleetName::default_fleet(),
         parent: (number > 1).then(|| digest(number - 1)),
         digest: digest(number),
-        body: Bytes::from(vec![number as u8; DOCUMENT_BYTES]),
+        body: Bytes::from(number.to_be_bytes().repeat(DOCUMENT_BYTES / 8)),
         size_bytes: DOCUMENT_BYTES as u64,
         author: "admin".into(),
         message: String::new(),
