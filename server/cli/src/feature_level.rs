@@ -18,7 +18,7 @@ pub enum FeatureLevelCommand {
     Status(WatchArgs),
     /// Enable new features; managers can then no longer be downgraded to a version without them
     Raise {
-        /// Level to raise to [default: the highest that the responding manager supports]
+        /// Level to raise to [default: the highest that any manager supports]
         level: Option<u32>,
     },
 }
@@ -32,7 +32,7 @@ impl FeatureLevelCommand {
                 return result.await;
             }
             Self::Raise { level: Some(level) } => level,
-            Self::Raise { level: None } => client.get::<api::FeatureLevel>(PATH).await?.supported,
+            Self::Raise { level: None } => highest_level(&client.get(PATH).await?),
         };
         let request = ApiRequest {
             method: Method::POST,
@@ -45,6 +45,15 @@ impl FeatureLevelCommand {
         let text = format!("the feature level is {level}");
         output.print_confirmation("raise-feature-level", &level.to_string(), &text)
     }
+}
+
+/// In a mixed group the request for this level fails, and names the managers that are still to be upgraded.
+fn highest_level(levels: &api::FeatureLevel) -> u32 {
+    let supported = levels
+        .managers
+        .iter()
+        .filter_map(|manager| manager.supported);
+    supported.fold(levels.supported, u32::max)
 }
 
 fn format_levels(levels: &api::FeatureLevel) -> String {
