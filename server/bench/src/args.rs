@@ -111,15 +111,8 @@ pub struct NodesArguments {
     /// Sessions alone, without gossip
     #[arg(long)]
     pub no_gossip: bool,
-    /// End with one line of JSON instead of text
-    #[arg(long)]
-    pub json: bool,
-    /// Where data and logs go; removed again after success
-    #[arg(long)]
-    pub dir: PathBuf,
-    /// The program krakend-cluster-manager
-    #[arg(long)]
-    pub manager: PathBuf,
+    #[command(flatten)]
+    pub run: RunArguments,
 }
 
 fn parse_nodes(text: &str) -> Result<usize, String> {
@@ -143,15 +136,26 @@ fn parse_registered(text: &str) -> Result<usize, String> {
     }
 }
 
+/// Of every benchmark that starts managers.
+#[derive(Clone, Debug, Args)]
+pub struct RunArguments {
+    /// End with one line of JSON instead of text
+    #[arg(long)]
+    pub json: bool,
+    /// Where data and logs go, on a real disk; removed again after success
+    #[arg(long)]
+    pub dir: PathBuf,
+    /// The program krakend-cluster-manager, built for release
+    #[arg(long)]
+    pub manager: PathBuf,
+}
+
 /// Of `group`.
 #[derive(Clone, Debug, Args)]
 pub struct GroupArguments {
     /// Three seconds a measurement and five kills: under five minutes together
     #[arg(long)]
     pub quick: bool,
-    /// End with one line of JSON instead of tables
-    #[arg(long)]
-    pub json: bool,
     /// Length of each measurement in seconds, warm-up not included [default: 10; 3 with --quick]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=600))]
     pub seconds_each: Option<u64>,
@@ -173,12 +177,8 @@ pub struct GroupArguments {
     /// Which member the clients ask, in both groups
     #[arg(long, value_enum, default_value_t = TargetMember::Leader)]
     pub to: TargetMember,
-    /// Where data and logs go, on a real disk; removed again after success
-    #[arg(long)]
-    pub dir: PathBuf,
-    /// The program krakend-cluster-manager, built for release
-    #[arg(long)]
-    pub manager: PathBuf,
+    #[command(flatten)]
+    pub run: RunArguments,
     /// The program etcd, version 3.6
     #[arg(long)]
     pub etcd: PathBuf,

@@ -26,10 +26,10 @@ pub async fn run(arguments: &GroupArguments) -> Result<()> {
     // In every branch, dropping the groups kills their processes.
     let report = tokio::select! {
         measured = measure_in_run_dir(arguments) => measured?,
-        _ = tokio::signal::ctrl_c() => bail!("interrupted; {}", retained_files_hint(&arguments.dir)),
-        _ = terminate.recv() => bail!("terminated; {}", retained_files_hint(&arguments.dir)),
+        _ = tokio::signal::ctrl_c() => bail!("interrupted; {}", retained_files_hint(&arguments.run.dir)),
+        _ = terminate.recv() => bail!("terminated; {}", retained_files_hint(&arguments.run.dir)),
     };
-    if arguments.json {
+    if arguments.run.json {
         println!("{}", serde_json::to_string(&report)?);
     } else {
         println!("{}", report.text());
@@ -42,7 +42,7 @@ async fn measure_in_run_dir(arguments: &GroupArguments) -> Result<ComparisonRepo
         eprintln!("this is a debug build: its figures show that it works, nothing else");
     }
     let plan = arguments.plan();
-    let dir = create_run_dir(&arguments.dir)?;
+    let dir = create_run_dir(&arguments.run.dir)?;
     if let Some(kind) = in_memory_file_system(&dir) {
         let path = dir.display();
         eprintln!("{path} is on {kind}, so no fsync reaches a disk: give another --dir");
@@ -65,7 +65,7 @@ async fn measure_groups(
         measure_loads(&mut bare, LoadKind::Write, &plan.writers, plan).await?;
         measure_loads(&mut bare, LoadKind::Read, &plan.readers, plan).await?;
     }
-    let mut managers = ManagerGroup::new(&dir.join("ours"), &arguments.manager)?;
+    let mut managers = ManagerGroup::new(&dir.join("ours"), &arguments.run.manager)?;
     managers.members_mut().start_all()?;
     let clients = plan.writers.iter().chain(&plan.readers);
     // The default fleet always exists, but creating the others needs a leader.
@@ -74,7 +74,7 @@ async fn measure_groups(
         .create_fleets(clients.copied().max().unwrap_or(1).max(failover::CLIENTS))
         .await?;
     if arguments.nodes > 0 {
-        nodes::populate(&mut managers, &arguments.manager, arguments.nodes).await?;
+        nodes::populate(&mut managers, &arguments.run.manager, arguments.nodes).await?;
     }
     let ours = measure(&mut managers, plan).await?;
     drop(managers);

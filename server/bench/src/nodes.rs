@@ -80,8 +80,8 @@ pub struct NodesReport {
 pub async fn run(arguments: &NodesArguments) -> Result<()> {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let measuring = async |dir: &Path| measure(arguments, dir).await;
-    let report = in_run_dir(&arguments.dir, "nodes", measuring).await?;
-    if arguments.json {
+    let report = in_run_dir(&arguments.run.dir, "nodes", measuring).await?;
+    if arguments.run.json {
         println!("{}", serde_json::to_string(&report)?);
     } else {
         println!("{}", report.text());
@@ -90,13 +90,13 @@ pub async fn run(arguments: &NodesArguments) -> Result<()> {
 }
 
 async fn measure(arguments: &NodesArguments, dir: &Path) -> Result<NodesReport> {
-    let mut managers = ManagerGroup::new(dir, &arguments.manager)?;
+    let mut managers = ManagerGroup::new(dir, &arguments.run.manager)?;
     managers.members_mut().start_all()?;
     // The readiness check writes through each manager, and each of those writes needs its own fleet.
     await_leader(&mut managers).await?;
     managers.create_fleets(GROUP_SIZE).await?;
     ready(&mut managers).await?;
-    install_license(&managers, &arguments.manager, arguments.nodes).await?;
+    install_license(&managers, &arguments.run.manager, arguments.nodes).await?;
     let token = create_join_token(&managers, "default", arguments.nodes).await?;
     let token = JoinToken::parse(&token).map_err(|error| anyhow::anyhow!("the token: {error}"))?;
     let leader = managers.leader().await?;

@@ -5,7 +5,7 @@
 
 mod confinement;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -17,6 +17,7 @@ use krakend_storage::DiskSpace;
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::args::RunArguments;
 use crate::group::await_leader;
 use crate::managers::{ManagerGroup, fleet_name};
 use crate::nodes::install_license;
@@ -46,15 +47,8 @@ pub struct CapacityArguments {
     /// The size of each manager's disk
     #[arg(long, default_value_t = 2_048)]
     pub disk_mib: u64,
-    /// End with one line of JSON instead of text
-    #[arg(long)]
-    pub json: bool,
-    /// Where disks and logs go; removed again after success
-    #[arg(long)]
-    pub dir: PathBuf,
-    /// The program krakend-cluster-manager
-    #[arg(long)]
-    pub manager: PathBuf,
+    #[command(flatten)]
+    pub run: RunArguments,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -80,8 +74,8 @@ struct CapacityReport {
 /// The caller is not root, a manager ends by itself, or a publication fails. Disks and logs are then retained.
 pub async fn run(arguments: &CapacityArguments) -> Result<()> {
     let measuring = async |dir: &Path| measure(arguments, dir).await;
-    let report = in_run_dir(&arguments.dir, "capacity", measuring).await?;
-    if arguments.json {
+    let report = in_run_dir(&arguments.run.dir, "capacity", measuring).await?;
+    if arguments.run.json {
         println!("{}", serde_json::to_string(&report)?);
     } else {
         println!("{}", serde_json::to_string_pretty(&report)?);
@@ -93,7 +87,7 @@ async fn measure(arguments: &CapacityArguments, dir: &Path) -> Result<CapacityRe
     // Declared before the managers, so that those are dropped first.
     let mut disks = Vec::new();
     let mut cgroups = Vec::new();
-    let mut managers = ManagerGroup::new(dir, &arguments.manager)?;
+    let mut managers = ManagerGroup::new(dir, &arguments.run.manager)?;
     for member in 0..GROUP_SIZE {
         let disk = LoopDisk::mount(&managers.data_dir(member), arguments.disk_mib * MIB);
         disks.push(disk.context("this benchmark needs root and loop devices")?);
@@ -106,7 +100,7 @@ async fn measure(arguments: &CapacityArguments, dir: &Path) -> Result<CapacityRe
     await_leader(&mut managers).await?;
     managers.create_fleets(FLEETS).await?;
     ready(&mut managers).await?;
-    install_license(&managers, &arguments.manager, FLEETS * FLEET_NODES).await?;
+    install_license(&managers, &arguments.run.manager, FLEETS * FLEET_NODES).await?;
 
     let mut report = CapacityReport::default();
     let fleets = start_uploads(&managers, arguments.disk_mib * MIB, &mut report).await?;

@@ -57,7 +57,7 @@ impl LimitedFleet {
         dir: &Path,
         backend: SocketAddr,
     ) -> Result<Self> {
-        let mut managers = ManagerGroup::new(dir, &arguments.manager)?;
+        let mut managers = ManagerGroup::new(dir, &arguments.run.manager)?;
         managers.members_mut().start_all()?;
         await_leader(&mut managers).await?;
         managers.create_fleets(GROUP_SIZE).await?;

@@ -16,6 +16,8 @@ use serde_json::json;
 use fleets::LimitedFleet;
 use load::Load;
 
+use crate::args::RunArguments;
+
 const CLIENT_HEADER: &str = "x-client";
 const OPEN_ENDPOINT: &str = "open";
 const SMALL_LIMIT: BenchLimit = BenchLimit::new("small", 5, 60);
@@ -29,15 +31,8 @@ const LIMITS: [BenchLimit; 3] = [SMALL_LIMIT, MEDIUM_LIMIT, HIGH_LIMIT];
 pub struct LimitsArguments {
     #[command(flatten)]
     pub simulation: LimiterBenchOptions,
-    /// End with one line of JSON
-    #[arg(long)]
-    pub json: bool,
-    /// Where data and logs go; removed again after success
-    #[arg(long)]
-    pub dir: PathBuf,
-    /// The program krakend-cluster-manager
-    #[arg(long)]
-    pub manager: PathBuf,
+    #[command(flatten)]
+    pub run: RunArguments,
     /// The program krakend-node
     #[arg(long)]
     pub node: PathBuf,
@@ -81,7 +76,10 @@ struct ComparisonRow {
 pub async fn run(arguments: &LimitsArguments) -> Result<()> {
     let simulation = krakend_limiter_bench::measure(arguments.simulation);
     println!("{simulation}");
-    let dir = arguments.dir.join(format!("limits-{}", std::process::id()));
+    let dir = arguments
+        .run
+        .dir
+        .join(format!("limits-{}", std::process::id()));
     let compared = tokio::select! {
         compared = compare(arguments, &dir) => compared,
         _ = tokio::signal::ctrl_c() => bail!("interrupted; data and logs are in {}", dir.display()),
@@ -92,7 +90,7 @@ pub async fn run(arguments: &LimitsArguments) -> Result<()> {
     for row in &rows {
         println!("{:<64} {:>9.2} {:>9.2}", row.measure, row.ours, row.redis);
     }
-    if arguments.json {
+    if arguments.run.json {
         println!(
             "{}",
             json!({"simulation": simulation, "real": rows, "debug_build": cfg!(debug_assertions)})

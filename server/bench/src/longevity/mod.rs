@@ -13,6 +13,7 @@ use anyhow::{Result, ensure};
 use comfy_table::Table;
 use serde::Serialize;
 
+use crate::args::RunArguments;
 use crate::run_dir::in_run_dir;
 use aging_manager::{AgingManager, DirectorySizes};
 use verdict::{DIRECTORY_BOUNDS, Growth, Verdict, judge_records};
@@ -31,15 +32,8 @@ pub struct LongevityArguments {
     /// How many endpoints are busy
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub endpoints: u32,
-    /// End with one line of JSON instead of a table
-    #[arg(long)]
-    pub json: bool,
-    /// Where data and logs go; removed again after success
-    #[arg(long)]
-    pub dir: PathBuf,
-    /// The program krakend-cluster-manager
-    #[arg(long)]
-    pub manager: PathBuf,
+    #[command(flatten)]
+    pub run: RunArguments,
     /// The program krakend-node
     #[arg(long)]
     pub node: PathBuf,
@@ -81,8 +75,8 @@ pub async fn run(arguments: &LongevityArguments) -> Result<()> {
             .push(SizeHistory::judged(name, bytes, &report.ages_days));
         Ok(report)
     };
-    let report = in_run_dir(&arguments.dir, "longevity", measuring).await?;
-    if arguments.json {
+    let report = in_run_dir(&arguments.run.dir, "longevity", measuring).await?;
+    if arguments.run.json {
         println!("{}", serde_json::to_string(&report)?);
     } else {
         println!("{}", report.table());

@@ -20,7 +20,7 @@ const NODE_NAME: &str = "node";
 
 /// Publishes one version for each day, and returns the directory's size at each of the `ages`.
 pub async fn measure(arguments: &LongevityArguments, dir: &Path, ages: &[u32]) -> Result<Vec<u64>> {
-    let mut managers = ManagerGroup::with_size(dir, &arguments.manager, 1)?;
+    let mut managers = ManagerGroup::with_size(dir, &arguments.run.manager, 1)?;
     managers.members_mut().start_all()?;
     await_leader(&mut managers).await?;
     let factory = RealNodeFactory {
@@ -43,7 +43,7 @@ pub async fn measure(arguments: &LongevityArguments, dir: &Path, ages: &[u32]) -
     let mut sizes = Vec::new();
     for day in 1..=arguments.days {
         write_bundle(&bundle, day)?;
-        let mut publish = Command::new(&arguments.manager);
+        let mut publish = Command::new(&arguments.run.manager);
         publish
             .args(["config", "publish", "--yes", "--wait"])
             .arg(&bundle);

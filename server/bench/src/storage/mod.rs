@@ -17,6 +17,7 @@ use krakend_storage::directory_bytes;
 use rand::{SeedableRng, rngs::StdRng};
 use serde::Serialize;
 
+use crate::args::RunArguments;
 use crate::managers::fleet_name;
 use crate::nodes::reporting_fleet::{ReportingFleet, SampleBacklog, SampleSource};
 use crate::run_dir::in_run_dir;
@@ -42,15 +43,8 @@ pub struct StorageArguments {
     /// Minutes of traffic from which a day's writes are extrapolated; release 0.2.0 writes a snapshot every ten
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1_440))]
     pub minutes: u32,
-    /// End with one line of JSON instead of a table
-    #[arg(long)]
-    pub json: bool,
-    /// Where data and logs go, on a real disk; removed again after success
-    #[arg(long)]
-    pub dir: PathBuf,
-    /// The program krakend-cluster-manager
-    #[arg(long)]
-    pub manager: PathBuf,
+    #[command(flatten)]
+    pub run: RunArguments,
     /// The program krakend-cluster-manager of release 0.2.0
     #[arg(long)]
     pub released: PathBuf,
@@ -83,8 +77,8 @@ struct SideBySide {
 /// A manager does not start or rejects a request. Data and logs are then retained.
 pub async fn run(arguments: &StorageArguments) -> Result<()> {
     let measuring = async |dir: &Path| measure(arguments, dir).await;
-    let report = in_run_dir(&arguments.dir, "storage", measuring).await?;
-    if arguments.json {
+    let report = in_run_dir(&arguments.run.dir, "storage", measuring).await?;
+    if arguments.run.json {
         println!("{}", serde_json::to_string(&report)?);
         return Ok(());
     }
@@ -115,7 +109,7 @@ async fn measure(arguments: &StorageArguments, dir: &Path) -> Result<StorageRepo
     let program = &arguments.released;
     let mut released = MeasuredManager::restore(&dir.join("released"), program, &backup).await?;
     let mut ours = MeasuredManager::restore(&dir.join("ours"), program, &backup).await?;
-    let upgrade = ours.upgrade(&arguments.manager).await?;
+    let upgrade = ours.upgrade(&arguments.run.manager).await?;
     // Start both again, so that their memory no longer shows the restore and the migration.
     tokio::try_join!(
         released.restart(StopKind::Clean),
