@@ -1,7 +1,7 @@
 //! Plans how large the state may be, from the voters' memory and disks.
 //!
 //! All managers hold the same state, so a state that outgrows one of them would end them all. Statistics get what the other records
-//! leave of the budget.
+//! leave of the budget, and at least a quarter of it.
 
 #[cfg(test)]
 mod tests;
@@ -18,6 +18,8 @@ const MIB: u64 = 1 << 20;
 const PROCESS_BYTES: u64 = 192 * MIB;
 /// A state takes at most this many times its size on disk: in sled, in up to three snapshots, and in the log.
 const DISK_FACTOR: u64 = 10;
+/// Statistics get at least the budget divided by this, so that publications cannot take what alarms and rollouts read.
+const STATISTICS_SHARE_DIVISOR: u64 = 4;
 /// A budget is replaced only if it changes by more than its size divided by this, because free disk space always varies.
 const TOLERANCE_DIVISOR: u64 = 16;
 /// While a lower budget is unconfirmed, statistics may grow by their size divided by this, and at least by
@@ -94,9 +96,10 @@ impl Bottleneck {
 
     /// On disk the other records may exceed the budget, because they change too rarely to fill the log.
     fn max_other_bytes(&self) -> u64 {
+        let state_bytes = self.state_bytes();
         match self.resource {
-            ManagerResource::Memory => self.state_bytes(),
-            ManagerResource::Disk => self.state_bytes() * 3 / 2,
+            ManagerResource::Memory => state_bytes - state_bytes / STATISTICS_SHARE_DIVISOR,
+            ManagerResource::Disk => state_bytes * 3 / 2,
         }
     }
 }
@@ -137,12 +140,15 @@ impl StateBudget {
         {
             other_bytes = current.other_bytes;
         }
-        let remaining_bytes = state_bytes.saturating_sub(other_bytes);
+        let remaining_bytes = state_bytes
+            .saturating_sub(other_bytes)
+            .max(state_bytes / STATISTICS_SHARE_DIVISOR);
         let statistics_bytes = observed
             .configured_bytes
             .unwrap_or(remaining_bytes.min(DEFAULT_STATISTICS_BYTES));
         let is_full = observed
             .resources()
+            .chain([bottleneck.clone()])
             .any(|resource| other_bytes > resource.max_other_bytes());
         Some(Self {
             state_bytes,

@@ -157,12 +157,13 @@ fn correcting_the_limit_needs_no_confirmation() {
 }
 
 #[test]
-fn history_gives_way_to_other_records_without_a_confirmation() {
+fn history_gives_way_to_other_records_down_to_a_quarter_of_the_budget() {
     let mut group = TestCluster::bootstrapped();
-    let mut observed = observation(vec![voter("a", 512, 80_000)]);
+    let mut observed = observation(vec![voter("a", 64, 80_000)]);
     reconcile(&mut group, &observed);
+    assert_eq!(limit_mib(&group), 8);
     record_hours(&mut group, 60);
-    observed.other_bytes = 158 * MIB;
+    observed.other_bytes = 6 * MIB;
     reconcile(&mut group, &observed);
     group.advance(MINUTE_MS);
     assert_eq!(group.state.unconfirmed_budget(), None);
@@ -170,9 +171,14 @@ fn history_gives_way_to_other_records_without_a_confirmation() {
     assert!(group.state.series_bytes() <= 2 * MIB);
     assert!(!group.state.budget().unwrap().is_full);
 
-    observed.other_bytes = 165 * MIB;
+    observed.other_bytes = 8 * MIB;
     reconcile(&mut group, &observed);
     assert!(group.state.budget().unwrap().is_full);
+    assert_eq!(limit_mib(&group), 2);
+
+    observed.voters[0].capacity = None;
+    observed.voters.push(voter("b", 4_096, 80_000));
+    assert!(!reconcile(&mut group, &observed), "it stays full");
 }
 
 #[test]
