@@ -5,6 +5,10 @@ use krakend_domain::{AccessChange, ClusterState, Command, UploadChunk};
 use super::{AlarmKind, GroupInner};
 use crate::error::ProposeError;
 
+/// Each rollback stores its document again. They stop when the records take the disk's size divided by this, because beyond it sled
+/// and the snapshots would leave the log no space.
+const ROLLBACK_DISK_DIVISOR: u64 = 5;
+
 impl GroupInner {
     /// Rejects non-essential commands while the disk is nearly full.
     pub(super) fn reject_if_disk_low(&self, command: &Command) -> Option<ProposeError> {
@@ -34,10 +38,17 @@ impl GroupInner {
             }
             current.state.clone()
         };
-        if !adds_content(command) || is_essential(command, &state) {
+        if !adds_content(command) {
             return None;
         }
-        let reason = "versions, files and keys fill the managers' memory or disks: give each manager more, or lower `keep_versions`; rollbacks and revocations still work";
+        let disk_bytes = self.disk.borrow().total_bytes.unwrap_or(u64::MAX);
+        let reason = if state.budget()?.other_bytes > disk_bytes / ROLLBACK_DISK_DIVISOR {
+            "versions, files and keys take a fifth of the leader's disk, so not even a rollback can add a version: enlarge the managers' disks, or lower `keep_versions`; aborts and revocations still work"
+        } else if is_essential(command, &state) {
+            return None;
+        } else {
+            "versions, files and keys fill the managers' memory or disks: give each manager more, or lower `keep_versions`; rollbacks and revocations still work"
+        };
         Some(ProposeError::ReadOnly {
             reason: reason.into(),
         })

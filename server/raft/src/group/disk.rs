@@ -62,6 +62,8 @@ impl Default for DiskSettings {
 pub struct DiskStats {
     /// Space available to this process on the data directory's disk; `None` before the first check.
     pub available_bytes: Option<u64>,
+    /// The size of the file system; `None` before the first check.
+    pub total_bytes: Option<u64>,
     pub snapshot: Option<SnapshotStats>,
     pub usage: DiskUsage,
 }
@@ -188,6 +190,7 @@ impl GroupInner {
             maintain_reserve_file(&dir, space, reserve);
             let stats = DiskStats {
                 available_bytes: Some(space.available),
+                total_bytes: Some(space.total),
                 snapshot: newest_snapshot(&files),
                 usage: DiskUsage::measure(&dir),
             };

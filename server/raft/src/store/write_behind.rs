@@ -90,7 +90,7 @@ impl WriteBehind {
         })
     }
 
-    /// Returns the size of the state's records as last written.
+    /// Returns the size of the state's records at the last attempt to write them.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
@@ -219,10 +219,15 @@ fn take_batch(
     shared: &SharedAppliedState,
     store: &StateStore,
 ) -> Result<Option<AppliedState>, String> {
-    if shared.state_error.reason().is_some()
-        && let Some(space_error) = store.replace_space_shortage()
-    {
-        return Err(space_error);
+    if shared.state_error.reason().is_some() {
+        // The stored size is stale. An operator may have shrunk the state since, to make it and its snapshot fit.
+        let state = shared.read().state.clone();
+        let sizes = state.records().map(|(key, value)| key.len() + value.len());
+        let record_bytes = sizes.sum::<usize>() as u64;
+        store.bytes().store(record_bytes, Ordering::Relaxed);
+        if let Some(space_error) = store.replace_space_shortage(record_bytes) {
+            return Err(space_error);
+        }
     }
     let mut current = shared.write();
     let unwritten = std::mem::take(&mut current.unwritten);

@@ -224,7 +224,7 @@ async fn a_rollback_works_while_the_disk_is_low() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rollback_works_while_the_state_fills_the_memory() {
+async fn rollbacks_work_in_a_full_state_until_they_would_fill_the_disk() {
     let mut manager = TestManager::new().await;
     let handle = start_alone(&mut manager).await;
     let large = publish_two_versions(&handle).await;
@@ -240,7 +240,20 @@ async fn a_rollback_works_while_the_state_fills_the_memory() {
         is_configured: false,
         is_full: true,
     };
-    propose(&handle, Command::SetBudget(Box::new(full))).await;
+    propose(&handle, Command::SetBudget(Box::new(full.clone()))).await;
     assert_only_rollbacks_pass(&handle, &large).await;
+
+    wait_until("the disk is measured", || {
+        handle.disk().total_bytes.is_some()
+    })
+    .await;
+    let overfull = StateBudget {
+        other_bytes: handle.disk().total_bytes.unwrap() / 4,
+        ..full
+    };
+    propose(&handle, Command::SetBudget(Box::new(overfull))).await;
+    let rollback = handle.propose(publish(Some(2), 1, large), test_deadline());
+    let error = rollback.await.unwrap_err();
+    assert!(error.to_string().contains("not even a rollback"), "{error}");
     manager.crash().await;
 }

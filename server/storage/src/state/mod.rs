@@ -233,20 +233,19 @@ impl StateStore {
         match write_chunks(engine, index, splitter, records, fetch_value) {
             Ok(last_batch) => self.apply(engine, last_batch, meta, index),
             Err(error) => {
-                // The next attempt waits for more space than this one has used, and a partial store would only occupy it.
-                self.bytes.fetch_max(index.bytes, Ordering::Relaxed);
+                // A partial store would only occupy space.
                 engine.clear().map_err(|error| self.write_error(&error))?;
                 Err(self.write_error(&error))
             }
         }
     }
 
-    /// Returns a message if [`Self::replace`] should wait because it would not fit. The old content is deleted first, so its space
-    /// counts as available.
-    pub fn replace_space_shortage(&self) -> Option<String> {
+    /// Returns a message if [`Self::replace`] should wait because records of this size would not fit. The old content is deleted
+    /// first, so its space counts as available.
+    pub fn replace_space_shortage(&self, record_bytes: u64) -> Option<String> {
         let parent = self.dir.parent()?;
         let available = DiskSpace::of(parent).ok()?.available + directory_bytes(&self.dir);
-        let required = self.bytes.load(Ordering::Relaxed) * MAX_SPACE_FACTOR + LOG_HEADROOM_BYTES;
+        let required = record_bytes * MAX_SPACE_FACTOR + LOG_HEADROOM_BYTES;
         let mib = |bytes: u64| bytes.div_ceil(1024 * 1024);
         (available < required).then(|| {
             format!(

@@ -118,3 +118,23 @@ fn a_start_ends_even_if_reading_sled_fills_the_disk() {
         disk.free_space();
     }
 }
+
+#[test]
+fn a_state_that_outgrew_its_disk_is_written_again_once_it_has_shrunk() {
+    let Some(disk) = small_disk::SmallDisk::mount(16) else {
+        eprintln!("skipped: mounting a small disk needs root");
+        return;
+    };
+    let (store, current) = WriteBehind::load(&disk.path().join("state")).expect("opened");
+    let shared = SharedAppliedState::new(current);
+    let write_behind = WriteBehind::start(store, shared.clone()).expect("started");
+    (1..=2).for_each(|index| apply(&shared, &write_behind, index));
+    let small = shared.read().state.clone();
+    (3..=70).for_each(|index| apply(&shared, &write_behind, index));
+    wait_until("its size is known", || write_behind.bytes() > 16 << 20);
+    assert!(shared.state_error.reason().is_some());
+    shared.write().state = small;
+    wait_until("it is written", || shared.state_error.reason().is_none());
+    assert!(write_behind.bytes() < 1 << 20);
+    write_behind.close();
+}
