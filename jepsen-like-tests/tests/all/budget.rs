@@ -148,3 +148,18 @@ async fn a_restore_can_leave_out_statistics_and_names_the_nodes_of_a_later_fleet
         .await
         .map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_document_that_would_not_fit_into_memory_is_refused_with_what_it_needs() -> Result<()> {
+    let mut group = ManagerGroup::start(1).await?;
+    restart_with_setting(&mut group, &format!("memory_limit_bytes: {}", 512 * MIB)).await?;
+    wait_for(&group, "/v1/budget", Value::is_object).await?;
+    let file = group.dir.path().join("krakend.json").display().to_string();
+    let document = json!({"version": 3, "@comment": vec![[0]; 150_000]});
+    std::fs::write(&file, document.to_string())?;
+    let output = cli(&group, &["config", "publish", &file, "--yes"])?;
+    let error = String::from_utf8(output.stderr)?;
+    ensure!(!output.status.success(), "{error}");
+    ensure!(error.contains("needs a manager with"), "{error}");
+    Ok(())
+}

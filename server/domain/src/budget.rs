@@ -15,7 +15,7 @@ pub const BUDGET_LEVEL: u32 = 13;
 
 const MIB: u64 = 1 << 20;
 /// The memory that a manager needs besides its state: the program, caches and buffers.
-const PROCESS_BYTES: u64 = 192 * MIB;
+pub const PROCESS_BYTES: u64 = 192 * MIB;
 /// A state takes at most this many times its size on disk: in sled, in up to three snapshots, and in the log.
 const DISK_FACTOR: u64 = 10;
 /// Statistics get at least the budget divided by this, so that publications cannot take what alarms and rollouts read.

@@ -47,8 +47,8 @@ pub use alarm_event::{ALARM_EVENT_LEVEL, AlarmEventKey, AlarmEventTracker};
 pub use audit::{AuditActor, AuditAnchor, AuditChainError, AuditChannel, AuditRecord};
 pub use backup::{BackupReport, BackupStatus, FailedBackup, SavedBackup};
 pub use budget::{
-    BUDGET_LEVEL, Bottleneck, BudgetObservation, ManagerCapacity, ManagerResource, StateBudget,
-    VoterCapacity, plan_budget,
+    BUDGET_LEVEL, Bottleneck, BudgetObservation, ManagerCapacity, ManagerResource, PROCESS_BYTES,
+    StateBudget, VoterCapacity, plan_budget,
 };
 pub use clock::{
     ClockAdvance, ClockHold, ClockRecord, ClockVerdict, MAX_JUMP_MS, MAX_OFFSET_MS, advance_time,

@@ -63,12 +63,10 @@ pub fn certificate_warnings(
     document: &[u8],
     now: Millis,
 ) -> Vec<String> {
-    let (Ok(Some(manifest)), Ok(mut root)) = (
-        parse_manifest(document),
-        serde_json::from_slice::<Value>(document),
-    ) else {
+    let Ok(Some(manifest)) = parse_manifest(document) else {
         return Vec::new();
     };
+    let mut root: Value = serde_json::from_slice(document).unwrap_or_default();
     let mut paths = std::collections::BTreeSet::new();
     for_each_file(&mut root, &mut |path, key| {
         if matches!(key, "public_key" | "certificate") {

@@ -96,7 +96,7 @@ impl EndpointCache {
 /// Computes the impact of changing from `old` to `new`. Assumes that anything may have changed if a document cannot be read.
 pub fn impact(old: &VersionRecord, new: &VersionRecord, change: RolloutChange) -> ChangeImpact {
     match (parse_document(old), parse_document(new)) {
-        (Ok(old), Ok(new)) => crate::diff::impact(&old, &new, change),
+        (Ok(old), Ok(new)) => crate::diff::impact(old, new, change),
         _ => ChangeImpact::default(),
     }
 }

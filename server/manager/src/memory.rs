@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use krakend_allocator::PurgeMode;
+use krakend_domain::PROCESS_BYTES;
 use tokio::{sync::Semaphore, task::JoinError};
 
 const MIB: u64 = 1024 * 1024;
@@ -12,6 +13,10 @@ const MAX_CONCURRENT_JOBS: u64 = 16;
 /// Freed pages are returned at once while the process uses more than its limit divided by this.
 const PRESSURE_DIVISOR: u64 = 3;
 const RELEASE_INTERVAL: Duration = Duration::from_secs(1);
+/// The memory of a parsed JSON document for each comma, object and array, including the spare capacity of maps and vectors.
+const PARSED_BYTES_PER_ELEMENT: u64 = 170;
+/// A diff holds up to four parsed documents, in the half of the memory that the state's budget leaves.
+const MEMORY_PER_PARSED_DOCUMENT: u64 = 8;
 
 /// Statistics queries have their own queue, so that a rollback never waits for dashboards.
 pub static STATISTICS_QUEUE: WorkQueue = WorkQueue::new();
@@ -65,11 +70,38 @@ pub async fn manage(limit_bytes: u64) {
     }
 }
 
+/// Estimates the memory limit that a manager needs for this JSON document, without parsing it.
+pub fn required_for_document(text: &[u8]) -> u64 {
+    let mut elements = 0;
+    let mut is_in_string = false;
+    let mut bytes = text.iter();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => {
+                bytes.next();
+            }
+            b'"' => is_in_string = !is_in_string,
+            b',' | b'{' | b'[' if !is_in_string => elements += 1,
+            _ => {}
+        }
+    }
+    let parsed_bytes = elements * PARSED_BYTES_PER_ELEMENT + text.len() as u64;
+    PROCESS_BYTES + parsed_bytes * MEMORY_PER_PARSED_DOCUMENT
+}
+
 #[cfg(test)]
 mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
+
+    #[test]
+    fn many_values_need_more_memory_than_a_string_of_the_same_size() {
+        let values = format!("[{}0]", r#"{"a":["b"]},"#.repeat(100_000));
+        assert!(required_for_document(values.as_bytes()) > 512 * MIB);
+        let string = serde_json::to_vec(&format!("\"{values}")).unwrap();
+        assert!(required_for_document(&string) < 256 * MIB);
+    }
 
     #[tokio::test]
     async fn the_job_of_a_cancelled_request_occupies_the_queue_until_it_ends() {

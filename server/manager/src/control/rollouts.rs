@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use super::check_runner::ExternalCheckRunner;
 use crate::{
     clock,
+    memory::GENERAL_QUEUE,
     nodes::{NodeServiceContext, PrepareError, prepare},
     propose::PROPOSE_TIMEOUT,
 };
@@ -163,7 +164,8 @@ impl LeaderRolloutState {
         let live = context.sessions.live_statistics.steps_of(&rollout.fleet);
         let (impact, mut history) = (driver.impact.take(), std::mem::take(&mut driver.history));
         let compute_impact = self.compute_impact;
-        let judged = tokio::task::spawn_blocking(move || {
+        let parses_documents = impact.is_none();
+        let judge = move || {
             let impact = impact.unwrap_or_else(|| {
                 let version = |number| state.version(&rollout.fleet, number);
                 let both = version(rollout.from).zip(version(rollout.version));
@@ -177,9 +179,14 @@ impl LeaderRolloutState {
                 impact,
                 history,
             )
-        });
+        };
+        let judged = if parses_documents {
+            GENERAL_QUEUE.run(judge).await
+        } else {
+            tokio::task::spawn_blocking(judge).await
+        };
         // A panic in the judge has already been logged. Without a judgement, no batch passes.
-        driver.judgement = judged.await.ok().map(|(judgement, impact, history)| {
+        driver.judgement = judged.ok().map(|(judgement, impact, history)| {
             (driver.impact, driver.history) = (Some(impact), history);
             judgement
         });

@@ -8,7 +8,8 @@ use krakend_domain::FindingKind::{self, ClientErrors, Errors, RejectionsGone, Re
 use krakend_domain::{EndpointPattern, ExpectedFinding};
 use serde_json::Value;
 
-use super::impact::{NormalizedDocument, backends};
+use super::impact::backends;
+use super::normalized::NormalizedDocument;
 use super::routes::{EndpointKey, RoutePredecessor, predecessors, renamed, successors};
 use super::values::equal;
 
@@ -52,8 +53,7 @@ const LIMITS: [(&str, &str, FindingKind, Option<FindingKind>); 5] = [
     ("qos/ratelimit/proxy", "max_rate", Errors, None),
 ];
 
-pub fn declarable(old: &Value, new: &Value) -> Vec<DeclarableChange> {
-    let (old, new) = (NormalizedDocument::new(old), NormalizedDocument::new(new));
+pub fn declarable(old: &NormalizedDocument, new: &NormalizedDocument) -> Vec<DeclarableChange> {
     let mut found = Vec::<DeclarableChange>::new();
     let mut add = |endpoint: Option<EndpointPattern>, kind, summary: String| {
         let name = endpoint
@@ -190,6 +190,11 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    fn declarable(old: &Value, new: &Value) -> Vec<DeclarableChange> {
+        let old = NormalizedDocument::new(old.clone());
+        super::declarable(&old, &NormalizedDocument::new(new.clone()))
+    }
 
     fn expectations(before: &Value, after: &Value) -> Vec<String> {
         let document =

@@ -3,18 +3,16 @@
 
 use std::collections::BTreeMap;
 
-use krakend_bundle::{MANIFEST_KEY, for_each_file, has_reference};
-use krakend_document::shorten_namespaces;
+use krakend_bundle::{MANIFEST_KEY, has_reference};
 use krakend_domain::{ChangeImpact, EndpointImpact, RolloutChange};
-use krakend_gateway::{NO_ROUTE, coerce_like_krakend};
-use serde_json::{Map, Value, json};
+use krakend_gateway::NO_ROUTE;
+use serde_json::{Value, json};
 
 use super::backend_pairs::replacements;
+use super::normalized::{NormalizedDocument, remove_keys};
 use super::routes::{RoutePredecessor, predecessors, renamed, successors};
 use super::values::equal;
 
-/// Keys that change no response.
-const COSMETIC_KEYS: [&str; 5] = ["@", "$schema", "name", "telemetry/", "documentation/"];
 /// The namespaces with which the gateway itself can respond with 401 or 403. If such responses stop after any other change, such as
 /// a newly forwarded header, that change has fixed a backend call.
 const ACCESS_CHECKS: [&str; 6] = [
@@ -55,56 +53,7 @@ const LISTENER_SETTINGS: [&str; 3] = ["/tls", "/max_header_bytes", "/use_h2c"];
 
 static NULL: Value = Value::Null;
 
-/// A document with short namespaces, and with the digests of its bundled files in place of their paths.
-pub(super) struct NormalizedDocument {
-    /// The document without its endpoints.
-    pub root: Value,
-    /// The endpoints, keyed by path and method.
-    pub endpoints: BTreeMap<(String, String), Value>,
-    /// Whether nodes render the template themselves, so that this document is only a preview.
-    is_preview: bool,
-}
-
-impl NormalizedDocument {
-    pub fn new(document: &Value) -> Self {
-        let mut root = coerce_like_krakend(document).into_owned();
-        shorten_namespaces(&mut root);
-        let manifest = &document[MANIFEST_KEY];
-        for_each_file(&mut root, &mut |path, _| {
-            *path = match manifest["files"][path.as_str()]["sha256"].as_str() {
-                Some(digest) => digest.into(),
-                // An unbundled file can differ on each node, so treat it like a variable.
-                None => format!("${{FILE}}{path}"),
-            };
-        });
-        let mut root = without_keys(&root, &COSMETIC_KEYS);
-        let listed = root
-            .as_object_mut()
-            .and_then(|it| it.shift_remove("endpoints"));
-        let listed = listed
-            .as_ref()
-            .and_then(Value::as_array)
-            .into_iter()
-            .flatten();
-        let endpoints = listed.filter_map(|endpoint| {
-            let method = endpoint["method"].as_str().filter(|it| !it.is_empty());
-            let method = method.unwrap_or("GET").to_ascii_uppercase();
-            let mut endpoint = endpoint.clone();
-            endpoint.as_object_mut()?.shift_remove("method");
-            Some((
-                (endpoint["endpoint"].as_str()?.to_owned(), method),
-                endpoint,
-            ))
-        });
-        Self {
-            endpoints: endpoints.collect(),
-            root,
-            is_preview: !manifest["render"].is_null(),
-        }
-    }
-}
-
-pub fn impact(old: &Value, new: &Value, change: RolloutChange) -> ChangeImpact {
+pub fn impact(old: Value, new: Value, change: RolloutChange) -> ChangeImpact {
     let has_other_variables = old[MANIFEST_KEY]["variables"] != new[MANIFEST_KEY]["variables"];
     let (old, new) = (NormalizedDocument::new(old), NormalizedDocument::new(new));
     // A restart reloads secrets, files and the binary, so its effect is unknown.
@@ -273,29 +222,10 @@ fn depends_on_node(value: &Value) -> bool {
     }
 }
 
-/// Removes the keys that start with one of `prefixes` from the root, endpoints, backends and their `extra_config`.
 fn without_keys(level: &Value, prefixes: &[&str]) -> Value {
-    match level {
-        Value::Array(levels) => levels.iter().map(|it| without_keys(it, prefixes)).collect(),
-        Value::Object(members) => {
-            let retained = members
-                .iter()
-                .filter(|(key, _)| !prefixes.iter().any(|it| key.starts_with(it)));
-            let retained = retained.map(|(key, value)| match key.as_str() {
-                "endpoints" | "backend" | "extra_config" => {
-                    (key.clone(), without_keys(value, prefixes))
-                }
-                _ => (key.clone(), value.clone()),
-            });
-            let is_empty =
-                |it: &(String, Value)| it.0 == "extra_config" && it.1 == Value::from(Map::new());
-            retained
-                .filter(|it| !is_empty(it))
-                .collect::<Map<_, _>>()
-                .into()
-        }
-        other => other.clone(),
-    }
+    let mut level = level.clone();
+    remove_keys(&mut level, prefixes);
+    level
 }
 
 #[cfg(test)]

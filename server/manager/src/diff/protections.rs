@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, VecDeque};
 use krakend_document::ProtectionChanges;
 use serde_json::Value;
 
-use super::impact::{NormalizedDocument, backends};
+use super::impact::backends;
+use super::normalized::NormalizedDocument;
 use super::routes::{EndpointKey, RoutePredecessor, predecessors, successors};
 
 /// The traits that a moved endpoint may have kept, from the strongest evidence to none. The last ones pair unrelated endpoints, so
@@ -27,8 +28,7 @@ const MOVE_TRAITS: [fn(&EndpointKey, &Value) -> String; 7] = [
     |_, _| String::new(),
 ];
 
-pub fn protection_changes(old: &Value, new: &Value) -> ProtectionChanges {
-    let (old, new) = (NormalizedDocument::new(old), NormalizedDocument::new(new));
+pub fn protection_changes(old: &NormalizedDocument, new: &NormalizedDocument) -> ProtectionChanges {
     let mut changes = ProtectionChanges::default();
     changes.add("the service", &old.root, &new.root);
     let kept = old
@@ -46,7 +46,7 @@ pub fn protection_changes(old: &Value, new: &Value) -> ProtectionChanges {
             }),
     );
     pairs.extend(successors(&old.endpoints, &new.endpoints));
-    pairs.extend(moved_endpoints(&old, &new));
+    pairs.extend(moved_endpoints(old, new));
     pairs.sort_unstable();
     pairs.dedup();
     for (from, to) in pairs {
@@ -116,6 +116,11 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    fn protection_changes(old: &Value, new: &Value) -> ProtectionChanges {
+        let old = NormalizedDocument::new(old.clone());
+        super::protection_changes(&old, &NormalizedDocument::new(new.clone()))
+    }
 
     fn endpoint(route: &str, backend: &str, extra: Value) -> Value {
         let (method, path) = route.split_once(' ').unwrap();

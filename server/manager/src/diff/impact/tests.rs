@@ -4,6 +4,10 @@ use krakend_domain::GatewayKind;
 
 use super::*;
 
+fn impact(old: &Value, new: &Value, change: RolloutChange) -> ChangeImpact {
+    super::impact(old.clone(), new.clone(), change)
+}
+
 fn document() -> Value {
     let extra = json!({
         "auth/validator": {"alg": "HS256"},

@@ -28,8 +28,9 @@ use super::{
 };
 use crate::{
     bundled_certificates::{certificate_warnings, warn_of_invalid_certificates},
-    clock, diff,
-    document::{parse_document, raw_document},
+    clock,
+    diff::{self, NormalizedDocument},
+    document::raw_document,
     http::{
         ApiContext,
         auth::access::{RequireOperator, RequireViewer},
@@ -91,8 +92,6 @@ pub async fn between(
     let from = query
         .from
         .unwrap_or_else(|| view.state.replaced_version(&fleet, to.min(newest)));
-    let old = load_document(&view.state, &fleet, from)?;
-    let new = load_document(&view.state, &fleet, to)?;
     let request = DiffRequest {
         state: view.state.clone(),
         fleet,
@@ -104,7 +103,7 @@ pub async fn between(
     };
     Ok(json_response(
         &view,
-        run_blocking(move || request.compare(old, new)).await?,
+        run_blocking(move || request.compare(&request.load(to)?)).await??,
     ))
 }
 
@@ -142,14 +141,11 @@ pub async fn diff_document(
     }
     check_document_size(&api, &body)?;
     validate_document(&HttpPublishContext::new(&api, &headers), &fleet, &body).await?;
-    let new: Value = serde_json::from_slice(&body)
-        .map_err(|error| ApiError::bad_request("malformed", error.to_string()))?;
     let view = linearizable(&api, request_deadline(&headers)?).await?;
     require_fleet(&view.state, &fleet)?;
     let from = query
         .from
         .unwrap_or_else(|| view.state.serving_version(&fleet));
-    let old = load_document(&view.state, &fleet, from)?;
     let request = DiffRequest {
         state: view.state.clone(),
         fleet,
@@ -158,7 +154,7 @@ pub async fn diff_document(
         hides_secrets: query.secrets == SecretVisibility::Hidden,
         shows_files: true,
     };
-    let diff = run_blocking(move || request.compare(old, new)).await?;
+    let diff = run_blocking(move || request.compare(&body)).await??;
     Ok((freshness_headers(&view), Json(diff)).into_response())
 }
 
@@ -174,16 +170,26 @@ struct DiffRequest {
 }
 
 impl DiffRequest {
-    /// Computes the diff. This is slow for large documents.
-    fn compare(&self, mut old: Value, mut new: Value) -> api::ConfigurationDiff {
-        let certificate_warnings = certificate_warnings(
-            &self.state,
-            &self.fleet,
-            new.to_string().as_bytes(),
-            clock::now_ms(),
-        );
+    fn load(&self, number: u64) -> Result<Vec<u8>, ApiError> {
+        if number == 0 {
+            return Ok(b"{}".into());
+        }
+        Ok(raw_document(version(&self.state, &self.fleet, number)?)?)
+    }
+
+    /// Computes the diff. This is slow for large documents. They are parsed twice, so that only one pair is in memory at a time.
+    fn compare(&self, new_text: &[u8]) -> Result<api::ConfigurationDiff, ApiError> {
+        let old_text = self.load(self.from)?;
+        let certificate_warnings =
+            certificate_warnings(&self.state, &self.fleet, new_text, clock::now_ms());
+        let old = NormalizedDocument::new(parse(&old_text)?);
+        let new = NormalizedDocument::new(parse(new_text)?);
         let declarable = diff::declarable(&old, &new);
         let protections = diff::protection_changes(&old, &new);
+        drop((old, new));
+
+        let mut old = parse(&old_text)?;
+        let mut new = parse(new_text)?;
         let files = diff::file_diffs(&old, &new, self.hides_secrets, &|file| self.file_text(file));
         if self.hides_secrets {
             diff::redact_secrets(&mut old, &mut new);
@@ -191,7 +197,7 @@ impl DiffRequest {
         let mut difference = diff::structural(&old, &new);
         diff::list_lines(&mut difference.changes, &files);
         let new_name = self.to.map_or("the document".into(), |it| format!("v{it}"));
-        api::ConfigurationDiff {
+        Ok(api::ConfigurationDiff {
             fleet: self.fleet.to_string(),
             from: self.from,
             to: self.to.unwrap_or(0),
@@ -209,7 +215,7 @@ impl DiffRequest {
             } else {
                 declarable
             },
-        }
+        })
     }
 
     fn file_text(&self, file: &FileRef) -> Option<String> {
@@ -225,16 +231,14 @@ impl DiffRequest {
     }
 }
 
+fn parse(text: &[u8]) -> Result<Value, ApiError> {
+    serde_json::from_slice(text)
+        .map_err(|error| ApiError::bad_request("malformed", error.to_string()))
+}
+
 fn newest_version_number(state: &ClusterState, fleet: &FleetName) -> Result<u64, ApiError> {
     require_fleet(state, fleet)?;
     Ok(state.fleet(fleet).map_or(0, |fleet| fleet.newest))
-}
-
-fn load_document(state: &ClusterState, fleet: &FleetName, number: u64) -> Result<Value, ApiError> {
-    match number {
-        0 => Ok(Value::Object(serde_json::Map::new())),
-        number => Ok(parse_document(version(state, fleet, number)?)?),
-    }
 }
 
 fn version<'a>(

@@ -15,6 +15,7 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{FleetName, TokenRole, VersionRecord, WatchTopic};
+use krakend_raft::StateView;
 use krakend_redact::{placeholder, redact_json};
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -38,6 +39,7 @@ use crate::{
         server::workers::run_blocking,
         to_api,
     },
+    memory,
     publishing::{self, PublishRequest, require_fleet},
 };
 use precondition::parse_precondition;
@@ -184,20 +186,33 @@ pub async fn show(
         .state
         .version(&fleet, number)
         .ok_or_else(|| ApiError::not_found(format!("fleet {fleet} has no version {number}")))?;
-    let document = match caller.role {
-        TokenRole::Viewer => redacted_document(version).await?,
-        TokenRole::Operator | TokenRole::Admin => parse_document(version)?,
-    };
+    let version = version.clone();
+    if version.size_bytes < LARGE_DOCUMENT_BYTES as u64 {
+        return version_response(&view, &version, caller.role);
+    }
+    run_blocking(move || version_response(&view, &version, caller.role)).await?
+}
+
+fn version_response(
+    view: &StateView,
+    version: &VersionRecord,
+    role: TokenRole,
+) -> Result<Response, ApiError> {
+    let mut document = parse_document(version)?;
+    match role {
+        TokenRole::Viewer => redact_json(&mut document, &mut |_| placeholder(None)),
+        TokenRole::Operator | TokenRole::Admin => {}
+    }
     let body = api::Version {
         summary: to_api::version(&view.state, version),
         from_template: has_template(&document),
         document,
         rollout: rollout::progress(&view.state, version),
     };
-    let digest = Some(version.digest);
+    let response = json_response(view, body);
     Ok(conditional::with_version_etag(
-        json_response(&view, body),
-        digest,
+        response,
+        Some(version.digest),
     ))
 }
 
@@ -330,33 +345,26 @@ pub fn check_message_length(message: &str) -> Result<(), ApiError> {
 }
 
 pub fn check_document_size(api: &ApiContext, body: &[u8]) -> Result<(), ApiError> {
+    let too_large =
+        |reason| ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "document-too-large", reason);
     let limit = api.settings.max_document_bytes;
-    if body.len() <= limit {
-        return Ok(());
-    }
-    Err(ApiError::new(
-        StatusCode::PAYLOAD_TOO_LARGE,
-        "document-too-large",
-        format!(
+    if body.len() > limit {
+        return Err(too_large(format!(
             "the document has {} bytes; the limit is {limit} (`max_document_bytes`)",
             body.len()
-        ),
-    ))
-}
-
-/// The document with its secrets redacted, for callers with the viewer role.
-async fn redacted_document(version: &VersionRecord) -> Result<serde_json::Value, ApiError> {
-    let mut document = parse_document(version)?;
-    let redact = |document: &mut serde_json::Value| {
-        redact_json(document, &mut |_| placeholder(None));
-    };
-    if version.size_bytes < LARGE_DOCUMENT_BYTES as u64 {
-        redact(&mut document);
-        return Ok(document);
+        )));
     }
-    run_blocking(move || {
-        redact(&mut document);
-        document
-    })
-    .await
+    if body.len() < LARGE_DOCUMENT_BYTES {
+        return Ok(());
+    }
+    let required_bytes = memory::required_for_document(body);
+    if required_bytes > api.settings.memory_limit_bytes {
+        return Err(too_large(format!(
+            "checking and comparing this document needs a manager with {} MiB of memory, and {} has {} MiB: give the managers more, or split the fleet",
+            required_bytes.div_ceil(1 << 20),
+            api.settings.name,
+            api.settings.memory_limit_bytes >> 20
+        )));
+    }
+    Ok(())
 }
