@@ -41,6 +41,7 @@ use crate::{
         server::workers::run_blocking,
     },
     publishing::{self, ValidatedPublication, require_fleet, validate_document},
+    settings::ManagerConfig,
 };
 
 /// Query parameters that select the versions to compare. Version 0 is the empty document before the first version.
@@ -75,7 +76,7 @@ enum SecretVisibility {
     path = "/v1/fleets/{fleet}/diff",
     operation_id = "diff_versions",
     params(common::Fleet, DiffQuery, common::Read),
-    responses((status = 200, body = api::ConfigurationDiff), (status = 410), (status = 500)),
+    responses((status = 200, body = api::ConfigurationDiff), (status = 410), (status = 413), (status = 500)),
     security(("bearer" = ["viewer"])),
 )]
 pub async fn between(
@@ -93,6 +94,7 @@ pub async fn between(
         .from
         .unwrap_or_else(|| view.state.replaced_version(&fleet, to.min(newest)));
     let request = DiffRequest {
+        settings: api.settings.clone(),
         state: view.state.clone(),
         fleet,
         from,
@@ -147,6 +149,7 @@ pub async fn diff_document(
         .from
         .unwrap_or_else(|| view.state.serving_version(&fleet));
     let request = DiffRequest {
+        settings: api.settings.clone(),
         state: view.state.clone(),
         fleet,
         from,
@@ -160,6 +163,7 @@ pub async fn diff_document(
 
 /// Two documents to compare, and how much of them the caller may see.
 struct DiffRequest {
+    settings: Arc<ManagerConfig>,
     state: ClusterState,
     fleet: FleetName,
     from: u64,
@@ -174,7 +178,10 @@ impl DiffRequest {
         if number == 0 {
             return Ok(b"{}".into());
         }
-        Ok(raw_document(version(&self.state, &self.fleet, number)?)?)
+        let text = raw_document(version(&self.state, &self.fleet, number)?)?;
+        // It may have been published under a higher memory limit.
+        configuration::check_document_memory(&self.settings, &text)?;
+        Ok(text)
     }
 
     /// Computes the diff. This is slow for large documents. They are parsed twice, so that only one pair is in memory at a time.

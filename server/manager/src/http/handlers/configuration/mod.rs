@@ -41,6 +41,7 @@ use crate::{
     },
     memory,
     publishing::{self, PublishRequest, require_fleet},
+    settings::ManagerConfig,
 };
 use precondition::parse_precondition;
 
@@ -345,8 +346,6 @@ pub fn check_message_length(message: &str) -> Result<(), ApiError> {
 }
 
 pub fn check_document_size(api: &ApiContext, body: &[u8]) -> Result<(), ApiError> {
-    let too_large =
-        |reason| ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "document-too-large", reason);
     let limit = api.settings.max_document_bytes;
     if body.len() > limit {
         return Err(too_large(format!(
@@ -354,16 +353,24 @@ pub fn check_document_size(api: &ApiContext, body: &[u8]) -> Result<(), ApiError
             body.len()
         )));
     }
+    check_document_memory(&api.settings, body)
+}
+
+fn too_large(reason: String) -> ApiError {
+    ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "document-too-large", reason)
+}
+
+pub fn check_document_memory(settings: &ManagerConfig, body: &[u8]) -> Result<(), ApiError> {
     if body.len() < LARGE_DOCUMENT_BYTES {
         return Ok(());
     }
     let required_bytes = memory::required_for_document(body);
-    if required_bytes > api.settings.memory_limit_bytes {
+    if required_bytes > settings.memory_limit_bytes {
         return Err(too_large(format!(
             "checking and comparing this document needs a manager with {} MiB of memory, and {} has {} MiB: give the managers more, or split the fleet",
             required_bytes.div_ceil(1 << 20),
-            api.settings.name,
-            api.settings.memory_limit_bytes >> 20
+            settings.name,
+            settings.memory_limit_bytes >> 20
         )));
     }
     Ok(())
