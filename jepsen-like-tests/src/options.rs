@@ -81,7 +81,7 @@ pub fn find_krakend() -> Option<PathBuf> {
             .collect::<Vec<_>>()
     });
     let in_repository =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/reference-krakend/krakend");
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../server/tools/reference-krakend/krakend");
     from_env
         .into_iter()
         .chain(on_path.unwrap_or_default())

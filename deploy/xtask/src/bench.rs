@@ -42,12 +42,12 @@ pub fn run(args: &BenchArgs) -> Result<()> {
         "gossip" => Some(ensure_peer(
             "memberlist",
             "memberlist to compare with",
-            "deploy/bench-memberlist",
+            "server/tools/bench-memberlist",
         )?),
         _ => Some(ensure_peer(
             "etcd",
             "etcd to compare with",
-            "deploy/bench-etcd",
+            "server/tools/bench-etcd",
         )?),
     };
     match benchmark {

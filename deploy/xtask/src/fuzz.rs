@@ -1,4 +1,4 @@
-//! `cargo xtask fuzz`: runs the targets of `server/fuzz` under libFuzzer.
+//! `cargo xtask fuzz`: runs the targets of `server/tools/fuzz` under libFuzzer.
 
 use std::num::NonZeroUsize;
 use std::path::Path;
@@ -53,7 +53,7 @@ pub fn run(args: &FuzzArgs) -> Result<()> {
     ]);
     run::run(cargo.env(
         "RUSTC_WORKSPACE_WRAPPER",
-        run::repo_root().join("server/fuzz/instrument.sh"),
+        run::repo_root().join("server/tools/fuzz/instrument.sh"),
     ))?;
     let bin_dir = build::bin_dir()?;
     let (program, dir) = (

@@ -27,7 +27,7 @@ pub fn ensure() -> Result<Option<PathBuf>> {
     golang::ensure(&golang::GoProgram {
         name: "krakend",
         description: "the reference KrakenD",
-        sources: "deploy/reference-krakend",
+        sources: "server/tools/reference-krakend",
         flags: &["-ldflags", VERSION_FLAG],
     })
 }

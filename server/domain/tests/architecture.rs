@@ -33,16 +33,16 @@ fn sources(folder: &str) -> Vec<(PathBuf, String)> {
 /// Maps each crate's folder to the names of its dependencies, excluding dev-dependencies.
 fn dependencies() -> BTreeMap<&'static str, Vec<String>> {
     const CRATES: [&str; 29] = [
-        "server/allocator",
+        "server/support/allocator",
         "server/domain",
         "server/api",
-        "server/log",
-        "server/settings",
-        "server/document",
-        "server/template",
-        "server/bundle",
-        "server/redact",
-        "server/connect",
+        "server/support/log",
+        "server/support/settings",
+        "server/config/document",
+        "server/config/template",
+        "server/config/bundle",
+        "server/config/redact",
+        "server/support/connect",
         "server/cli",
         "web/build",
         "proto",
@@ -53,12 +53,12 @@ fn dependencies() -> BTreeMap<&'static str, Vec<String>> {
         "server/raft/tests",
         "server/node",
         "server/manager",
-        "server/bench",
-        "server/judge-bench",
+        "server/tools/bench",
+        "server/tools/judge-bench",
         "server/limiter",
-        "server/limiter-bench",
-        "server/fuzz",
-        "server/test-ports",
+        "server/tools/limiter-bench",
+        "server/tools/fuzz",
+        "server/tools/test-ports",
         "web",
         "jepsen-like-tests",
         "deploy/xtask",
@@ -107,15 +107,15 @@ fn a_crate_depends_on_lower_layers_only() {
     let layer_by_folder = BTreeMap::from([
         ("server/domain", 0),
         ("server/api", 0),
-        ("server/allocator", 0),
+        ("server/support/allocator", 0),
         ("server/limiter", 0),
-        ("server/log", 0),
-        ("server/settings", 0),
-        ("server/document", 0),
-        ("server/template", 0),
-        ("server/bundle", 1),
-        ("server/redact", 0),
-        ("server/connect", 1),
+        ("server/support/log", 0),
+        ("server/support/settings", 0),
+        ("server/config/document", 0),
+        ("server/config/template", 0),
+        ("server/config/bundle", 1),
+        ("server/config/redact", 0),
+        ("server/support/connect", 1),
         ("server/cli", 2),
         ("proto", 1),
         ("server/storage", 1),
@@ -124,9 +124,9 @@ fn a_crate_depends_on_lower_layers_only() {
         ("server/raft", 2),
         ("server/node", 2),
         ("server/manager", 3),
-        ("server/fuzz", 3),
-        ("server/judge-bench", 3),
-        ("server/limiter-bench", 3),
+        ("server/tools/fuzz", 3),
+        ("server/tools/judge-bench", 3),
+        ("server/tools/limiter-bench", 3),
     ]);
     for (folder, names) in dependencies() {
         let Some(layer) = layer_by_folder.get(folder) else {
@@ -155,7 +155,7 @@ fn dashboard_and_command_line_see_the_api_only_and_the_black_box_sees_nothing() 
         internal_dependencies("jepsen-like-tests"),
         ["krakend-test-ports"]
     );
-    assert!(internal_dependencies("server/test-ports").is_empty());
+    assert!(internal_dependencies("server/tools/test-ports").is_empty());
     assert!(internal_dependencies("web/build").is_empty());
     assert_eq!(internal_dependencies("deploy/xtask"), ["krakend-web-build"]);
     let helpers = [
@@ -166,7 +166,7 @@ fn dashboard_and_command_line_see_the_api_only_and_the_black_box_sees_nothing() 
         helpers.map(|it| format!("krakend-{it}"))
     );
     assert_eq!(
-        internal_dependencies("server/connect"),
+        internal_dependencies("server/support/connect"),
         ["krakend-settings"]
     );
 }

@@ -1,4 +1,4 @@
-//! The internal parsers, for the fuzz targets in `server/fuzz`.
+//! The internal parsers, for the fuzz targets in `server/tools/fuzz`.
 
 use bytes::Bytes;
 

@@ -23,7 +23,7 @@ use crate::GossipError;
 /// - A member declares another one down only after its own probe has failed, and pings the suspect every 200 ms until then. The
 ///   suspicion timeout therefore need not grow with the pool: it only has to cover one ack to the accusers, and not the spread of
 ///   the refutation to all members.
-/// - `cargo xtask bench gossip` measures all this; the results are in `server/bench/FIGURES.md`.
+/// - `cargo xtask bench gossip` measures all this; the results are in `server/tools/bench/FIGURES.md`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GossipConfig {
     /// One member is probed in each period.

@@ -1,7 +1,7 @@
 //! The HTTP/1 implementation on the hot path of every request, for both client and backend connections.
 //!
 //! It is written for the gateway, because a general-purpose server and client parse and copy more than the gateway needs;
-//! `server/bench/FIGURES.md` compares the two. Heads are parsed by `httparse`. HTTP/2, which few clients of a gateway use, is
+//! `server/tools/bench/FIGURES.md` compares the two. Heads are parsed by `httparse`. HTTP/2, which few clients of a gateway use, is
 //! left to hyper.
 
 mod body_channel;

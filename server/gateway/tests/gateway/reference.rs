@@ -267,7 +267,7 @@ pub fn find_krakend() -> Option<PathBuf> {
     let on_path = std::env::split_paths(&path).map(|folder| folder.join("krakend"));
     let built = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../../deploy/reference-krakend/krakend"
+        "/../../server/tools/reference-krakend/krakend"
     );
     let found = from_env
         .into_iter()

@@ -31,7 +31,7 @@ pub type HttpClient = Client<HttpConnector, Full<Bytes>>;
 pub fn krakend_binary() -> Option<PathBuf> {
     let built = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../../deploy/reference-krakend/krakend"
+        "/../../server/tools/reference-krakend/krakend"
     );
     let binary = std::env::var_os("KRAKEND_BIN").map_or_else(|| built.into(), PathBuf::from);
     if binary.is_file() {
@@ -43,7 +43,7 @@ pub fn krakend_binary() -> Option<PathBuf> {
         binary.display()
     );
     eprintln!(
-        "skipped: no KrakenD at {}; build deploy/reference-krakend or set KRAKEND_BIN",
+        "skipped: no KrakenD at {}; build server/tools/reference-krakend or set KRAKEND_BIN",
         binary.display()
     );
     None

@@ -162,7 +162,7 @@ fn the_oldest_steps_are_evicted_by_age_and_by_size() {
     assert_eq!(requests, covered, "what is told is complete");
 }
 
-/// Prints the memory use that `server/bench/FIGURES.md` quotes.
+/// Prints the memory use that `server/tools/bench/FIGURES.md` quotes.
 #[test]
 fn ten_minutes_of_a_hundred_nodes_with_two_hundred_endpoints_fit_the_size_limit() {
     let mut leader = TestLeader::elected(MAX_BYTES);

@@ -32,7 +32,7 @@ type renderResponse struct {
 }
 
 // renderCommand renders templates with Go's text/template and Sprig, for the
-// differential test of server/template. A real KrakenD has no such command.
+// differential test of server/config/template. A real KrakenD has no such command.
 // `env` and `include` use the process's environment and FC_PARTIALS.
 func renderCommand() int {
 	input := json.NewDecoder(os.Stdin)

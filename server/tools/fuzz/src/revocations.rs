@@ -1,7 +1,7 @@
 //! Fuzzes the decoding of Go's gob format, in which token revocations arrive: both RPC messages and whole Bloom filters.
 
 /// Included by path, because depending on the node crate would double the time of an instrumented build.
-#[path = "../../node/src/runtime/krakend/relay/gob.rs"]
+#[path = "../../../node/src/runtime/krakend/relay/gob.rs"]
 mod gob;
 
 use std::io::Write as _;

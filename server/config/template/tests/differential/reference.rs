@@ -37,7 +37,7 @@ impl ReferenceKrakend {
             .unwrap();
         if !probe.status.success() {
             eprintln!(
-                "SKIPPED: {} has no `render-templates`; build deploy/reference-krakend",
+                "SKIPPED: {} has no `render-templates`; build server/tools/reference-krakend",
                 binary.display()
             );
             return None;
