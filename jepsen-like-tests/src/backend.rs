@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -13,6 +13,7 @@ use hyper::header::{CACHE_CONTROL, CONTENT_TYPE};
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -65,17 +66,17 @@ impl SampleBackend {
 
     /// Returns the call counts by first path segment.
     pub fn calls(&self) -> BTreeMap<String, u64> {
-        lock(&self.state).calls.clone()
+        self.state.lock().calls.clone()
     }
 
     /// Sets whether the backend responds to document requests with 503.
     pub fn set_failing(&self, is_failing: bool) {
-        lock(&self.state).is_failing = is_failing;
+        self.state.lock().is_failing = is_failing;
     }
 
     /// Returns the number of `/slow` requests in flight.
     pub fn slow_in_flight(&self) -> usize {
-        lock(&self.state).slow_in_flight
+        self.state.lock().slow_in_flight
     }
 }
 
@@ -122,17 +123,17 @@ async fn handle_request(
         parts.next().unwrap_or_default(),
         parts.next().unwrap_or_default(),
     );
-    *lock(&state).calls.entry(format!("/{kind}")).or_default() += 1;
+    *state.lock().calls.entry(format!("/{kind}")).or_default() += 1;
     if kind == "status" {
         return Response::builder().status(rest).body(Full::default());
     }
     if kind == "slow" {
-        lock(&state).slow_in_flight += 1;
+        state.lock().slow_in_flight += 1;
         tokio::time::sleep(SLOW_DELAY).await;
-        lock(&state).slow_in_flight -= 1;
+        state.lock().slow_in_flight -= 1;
     }
     let (status, body) = match document(kind, rest) {
-        _ if lock(&state).is_failing => (StatusCode::SERVICE_UNAVAILABLE, json!({})),
+        _ if state.lock().is_failing => (StatusCode::SERVICE_UNAVAILABLE, json!({})),
         Some(body) => (StatusCode::OK, body),
         None => (StatusCode::NOT_FOUND, json!({"error": "no such document"})),
     };
@@ -152,8 +153,4 @@ fn document(kind: &str, rest: &str) -> Option<Value> {
         "slow" => Some(json!({"slow": true})),
         _ => None,
     }
-}
-
-fn lock(state: &Mutex<BackendState>) -> MutexGuard<'_, BackendState> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }

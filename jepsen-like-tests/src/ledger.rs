@@ -1,7 +1,8 @@
 //! Records every request that was sent to a node.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde::Serialize;
 
 use crate::documents::ENDPOINTS;
@@ -47,7 +48,7 @@ impl RequestLedger {
     /// Records that a request received a response.
     pub fn record_response(&self, node: usize, endpoint: usize, status: u16) {
         let at_ms = now_ms();
-        self.lock().entries.push(LedgerEntry {
+        self.0.lock().entries.push(LedgerEntry {
             at_ms,
             node,
             endpoint,
@@ -58,7 +59,7 @@ impl RequestLedger {
     /// Records a failed request. If it received a response, the caller records that too, because the node counted the request.
     pub fn record_failure(&self, node: &str, endpoint: usize, reason: String) {
         let at = jiff::Timestamp::now().to_string();
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         state.failed += 1;
         if state.failures.len() < MAX_STORED_FAILURES {
             state.failures.push(FailedRequest {
@@ -72,46 +73,42 @@ impl RequestLedger {
 
     /// Records a connection that a stopping node refused. No request was sent on it.
     pub fn record_refused_connect(&self) {
-        self.lock().refused_connects += 1;
+        self.0.lock().refused_connects += 1;
     }
 
     /// Records a connection that the server closed between two requests.
     pub fn record_clean_reconnect(&self) {
-        self.lock().clean_reconnects += 1;
+        self.0.lock().clean_reconnects += 1;
     }
 
     /// Returns the number of failed requests so far.
     pub fn failed_requests(&self) -> u64 {
-        self.lock().failed
+        self.0.lock().failed
     }
 
     /// Returns the earliest failures, up to `MAX_STORED_FAILURES`.
     pub fn failures(&self) -> Vec<FailedRequest> {
-        self.lock().failures.clone()
+        self.0.lock().failures.clone()
     }
 
     /// Returns the number of connections that stopping nodes refused.
     pub fn refused_connects(&self) -> u64 {
-        self.lock().refused_connects
+        self.0.lock().refused_connects
     }
 
     /// Returns the number of connections that servers closed between two requests.
     pub fn clean_reconnects(&self) -> u64 {
-        self.lock().clean_reconnects
+        self.0.lock().clean_reconnects
     }
 
     /// Returns the number of requests that have received a response.
     pub fn completed_requests(&self) -> u64 {
-        self.lock().entries.len() as u64
+        self.0.lock().entries.len() as u64
     }
 
     /// Returns every request that has received a response.
     pub fn entries(&self) -> Vec<LedgerEntry> {
-        self.lock().entries.clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, LedgerState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().entries.clone()
     }
 }
 

@@ -8,6 +8,7 @@ use jepsen_like_tests::ledger::now_ms;
 use jepsen_like_tests::options::find_krakend;
 use jepsen_like_tests::ports;
 use jepsen_like_tests::wait::{PollResult, until};
+use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
@@ -15,8 +16,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::{Range, RangeInclusive};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::common;
@@ -50,8 +51,8 @@ struct NodeRequestLog {
 
 type SharedRequestLogs = Arc<Vec<Mutex<NodeRequestLog>>>;
 
-fn lock_log(logs: &SharedRequestLogs, node: usize) -> std::sync::MutexGuard<'_, NodeRequestLog> {
-    logs[node].lock().unwrap_or_else(PoisonError::into_inner)
+fn lock_log(logs: &SharedRequestLogs, node: usize) -> MutexGuard<'_, NodeRequestLog> {
+    logs[node].lock()
 }
 
 async fn load(node: usize, address: SocketAddr, logs: SharedRequestLogs, stop: Arc<AtomicBool>) {

@@ -2,11 +2,12 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::node::node_service_client::NodeServiceClient;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use rand::seq::SliceRandom;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -78,10 +79,7 @@ async fn open(address: &str, tls: Arc<ClientConfig>) -> Result<ManagerConnection
     // A session is bound to one connection, so the connector yields this stream once and tonic cannot reconnect.
     let stream_slot = Arc::new(Mutex::new(Some(TokioIo::new(stream))));
     let connector = tower::service_fn(move |_| {
-        let taken = stream_slot
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let taken = stream_slot.lock().take();
         async move { taken.ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected)) }
     });
     let protocol_error = |error: tonic::transport::Error| ConnectError::Protocol {

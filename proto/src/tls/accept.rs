@@ -3,10 +3,11 @@
 use std::{
     io,
     net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
+use parking_lot::Mutex;
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::{Semaphore, mpsc},
@@ -135,10 +136,7 @@ impl TlsHandshaker {
     /// logged.
     fn log_rejection(&self, peer: SocketAddr, error: &io::Error) {
         let is_tls_error = error.get_ref().is_some_and(|it| it.is::<rustls::Error>());
-        let mut last_logged = self
-            .last_logged
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut last_logged = self.last_logged.lock();
         if is_tls_error && last_logged.is_none_or(|at| at.elapsed() >= REJECTION_LOG_INTERVAL) {
             *last_logged = Some(Instant::now());
             drop(last_logged);

@@ -1,10 +1,8 @@
 //! Client and server TLS configurations that can be reloaded while connections are open.
 
-use std::{
-    fmt,
-    sync::{Arc, Mutex, PoisonError, RwLock},
-};
+use std::{fmt, sync::Arc};
 
+use parking_lot::{Mutex, RwLock};
 use rustls::{ClientConfig, ServerConfig, pki_types::CertificateDer};
 use tokio_util::sync::CancellationToken;
 
@@ -80,14 +78,8 @@ impl ReloadableTls {
     pub fn reload(&self, material: &TlsMaterial) -> Result<(), TlsError> {
         let shared = &self.shared;
         let current = Arc::new(TlsConfigs::new(material, shared.client_auth, &shared.time)?);
-        *shared
-            .current
-            .write()
-            .unwrap_or_else(PoisonError::into_inner) = current.clone();
-        let mut connections = shared
-            .connections
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        *shared.current.write() = current.clone();
+        let mut connections = shared.connections.lock();
         connections.retain(|it| !it.cancel.is_cancelled());
         for it in connections.iter() {
             if matches!(
@@ -102,10 +94,7 @@ impl ReloadableTls {
 
     fn current(&self) -> Arc<TlsConfigs> {
         let current = &self.shared.current;
-        current
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        current.read().clone()
     }
 
     /// Returns the configuration for the next outgoing connection.
@@ -132,11 +121,7 @@ impl ReloadableTls {
         if chain.is_empty() {
             return;
         }
-        let mut connections = self
-            .shared
-            .connections
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut connections = self.shared.connections.lock();
         // Prune closed connections only when the vector is full, so that the amortised cost per connection is constant.
         if connections.len() == connections.capacity() {
             connections.retain(|it| !it.cancel.is_cancelled());

@@ -1,9 +1,9 @@
 //! Sums the time for which the reader of a request body waits for the client.
 
 use std::fmt::Debug;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The waits of one request body.
@@ -48,6 +48,6 @@ pub(crate) trait SharedClientWait: Debug + Send + Sync {
 
 impl SharedClientWait for Mutex<ClientWait> {
     fn snapshot(&self) -> ClientWait {
-        *self.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.lock()
     }
 }

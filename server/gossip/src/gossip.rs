@@ -1,9 +1,10 @@
 //! Runs the gossip engine on a UDP socket in a background task.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::net::UdpSocket;
 use tokio::sync::{broadcast, watch};
 use tokio::task::JoinHandle;
@@ -247,7 +248,7 @@ impl GossipHandle {
 
 impl GossipDriver {
     fn lock(&self) -> MutexGuard<'_, GossipEngine> {
-        self.engine.lock().unwrap_or_else(PoisonError::into_inner)
+        self.engine.lock()
     }
 
     /// Returns the current time on the engine's clock.

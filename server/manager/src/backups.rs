@@ -3,7 +3,7 @@
 
 use std::{
     path::Path,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -11,6 +11,7 @@ use anyhow::Context;
 use krakend_api as api;
 use krakend_domain::{BackupReport, BackupStatus, ClusterState, Command, Millis, plural};
 use krakend_raft::{BackupDirectory, BackupMeta, GroupHandle, StoredBackup, backup_file_name};
+use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -59,7 +60,7 @@ impl BackupVolumeStatus {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<FullVolume>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

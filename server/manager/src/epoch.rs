@@ -1,12 +1,11 @@
 //! Detects that nodes ignore this group because they have applied orders of a newer epoch. This happens when an old backup is
 //! restored after a later restore or recovery, or when two managers were recovered separately and this is the wrong one.
 
-use std::sync::{Mutex, PoisonError};
-
 use krakend_domain::{ClusterState, NodeId, plural};
 use krakend_gossip::GossipHandle;
 use krakend_proto::node::{Acknowledgement, Hello};
 use krakend_raft::GroupHandle;
+use parking_lot::Mutex;
 
 use crate::alarm::ActiveAlarm;
 
@@ -29,11 +28,11 @@ pub struct NewestAppliedOrder(Mutex<(u64, u64)>);
 
 impl NewestAppliedOrder {
     fn get(&self) -> (u64, u64) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.lock()
     }
 
     fn record(&self, order: (u64, u64)) {
-        let mut newest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut newest = self.0.lock();
         *newest = order.max(*newest);
     }
 }

@@ -5,7 +5,7 @@ mod voting;
 
 use std::{
     path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -15,6 +15,7 @@ use krakend_domain::{
     WatchTopic,
 };
 use krakend_raft::{GroupHandle, MEMBERSHIP_CHANGE_TIMEOUT, StateView};
+use parking_lot::Mutex;
 use sha2::Digest as _;
 use tokio_util::sync::CancellationToken;
 use zeroize::Zeroizing;
@@ -82,7 +83,7 @@ impl LicenseVerifier {
     }
 
     fn result(&self) -> Option<LicenseVerificationResult> {
-        lock(&self.result).clone()
+        self.result.lock().clone()
     }
 
     /// Digest of the key file's current content; `None` without a readable file.
@@ -91,10 +92,6 @@ impl LicenseVerifier {
         let text = self.file.as_ref().and_then(read).map(Zeroizing::new)?;
         Some(Digest(sha2::Sha256::digest(text.as_slice()).into()))
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Returns the verification keys: those in the key file, which is reread, or else one per group secret, so that a licence issued
@@ -108,10 +105,10 @@ pub fn keys(licensing: &LicenseService) -> Vec<LicenseKey> {
         return derived.collect();
     };
     match LicenseKey::read_all(&file.path) {
-        Ok(keys) => lock(&file.keys).clone_from(&keys),
+        Ok(keys) => file.keys.lock().clone_from(&keys),
         Err(error) => tracing::warn!("keeping the previous licence keys: {error}"),
     }
-    lock(&file.keys).clone()
+    file.keys.lock().clone()
 }
 
 /// Identifies a licence by the SHA-256 of its text.
@@ -179,7 +176,7 @@ impl LicenseMonitor {
         self.log_status(state);
         let Some(record) = state.license() else {
             self.checked = None;
-            *lock(&licensing.verifier.result) = None;
+            *licensing.verifier.result.lock() = None;
             return;
         };
         self.check(licensing, state, record);
@@ -259,7 +256,7 @@ impl LicenseMonitor {
             None if !known => tracing::info!("the installed licence verifies"),
             _ => {}
         }
-        *lock(&licensing.verifier.result) = Some(LicenseVerificationResult {
+        *licensing.verifier.result.lock() = Some(LicenseVerificationResult {
             license,
             at_ms: clock::group_time_ms(state),
             problem,

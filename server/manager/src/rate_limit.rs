@@ -3,11 +3,12 @@
 use std::{
     collections::HashMap,
     net::{IpAddr, Ipv6Addr},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use krakend_domain::{TokenId, TokenScope};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Maximum number of tokens whose usage is tracked. Idle ones are evicted first.
@@ -98,7 +99,7 @@ impl RateLimiter {
         if scope.requests_per_s.is_none() && scope.concurrent.is_none() {
             return Ok(None);
         }
-        let mut tokens = lock(&self.tokens);
+        let mut tokens = self.tokens.lock();
         if tokens.len() >= MAX_TOKENS && !tokens.contains_key(&id) {
             tokens.retain(|_, it| it.permits.available_permits() < it.limit as usize);
         }
@@ -141,7 +142,7 @@ impl RateLimiter {
             return Ok(());
         };
         let per_s = 1.0 / GUESS_REFILL_INTERVAL.as_secs_f64();
-        let mut addresses = lock(&self.addresses);
+        let mut addresses = self.addresses.lock();
         match valid_token {
             Some(id) => {
                 let known = addresses.get(&address);
@@ -168,7 +169,7 @@ impl RateLimiter {
         let Some(address) = address.map(address_key) else {
             return;
         };
-        let mut addresses = lock(&self.addresses);
+        let mut addresses = self.addresses.lock();
         let entry = entry(&mut addresses, address, now);
         entry.guesses.level = (entry.guesses.level + 1.0).min(GUESS_BURST);
         if let Some(id) = id {
@@ -234,10 +235,6 @@ fn limit_error(kind: &'static str, detail: String, wait: Duration) -> RateLimitE
         detail,
         retry_after_s: wait.as_secs() + 1,
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -323,7 +320,7 @@ mod tests {
             limiter.refund_guess(Some(address), Some(id), now);
             assert!(limiter.check_guess(Some(address), Some(id), now).is_ok());
         }
-        assert!(lock(&limiter.addresses)[&address].known_tokens.len() <= MAX_KNOWN_TOKENS);
+        assert!(limiter.addresses.lock()[&address].known_tokens.len() <= MAX_KNOWN_TOKENS);
     }
 
     #[test]
@@ -343,6 +340,6 @@ mod tests {
                 .check_guess(Some(address), None, start)
                 .expect("a guess");
         }
-        assert!(lock(&limiter.addresses).len() <= MAX_ADDRESSES);
+        assert!(limiter.addresses.lock().len() <= MAX_ADDRESSES);
     }
 }

@@ -7,14 +7,15 @@ mod prepare;
 mod restart;
 mod retry;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use krakend_domain::Digest;
 use krakend_proto::node::Acknowledgement;
 use krakend_proto::node::ApplyStep;
 use krakend_proto::node::node_service_client::NodeServiceClient;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
@@ -290,10 +291,7 @@ impl OrderApplier {
             .await
             .err()
             .map(|it| it.text);
-        let mut logged = self
-            .engine_warning
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.engine_warning.lock();
         if let Some(reason) = &reason {
             order.engine = None;
             if logged.as_ref() != Some(reason) {
@@ -391,7 +389,7 @@ impl OrderApplier {
     }
 
     fn served(&self) -> MutexGuard<'_, Option<ServedVersion>> {
-        self.served.lock().unwrap_or_else(PoisonError::into_inner)
+        self.served.lock()
     }
 
     /// Returns the served version in the form that was passed to the gateway.
@@ -450,7 +448,7 @@ impl OrderApplier {
     }
 
     fn state(&self) -> MutexGuard<'_, ApplierState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

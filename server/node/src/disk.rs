@@ -7,9 +7,9 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
 
 use krakend_proto::private_files;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// An I/O error, with the path of the file or directory.
@@ -47,13 +47,8 @@ impl<T> DiskMutex<T> {
     }
 
     pub fn lock(&self) -> MutexGuard<'_, T> {
-        match self.0.try_lock() {
-            Ok(guard) => guard,
-            Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-            Err(TryLockError::WouldBlock) => {
-                run_blocking(|| self.0.lock().unwrap_or_else(PoisonError::into_inner))
-            }
-        }
+        let uncontended = self.0.try_lock();
+        uncontended.unwrap_or_else(|| run_blocking(|| self.0.lock()))
     }
 }
 
@@ -122,8 +117,8 @@ pub fn create_private_dir(path: &Path) -> Result<(), DiskError> {
 /// Simulates hanging disks in tests: writes below a directory block until the test releases it.
 #[cfg(test)]
 pub(crate) mod hanging {
+    use parking_lot::{Condvar, Mutex};
     use std::path::{Path, PathBuf};
-    use std::sync::{Condvar, Mutex};
     use std::time::Duration;
 
     /// No test hangs a disk this long on purpose, so reaching the limit means that code blocked which must not wait for the disk.
@@ -137,14 +132,14 @@ pub(crate) mod hanging {
     pub(crate) struct HangingDisk(PathBuf);
 
     pub(crate) fn hang(directory: &Path) -> HangingDisk {
-        HANGING.lock().unwrap().push((directory.into(), Vec::new()));
+        HANGING.lock().push((directory.into(), Vec::new()));
         HangingDisk(directory.into())
     }
 
     impl HangingDisk {
         /// Returns the files whose writes are blocked.
         pub(crate) fn blocked_files(&self) -> Vec<PathBuf> {
-            let hanging = HANGING.lock().unwrap();
+            let hanging = HANGING.lock();
             let entry = hanging.iter().find(|(directory, _)| *directory == self.0);
             entry.map(|(_, files)| files.clone()).unwrap_or_default()
         }
@@ -152,14 +147,14 @@ pub(crate) mod hanging {
 
     impl Drop for HangingDisk {
         fn drop(&mut self) {
-            let mut hanging = HANGING.lock().unwrap();
+            let mut hanging = HANGING.lock();
             hanging.retain(|(directory, _)| *directory != self.0);
             CHANGED.notify_all();
         }
     }
 
     pub(super) fn wait(path: &Path) {
-        let mut hanging = HANGING.lock().unwrap();
+        let mut hanging = HANGING.lock();
         let mut is_recorded = false;
         while let Some((_, files)) = hanging
             .iter_mut()
@@ -168,10 +163,7 @@ pub(crate) mod hanging {
             if !std::mem::replace(&mut is_recorded, true) {
                 files.push(path.into());
             }
-            let (guard, wait_result) = CHANGED.wait_timeout(hanging, MAX_HANG).unwrap();
-            hanging = guard;
-            if wait_result.timed_out() {
-                drop(hanging);
+            if CHANGED.wait_for(&mut hanging, MAX_HANG).timed_out() {
                 panic!("{}: the disk hangs for too long", path.display());
             }
         }

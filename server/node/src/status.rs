@@ -1,8 +1,9 @@
 //! The status that the node reports on its loopback port.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use krakend_gossip::{GossipHandle, GossipMember, MemberRole, MemberState};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::applier::OrderApplier;
@@ -70,7 +71,7 @@ impl StatusReporter {
     }
 
     pub fn update(&self, change: impl FnOnce(&mut NodeStatus)) {
-        change(&mut self.lock());
+        change(&mut self.status.lock());
     }
 
     pub fn new_enrollment(&self, new_enrollment: &NodeEnrollment) {
@@ -82,7 +83,7 @@ impl StatusReporter {
 
     /// Records the end of a session. Returns true if the manager had accepted the node.
     pub fn end_session(&self) -> bool {
-        let mut status = self.lock();
+        let mut status = self.status.lock();
         let joined = matches!(status.connection, ConnectionStatus::Joined { .. });
         if joined {
             status.connection = ConnectionStatus::Joining;
@@ -95,7 +96,7 @@ impl StatusReporter {
         let rejected = ConnectionStatus::Rejected {
             message: message.to_owned(),
         };
-        let mut status = self.lock();
+        let mut status = self.status.lock();
         let is_repeated = status.connection == rejected;
         status.connection = rejected;
         is_repeated
@@ -105,14 +106,10 @@ impl StatusReporter {
         self.update(|status| status.last_error = Some(text.to_owned()));
     }
 
-    fn lock(&self) -> MutexGuard<'_, NodeStatus> {
-        self.status.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the body of `/v1/status`.
     pub fn json(&self) -> Value {
         let lease = self.lease.view();
-        let status = self.lock().clone();
+        let status = self.status.lock().clone();
         let (state, manager, term, message) = match status.connection {
             ConnectionStatus::Standalone => ("standalone", None, None, None),
             ConnectionStatus::Enrolling => ("enrolling", None, None, status.last_error),
@@ -243,7 +240,7 @@ impl StatusReporter {
 
     /// Returns the gossip handle while the node is a member of the pool.
     pub fn gossip(&self) -> Option<GossipHandle> {
-        self.lock().gossip.clone()
+        self.status.lock().gossip.clone()
     }
 
     /// Returns all other members known through gossip.

@@ -1,12 +1,13 @@
 //! Steady load from clients that open a connection for each request, and from clients that keep theirs alive.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use parking_lot::Mutex;
 
 use super::http::HttpConnection;
 use super::report::ScenarioReport;
@@ -87,8 +88,7 @@ impl LoadGenerator {
     }
 
     fn failures(&self) -> Vec<String> {
-        let failures = self.counters.failures.lock();
-        failures.unwrap_or_else(PoisonError::into_inner).clone()
+        self.counters.failures.lock().clone()
     }
 
     fn stop(&mut self) {
@@ -120,10 +120,7 @@ fn run_client(kind: ClientKind, address: SocketAddr, path: &str, counters: &Load
             });
         counters.requests.fetch_add(1, Ordering::Relaxed);
         if let Err(error) = outcome {
-            let mut failures = counters
-                .failures
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut failures = counters.failures.lock();
             failures.push(format!("{kind:?}: {error:#}"));
         }
         thread::sleep(REQUEST_INTERVAL);

@@ -2,7 +2,7 @@
 //! the image.
 
 use std::ffi::OsStr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use fuser::{
@@ -11,6 +11,7 @@ use fuser::{
     ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow,
     WriteFlags,
 };
+use parking_lot::{Mutex, MutexGuard};
 
 use super::image::{DiskError, DiskImage, InodeMetadata};
 
@@ -34,12 +35,8 @@ impl FuseAdapter {
     }
 
     fn image(&self) -> MutexGuard<'_, DiskImage> {
-        lock(&self.image)
+        self.image.lock()
     }
-}
-
-fn lock(image: &Mutex<DiskImage>) -> MutexGuard<'_, DiskImage> {
-    image.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn to_errno(error: DiskError) -> Errno {
@@ -254,7 +251,7 @@ impl Filesystem for FuseAdapter {
                 // Use a separate thread, so that a slow fsync does not block other requests.
                 std::thread::spawn(move || {
                     std::thread::sleep(FSYNC_LATENCY);
-                    let result = lock(&image).finish_sync(&sync);
+                    let result = image.lock().finish_sync(&sync);
                     if result.is_err() {
                         std::thread::sleep(NO_POWER_REPLY_DELAY);
                     }

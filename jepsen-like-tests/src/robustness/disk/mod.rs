@@ -7,10 +7,11 @@ mod image;
 mod tests;
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use fuser::{BackgroundSession, Config, MountOption};
+use parking_lot::Mutex;
 use rand::Rng;
 
 use fuse::FuseAdapter;
@@ -47,13 +48,13 @@ impl SimulatedDisk {
 
     /// Makes every fsync fail until the power is restored.
     pub fn cut_power(&self) {
-        let mut image = self.image.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut image = self.image.lock();
         image.cut_power();
     }
 
     /// Discards data that was not fsynced, and restores the power. No process may have files open.
     pub fn discard_unsynced(&self, rng: &mut impl Rng) {
-        let mut image = self.image.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut image = self.image.lock();
         image.discard_unsynced(rng);
     }
 }

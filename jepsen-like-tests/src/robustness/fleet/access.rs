@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use parking_lot::Mutex;
 use rand::Rng;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -89,10 +90,6 @@ impl AccessWorkload {
         tasks
     }
 
-    fn history(&self) -> MutexGuard<'_, AccessHistory> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn now_ns(&self) -> u64 {
         self.fleet.clients.recorder.clock.now_ns()
     }
@@ -118,14 +115,14 @@ impl AccessWorkload {
         for number in 0.. {
             let (credential, revocation) = self.create(number).await?;
             let name = credential.name.clone();
-            self.history().credentials.push(credential);
+            self.history.lock().credentials.push(credential);
             tokio::time::sleep(2 * POLL_INTERVAL).await;
             if number % 5 == 4 {
                 continue;
             }
-            self.history().credentials[number].is_valid = None;
+            self.history.lock().credentials[number].is_valid = None;
             let revoked = self.send_until_accepted(revocation).await;
-            self.history().credentials[number].is_valid = Some(false);
+            self.history.lock().credentials[number].is_valid = Some(false);
             self.read_confirmations(&name, &revoked["revision"]).await?;
         }
         Ok(())
@@ -177,7 +174,7 @@ impl AccessWorkload {
                 pending: pending.with_context(|| format!("an unknown node in {status}"))?,
             };
             let is_complete = status.pending.is_empty();
-            self.history().statuses.push(status);
+            self.history.lock().statuses.push(status);
             if is_complete {
                 break;
             }
@@ -206,7 +203,7 @@ impl AccessWorkload {
             401 => false,
             _ => return None,
         };
-        self.history().probes.push(AccessProbe {
+        self.history.lock().probes.push(AccessProbe {
             node,
             credential: credential.name.clone(),
             sent_ns,
@@ -222,7 +219,7 @@ impl AccessWorkload {
         loop {
             tokio::time::sleep(PROBE_INTERVAL).await;
             let credential = {
-                let all = &self.history().credentials;
+                let all = &self.history.lock().credentials;
                 let window = if rng.random_bool(0.7) { 4 } else { usize::MAX };
                 let age = rng.random_range(0..window.min(all.len()).max(1));
                 all.iter().rev().nth(age).cloned()
@@ -235,7 +232,7 @@ impl AccessWorkload {
 
     /// Checks that after the last fault, every node rejects exactly the revoked credentials.
     pub async fn check_catch_up(&self) -> CheckResult {
-        let credentials = self.history().credentials.clone();
+        let credentials = self.history.lock().credentials.clone();
         let agreed = wait::until("all nodes catch up", CATCH_UP_TIMEOUT, async || {
             for node in 0..NODE_COUNT {
                 let address = self.gateway_address(node).await;
@@ -264,7 +261,7 @@ impl AccessWorkload {
     /// # Errors
     /// A file cannot be written.
     pub fn check_history(&self, dir: &Path) -> Result<CheckResult> {
-        let history = self.history();
+        let history = self.history.lock();
         write_json_lines(&dir.join("access-probes.jsonl"), &history.probes)?;
         write_json_lines(&dir.join("access-statuses.jsonl"), &history.statuses)?;
         Ok(check_revocations(&history.probes, &history.statuses))

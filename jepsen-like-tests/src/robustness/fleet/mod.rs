@@ -12,10 +12,11 @@ mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
 use super::FaultRunOptions;
@@ -223,10 +224,7 @@ impl TestFleet {
                 at_ns: clock.now_ns(),
                 fault: fault.clone(),
             };
-            self.executed_faults
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .push(executed);
+            self.executed_faults.lock().push(executed);
             self.execute(&fault).await?;
         }
         Ok(())
@@ -400,10 +398,7 @@ impl TestFleet {
                 self.leases().record_committed(&list, leases::now_ms());
             }
             if let Some(sample) = parse_seat_sample(manager, &reply) {
-                let mut all = self
-                    .seat_samples
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner);
+                let mut all = self.seat_samples.lock();
                 // Skip a sample that repeats the previous one.
                 if all.last().is_none_or(|last| *last != sample) {
                     all.push(sample);
@@ -415,10 +410,7 @@ impl TestFleet {
 
     /// Returns the seat counts that the managers reported.
     pub fn seat_samples(&self) -> Vec<SeatCountSample> {
-        self.seat_samples
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.seat_samples.lock().clone()
     }
 
     /// Returns how many times each node was stopped with SIGTERM, by node name.
@@ -433,8 +425,8 @@ impl TestFleet {
         self.short_leases.then(|| self.leases().clone())
     }
 
-    fn leases(&self) -> std::sync::MutexGuard<'_, LeaseObservations> {
-        self.leases.lock().unwrap_or_else(PoisonError::into_inner)
+    fn leases(&self) -> MutexGuard<'_, LeaseObservations> {
+        self.leases.lock()
     }
 
     /// Writes the injected node faults and the lease observations to files in `dir`.
@@ -442,10 +434,7 @@ impl TestFleet {
     /// # Errors
     /// A file cannot be written.
     pub fn write(&self, dir: &Path) -> Result<()> {
-        let executed_faults = self
-            .executed_faults
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let executed_faults = self.executed_faults.lock();
         super::history::write_json_lines(&dir.join("node-faults.jsonl"), &executed_faults)?;
         let Some(leases) = self.lease_observations() else {
             return Ok(());

@@ -1,9 +1,10 @@
 //! The `rollout` workload, which runs staged rollouts while randomly pausing, aborting and superseding them.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use parking_lot::Mutex;
 use rand::Rng;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -141,19 +142,13 @@ impl RolloutWorkload {
                 .filter(|it| last.as_ref() != Some(it))
             {
                 last = Some(sample.clone());
-                self.samples
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .push(sample);
+                self.samples.lock().push(sample);
             }
         }
     }
 
     pub fn samples(&self) -> Vec<AppliedOrder> {
-        self.samples
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.samples.lock().clone()
     }
 
     /// Checks that the rollout finishes after the last fault, and that every node serves the last completed version.

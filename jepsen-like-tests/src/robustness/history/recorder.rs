@@ -2,10 +2,11 @@
 
 use std::io::Write;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
+use parking_lot::Mutex;
 
 use super::{ClientAction, ClientOperation, OperationOutcome};
 
@@ -43,7 +44,7 @@ impl HistoryRecorder {
 
     /// Records an invocation and returns the operation's id. The operation counts as indeterminate until it is completed.
     pub fn invoke(&self, client: usize, manager: usize, action: ClientAction) -> usize {
-        let mut operations = self.lock();
+        let mut operations = self.operations.lock();
         let id = operations.len();
         operations.push(ClientOperation {
             id,
@@ -61,7 +62,7 @@ impl HistoryRecorder {
     /// Records an operation's outcome and completion time.
     pub fn complete(&self, id: usize, manager: usize, outcome: OperationOutcome) {
         let now = self.clock.now_ns();
-        if let Some(operation) = self.lock().get_mut(id) {
+        if let Some(operation) = self.operations.lock().get_mut(id) {
             operation.manager = manager;
             operation.completed_ns = now;
             operation.outcome = outcome;
@@ -70,13 +71,13 @@ impl HistoryRecorder {
 
     /// Returns all operations recorded so far.
     pub fn operations(&self) -> Vec<ClientOperation> {
-        self.lock().clone()
+        self.operations.lock().clone()
     }
 
     /// Returns the numbers of successful, definitely failed, and indeterminate operations.
     pub fn counts(&self) -> [usize; 3] {
         let mut counts = [0; 3];
-        for operation in self.lock().iter() {
+        for operation in self.operations.lock().iter() {
             let index = match operation.outcome {
                 OperationOutcome::Ok(_) => 0,
                 OperationOutcome::Conflict | OperationOutcome::Failed(_) => 1,
@@ -85,12 +86,6 @@ impl HistoryRecorder {
             counts[index] += 1;
         }
         counts
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<ClientOperation>> {
-        self.operations
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 

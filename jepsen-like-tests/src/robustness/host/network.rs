@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use anyhow::Result;
+use parking_lot::Mutex;
 
 use super::ip::ip;
 use super::packet_loss;
@@ -80,7 +81,7 @@ impl LabNetwork {
     }
 
     fn update(&self, update: impl FnOnce(&mut PartitionState)) -> Result<()> {
-        let mut state = self.cuts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.cuts.lock();
         update(&mut state);
         let cuts = &state.managers | &state.nodes;
         // Mark the kernel state as unknown during the update, so that all entries are rewritten after a failure.
@@ -130,10 +131,7 @@ impl LabNetwork {
     /// # Errors
     /// `iptables` is missing, or the kernel rejects the rule.
     pub fn set_packet_loss(&self, hosts: &[usize], percent: u8) -> Result<()> {
-        let mut lossy_hosts = self
-            .lossy_hosts
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut lossy_hosts = self.lossy_hosts.lock();
         for host in hosts {
             // A host without packet loss has no rule to remove, and `iptables` may not even be installed.
             if percent == 0 && !lossy_hosts.remove(host) {

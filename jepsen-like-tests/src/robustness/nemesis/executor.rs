@@ -1,10 +1,11 @@
 //! Executes a fault plan, and records when each fault was active.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -272,9 +273,7 @@ impl FaultPlanExecutor {
         self.lock()[interval].to_ns = now;
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<FaultInterval>> {
-        self.intervals
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Vec<FaultInterval>> {
+        self.intervals.lock()
     }
 }

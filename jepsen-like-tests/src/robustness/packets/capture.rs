@@ -3,11 +3,12 @@
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read};
 use std::net::{Ipv4Addr, SocketAddrV4};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use parking_lot::Mutex;
 use rand::Rng;
 use socket2::{Domain, Protocol, Socket, Type};
 
@@ -66,7 +67,7 @@ impl PacketCapture {
                     match socket.read(&mut buffer) {
                         Ok(length) => {
                             if let Some(captured) = parse_gossip_packet(&buffer[..length], subnet) {
-                                lock(&thread_store).insert(captured);
+                                thread_store.lock().insert(captured);
                             }
                         }
                         Err(error) if is_retryable(error.kind()) => {}
@@ -82,7 +83,7 @@ impl PacketCapture {
 
     /// Calls `read` with the captured packets.
     pub fn with_store<T>(&self, read: impl FnOnce(&PacketStore) -> T) -> T {
-        read(&lock(&self.store))
+        read(&self.store.lock())
     }
 }
 
@@ -119,10 +120,6 @@ impl PacketStore {
             }
         }
     }
-}
-
-fn lock(store: &Mutex<PacketStore>) -> std::sync::MutexGuard<'_, PacketStore> {
-    store.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn is_retryable(kind: ErrorKind) -> bool {

@@ -5,10 +5,11 @@ mod capture;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4, UdpSocket};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -168,7 +169,7 @@ impl PacketInjector {
             .send_to(bytes, SocketAddrV4::new(to, GOSSIP_PORT))
             .is_ok()
         {
-            let mut sent = self.sent.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut sent = self.sent.lock();
             *sent.entry(attack).or_default() += 1;
         }
     }
@@ -183,7 +184,7 @@ impl PacketInjector {
                 Err(error) => violations.push((format!("{}: {error:#}", member.name), Vec::new())),
             }
         }
-        let sent = self.sent.lock().unwrap_or_else(PoisonError::into_inner);
+        let sent = self.sent.lock();
         let total: u64 = sent.values().sum();
         if total == 0 {
             violations.push(("nothing was sent".into(), Vec::new()));

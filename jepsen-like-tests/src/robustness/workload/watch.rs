@@ -1,12 +1,13 @@
 //! Reads the managers' event stream, resuming after every disconnection.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use http_body_util::{BodyExt, Empty};
 use hyper::Request;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::net::TcpStream;
@@ -62,16 +63,16 @@ impl EventStreamReader {
 
     /// Returns the events received so far.
     pub fn received(&self) -> ReceivedEvents {
-        self.lock().clone()
+        self.stream.lock().clone()
     }
 
     /// Index of the last event.
     pub fn last_index(&self) -> u64 {
-        self.lock().events.last().map_or(0, |event| event.index)
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, ReceivedEvents> {
-        self.stream.lock().unwrap_or_else(PoisonError::into_inner)
+        self.stream
+            .lock()
+            .events
+            .last()
+            .map_or(0, |event| event.index)
     }
 
     async fn run(self, number: usize, clients: ClientContext, after: u64, mut rng: StdRng) {
@@ -86,7 +87,7 @@ impl EventStreamReader {
             if let Err(error) = self.follow(&clients, manager, &mut position).await {
                 let text = format!("{error:#}");
                 if text.contains("answered 4") {
-                    self.lock().broken = Some(text);
+                    self.stream.lock().broken = Some(text);
                     return;
                 }
             }
@@ -138,7 +139,7 @@ impl EventStreamReader {
         if response.status() != 200 {
             bail!("the event stream was answered {}", response.status());
         }
-        self.lock().connections += 1;
+        self.stream.lock().connections += 1;
         let mut body = response.into_body();
         let mut buffer = Vec::new();
         loop {
@@ -157,7 +158,7 @@ impl EventStreamReader {
 
     fn handle_message(&self, message: &str, position: &mut StreamPosition) {
         if let Some((id, event)) = parse_event(message) {
-            self.lock().events.push(event);
+            self.stream.lock().events.push(event);
             position.last_event_id = Some(id);
         }
     }

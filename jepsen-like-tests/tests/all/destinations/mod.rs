@@ -3,8 +3,8 @@
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
@@ -18,6 +18,7 @@ use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::ports::{loopback, reserve_many};
 use jepsen_like_tests::process::ChildProcess;
 use jepsen_like_tests::wait::{PollResult, until};
+use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
@@ -66,10 +67,7 @@ impl WebhookReceiver {
                     body: serde_json::from_slice(&body).unwrap_or_default(),
                     status,
                 };
-                requests
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .push(request);
+                requests.lock().push(request);
                 // Error pages often quote the request.
                 let response = Response::builder()
                     .status(status)
@@ -101,10 +99,7 @@ impl WebhookReceiver {
     }
 
     pub fn requests(&self) -> Vec<ReceivedRequest> {
-        self.requests
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.requests.lock().clone()
     }
 
     /// Returns the body of the first request.

@@ -2,13 +2,13 @@
 #![allow(dead_code, reason = "each test binary uses a part of it")]
 
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::browser::{Browser, BrowserBinaries};
 use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::wait::{PollResult, until};
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::common;
@@ -241,10 +241,7 @@ impl DashboardPage<'_> {
                     // Report the overflow at the end with axe-core's violations, so that one run covers all pages.
                     let line = format!("{name}{size}-{scheme}: scrolls sideways: {overflow}");
                     eprintln!("{line}");
-                    let mut violations = self
-                        .violations
-                        .lock()
-                        .unwrap_or_else(PoisonError::into_inner);
+                    let mut violations = self.violations.lock();
                     violations.push(line);
                 }
                 let file = dir.join(format!("{name}{size}-{scheme}.png"));
@@ -298,20 +295,14 @@ impl DashboardPage<'_> {
         let lines = found.iter().filter_map(Value::as_str);
         let lines = lines.map(|line| format!("{name}: {line}"));
         let lines = lines.inspect(|line| eprintln!("{line}"));
-        let mut violations = self
-            .violations
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut violations = self.violations.lock();
         violations.extend(lines);
         Ok(())
     }
 
     /// Fails if any audited page overflowed or had a serious or critical axe-core violation.
     pub fn assert_accessible(&self) -> Result<()> {
-        let violations = self
-            .violations
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let violations = self.violations.lock();
         ensure!(
             violations.is_empty(),
             "axe-core:\n{}",

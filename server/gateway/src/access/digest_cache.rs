@@ -1,7 +1,6 @@
 //! Remembers the SHA-256 of known API keys. Without SHA instructions, computing it costs 8 % of a request.
 
-use std::sync::{PoisonError, RwLock};
-
+use parking_lot::RwLock;
 use rustc_hash::FxHashMap;
 use sha2::{Digest as _, Sha256};
 use siphasher::sip128::SipHasher13;
@@ -30,13 +29,13 @@ impl DigestCache {
     /// Calls `lookup` with the digest of `key`. Only a key that it finds is cached, so guesses take no memory.
     pub fn find<T>(&self, key: &[u8], lookup: impl FnOnce(&KeyDigest) -> Option<T>) -> Option<T> {
         let fingerprint = SipHasher13::new_with_key(&self.secret).hash(key).as_u128();
-        let digests = self.digests.read().unwrap_or_else(PoisonError::into_inner);
+        let digests = self.digests.read();
         let cached = digests.get(&fingerprint).copied();
         drop(digests);
         let digest = cached.unwrap_or_else(|| Sha256::digest(key).into());
         let found = lookup(&digest)?;
         if cached.is_none() {
-            let mut digests = self.digests.write().unwrap_or_else(PoisonError::into_inner);
+            let mut digests = self.digests.write();
             if digests.len() >= MAX_ENTRIES {
                 digests.clear();
             }
@@ -66,6 +65,6 @@ mod tests {
         for key in ["a", "guess"] {
             assert_eq!(cache.find(key.as_bytes(), |_| None::<()>), None);
         }
-        assert_eq!(cache.digests.read().expect("a lock").len(), 2);
+        assert_eq!(cache.digests.read().len(), 2);
     }
 }

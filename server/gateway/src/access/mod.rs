@@ -6,9 +6,10 @@ mod token_screen;
 mod watch;
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 
+use parking_lot::RwLock;
 use rustc_hash::FxHashMap;
 use serde_json::{Map, Value};
 use tokio::sync::Notify;
@@ -82,7 +83,7 @@ impl ApiKey {
 impl AccessStore {
     /// Accepts a key until `end_ms`.
     pub fn set_key(&self, digest: KeyDigest, name: &str, roles: &[String], end_ms: u64) {
-        let mut keys = self.keys.write().unwrap_or_else(PoisonError::into_inner);
+        let mut keys = self.keys.write();
         match keys.get(&digest) {
             Some(key) if key.name == name && key.roles == roles => {
                 key.end_ms.store(end_ms, Ordering::SeqCst)
@@ -92,16 +93,13 @@ impl AccessStore {
     }
 
     pub fn remove_key(&self, digest: &KeyDigest) {
-        let mut keys = self.keys.write().unwrap_or_else(PoisonError::into_inner);
+        let mut keys = self.keys.write();
         end(keys.remove(digest));
     }
 
     /// Rejects the tokens whose claim has this value until `end_ms`, or accepts them again (`None`).
     pub fn set_revocation(&self, claim: &str, value: &str, end_ms: Option<u64>) {
-        let mut claims = self
-            .revocations
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut claims = self.revocations.write();
         let values = claims.entry(claim.into()).or_default();
         match end_ms {
             Some(end_ms) => values.insert(value, end_ms),
@@ -122,7 +120,7 @@ impl AccessStore {
 
     /// Takes the usage of at most `limit` keys. The others retain theirs for a later call.
     pub fn take_usage(&self, limit: usize) -> Vec<KeyUsage> {
-        let keys = self.keys.read().unwrap_or_else(PoisonError::into_inner);
+        let keys = self.keys.read();
         let used = keys
             .iter()
             .filter(|it| it.1.requests.load(Ordering::Relaxed) > 0);
@@ -140,7 +138,7 @@ impl AccessStore {
 
     /// The key with this digest, even if it has ended.
     pub(crate) fn key(&self, digest: &KeyDigest) -> Option<Arc<ApiKey>> {
-        let keys = self.keys.read().unwrap_or_else(PoisonError::into_inner);
+        let keys = self.keys.read();
         keys.get(digest).cloned()
     }
 
@@ -157,10 +155,7 @@ impl AccessStore {
         if !self.has_revocations() {
             return false;
         }
-        let claims = self
-            .revocations
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let claims = self.revocations.read();
         claims
             .iter()
             .any(|(claim, revoked)| find_claim(token, claim).is_some_and(|it| revoked.matches(it)))

@@ -2,12 +2,13 @@
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::{HeaderValue, Request, Response, Uri};
 use hyper::body::Body;
+use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
 use tokio::runtime::Handle;
 use tower_service::Service as _;
@@ -205,9 +206,7 @@ impl<B: RequestBody> ConnectionPool<B> {
 
 impl<B: RequestBody> PoolShard<B> {
     fn lock(&self) -> MutexGuard<'_, IdleConnections<B>> {
-        self.connections
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.connections.lock()
     }
 
     fn close_all(&self) {

@@ -1,7 +1,7 @@
 //! Discovers a backend's hosts through DNS SRV records (`sd: dns`).
 
 use std::collections::HashMap;
-use std::sync::{Arc, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -9,6 +9,7 @@ use hickory_resolver::net::NetError;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::rr::RData;
 use hickory_resolver::{ResolverBuilder, TokioResolver};
+use parking_lot::RwLock;
 use tokio::sync::OnceCell;
 
 use super::hosts::BackendHost;
@@ -74,8 +75,7 @@ impl DiscoveredHosts {
     }
 
     fn current(&self) -> Arc<[Arc<BackendHost>]> {
-        let hosts = self.hosts.read();
-        hosts.unwrap_or_else(PoisonError::into_inner).clone()
+        self.hosts.read().clone()
     }
 
     /// Looks the hosts up again. The previous hosts are retained if the lookup returns none.
@@ -95,7 +95,7 @@ impl DiscoveredHosts {
             host.clone()
         });
         let hosts = hosts.collect();
-        *self.hosts.write().unwrap_or_else(PoisonError::into_inner) = hosts;
+        *self.hosts.write() = hosts;
     }
 }
 

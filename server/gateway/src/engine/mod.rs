@@ -25,11 +25,12 @@ pub use websocket::open_websockets;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Instant;
 
 use http::{Response, StatusCode};
+use parking_lot::RwLock;
 use serde_json::json;
 
 use crate::access::AccessStore;
@@ -141,19 +142,14 @@ impl Engine {
             gateway.host_pools().for_each(|it| it.start_health_checks());
         }
         let (pages, log) = (gateway.meters.pages(), gateway.log.clone());
-        *self
-            .state
-            .gateway
-            .write()
-            .unwrap_or_else(PoisonError::into_inner) = Some(gateway);
+        *self.state.gateway.write() = Some(gateway);
         self.state.telemetry_listeners.serve(pages, &log);
         Ok(())
     }
 
     /// Stops serving, and waits up to a few seconds for pending telemetry to be flushed to the collectors.
     pub async fn close(&self) {
-        let gateway = self.state.gateway.write();
-        let gateway = gateway.unwrap_or_else(PoisonError::into_inner).take();
+        let gateway = self.state.gateway.write().take();
         let flushed = gateway.as_ref().and_then(|gateway| gateway.meters.flush());
         drop(gateway);
         if let Some(flushed) = flushed {
@@ -300,11 +296,7 @@ impl Engine {
     }
 
     fn gateway(&self) -> Option<Arc<Gateway>> {
-        self.state
-            .gateway
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.state.gateway.read().clone()
     }
 }
 

@@ -2,12 +2,13 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http::Method;
 use hyper::body::{Body, Frame, SizeHint};
+use parking_lot::Mutex;
 
 use super::{ClientBody, ProxyRequest, ProxyResponse};
 use crate::client::BackendCallError;
@@ -90,29 +91,29 @@ impl AttemptProgress {
     }
 
     pub fn is_blocked_on_client(&self) -> bool {
-        lock(&self.0).is_blocked_on_client
+        self.0.lock().is_blocked_on_client
     }
 
     /// Records that the request is being sent to the host, and whether it is safe to repeat.
     pub fn begin_exchange(&self, method: &Method, body: &ClientBody) {
-        let mut progress = lock(&self.0);
+        let mut progress = self.0.lock();
         progress.stage = AttemptStage::Waiting;
         progress.is_unsafe = !method.is_safe() || !body.is_none();
     }
 
     pub fn is_unsafe(&self) -> bool {
-        lock(&self.0).is_unsafe
+        self.0.lock().is_unsafe
     }
 
     /// Whether the attempt is waiting for the host, rather than for the client's body.
     pub fn is_waiting_for_host(&self) -> bool {
-        let progress = lock(&self.0);
+        let progress = self.0.lock();
         progress.stage == AttemptStage::Waiting && !progress.is_blocked_on_client
     }
 
     /// Whether the attempt has failed in a way that will be retried, so that another host decides the request's outcome.
     pub fn will_be_retried(&self) -> bool {
-        let progress = lock(&self.0);
+        let progress = self.0.lock();
         let may_repeat = progress.retry.if_sent && !progress.is_unsafe;
         match progress.stage {
             AttemptStage::Unsent => progress.retry.if_unsent,
@@ -125,11 +126,11 @@ impl AttemptProgress {
     }
 
     pub fn set(&self, stage: AttemptStage) {
-        lock(&self.0).stage = stage;
+        self.0.lock().stage = stage;
     }
 
     pub fn stage(&self) -> AttemptStage {
-        lock(&self.0).stage
+        self.0.lock().stage
     }
 
     /// How the host failed, if it did.
@@ -168,7 +169,7 @@ pub struct SharedBody(Arc<Mutex<Option<ClientBody>>>);
 impl SharedBody {
     /// Retains the body that one attempt has read completely, for the next attempts.
     pub fn store(&self, bytes: Bytes) {
-        *lock(&self.0) = Some(ClientBody::full(bytes));
+        *self.0.lock() = Some(ClientBody::full(bytes));
     }
 }
 
@@ -205,14 +206,14 @@ impl RetryableRequest {
     pub fn has_whole_body(&self) -> bool {
         self.streamed_body
             .as_ref()
-            .is_none_or(|it| lock(&it.0).is_some())
+            .is_none_or(|it| it.0.lock().is_some())
     }
 
     pub fn attempt(&self, progress: &AttemptProgress) -> Box<ProxyRequest> {
         let mut request = self.request.copy();
         request.progress = Some(progress.clone());
         if let Some(shared) = &self.streamed_body {
-            request.body = match &*lock(&shared.0) {
+            request.body = match &*shared.0.lock() {
                 Some(buffered @ (ClientBody::Empty | ClientBody::Full(_))) => buffered.copy(),
                 _ => ClientBody::Retryable(Box::new(LazyBody {
                     shared: shared.clone(),
@@ -235,12 +236,12 @@ impl Body for LazyBody {
     ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         let this = self.get_mut();
         if this.taken.is_none() {
-            this.taken = lock(&this.shared.0).take();
+            this.taken = this.shared.0.lock().take();
         }
         match &mut this.taken {
             Some(body) => {
                 let polled = Pin::new(body).poll_frame(cx);
-                lock(&this.progress.0).is_blocked_on_client =
+                this.progress.0.lock().is_blocked_on_client =
                     matches!(polled, Poll::Pending | Poll::Ready(Some(Err(_))));
                 polled
             }
@@ -255,15 +256,11 @@ impl Body for LazyBody {
     }
 
     fn size_hint(&self) -> SizeHint {
-        let unread = lock(&self.shared.0);
+        let unread = self.shared.0.lock();
         self.taken
             .as_ref()
             .or(unread.as_ref())
             .map(Body::size_hint)
             .unwrap_or_default()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

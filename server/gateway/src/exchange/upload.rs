@@ -3,12 +3,13 @@
 use std::fmt::Debug;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::client_wait::{ClientWait, SharedClientWait};
@@ -111,7 +112,7 @@ impl MonitoredBody {
         if std::mem::replace(&mut self.is_waiting, is_waiting) == is_waiting {
             return;
         }
-        let mut wait = self.wait.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut wait = self.wait.lock();
         if is_waiting {
             return wait.begin();
         }

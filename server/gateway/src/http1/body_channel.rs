@@ -2,12 +2,13 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::client_wait::{ClientWait, SharedClientWait};
 
@@ -54,7 +55,7 @@ pub fn body_channel(length: Option<u64>, buffered_bytes: usize) -> (BodySender, 
 
 impl BodyChannel {
     fn lock(&self) -> MutexGuard<'_, BodyChannelState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -5,7 +5,9 @@
 use std::any::Any;
 use std::collections::HashMap;
 use std::fmt::Debug;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 type LayerStateMap = HashMap<String, Arc<dyn Any + Send + Sync>>;
 
@@ -19,12 +21,7 @@ pub struct RetainedLayerStates {
 
 impl RetainedLayerStates {
     pub fn inherit_from(previous: Option<&Self>) -> Self {
-        let states = previous.map(|it| {
-            it.current
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .clone()
-        });
+        let states = previous.map(|it| it.current.lock().clone());
         Self {
             current: Mutex::default(),
             previous: states.unwrap_or_default(),
@@ -38,7 +35,7 @@ impl RetainedLayerStates {
         new: impl FnOnce() -> T,
     ) -> Arc<T> {
         let mut key = format!("{}{settings:?}", std::any::type_name::<T>());
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.lock();
         while current.contains_key(&key) {
             key.push('+');
         }
@@ -56,19 +53,14 @@ impl RetainedLayerStates {
         new: impl FnOnce() -> T,
     ) -> Arc<T> {
         let key = format!("{}{settings:?}", std::any::type_name::<T>());
-        let current = self
-            .current
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(&key)
-            .cloned();
+        let current = self.current.lock().get(&key).cloned();
         let current = current.and_then(|it| it.downcast().ok());
         current.unwrap_or_else(|| self.reuse_or_create(settings, new))
     }
 
     /// Returns all states of type `T`.
     pub fn all<T: Any + Send + Sync>(&self) -> Vec<Arc<T>> {
-        let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let current = self.current.lock();
         current
             .values()
             .filter_map(|it| it.clone().downcast().ok())

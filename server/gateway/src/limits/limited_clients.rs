@@ -1,12 +1,10 @@
 //! Counts the rejected requests of each limit and client, until the node reports them.
 
 use std::collections::HashMap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use krakend_limiter::BucketKey;
-
-use super::lock;
+use parking_lot::Mutex;
 
 /// Further clients count only towards the totals. Those with the most requests tend to come first.
 const MAX_CLIENTS: usize = 200;
@@ -41,7 +39,7 @@ impl LimitedClients {
         describe: impl FnOnce() -> LimitedClient,
     ) {
         self.totals[usize::from(is_shadow)].fetch_add(1, Ordering::Relaxed);
-        let mut clients = lock(&self.clients);
+        let mut clients = self.clients.lock();
         if clients.len() < MAX_CLIENTS || clients.contains_key(&(key, is_shadow)) {
             clients
                 .entry((key, is_shadow))
@@ -52,7 +50,7 @@ impl LimitedClients {
 
     /// Takes the clients since the last call.
     pub fn take(&self) -> Vec<LimitedClient> {
-        std::mem::take(&mut *lock(&self.clients))
+        std::mem::take(&mut *self.clients.lock())
             .into_values()
             .collect()
     }

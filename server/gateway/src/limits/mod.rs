@@ -5,7 +5,6 @@ mod limited_clients;
 use std::collections::HashMap;
 use std::hash::Hasher as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -13,6 +12,7 @@ use krakend_limiter::{
     Admission, BucketKey, Decision, LimiterConfig, LimiterEngine, MemberId, Micros, RateLimit,
     WaiterId,
 };
+use parking_lot::{Mutex, MutexGuard};
 use siphasher::sip::SipHasher13;
 use tokio::sync::{Notify, oneshot};
 
@@ -98,13 +98,13 @@ impl SharedLimiter {
     /// Makes this limiter a member of the fleet whose nodes have the secret `seed`. It forgets its buckets.
     pub fn join(&self, id: MemberId, seed: [u8; 16]) {
         self.seed.store(seed.into());
-        *lock(&self.shared) = SharedEngine::new(id);
+        *self.shared.lock() = SharedEngine::new(id);
     }
 
     /// Lets the driver pass packets and time to the engine, and take its packets. Returns how long the driver may sleep, unless
     /// [`Self::wait_for_work`] returns earlier.
     pub fn drive(&self, work: impl FnOnce(&mut LimiterEngine, Micros)) -> Duration {
-        let mut shared = lock(&self.shared);
+        let mut shared = self.shared.lock();
         let now = self.now();
         work(&mut shared.engine, now);
         shared.deliver_decisions();
@@ -120,7 +120,7 @@ impl SharedLimiter {
 
     /// Reads the engine's counters or connectivity.
     pub fn inspect<T>(&self, read: impl FnOnce(&LimiterEngine) -> T) -> T {
-        read(&lock(&self.shared).engine)
+        read(&self.shared.lock().engine)
     }
 
     /// Whether the configuration has a limit for the whole fleet.
@@ -158,7 +158,7 @@ impl SharedLimiter {
                 return (decision, origin(scope));
             }
         }
-        let mut engine = lock(&self.local);
+        let mut engine = self.local.lock();
         let now = self.now();
         run_due_timers(&mut engine, now);
         let decision = match engine.admit(now, key, limit) {
@@ -172,9 +172,9 @@ impl SharedLimiter {
     /// Returns a token that [`Self::take`] has granted.
     pub(crate) fn refund(&self, token: TokenOrigin) {
         if token.scope == LimitScope::Node {
-            return lock(&self.local).refund(self.now(), token.key);
+            return self.local.lock().refund(self.now(), token.key);
         }
-        let mut shared = lock(&self.shared);
+        let mut shared = self.shared.lock();
         shared.engine.refund(self.now(), token.key);
         self.wake_driver_if_needed(shared);
     }
@@ -184,7 +184,7 @@ impl SharedLimiter {
         key: BucketKey,
         limit: RateLimit,
     ) -> Result<Decision, oneshot::Receiver<Decision>> {
-        let mut shared = lock(&self.shared);
+        let mut shared = self.shared.lock();
         let now = self.now();
         if shared.driver_deadline.is_none() {
             run_due_timers(&mut shared.engine, now);
@@ -219,10 +219,6 @@ fn run_due_timers(engine: &mut LimiterEngine, now: Micros) {
     if now >= engine.next_timeout() {
         engine.handle_timeout(now);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl std::fmt::Debug for SharedLimiter {

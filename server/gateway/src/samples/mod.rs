@@ -22,12 +22,13 @@ pub(crate) use trace::{RequestOutcome, ServerWait};
 pub(crate) use types::printable;
 pub use types::{BackendCall, FailureKind, RequestSample};
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use buffer::SampleBuffer;
 use log_matcher::{LogMatcher, MatchedSample};
+use parking_lot::{Mutex, MutexGuard};
 
 /// Samples and failure counts are deleted after a day.
 const RETENTION_MS: u64 = 24 * 3_600_000;
@@ -167,7 +168,7 @@ impl RequestSampler {
     }
 
     fn lock(&self) -> MutexGuard<'_, SamplerState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

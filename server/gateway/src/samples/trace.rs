@@ -1,12 +1,13 @@
 //! Collects what is known about a request while it is served, in case it turns out to be failed or slow.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use parking_lot::Mutex;
 
 use super::types::{BackendCall, FailureKind, RequestSample, printable};
 use super::{RejectionReason, RequestSampler, SampleDetail, SampleOptions, wall_clock_ms};
@@ -146,34 +147,34 @@ impl RequestTrace {
 
     pub(crate) fn add_call(&self, call: BackendCall) {
         self.has_calls.store(true, Ordering::Relaxed);
-        let mut findings = self.lock();
+        let mut findings = self.findings.lock();
         if findings.calls.len() < MAX_CALLS_PER_REQUEST {
             findings.calls.push(call);
         }
     }
 
     pub(crate) fn set_streaming_backend(&self, series: &Arc<BackendSeries>) {
-        self.lock().streaming_backend = Some(series.clone());
+        self.findings.lock().streaming_backend = Some(series.clone());
     }
 
     pub(crate) fn set_upload(&self, upload: UploadMonitor) {
-        self.lock().upload = Some(upload);
+        self.findings.lock().upload = Some(upload);
     }
 
     pub(crate) fn set_rejection(&self, reason: RejectionReason) {
-        self.lock().rejection = Some(reason);
+        self.findings.lock().rejection = Some(reason);
     }
 
     /// Whether a timeout is the fault of the client's upload.
     pub(crate) fn is_upload_overdue(&self) -> bool {
-        let findings = self.lock();
+        let findings = self.findings.lock();
         findings.upload.as_ref().is_some_and(|it| it.is_overdue())
     }
 
     /// The status under which a request counts that has ended with 499, 500 or a timeout through its client's fault.
     #[cold]
     pub(crate) fn client_fault_status(&self, status: u16) -> Option<StatusCode> {
-        let findings = self.lock();
+        let findings = self.findings.lock();
         let upload = findings.upload.as_ref();
         if status != StatusCode::INTERNAL_SERVER_ERROR {
             return upload
@@ -190,7 +191,7 @@ impl RequestTrace {
 
     /// Takes the request id from an error response, for backends that assign it themselves.
     pub(crate) fn read_response_headers(&self, headers: &HeaderMap) {
-        self.lock().response_request_id = RequestIds::from_headers(headers).request;
+        self.findings.lock().response_request_id = RequestIds::from_headers(headers).request;
     }
 
     /// Passes the request to the sampler, unless it was fast and nothing failed.
@@ -218,7 +219,7 @@ impl RequestTrace {
             streaming_backend,
             upload: _,
             rejection,
-        } = std::mem::take(&mut *self.lock());
+        } = std::mem::take(&mut *self.findings.lock());
         if outcome.is_cut_off
             && (streaming_backend.is_some() || self.source == BackendErrorSource::KrakendLog)
         {
@@ -251,10 +252,6 @@ impl RequestTrace {
             backends: calls,
         };
         self.sampler.record(sample, may_be_logged);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Findings> {
-        self.findings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,9 +1,10 @@
 //! Hands a client's connection over to another protocol, after a response with status 101.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::BytesMut;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 
@@ -38,6 +39,6 @@ impl OnUpgrade {
     }
 
     pub(super) fn into_task(self) -> Option<UpgradeTask> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.lock().take()
     }
 }

@@ -12,12 +12,13 @@ pub use request_recorder::RequestRecorder;
 pub(crate) use series::{BackendCallOutcome, BackendSeries, EndpointSeries};
 pub use snapshot::{BackendStatistics, EndpointStatistics, StatisticsSnapshot, new_sketch};
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use crate::engine::RouteTable;
 use crate::samples::{RequestSampler, RequestTrace};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use table::SeriesTable;
 
 /// The endpoint label for requests that match no endpoint.
@@ -71,20 +72,14 @@ impl GatewayStatistics {
 
     /// Records a configuration change, so that requests for removed endpoints are still counted under those endpoints.
     pub fn replace_routes(&self, old: &RouteTable, new: &RouteTable) {
-        let mut former_routes = self
-            .former_routes
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut former_routes = self.former_routes.write();
         *former_routes = old.removed_endpoints(new, former_routes.as_ref());
     }
 
     /// Sets the methods and paths of removed endpoints that this gateway may never have served.
     pub fn set_removed_endpoints(&self, endpoints: Vec<(String, String)>) {
         let table = RouteTable::from_patterns(endpoints);
-        *self
-            .fleet_former_routes
-            .write()
-            .unwrap_or_else(PoisonError::into_inner) = Some(table);
+        *self.fleet_former_routes.write() = Some(table);
     }
 
     /// The label for a request that matches no endpoint: the endpoint that an earlier configuration had for it, or [`NO_ROUTE`].
@@ -92,7 +87,7 @@ impl GatewayStatistics {
     pub fn unrouted_label(&self, method: &str, path: &str) -> String {
         let tables = [&self.former_routes, &self.fleet_former_routes];
         let endpoint = tables.into_iter().find_map(|table| {
-            let table = table.read().unwrap_or_else(PoisonError::into_inner);
+            let table = table.read();
             Some(table.as_ref()?.endpoint_of(method, path)?.to_owned())
         });
         endpoint.unwrap_or_else(|| NO_ROUTE.to_owned())
@@ -164,8 +159,7 @@ impl GatewayStatistics {
     }
 
     fn lock_taken(&self) -> MutexGuard<'_, u64> {
-        let taken = self.taken_connections.lock();
-        taken.unwrap_or_else(PoisonError::into_inner)
+        self.taken_connections.lock()
     }
 
     fn build_snapshot(

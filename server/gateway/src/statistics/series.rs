@@ -1,7 +1,9 @@
 //! A metric series, which accumulates one row of statistics until it is collected.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::snapshot::{BackendStatistics, EndpointStatistics, new_sketch};
 
@@ -55,7 +57,7 @@ impl<R: StatisticsRow> MetricSeries<R> {
     }
 
     fn add(&self, update: impl FnOnce(&mut R)) {
-        match &mut *self.lock() {
+        match &mut *self.0.lock() {
             SeriesStorage::Dedicated { row, .. } => update(row),
             SeriesStorage::Overflow(other) => other.add(update),
         }
@@ -63,7 +65,7 @@ impl<R: StatisticsRow> MetricSeries<R> {
 
     /// Returns and resets the values recorded since the previous call. `None` if there are none.
     pub fn take(&self) -> Option<R> {
-        match &mut *self.lock() {
+        match &mut *self.0.lock() {
             SeriesStorage::Dedicated {
                 row,
                 idle_intervals,
@@ -89,7 +91,7 @@ impl<R: StatisticsRow> MetricSeries<R> {
     where
         R: Clone,
     {
-        match &*self.lock() {
+        match &*self.0.lock() {
             SeriesStorage::Dedicated { row, .. } if !row.is_empty() => Some(row.clone()),
             _ => None,
         }
@@ -97,7 +99,7 @@ impl<R: StatisticsRow> MetricSeries<R> {
 
     /// The labels under which the values are reported.
     pub fn labels(&self) -> (String, String) {
-        match &*self.lock() {
+        match &*self.0.lock() {
             SeriesStorage::Dedicated { row, .. } => {
                 (row.labels().0.to_owned(), row.labels().1.to_owned())
             }
@@ -106,29 +108,24 @@ impl<R: StatisticsRow> MetricSeries<R> {
     }
 
     pub fn has_slot(&self) -> bool {
-        matches!(*self.lock(), SeriesStorage::Dedicated { .. })
+        matches!(*self.0.lock(), SeriesStorage::Dedicated { .. })
     }
 
     /// Gives the series its own row, so that it is counted under its own labels from now on.
     pub fn assign_slot(&self, first_label: &str, second_label: &str) {
-        *self.lock() = SeriesStorage::dedicated(first_label, second_label);
+        *self.0.lock() = SeriesStorage::dedicated(first_label, second_label);
     }
 
     /// Whether the series can be evicted without losing data: it has no row of its own, or has been empty for `min_intervals`
     /// collections.
     pub fn is_idle(&self, min_intervals: u32) -> bool {
-        match &*self.lock() {
+        match &*self.0.lock() {
             SeriesStorage::Dedicated {
                 row,
                 idle_intervals,
             } => row.is_empty() && *idle_intervals >= min_intervals,
             SeriesStorage::Overflow(_) => true,
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, SeriesStorage<R>> {
-        // Poisoning is harmless: a panic between two additions leaves the counters structurally valid.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,7 +2,9 @@
 //! the rest are counted as `(other)`.
 
 use std::collections::HashMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
+
+use parking_lot::RwLock;
 
 use super::series::{MetricSeries, StatisticsRow};
 use super::{MAX_SERIES, OTHER};
@@ -43,12 +45,12 @@ impl<R: StatisticsRow> Default for SeriesTable<R> {
 impl<R: StatisticsRow> SeriesTable<R> {
     pub fn series(&self, first_label: &str, second_label: &str) -> Arc<MetricSeries<R>> {
         let key = (first_label.to_owned(), second_label.to_owned());
-        let map = self.map.read().unwrap_or_else(PoisonError::into_inner);
+        let map = self.map.read();
         if let Some(series) = map.series.get(&key) {
             return series.clone();
         }
         drop(map);
-        let mut map = self.map.write().unwrap_or_else(PoisonError::into_inner);
+        let mut map = self.map.write();
         let SeriesMap { series, used_slots } = &mut *map;
         let new = || {
             let has_slot = has_free_slot(*used_slots);
@@ -78,13 +80,13 @@ impl<R: StatisticsRow> SeriesTable<R> {
     }
 
     fn all(&self) -> Vec<Arc<MetricSeries<R>>> {
-        let map = self.map.read().unwrap_or_else(PoisonError::into_inner);
+        let map = self.map.read();
         let all = map.series.values().chain([&self.other]);
         all.cloned().collect()
     }
 
     fn reassign_slots(&self) {
-        let mut map = self.map.write().unwrap_or_else(PoisonError::into_inner);
+        let mut map = self.map.write();
         let SeriesMap { series, used_slots } = &mut *map;
         series.retain(|_, series| {
             // Routes and in-flight requests hold references to their series, and no new reference can be obtained while the table

@@ -10,12 +10,13 @@ mod propagation;
 mod window;
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant, UNIX_EPOCH},
 };
 
 use krakend_gossip::GossipHandle;
 use krakend_raft::GroupHandle;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 
@@ -70,9 +71,7 @@ impl MetricsCollector {
     }
 
     fn aggregator(&self) -> MutexGuard<'_, MetricsAggregator> {
-        self.aggregator
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.aggregator.lock()
     }
 }
 

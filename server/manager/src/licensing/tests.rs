@@ -72,7 +72,7 @@ async fn a_valid_license_is_verified_and_reported_again_after_a_day() {
         (RECHECK_INTERVAL, true),
     ] {
         result.at_ms = 0;
-        *lock(&licensing.verifier.result) = Some(result.clone());
+        *licensing.verifier.result.lock() = Some(result.clone());
         let (_, at) = monitor.checked.as_mut().expect("checked");
         *at = Instant::now().checked_sub(passed).expect("a time");
         monitor.check(licensing, &state, record);

@@ -1,15 +1,13 @@
 //! What nodes report to the leader about keys, revocations and limits. It changes too fast for the log, and is kept in memory.
 
-use std::{
-    collections::{BTreeMap, HashMap, HashSet},
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use krakend_domain::{
     AccessChange, AccessCommand, AccessList, ApiKeyUsage, ClusterState, Command, Digest, FleetName,
     HOUR_MS, MAX_ACCESS_BATCH, Millis, NodeId, NodeState,
 };
 use krakend_proto::{digest_from, node as wire};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{NodeServiceContext, limited_clients::LimitedClientTable, session::sanitize};
 use crate::{clock, propose::propose};
@@ -52,7 +50,7 @@ impl AccessReports {
         node: NodeId,
         fleet: &FleetName,
     ) -> Option<u64> {
-        let (confirmed, group_id) = (lock(&self.confirmed), state.meta().group_id?);
+        let (confirmed, group_id) = (self.confirmed.lock(), state.meta().group_id?);
         let cursor = &confirmed.get(&node)?.cursor;
         let is_same_list =
             cursor.group_id == group_id.as_bytes()[..] && cursor.fleet == fleet.as_str();
@@ -64,7 +62,7 @@ impl AccessReports {
 
     /// The id and name of each node that has confirmed a list of the fleet, and has not stopped in order since.
     pub(super) fn known_nodes(&self, fleet: &FleetName) -> Vec<(NodeId, String)> {
-        let confirmed = lock(&self.confirmed);
+        let confirmed = self.confirmed.lock();
         let own = confirmed
             .iter()
             .filter(|it| it.1.cursor.fleet == fleet.as_str());
@@ -83,12 +81,12 @@ impl AccessReports {
     /// Forgets a node that has stopped in order, and whose record the state does not retain.
     pub(super) fn forget_stopped(&self, state: &ClusterState, node: NodeId) {
         if state.is_ephemeral(node) {
-            lock(&self.confirmed).remove(&node);
+            self.confirmed.lock().remove(&node);
         }
     }
 
     pub(super) fn fleets(&self) -> MutexGuard<'_, BTreeMap<FleetName, FleetReports>> {
-        lock(&self.fleets)
+        self.fleets.lock()
     }
 
     /// Takes one batch of usage of each fleet, which bounds the rate of the log. The other keys follow in turn.
@@ -141,7 +139,7 @@ pub fn access_command(fleet: &FleetName, change: AccessChange, by: String) -> Co
 /// Forgets the nodes that vanished long ago.
 pub fn expire_confirmations(context: &NodeServiceContext, state: &ClusterState, now: Millis) {
     let waiters: HashSet<_> = context.sessions.seatless().keys().copied().collect();
-    lock(&context.sessions.access.confirmed).retain(|id, it| {
+    context.sessions.access.confirmed.lock().retain(|id, it| {
         if waiters.contains(id)
             || state
                 .node(*id)
@@ -163,7 +161,7 @@ pub(super) fn confirm(context: &NodeServiceContext, node: NodeId, cursor: wire::
     let node_name = name
         .or_else(|| context.sessions.waiter_name(node))
         .unwrap_or_else(|| node.to_prefixed_string());
-    let mut confirmed = lock(&context.sessions.access.confirmed);
+    let mut confirmed = context.sessions.access.confirmed.lock();
     if confirmed.len() >= MAX_CONFIRMATIONS {
         let (state, waiters) = (context.group.stale().state, context.sessions.seatless());
         confirmed.retain(|id, _| state.node(*id).is_some() || waiters.contains_key(id));
@@ -236,8 +234,4 @@ pub(super) async fn receive(
 
 fn is_key(entry: &wire::AccessEntry) -> bool {
     matches!(entry.subject, Some(wire::access_entry::Subject::ApiKey(_)))
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

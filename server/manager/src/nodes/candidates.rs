@@ -3,7 +3,6 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -13,6 +12,7 @@ use krakend_document::SyntaxVersion;
 use krakend_domain::{Digest, FleetName, GatewayKind, NodeId};
 use krakend_gateway::KrakendCheckResult;
 use krakend_proto::node::{CheckDocument, question::Question as RequestKind};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use sha2::Digest as _;
 
@@ -62,7 +62,7 @@ impl CandidateDocuments {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Digest, (FleetName, Bytes)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -3,12 +3,13 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
 use krakend_domain::{Digest, NodeCapability, StoredBundleFile, VersionRecord};
+use parking_lot::Mutex;
 use sha2::Digest as _;
 use tokio::sync::OnceCell;
 
@@ -89,7 +90,7 @@ impl DocumentCache {
         packed: &Bytes,
     ) -> Result<UnpackedDocument, UnpackError> {
         let document = {
-            let mut entries = self.lock();
+            let mut entries = self.0.lock();
             let index = entries.iter().position(|it| it.key == key);
             let document = index
                 .map(|index| entries.remove(index).document)
@@ -113,11 +114,7 @@ impl DocumentCache {
 
     /// Frees the documents that have not been requested within `IDLE_TTL`.
     pub fn evict_idle(&self) {
-        self.lock().retain(|it| it.last_used.elapsed() < IDLE_TTL);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<DocumentCacheEntry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().retain(|it| it.last_used.elapsed() < IDLE_TTL);
     }
 }
 

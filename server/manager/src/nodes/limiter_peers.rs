@@ -1,13 +1,10 @@
 //! Sends each node the other nodes of its fleet that share rate limits: all of them at first, and then the changes.
 
-use std::{
-    collections::BTreeMap,
-    net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use krakend_domain::{ACCESS_LEVEL, ClusterState, FleetName, NodeId, NodeState, WatchTopic};
 use krakend_proto::node as wire;
+use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 
 /// Each node's address, and whether it is active.
@@ -19,7 +16,7 @@ pub(super) struct LimiterPeerCache(Mutex<(u64, BTreeMap<FleetName, PeerTable>)>)
 
 impl LimiterPeerCache {
     fn get(&self, state: &ClusterState, fleet: &FleetName) -> PeerTable {
-        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.0.lock();
         let index = state.modified_index(WatchTopic::Nodes);
         if cache.0 < index {
             *cache = (index, BTreeMap::new());

@@ -1,11 +1,10 @@
 //! The last few minutes of statistics at ten-second resolution, which only the leader has.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use krakend_domain::{
     DEFAULT_STATISTICS_BYTES, FleetName, LiveSample, LiveSeries, LiveStatisticsSnapshot,
     MIN_STATISTICS_BYTES, NodeId, SampleStreamId, StatisticsQuery,
 };
+use parking_lot::Mutex;
 
 use crate::{clock, settings::ManagerConfig};
 
@@ -26,12 +25,12 @@ impl LiveStatistics {
             .unwrap_or(DEFAULT_STATISTICS_BYTES);
         let max_bytes = statistics_bytes.max(MIN_STATISTICS_BYTES) / BUDGET_DIVISOR;
         let max_bytes = max_bytes.min(settings.memory_limit_bytes / MEMORY_DIVISOR);
-        *self.lock() = Some(LiveSeries::new(clock::now_ms(), max_bytes));
+        *self.0.lock() = Some(LiveSeries::new(clock::now_ms(), max_bytes));
     }
 
     /// Discards the samples when this manager loses leadership.
     pub fn stop(&self) {
-        *self.lock() = None;
+        *self.0.lock() = None;
     }
 
     /// Adds samples that have been committed to the Raft log.
@@ -41,21 +40,17 @@ impl LiveStatistics {
         source: (NodeId, SampleStreamId),
         samples: &[LiveSample],
     ) {
-        if let Some(series) = &mut *self.lock() {
+        if let Some(series) = &mut *self.0.lock() {
             series.add(clock::now_ms(), fleet, source, samples);
         }
     }
 
     /// Returns the ten-second steps needed to respond to `query`.
     pub fn steps(&self, query: &StatisticsQuery) -> Option<LiveStatisticsSnapshot> {
-        self.lock().as_ref().map(|series| series.steps(query))
+        self.0.lock().as_ref().map(|series| series.steps(query))
     }
 
     pub fn steps_of(&self, fleet: &FleetName) -> Option<LiveStatisticsSnapshot> {
-        self.lock().as_ref().map(|series| series.steps_of(fleet))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<LiveSeries>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().as_ref().map(|series| series.steps_of(fleet))
     }
 }

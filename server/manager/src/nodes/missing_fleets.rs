@@ -3,11 +3,11 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
 use krakend_domain::{ClusterState, FleetName, NodeId, plural};
+use parking_lot::{Mutex, MutexGuard};
 
 /// A node is forgotten this long after its last attempt. A rejected node tries again well within that time.
 const NODE_TTL: Duration = Duration::from_secs(120);
@@ -65,7 +65,7 @@ impl MissingFleets {
     }
 
     fn recent_nodes(&self, now: Instant) -> MutexGuard<'_, BTreeMap<NodeId, RejectedNode>> {
-        let mut nodes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut nodes = self.0.lock();
         nodes.retain(|_, node| now.saturating_duration_since(node.last_attempt) < NODE_TTL);
         nodes
     }

@@ -2,11 +2,11 @@
 
 use std::{
     net::IpAddr,
-    sync::{Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
 use krakend_domain::{Command, PROFILE_LEVEL, plural};
+use parking_lot::Mutex;
 use tonic::{Code, Status};
 
 use super::NodeServiceContext;
@@ -27,7 +27,7 @@ struct SuppressedRejections {
 impl RejectionReporter {
     /// Counts a rejection. If an event is due, returns the number of rejections suppressed since the last event.
     fn count(&self, now: Instant) -> Option<u64> {
-        let mut suppressed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut suppressed = self.0.lock();
         if suppressed
             .since
             .is_some_and(|since| now.saturating_duration_since(since) < EVENT_INTERVAL)

@@ -3,12 +3,13 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
 };
 
 use krakend_domain::{ClusterState, Digest, FleetName, REMOVED_ENDPOINT_VERSIONS, VersionRecord};
 use krakend_gateway::MAX_SERIES;
 use krakend_proto::node as wire;
+use parking_lot::Mutex;
 
 use crate::endpoints::EndpointCache;
 
@@ -38,7 +39,7 @@ impl RemovedEndpointsCache {
             newest_digest: newest.digest,
             serving: state.serving_version(fleet),
         };
-        let mut lists = self.lists.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lists = self.lists.lock();
         if let Some((_, list)) = lists.get(fleet).filter(|it| it.0 == key) {
             return Some(list.clone());
         }
@@ -49,7 +50,7 @@ impl RemovedEndpointsCache {
         lists.insert(fleet.clone(), (key, list.clone()));
         let (endpoints, pending) = (self.endpoints.clone(), list.clone());
         tokio::task::spawn_blocking(move || {
-            let mut endpoints = endpoints.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut endpoints = endpoints.lock();
             pending.get_or_init(|| list_removed(&versions, &served, &mut endpoints));
         });
         Some(list)

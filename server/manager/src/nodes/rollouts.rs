@@ -1,11 +1,9 @@
 //! The rollout state that the sessions share with the control loop.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::BTreeMap;
 
 use krakend_domain::{FleetName, RolloutWindowStatistics};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::document_cache::DocumentCache;
 
@@ -20,6 +18,6 @@ impl SharedRolloutState {
     /// Locks the evidence of the fleets whose rollout is being judged. Sessions add samples; the control loop creates, reads and
     /// removes the entries.
     pub fn evidence(&self) -> MutexGuard<'_, BTreeMap<FleetName, RolloutWindowStatistics>> {
-        self.evidence.lock().unwrap_or_else(PoisonError::into_inner)
+        self.evidence.lock()
     }
 }

@@ -1,12 +1,10 @@
 //! The request samples that stopped nodes have left with this manager. They are personal data, so they stay in memory.
 
-use std::{
-    collections::VecDeque,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::VecDeque;
 
 use krakend_domain::FleetName;
 use krakend_gateway::samples::{SampleArchive, SampleQuery, SampleSearchResult};
+use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 
 use super::SampleOrigin;
@@ -34,7 +32,7 @@ impl SampleArchives {
             return;
         };
         let digest = Sha256::digest(json).into();
-        let mut archives = self.lock();
+        let mut archives = self.0.lock();
         archives.retain(|it| it.digest != digest || it.origin != origin);
         archives.push_back(StoredArchive {
             fleet,
@@ -57,21 +55,17 @@ impl SampleArchives {
         now_ms: u64,
         mut found: impl FnMut(&SampleOrigin, SampleSearchResult),
     ) {
-        for stored in self.lock().iter().filter(|it| it.fleet == *fleet) {
+        for stored in self.0.lock().iter().filter(|it| it.fleet == *fleet) {
             found(&stored.origin, stored.archive.search(query, now_ms));
         }
     }
 
     /// Deletes what is older than a day. Must be called periodically, also on a manager that is no longer the leader.
     pub fn expire(&self, now_ms: u64) {
-        self.lock().retain_mut(|stored| {
+        self.0.lock().retain_mut(|stored| {
             stored.archive.expire(now_ms);
             !stored.archive.is_empty()
         });
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<StoredArchive>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,7 +3,6 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -12,6 +11,7 @@ use krakend_proto::{
     node as wire,
     node::{manager_message::Message as OutgoingMessage, node_message::Message as IncomingMessage},
 };
+use parking_lot::{Mutex, MutexGuard};
 use tonic::{Status, Streaming};
 
 use super::{
@@ -71,7 +71,7 @@ impl SeatQueue {
     }
 
     fn lock(&self) -> MutexGuard<'_, SeatQueueState> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 }
 

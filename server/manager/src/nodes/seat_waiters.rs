@@ -6,6 +6,7 @@ use std::{
 };
 
 use krakend_domain::{FleetName, NodeId};
+use parking_lot::MutexGuard;
 use serde::{Deserialize, Serialize};
 
 use super::SessionRegistry;
@@ -128,9 +129,7 @@ impl SessionRegistry {
         self.seat_waiters().into_iter().map(|it| it.name).collect()
     }
 
-    pub(super) fn seatless(&self) -> std::sync::MutexGuard<'_, HashMap<NodeId, SeatlessNode>> {
-        self.seatless
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner())
+    pub(super) fn seatless(&self) -> MutexGuard<'_, HashMap<NodeId, SeatlessNode>> {
+        self.seatless.lock()
     }
 }

@@ -3,15 +3,13 @@
 use std::{
     collections::HashMap,
     net::SocketAddr,
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
     time::{Duration, Instant},
 };
 
 use krakend_domain::NodeCapability;
 use krakend_domain::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -182,7 +180,7 @@ pub struct SessionGuard<'a> {
 impl SessionRegistry {
     /// Records which process opens a session, and its location. Returns `true` when a duplicate id is newly detected.
     pub fn record_run(&self, node_id: NodeId, run: Uuid, location: &NodeAddresses) -> bool {
-        let mut runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut runs = self.runs.lock();
         if runs.len() >= MAX_RUN_HISTORIES {
             runs.retain(|_, it| it.updated_at.elapsed() < RUN_HISTORY_TTL);
         }
@@ -220,7 +218,7 @@ impl SessionRegistry {
 
     /// Whether a process other than `run` shares the id, has the session, and is still within its time slice.
     pub(super) fn is_reserved_by_duplicate(&self, node_id: NodeId, run: Uuid) -> bool {
-        let runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner);
+        let runs = self.runs.lock();
         let is_reserved = runs.get(&node_id).is_some_and(|it| {
             it.duplicate(node_id).is_some()
                 && it.current.id != run
@@ -232,14 +230,14 @@ impl SessionRegistry {
 
     /// Ids that two processes have used within the last minutes.
     pub fn duplicates(&self) -> Vec<DuplicateNodeId> {
-        let runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner);
+        let runs = self.runs.lock();
         let found = runs.iter().filter_map(|(id, it)| it.duplicate(*id));
         found.collect()
     }
 
     /// Returns the two processes that share this id, if it is a duplicate.
     pub fn duplicate_of(&self, node_id: NodeId) -> Option<DuplicateNodeId> {
-        let runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner);
+        let runs = self.runs.lock();
         runs.get(&node_id)?.duplicate(node_id)
     }
 
@@ -303,10 +301,8 @@ impl SessionRegistry {
             .map(|entry| entry.info)
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<NodeId, SessionEntry>> {
-        self.live
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner())
+    fn lock(&self) -> MutexGuard<'_, HashMap<NodeId, SessionEntry>> {
+        self.live.lock()
     }
 }
 

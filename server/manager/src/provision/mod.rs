@@ -5,11 +5,12 @@ mod inputs;
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, PoisonError, RwLock},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use krakend_domain::{ClusterState, Command, LicenseRecord, TokenRecord, TokenRole, TokenScope};
+use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
@@ -53,23 +54,18 @@ impl Provisioner {
     }
 
     pub fn inputs(&self) -> Arc<ProvisionInputs> {
-        self.inputs
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.inputs.read().clone()
     }
 
     /// The error of the first input that cannot be used, for an alarm.
     pub fn error(&self) -> Option<String> {
         let license_error = self.license_error.read();
-        let license_error = license_error.unwrap_or_else(PoisonError::into_inner);
         let unreadable = self.inputs().errors.first().map(ToString::to_string);
         unreadable.or_else(|| license_error.clone())
     }
 
     fn set_license_error(&self, error: Option<String>) {
-        let license_error = self.license_error.write();
-        *license_error.unwrap_or_else(PoisonError::into_inner) = error;
+        *self.license_error.write() = error;
     }
 
     /// Reloads the provisioning inputs, and logs the errors that are new.
@@ -93,7 +89,7 @@ impl Provisioner {
         {
             tracing::error!("{error}");
         }
-        *self.inputs.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(inputs);
+        *self.inputs.write() = Arc::new(inputs);
     }
 }
 

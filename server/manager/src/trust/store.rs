@@ -2,7 +2,7 @@
 
 use std::{
     path::PathBuf,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
 
@@ -11,6 +11,7 @@ use krakend_domain::{ActiveSecretRecord, CertificateLifetime, SecretId};
 use krakend_gossip::GossipHandle;
 use krakend_proto::tls::{ClientAuthMode, ReloadableTls, TlsMaterial, TrustedTime};
 use krakend_raft::GroupHandle;
+use parking_lot::Mutex;
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::watch,
@@ -122,18 +123,12 @@ impl CredentialStore {
 
     /// The expiry of this manager's own certificate.
     pub fn not_after_ms(&self) -> u64 {
-        *self
-            .not_after_ms
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        *self.not_after_ms.lock()
     }
 
     /// The error that prevents applying the secret file, and when it first occurred.
     pub fn file_error(&self) -> Option<(String, u64)> {
-        let file_error = self
-            .file_error
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let file_error = self.file_error.lock();
         file_error.clone()
     }
 
@@ -171,12 +166,7 @@ impl CredentialStore {
             Ok(self.node_tls.reload(&material)?)
         });
         match result {
-            Ok(()) => {
-                *self
-                    .not_after_ms
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner) = expiry_ms
-            }
+            Ok(()) => *self.not_after_ms.lock() = expiry_ms,
             Err(error) => tracing::error!("cannot renew this manager's certificate: {error:#}"),
         }
     }
@@ -189,10 +179,7 @@ impl CredentialStore {
             Ok(secrets) => self.update_secrets(group, secrets),
             Err(error) => Err(error),
         };
-        let mut last_error = self
-            .file_error
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut last_error = self.file_error.lock();
         match result {
             Ok(()) => *last_error = None,
             Err(text)

@@ -1,6 +1,6 @@
 //! Downloads and dry-runs a version before the node is ordered to serve it.
 
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use krakend_domain::Digest;
 use krakend_proto::FieldLengthError;
@@ -56,7 +56,7 @@ impl OrderApplier {
             return Ok(None);
         };
         let document = self.fetch(manager.clone(), version).await?;
-        *self.prepared() = Some(PreparedDocument {
+        *self.prepared.lock() = Some(PreparedDocument {
             body_sha256: version.body_sha256,
             document: document.clone(),
         });
@@ -101,7 +101,7 @@ impl OrderApplier {
         manager: NodeServiceClient<Channel>,
         version: &DesiredVersion,
     ) -> Result<Arc<Vec<u8>>, DownloadError> {
-        let prepared = (self.prepared().as_ref())
+        let prepared = (self.prepared.lock().as_ref())
             .filter(|it| it.body_sha256 == version.body_sha256)
             .map(|it| it.document.clone());
         let stored = || self.store.document(&version.digest, &version.body_sha256);
@@ -113,15 +113,12 @@ impl OrderApplier {
 
     /// Drops the cached document of this version. Called once the document is stored on disk.
     pub(super) fn clear_prepared(&self, version: &DesiredVersion) {
-        self.prepared()
+        self.prepared
+            .lock()
             .take_if(|it| it.body_sha256 == version.body_sha256);
     }
 
     pub(super) fn prepared_document(&self) -> Option<Arc<Vec<u8>>> {
-        self.prepared().as_ref().map(|it| it.document.clone())
-    }
-
-    fn prepared(&self) -> MutexGuard<'_, Option<PreparedDocument>> {
-        self.prepared.lock().unwrap_or_else(PoisonError::into_inner)
+        self.prepared.lock().as_ref().map(|it| it.document.clone())
     }
 }

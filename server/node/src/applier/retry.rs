@@ -1,7 +1,7 @@
 //! Retries a version that lacked only a secret or a file, if the node has no other version to serve. Agents such as Vault's write
 //! those inputs some seconds after the node has started.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use super::{OrderApplier, RETRY_INTERVAL};
 
@@ -65,18 +65,11 @@ impl OrderApplier {
     }
 
     fn incomplete(&self) -> Option<IncompleteVersion> {
-        let incomplete = self
-            .incomplete
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let incomplete = self.incomplete.lock().clone();
         incomplete.filter(|_| !self.state().serving)
     }
 
     fn set_incomplete(&self, incomplete: Option<IncompleteVersion>) {
-        *self
-            .incomplete
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = incomplete;
+        *self.incomplete.lock() = incomplete;
     }
 }

@@ -1,10 +1,11 @@
 //! Tracks the node's lease: accepts renewals, charges elapsed time, and detects expiry.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use krakend_domain::{LicenseLimits, Millis};
 use krakend_proto::{LeaseClaims, node};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 
 use super::{
@@ -422,7 +423,7 @@ impl LeaseTracker {
     }
 
     fn lock(&self) -> MutexGuard<'_, LeaseTrackerState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

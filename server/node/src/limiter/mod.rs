@@ -5,12 +5,13 @@ mod peers;
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use krakend_gateway::SharedLimiter;
 use krakend_gossip::GossipHandle;
 use krakend_proto::node::{self as wire, LimiterStatus};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -71,7 +72,7 @@ impl LimiterService {
 
     /// Takes tokens from the nodes that the previous run knew, so that the first requests after a restart are limited too.
     pub fn resume(&self, settings: &NodeSettings, node_id: Uuid) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let address = state.peers.address_of(node_id);
         if let (Some(address), Ok(Some(keys))) = (address, self.store.gossip_keys()) {
             (state.node_id, state.secrets) = (Some(node_id), keys.secrets().to_vec());
@@ -80,7 +81,7 @@ impl LimiterService {
     }
 
     pub fn join(&self, settings: &NodeSettings, gossip: &GossipHandle) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.node_id = Some(gossip.identity().id);
         state.gossip = Some(gossip.clone());
         self.listen(&mut state, settings, gossip.identity().addr);
@@ -118,7 +119,7 @@ impl LimiterService {
 
     /// The UDP port, or 0.
     pub fn port(&self) -> u16 {
-        let state = self.lock();
+        let state = self.state.lock();
         if state.is_listening {
             state.peers.port
         } else {
@@ -127,7 +128,7 @@ impl LimiterService {
     }
 
     pub fn status(&self) -> LimiterStatus {
-        match self.lock().incomplete_since {
+        match self.state.lock().incomplete_since {
             _ if !self.limiter.has_fleet_limits() => LimiterStatus::Unused,
             Some(since) if since.elapsed() >= CUT_OFF_DELAY => LimiterStatus::CutOff,
             _ => LimiterStatus::Connected,
@@ -138,15 +139,15 @@ impl LimiterService {
     pub async fn follow_gossip(self: Arc<Self>) {
         loop {
             tokio::time::sleep(REFRESH_INTERVAL).await;
-            self.refresh(&mut self.lock());
+            self.refresh(&mut self.state.lock());
         }
     }
 
     /// Saves the peers for the next start, for as long as the node runs.
     pub async fn run_writer(self: Arc<Self>) {
-        let (mut saved, mut view) = (self.lock().peers.clone(), self.view.subscribe());
+        let (mut saved, mut view) = (self.state.lock().peers.clone(), self.view.subscribe());
         while view.changed().await.is_ok() {
-            let peers = self.lock().peers.clone();
+            let peers = self.state.lock().peers.clone();
             if peers != saved {
                 match self.store.write_json(PEERS_FILE, &peers) {
                     Ok(()) => saved = peers,
@@ -182,7 +183,7 @@ impl LimiterService {
     }
 
     fn change(&self, change: impl FnOnce(&mut ServiceState)) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         change(&mut state);
         self.refresh(&mut state);
     }
@@ -210,10 +211,6 @@ impl LimiterService {
             is_incomplete.then(|| state.incomplete_since.unwrap_or_else(Instant::now));
         self.view
             .send_if_modified(|it| std::mem::replace(it, view) != *it);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, ServiceState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

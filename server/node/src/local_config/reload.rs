@@ -1,9 +1,10 @@
 //! Serves a local configuration file, and reloads it with the same checks as a published version.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use krakend_gateway::{CheckStrictness, check, dropped_protections};
+use parking_lot::RwLock;
 
 use super::{ConfigLoadError, LocalConfig};
 use crate::applier::OrderApplier;
@@ -39,8 +40,7 @@ impl LocalConfigFile {
     }
 
     pub(crate) fn current(&self) -> Option<Arc<LocalConfig>> {
-        let current = self.current.read();
-        current.unwrap_or_else(PoisonError::into_inner).clone()
+        self.current.read().clone()
     }
 
     /// Loads the file for the first time. Like KrakenD, it accepts content that a reload would reject.
@@ -154,7 +154,7 @@ impl LocalConfigFile {
     }
 
     fn set_current(&self, config: Arc<LocalConfig>) {
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Some(config);
+        *self.current.write() = Some(config);
     }
 }
 

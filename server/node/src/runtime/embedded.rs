@@ -1,10 +1,11 @@
 //! Runs the embedded gateway engine inside the node's process.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use krakend_bundle::TestSpec;
 use krakend_gateway::{CheckStrictness, Engine, GatewayStatistics, Server, ServiceConfig, parse};
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
 use super::krakend::EmbeddedRevokerListener;
@@ -92,7 +93,7 @@ impl EmbeddedGateway {
         applied.map_err(refusal)?;
         self.revoker.reconfigure(&self.engine);
         let rendered_digest = validated.digest;
-        *self.digest() = Some(rendered_digest);
+        *self.digest.lock() = Some(rendered_digest);
         Ok(AppliedConfig { rendered_digest })
     }
 
@@ -108,21 +109,17 @@ impl EmbeddedGateway {
         {
             tracing::error!(target: "gateway", %error, "the embedded gateway keeps its ports");
         }
-        *self.digest() = None;
+        *self.digest.lock() = None;
     }
 
     pub(super) fn rendered_digest(&self) -> Option<[u8; 32]> {
-        *self.digest()
+        *self.digest.lock()
     }
 
     /// Stops the engine. Call this after the public port has closed.
     pub(super) async fn stop(&self) {
         self.engine.close().await;
         self.revoker.close();
-    }
-
-    fn digest(&self) -> MutexGuard<'_, Option<[u8; 32]>> {
-        self.digest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,13 +1,14 @@
 //! The gateway's public port, whose address, TLS settings and timeouts follow the configuration.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use krakend_gateway::{
     BindError, ConnectionLimits, PortSettings, RequestHandler, Server, TlsError, TrustedNetwork,
     listen,
 };
+use parking_lot::Mutex;
 use serde_json::{Map, Value};
 use tokio::net::TcpListener;
 use tokio::sync::OwnedMutexGuard;
@@ -86,15 +87,15 @@ impl<H: RequestHandler> PublicPort<H> {
     }
 
     pub(super) fn address(&self) -> SocketAddr {
-        self.state().address
+        self.state.lock().address
     }
 
     pub(super) fn is_queueing(&self) -> bool {
-        self.state().queueing.is_some()
+        self.state.lock().queueing.is_some()
     }
 
     pub(super) fn is_open(&self) -> bool {
-        self.state().server.is_some()
+        self.state.lock().server.is_some()
     }
 
     /// Checks the configuration's port settings, such as TLS, without binding its address.
@@ -128,7 +129,7 @@ impl<H: RequestHandler> PublicPort<H> {
     pub(super) async fn prepare(&self, document: &[u8]) -> Result<PreparedPort, ApplyError> {
         let guard = self.change_lock.clone().lock_owned().await;
         let port = load(document)?.with_proxy_protocol_from(&self.proxy_protocol_from);
-        let state = self.state();
+        let state = self.state.lock();
         if state.server.is_none() && state.queueing.is_none() {
             return Err(ApplyError::Stopping);
         }
@@ -155,7 +156,7 @@ impl<H: RequestHandler> PublicPort<H> {
 
     /// Activates the prepared settings. If the address changes, the old server drains its requests before it closes.
     pub(super) fn commit(&self, prepared: PreparedPort) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let queueing = state.queueing.take();
         if state.server.is_none() && queueing.is_none() {
             return;
@@ -184,13 +185,14 @@ impl<H: RequestHandler> PublicPort<H> {
     }
 
     pub(super) fn certificate_validity(&self) -> Option<krakend_gateway::CertificateValidity> {
-        self.state().server.as_ref()?.certificate_validity()
+        self.state.lock().server.as_ref()?.certificate_validity()
     }
 
     /// Reloads the certificates of the current configuration.
     pub(super) async fn reload_certificates(&self) -> Result<(), ApplyError> {
         let reloading = self
-            .state()
+            .state
+            .lock()
             .server
             .as_ref()
             .map(Server::reload_certificates);
@@ -202,8 +204,8 @@ impl<H: RequestHandler> PublicPort<H> {
 
     /// Stops accepting, and gives open connections up to `grace` to finish.
     pub(super) async fn close(&self, grace: Duration) {
-        self.state().queueing = None;
-        let server = self.state().server.take();
+        self.state.lock().queueing = None;
+        let server = self.state.lock().server.take();
         self.draining.close();
         let closing = async {
             if let Some(server) = server {
@@ -212,10 +214,6 @@ impl<H: RequestHandler> PublicPort<H> {
         };
         let draining = tokio::time::timeout(grace, self.draining.wait());
         let ((), _result) = tokio::join!(closing, draining);
-    }
-
-    fn state(&self) -> MutexGuard<'_, PublicPortState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

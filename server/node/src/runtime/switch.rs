@@ -3,12 +3,13 @@
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Request, Response};
 use http_body_util::Either;
 use krakend_gateway::{Engine, GatewayBody, GatewayStatistics, IncomingBody, RequestHandler};
+use parking_lot::RwLock;
 
 use super::EngineKind;
 use super::krakend::{FrontProxy, FrontProxyBody};
@@ -44,8 +45,7 @@ impl EngineSwitch {
     /// unload its configuration.
     pub(super) async fn switch_to(&self, engine: EngineKind) {
         let previous = {
-            let active = self.active.write();
-            let mut active = active.unwrap_or_else(PoisonError::into_inner);
+            let mut active = self.active.write();
             std::mem::replace(&mut *active, Arc::new(engine))
         };
         while Arc::strong_count(&previous) > 1 {
@@ -59,8 +59,7 @@ impl EngineSwitch {
     }
 
     fn dispatch_guard(&self) -> Arc<EngineKind> {
-        let active = self.active.read();
-        active.unwrap_or_else(PoisonError::into_inner).clone()
+        self.active.read().clone()
     }
 }
 

@@ -1,10 +1,11 @@
 //! The loop that enrols the node, connects it to the leader, and reconnects when a session ends.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use krakend_gossip::ClusterHint;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -120,7 +121,7 @@ impl LeaderConnector {
             was_lost = matches!(end, SessionEndReason::Lost(_));
             let was_joined = self.status.end_session();
             if was_joined {
-                self.log_throttle().reset();
+                self.log_throttle.lock().reset();
             }
             // After a rejection the backoff is not reset, although the manager was reachable.
             if was_joined && !matches!(end, SessionEndReason::Rejected { .. }) {
@@ -429,16 +430,10 @@ impl LeaderConnector {
     /// Records an error in the status and logs it, throttling repeated warnings.
     pub(super) fn warn_throttled(&self, text: String) {
         self.status.set_error(&text);
-        if self.log_throttle().should_log(&text, Instant::now()) {
+        if self.log_throttle.lock().should_log(&text, Instant::now()) {
             tracing::warn!("{text}")
         } else {
             tracing::debug!("{text}")
         }
-    }
-
-    fn log_throttle(&self) -> MutexGuard<'_, LogThrottle> {
-        self.log_throttle
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -10,10 +10,10 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use krakend_domain::StatisticsSample;
 use krakend_proto::encode_served_sample;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -155,9 +155,7 @@ impl SampleSpool {
     }
 
     fn unwritten(&self) -> MutexGuard<'_, BTreeMap<(Uuid, u64), Vec<u8>>> {
-        self.unwritten
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.unwritten.lock()
     }
 
     /// Returns the oldest pending samples. Unreadable files are logged and removed.

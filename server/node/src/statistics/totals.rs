@@ -1,10 +1,10 @@
 //! Cumulative traffic counters for the node's `/metrics`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use krakend_domain::{LatencySketch, MergedSeries};
 use krakend_gateway::StatisticsSnapshot;
+use parking_lot::Mutex;
 
 /// The gateway's counters since the node started, as of the newest sample.
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ impl TrafficTotals {
                 self.requests[class].fetch_add(*count, Ordering::Relaxed);
             }
         }
-        let mut latency = self.latency.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latency = self.latency.lock();
         for endpoint in &snapshot.endpoints {
             latency.merge(&endpoint.latency.clone().into());
         }
@@ -48,7 +48,7 @@ impl TrafficTotals {
 
     /// Returns the latency distribution of all requests.
     pub fn latency(&self) -> MergedSeries {
-        let latency = self.latency.lock().unwrap_or_else(PoisonError::into_inner);
+        let latency = self.latency.lock();
         MergedSeries::from_latencies(&latency)
     }
 

@@ -1,7 +1,5 @@
 //! Loads the node's identity at startup, repairs it if possible, and detects a copied data directory.
 
-use std::sync::PoisonError;
-
 use krakend_domain::NodeId;
 use uuid::Uuid;
 
@@ -56,10 +54,7 @@ impl NodeStore {
             return Ok(identity);
         }
         if existed {
-            *self
-                .recovered_id
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner) = self.salvage_node_id();
+            *self.recovered_id.lock() = self.salvage_node_id();
             self.quarantine(IDENTITY_FILE)?;
             self.quarantine(IDENTITY_BACKUP_FILE)?;
             tracing::error!(
@@ -72,10 +67,7 @@ impl NodeStore {
 
     /// Returns the node id recovered from a damaged identity, which the next enrolment requests.
     pub fn recovered_node_id(&self) -> Option<NodeId> {
-        *self
-            .recovered_id
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        *self.recovered_id.lock()
     }
 
     fn salvage_node_id(&self) -> Option<NodeId> {

@@ -1,9 +1,8 @@
 //! The alarms that a manager raises about its own files, disk and state.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
 
 use crate::network::WallClock;
 
@@ -70,7 +69,7 @@ impl ActiveAlarms {
 
     /// Raises an alarm, or updates its message if it is already raised.
     pub(crate) fn raise(&self, kind: AlarmKind, message: String) {
-        let mut raised = self.lock();
+        let mut raised = self.raised.lock();
         let since_ms = raised
             .get(&kind)
             .map_or_else(|| (self.clock)(), |it| it.since_ms);
@@ -87,20 +86,16 @@ impl ActiveAlarms {
     }
 
     pub(crate) fn clear(&self, kind: AlarmKind) {
-        if self.lock().remove(&kind).is_some() {
+        if self.raised.lock().remove(&kind).is_some() {
             tracing::info!(alarm = kind.as_str(), "alarm cleared");
         }
     }
 
     pub(crate) fn is_raised(&self, kind: AlarmKind) -> bool {
-        self.lock().contains_key(&kind)
+        self.raised.lock().contains_key(&kind)
     }
 
     pub(crate) fn list(&self) -> Vec<Alarm> {
-        self.lock().values().cloned().collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<AlarmKind, Alarm>> {
-        self.raised.lock().unwrap_or_else(PoisonError::into_inner)
+        self.raised.lock().values().cloned().collect()
     }
 }

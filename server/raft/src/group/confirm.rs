@@ -11,7 +11,7 @@
 use std::{
     collections::{BTreeSet, HashMap, VecDeque},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -19,6 +19,7 @@ use std::{
 
 use krakend_proto::manager::{Envelope, Reply, manager_peer_client::ManagerPeerClient};
 use openraft::{ServerState, async_runtime::WatchReceiver};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
@@ -186,7 +187,10 @@ impl GroupInner {
             .collect();
         let mut connections = self.voter_connections.lock();
         connections.retain(|(_, id), _| voters.contains(id));
-        lock(&self.voter_connections.unsupported).retain(|id| voters.contains(id));
+        self.voter_connections
+            .unsupported
+            .lock()
+            .retain(|id| voters.contains(id));
         for voter in voters {
             let Some(connection) = self.connection(&mut connections, *voter) else {
                 continue;
@@ -195,7 +199,7 @@ impl GroupInner {
                 handshake: None,
                 payload: payload.clone(),
             };
-            let mut pending = lock(&connection.pending);
+            let mut pending = connection.pending.lock();
             if pending.len() < MAX_PENDING_REQUESTS
                 && connection.envelopes.try_send(request).is_ok()
             {
@@ -243,16 +247,16 @@ impl GroupInner {
             let opening = client.confirm(ReceiverStream::new(outgoing));
             match rt::timeout(CONNECT_TIMEOUT, opening).await {
                 Ok(Ok(replies)) => {
-                    lock(&unsupported).remove(&voter);
+                    unsupported.lock().remove(&voter);
                     dispatch_replies(voter, replies.into_inner(), &waiters).await;
                 }
                 Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => {
-                    lock(&unsupported).insert(voter);
+                    unsupported.lock().insert(voter);
                 }
                 Ok(Err(_)) | Err(_) => {}
             }
             // Release the waiting callers, because no more responses can arrive.
-            lock(&waiters).clear();
+            waiters.lock().clear();
         });
         Some(VoterConnection {
             member,
@@ -273,7 +277,7 @@ async fn dispatch_replies(
         let Ok(is_confirmed) = codec::decode(&reply.payload) else {
             return;
         };
-        let Some(waiter) = lock(pending).pop_front() else {
+        let Some(waiter) = pending.lock().pop_front() else {
             return;
         };
         // A caller that already has a majority has dropped its receiver.
@@ -283,12 +287,12 @@ async fn dispatch_replies(
 
 impl VoterConnections {
     fn lock(&self) -> MutexGuard<'_, HashMap<(rt::RuntimeId, MemberId), VoterConnection>> {
-        lock(&self.connections)
+        self.connections.lock()
     }
 
     /// Whether a voter lacks the `Confirm` RPC, in which case reads may have to rely on heartbeats.
     pub(super) fn has_unsupported_voter(&self) -> bool {
-        !lock(&self.unsupported).is_empty()
+        !self.unsupported.lock().is_empty()
     }
 
     pub(super) fn count(&self, by_votes: bool) {
@@ -306,10 +310,6 @@ impl VoterConnections {
             by_heartbeats: self.by_heartbeats.load(Ordering::Relaxed),
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -2,13 +2,14 @@
 
 use std::{
     fmt,
-    sync::{Arc, Mutex, PoisonError, atomic::AtomicU64},
+    sync::{Arc, atomic::AtomicU64},
     time::Duration,
 };
 
 use krakend_proto::tls::ReloadableTls;
 use krakend_storage::{DataDirLock, DurationHistogram, SnapshotFiles};
 use openraft::{ServerState, async_runtime::WatchReceiver};
+use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::watch};
 use uuid::Uuid;
 
@@ -111,20 +112,11 @@ impl GroupInner {
         let write_behind = self.write_behind.clone();
         let _ = rt::spawn_blocking(move || write_behind.close()).await;
         self.stop_runtime();
-        drop(
-            self.lock
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .take(),
-        );
+        drop(self.lock.lock().take());
     }
 
     fn stop_runtime(&self) {
-        let runtime = self
-            .runtime
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let runtime = self.runtime.lock().take();
         if let Some(runtime) = runtime {
             runtime.shutdown_background();
         }

@@ -3,7 +3,7 @@
 use std::{
     path::PathBuf,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -11,6 +11,7 @@ use std::{
 
 use krakend_proto::tls::ReloadableTls;
 use krakend_storage::{DiskFaultInjector, DurationHistogram, LogPosition};
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
 use super::{
@@ -199,9 +200,7 @@ impl GroupInner {
         runtime.spawn(disk::run(Arc::downgrade(&inner), config.disk));
         runtime.spawn(known_managers::run(Arc::downgrade(&inner)));
         runtime.spawn(replace::run(Arc::downgrade(&inner), peer_addresses));
-        if let Ok(mut slot) = inner.runtime.lock() {
-            *slot = Some(runtime);
-        }
+        *inner.runtime.lock() = Some(runtime);
         Ok(inner)
     }
 }

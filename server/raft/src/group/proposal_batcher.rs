@@ -1,6 +1,6 @@
 //! Groups waiting proposals into batches, and limits how many batches are in flight.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
 
 /// Batches waiting proposals, with at most `limit` batches in flight. Each batch takes everything that is waiting, so under load
 /// it carries the proposals that arrived during the previous batches.
@@ -34,7 +34,7 @@ impl<T> ProposalBatcher<T> {
 
     /// Queues an item. Returns `true` if the caller must run a new batch.
     pub(super) fn push(&self, item: T) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.waiting.push(item);
         let starts_batch = !state.has_open_batch && state.in_flight < self.limit;
         if starts_batch {
@@ -46,14 +46,14 @@ impl<T> ProposalBatcher<T> {
 
     /// Takes all waiting items, in arrival order, for the batch that has started.
     pub(super) fn take_batch(&self) -> Vec<T> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.has_open_batch = false;
         std::mem::take(&mut state.waiting)
     }
 
     /// Finishes a batch. Returns `true` if waiting items need a new batch, which the caller must then run in the same slot.
     pub(super) fn finish_batch(&self) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let starts_next = !state.has_open_batch && !state.waiting.is_empty();
         if starts_next {
             state.has_open_batch = true;
@@ -65,14 +65,10 @@ impl<T> ProposalBatcher<T> {
 
     /// Ends a failed batch and drops all waiting items.
     pub(super) fn abort_batch(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.in_flight -= 1;
         state.has_open_batch = false;
         state.waiting.clear();
-    }
-
-    fn state(&self) -> MutexGuard<'_, BatcherState<T>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

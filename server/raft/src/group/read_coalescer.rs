@@ -1,10 +1,8 @@
 //! Coalesces concurrent linearizable reads into one request for the read index.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::HashMap, sync::Arc};
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::rt;
@@ -29,7 +27,7 @@ impl<T> Default for PerRuntimeReadCoalescers<T> {
 impl<T> PerRuntimeReadCoalescers<T> {
     /// Returns the coalescer of the caller's runtime.
     pub(super) fn for_current_runtime(&self) -> ReadCoalescer<T> {
-        let mut coalescers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut coalescers = self.0.lock();
         let coalescer = coalescers.entry(rt::current_runtime_id()).or_default();
         ReadCoalescer {
             shared: coalescer.shared.clone(),
@@ -64,10 +62,6 @@ impl<T> CoalescerState<T> {
     }
 }
 
-fn lock<T>(state: &Mutex<CoalescerState<T>>) -> MutexGuard<'_, CoalescerState<T>> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl<T: Clone + Send + 'static> ReadCoalescer<T> {
     /// Returns the response to a request sent after this call began, or `None` if `send_request` panicked. `send_request` must
     /// have its own timeout.
@@ -78,7 +72,7 @@ impl<T: Clone + Send + 'static> ReadCoalescer<T> {
     {
         let (sender, receiver) = oneshot::channel();
         let should_spawn = {
-            let mut state = lock(&self.shared);
+            let mut state = self.shared.lock();
             state.callers.push(sender);
             !std::mem::replace(&mut state.is_in_flight, true)
         };
@@ -101,7 +95,7 @@ where
     impl<T> Drop for ResetOnPanicGuard<'_, T> {
         fn drop(&mut self) {
             if std::thread::panicking() {
-                let mut state = lock(self.0);
+                let mut state = self.0.lock();
                 state.callers.clear();
                 state.is_in_flight = false;
             }
@@ -109,7 +103,7 @@ where
     }
     let _guard = ResetOnPanicGuard(&shared);
     loop {
-        let callers = lock(&shared).take_callers();
+        let callers = shared.lock().take_callers();
         if callers.is_empty() {
             return;
         }
@@ -159,7 +153,7 @@ mod tests {
         }
         // Ten more callers arrive while the first request is in flight.
         let rest: Vec<_> = (0..10).map(|_| call()).collect();
-        while lock(&coalescer.shared).callers.len() < 10 {
+        while coalescer.shared.lock().callers.len() < 10 {
             tokio::task::yield_now().await;
         }
         may_respond.add_permits(2);
@@ -197,7 +191,7 @@ mod tests {
             let (coalescer, send_request) = (coalescer.clone(), send_request.clone());
             async move { coalescer.request(send_request).await }
         });
-        while !lock(&coalescer.shared).is_in_flight {
+        while !coalescer.shared.lock().is_in_flight {
             tokio::task::yield_now().await;
         }
         let remaining = tokio::spawn({

@@ -1,9 +1,8 @@
 //! Tracks the addresses of members that have moved, until the membership is updated.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::types::{GroupMember, ManagerNode, MemberId};
 
@@ -20,7 +19,7 @@ pub(crate) struct AddressBook {
 
 impl AddressBook {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<MemberId, ManagerNode>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     /// Records the address that a member announced. Removes the entry if the membership already has that address.

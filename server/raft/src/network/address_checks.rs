@@ -1,10 +1,8 @@
 //! The results of dialling members at the new addresses that they advertise.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
+
+use parking_lot::Mutex;
 
 use crate::{rt::Instant, types::MemberId};
 
@@ -43,7 +41,7 @@ impl AddressChecks {
         result: Result<(), String>,
         now: Instant,
     ) {
-        let mut checks = self.lock();
+        let mut checks = self.0.lock();
         checks.retain(|_, it| now.saturating_duration_since(it.last) <= EXPIRY);
         let same = checks.get(&id);
         let same = same.filter(|it| it.address == address && it.result.is_ok() == result.is_ok());
@@ -57,11 +55,11 @@ impl AddressChecks {
     }
 
     pub(crate) fn has_passed(&self, id: MemberId) -> bool {
-        self.lock().get(&id).is_some_and(|it| it.result.is_ok())
+        self.0.lock().get(&id).is_some_and(|it| it.result.is_ok())
     }
 
     pub(crate) fn failure(&self, id: MemberId, now: Instant) -> Option<WrongAddress> {
-        let checks = self.lock();
+        let checks = self.0.lock();
         let check = checks.get(&id)?;
         let is_current = now.saturating_duration_since(check.last) <= EXPIRY;
         let failure = WrongAddress {
@@ -71,10 +69,6 @@ impl AddressChecks {
         };
         (is_current && check.last.saturating_duration_since(check.first) >= GRACE_PERIOD)
             .then_some(failure)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<MemberId, AddressCheck>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,14 +2,12 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
 };
 
 use krakend_domain::ManagerCapacity;
 use krakend_proto::manager::Reply;
+use parking_lot::Mutex;
 
 use crate::types::MemberId;
 
@@ -42,7 +40,7 @@ impl CapacityTracker {
     }
 
     pub(crate) fn of_peer(&self, id: MemberId) -> Option<ManagerCapacity> {
-        self.peers().get(&id).copied()
+        self.peers.lock().get(&id).copied()
     }
 
     /// Records the capacity in a peer's response. Releases before 0.3 report none.
@@ -50,16 +48,12 @@ impl CapacityTracker {
         let Some(capacity) = known_capacity(reply.memory_bytes, reply.disk_bytes) else {
             return;
         };
-        let mut peers = self.peers();
+        let mut peers = self.peers.lock();
         if peers.len() >= MAX_PEERS && !peers.contains_key(&from) {
             // Most are former members. The others respond again within a heartbeat.
             peers.clear();
         }
         peers.insert(from, capacity);
-    }
-
-    fn peers(&self) -> MutexGuard<'_, BTreeMap<MemberId, ManagerCapacity>> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

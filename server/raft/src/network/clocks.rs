@@ -2,11 +2,12 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
 use krakend_domain::{ClockVerdict, check_clock_skew};
+use parking_lot::Mutex;
 
 use crate::{rt::Instant, types::MemberId};
 
@@ -81,19 +82,15 @@ impl PeerClocks {
             round_trip,
             at: Instant::now(),
         };
-        let mut readings = self.readings();
+        let mut readings = self.readings.lock();
         if readings.len() < MAX_READINGS || readings.contains_key(&from) {
             readings.insert(from, reading);
         }
     }
 
-    fn readings(&self) -> std::sync::MutexGuard<'_, BTreeMap<MemberId, ClockSample>> {
-        self.readings.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the readings that have not expired.
     pub(crate) fn fresh_readings(&self) -> BTreeMap<MemberId, ClockSample> {
-        let mut readings = self.readings();
+        let mut readings = self.readings.lock();
         readings.retain(|_, reading| reading.at.elapsed() <= MAX_READING_AGE);
         readings.clone()
     }
@@ -105,7 +102,7 @@ impl PeerClocks {
         me: MemberId,
         voters: &BTreeSet<MemberId>,
     ) -> ClockVerdict {
-        let readings = self.readings();
+        let readings = self.readings.lock();
         let others: Vec<i64> = readings
             .iter()
             .filter(|(id, reading)| {

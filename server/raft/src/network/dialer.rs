@@ -3,7 +3,7 @@
 use std::{
     io,
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -12,6 +12,7 @@ use krakend_proto::{
     join::SERVER_NAME,
     tls::{self, ReloadableTls},
 };
+use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
@@ -120,10 +121,7 @@ impl PeerDialer {
         let reason = format!(
             "the manager at {address} does not hold any group secret that this manager holds ({error}): it belongs to another group, or the group's secret was rotated while this manager was away; then put the group's present secret into this manager's secret file, `krakend-cluster-manager secret status` on another manager names it"
         );
-        let mut last_warning = self
-            .last_warning
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut last_warning = self.last_warning.lock();
         if last_warning.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             *last_warning = Some(Instant::now());
             tracing::warn!("{reason}");

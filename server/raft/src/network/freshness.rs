@@ -1,7 +1,8 @@
 //! Tracks how stale a follower's state is.
 
+use parking_lot::Mutex;
+
 use crate::rt::Instant;
-use std::sync::{Mutex, PoisonError};
 
 /// Tracks when a follower's state last included everything that its leader had committed.
 ///
@@ -31,10 +32,7 @@ impl FreshnessTracker {
 
     /// Records that the leader reported commit index `committed` at time `at`. `applied` is the local applied index.
     pub(crate) fn record_contact(&self, committed: u64, at: Instant, applied: u64) {
-        let mut timestamps = self
-            .timestamps
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut timestamps = self.timestamps.lock();
         timestamps.last_contact = timestamps.last_contact.max(Some(at));
         timestamps.resolve_pending(applied);
         if committed <= applied {
@@ -48,10 +46,7 @@ impl FreshnessTracker {
     /// Returns the latest time as of which the state is known to be complete; `None` if it has not caught up with any leader
     /// since startup.
     pub(crate) fn up_to_date_at(&self, applied: u64) -> Option<Instant> {
-        let mut timestamps = self
-            .timestamps
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut timestamps = self.timestamps.lock();
         timestamps.resolve_pending(applied);
         timestamps.up_to_date_at
     }
@@ -60,10 +55,7 @@ impl FreshnessTracker {
 impl FreshnessTracker {
     /// Returns when a live leader last made contact.
     pub(crate) fn last_contact(&self) -> Option<Instant> {
-        self.timestamps
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .last_contact
+        self.timestamps.lock().last_contact
     }
 }
 

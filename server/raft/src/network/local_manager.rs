@@ -4,13 +4,14 @@ use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
 };
 
 use krakend_proto::manager::{Handshake, Reply};
 use krakend_storage::{IdentityError, ManagerIdentity};
+use parking_lot::{Mutex, MutexGuard};
 use tonic::Status;
 use uuid::Uuid;
 
@@ -106,7 +107,7 @@ impl LocalManager {
     }
 
     fn lock(&self) -> MutexGuard<'_, ManagerIdentity> {
-        self.identity.lock().unwrap_or_else(PoisonError::into_inner)
+        self.identity.lock()
     }
 
     pub(crate) fn identity(&self) -> ManagerIdentity {
@@ -168,16 +169,10 @@ impl LocalManager {
         level: u32,
         field: fn(&mut ReportedFeatureLevel) -> &mut Option<u32>,
     ) {
-        let mut supported = self.peer_levels();
+        let mut supported = self.supported.lock();
         if level > 0 && (supported.len() < MAX_PEERS || supported.contains_key(&from)) {
             *field(supported.entry(from).or_default()) = Some(level);
         }
-    }
-
-    fn peer_levels(&self) -> MutexGuard<'_, BTreeMap<MemberId, ReportedFeatureLevel>> {
-        self.supported
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records that the leader was alive at `at`, with commit index `committed`.
@@ -335,7 +330,7 @@ impl LocalManager {
 
     /// Returns the supported feature level of this manager and of every peer seen since startup.
     pub(crate) fn supported(&self) -> BTreeMap<MemberId, u32> {
-        let reported = self.peer_levels().clone().into_iter();
+        let reported = self.supported.lock().clone().into_iter();
         let mut supported: BTreeMap<_, _> = reported
             .filter_map(|(id, it)| Some((id, it.level()?)))
             .collect();

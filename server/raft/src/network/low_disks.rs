@@ -2,11 +2,10 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
 };
+
+use parking_lot::Mutex;
 
 use crate::types::MemberId;
 
@@ -31,7 +30,7 @@ impl LowDiskTracker {
 
     /// Records the flag in a peer's response. Older versions never report a low disk.
     pub(crate) fn record_response(&self, from: MemberId, is_low: bool) {
-        let mut low = self.low();
+        let mut low = self.low.lock();
         if !is_low {
             low.remove(&from);
         } else if low.len() < MAX_PEERS {
@@ -41,11 +40,7 @@ impl LowDiskTracker {
 
     /// Whether any manager, including this one, is low on disk space.
     pub(crate) fn is_any_low(&self) -> bool {
-        self.own_low() || !self.low().is_empty()
-    }
-
-    fn low(&self) -> MutexGuard<'_, BTreeSet<MemberId>> {
-        self.low.lock().unwrap_or_else(PoisonError::into_inner)
+        self.own_low() || !self.low.lock().is_empty()
     }
 
     /// Returns the voters that are low on disk space, if the remaining voters are not a majority. A quorum would then soon be
@@ -55,7 +50,7 @@ impl LowDiskTracker {
         voters: &BTreeSet<MemberId>,
         me: MemberId,
     ) -> Option<Vec<MemberId>> {
-        let low = self.low();
+        let low = self.low.lock();
         let is_low = |id: &&MemberId| {
             if **id == me {
                 self.own_low()

@@ -1,10 +1,8 @@
 //! Throttles the log lines about rejected requests between managers.
 
-use std::{
-    collections::VecDeque,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::VecDeque, time::Duration};
+
+use parking_lot::Mutex;
 
 use crate::rt::Instant;
 
@@ -20,7 +18,7 @@ pub(crate) struct RejectionLogThrottle(Mutex<VecDeque<(String, Instant)>>);
 impl RejectionLogThrottle {
     /// Whether to log this rejection. Each reason is logged at most once a minute.
     pub(super) fn should_log(&self, reason: &str, now: Instant) -> bool {
-        let mut logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.0.lock();
         logged.retain(|(_, at)| now.saturating_duration_since(*at) < LOG_INTERVAL);
         if logged.iter().any(|(known, _)| known == reason) {
             return false;
@@ -50,6 +48,6 @@ mod tests {
         for number in 0..1_000 {
             throttle.should_log(&number.to_string(), start);
         }
-        assert_eq!(throttle.0.lock().unwrap().len(), MAX_REASONS);
+        assert_eq!(throttle.0.lock().len(), MAX_REASONS);
     }
 }

@@ -1,12 +1,10 @@
 //! Tracks which group secrets each manager uses and holds.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError, RwLock},
-};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use krakend_domain::SecretId;
+use parking_lot::{Mutex, RwLock};
 
 use crate::types::MemberId;
 
@@ -31,29 +29,22 @@ pub(crate) struct ReportedSecrets {
 impl PeerSecretTracker {
     /// Returns the encoded report that this manager includes in its responses.
     pub(crate) fn own(&self) -> Bytes {
-        self.own
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.own.read().clone()
     }
 
     pub(crate) fn set(&self, report: &ReportedSecrets) {
         let ids = std::iter::once(&report.uses).chain(&report.holds);
         let bytes: Vec<u8> = ids.flat_map(|id| id.0).collect();
-        *self.own.write().unwrap_or_else(PoisonError::into_inner) = bytes.into();
+        *self.own.write() = bytes.into();
     }
 
     /// Records the report in a peer's response. Older versions send an empty one.
     pub(crate) fn record_response(&self, from: MemberId, report: &Bytes) {
-        let mut peers = self.peers();
+        let mut peers = self.peers.lock();
         let known = peers.get(&from);
         if known != Some(report) && (known.is_some() || peers.len() < MAX_PEERS) {
             peers.insert(from, report.clone());
         }
-    }
-
-    fn peers(&self) -> MutexGuard<'_, BTreeMap<MemberId, Bytes>> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the latest report of manager `id`. `me` is this manager.
@@ -61,7 +52,7 @@ impl PeerSecretTracker {
         let report = if id == me {
             self.own()
         } else {
-            self.peers().get(&id).cloned()?
+            self.peers.lock().get(&id).cloned()?
         };
         decode(&report)
     }

@@ -1,14 +1,11 @@
 //! The server side of the gRPC protocol between managers.
 
-use std::{
-    collections::VecDeque,
-    fmt,
-    sync::{Arc, Mutex},
-};
+use std::{collections::VecDeque, fmt, sync::Arc};
 
 use futures::stream::BoxStream;
 use krakend_proto::manager::{Envelope, Handshake, Reply, manager_peer_server::ManagerPeer};
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
+use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::mpsc;
 use tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream};
@@ -120,10 +117,7 @@ impl PeerService {
 
     /// Records the commit index and arrival time of the oldest pending append, which has just succeeded.
     fn record_leader_contact(&self, pending: &InFlightAppends) {
-        let oldest = pending
-            .lock()
-            .ok()
-            .and_then(|mut pending| pending.pop_front());
+        let oldest = pending.lock().pop_front();
         if let Some((committed, at)) = oldest {
             self.inner.local.record_leader_contact(committed, at);
         }
@@ -422,11 +416,10 @@ fn decode_appends(
                     tracing::debug!(reason = status.message(), "an append stream ended");
                 })
                 .ok()?;
-            if let Ok(mut pending) = pending.lock() {
-                pending.push_back(leader_contact(&request));
-                if pending.len() > MAX_PENDING_COMMITS {
-                    pending.pop_front();
-                }
+            let mut pending = pending.lock();
+            pending.push_back(leader_contact(&request));
+            if pending.len() > MAX_PENDING_COMMITS {
+                pending.pop_front();
             }
             Some(request)
         })

@@ -1,10 +1,8 @@
 //! Tracks which peers do not respond and why, for status reports.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
+
+use parking_lot::Mutex;
 
 use crate::{rt::Instant, types::MemberId};
 
@@ -29,7 +27,7 @@ struct UnresponsivePeriod {
 impl UnresponsivePeers {
     /// Records the start of a call to `peer`.
     pub(super) fn record_request(&self, peer: MemberId, now: Instant) {
-        let mut calls = self.lock();
+        let mut calls = self.0.lock();
         let calls = calls.entry(peer).or_insert(UnresponsivePeriod {
             first: now,
             last: now,
@@ -40,28 +38,24 @@ impl UnresponsivePeers {
 
     /// Records the error with which the latest call failed.
     pub(super) fn record_failure(&self, peer: MemberId, reason: &str) {
-        if let Some(calls) = self.lock().get_mut(&peer) {
+        if let Some(calls) = self.0.lock().get_mut(&peer) {
             calls.reason = Some(reason.to_owned());
         }
     }
 
     pub(super) fn record_response(&self, from: MemberId) {
-        self.lock().remove(&from);
+        self.0.lock().remove(&from);
     }
 
     /// Returns a message for operators on why `peer` does not respond. Returns `None` if it does respond, or was not called
     /// recently.
     pub(crate) fn reason(&self, peer: MemberId, now: Instant) -> Option<String> {
-        let calls = self.lock();
+        let calls = self.0.lock();
         let calls = calls.get(&peer).filter(|it| {
             now.saturating_duration_since(it.first) >= GRACE_PERIOD
                 && now.saturating_duration_since(it.last) <= EXPIRY
         })?;
         Some(calls.reason.clone().unwrap_or_else(|| "no answer".into()))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<MemberId, UnresponsivePeriod>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,13 +1,9 @@
 //! A simulated disk. Fsynced writes are durable, and later writes may be lost in a power failure.
 
-use std::{
-    collections::BTreeMap,
-    io,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use krakend_storage::{LogPosition, LogRecord, LogSummary, VoteRecord};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{SeededRng, world::world};
@@ -86,13 +82,9 @@ impl SimulatedDisk {
         disk
     }
 
-    fn lock(&self) -> MutexGuard<'_, DiskState> {
-        self.content.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// On a slow disk, an fsync takes a large fraction of an election timeout.
     pub(super) fn set_speed(&self, slow: bool) {
-        self.lock().sync_us = if slow {
+        self.content.lock().sync_us = if slow {
             (20_000, 400_000)
         } else {
             (100, 4_000)
@@ -101,18 +93,18 @@ impl SimulatedDisk {
 
     /// Makes the next fsync take `duration`, which also delays all later ones.
     pub(super) fn stall(&self, duration: Duration) {
-        self.lock().stall = Some(duration);
+        self.content.lock().stall = Some(duration);
     }
 
     /// Erases the whole disk.
     pub(super) fn wipe(&self) {
-        *self.lock() = DiskState::default();
+        *self.content.lock() = DiskState::default();
         self.set_speed(false);
     }
 
     /// Writes a change, and calls `on_synced` once it is fsynced.
     pub(super) fn write(&self, change: LogChange, on_synced: Option<FsyncCallback>) {
-        let mut content = self.lock();
+        let mut content = self.content.lock();
         content.visible.apply(&change);
         content.unsynced.push(change);
         content.callbacks.extend(on_synced);
@@ -125,7 +117,7 @@ impl SimulatedDisk {
         loop {
             self.dirty.notified().await;
             let (covered, on_synced, (min_us, max_us)) = {
-                let mut content = self.lock();
+                let mut content = self.content.lock();
                 let on_synced = std::mem::take(&mut content.callbacks);
                 (content.unsynced.len(), on_synced, content.sync_us)
             };
@@ -133,10 +125,10 @@ impl SimulatedDisk {
                 continue;
             }
             let latency: Duration = world().random(|random| random.micros(min_us..max_us));
-            let stall = self.lock().stall.take();
+            let stall = self.content.lock().stall.take();
             world().sleep(stall.unwrap_or(latency)).await;
             {
-                let mut content = self.lock();
+                let mut content = self.content.lock();
                 let changes: Vec<LogChange> = content.unsynced.drain(..covered).collect();
                 for change in &changes {
                     content.durable.apply(change);
@@ -151,7 +143,7 @@ impl SimulatedDisk {
     /// Simulates a crash and returns the number of lost writes. All writes survive a process kill. After a power loss, the
     /// fsynced writes and a random prefix of the others survive.
     pub(super) fn crash(&self, is_power_loss: bool, random: &mut SeededRng) -> usize {
-        let mut content = self.lock();
+        let mut content = self.content.lock();
         let unsynced = std::mem::take(&mut content.unsynced);
         content.callbacks.clear();
         let surviving = if is_power_loss {
@@ -171,7 +163,7 @@ impl SimulatedDisk {
 
     /// Simulates a power loss that drops the last `count` log entries but preserves the applied state.
     pub(super) fn lose_entries(&self, state: AppliedState, count: usize) {
-        let mut content = self.lock();
+        let mut content = self.content.lock();
         content.state = Some(state);
         for _ in 0..count {
             content.durable.entries.pop_last();
@@ -180,18 +172,18 @@ impl SimulatedDisk {
     }
 
     pub(super) fn store_state(&self, state: AppliedState) {
-        self.lock().state = Some(state);
+        self.content.lock().state = Some(state);
     }
 
     pub(super) fn state(&self) -> AppliedState {
-        let state = self.lock().state.clone();
+        let state = self.content.lock().state.clone();
         let mut state = state.unwrap_or_default();
         state.unwritten = Default::default();
         state
     }
 
     pub(super) fn read(&self, from: u64, to: u64, max_bytes: usize) -> Vec<LogRecord> {
-        let content = self.lock();
+        let content = self.content.lock();
         let mut bytes = 0;
         let all = content.visible.entries.range(from..to.max(from));
         let read = all.take_while(|(_, record)| {
@@ -203,7 +195,7 @@ impl SimulatedDisk {
     }
 
     pub(super) fn summary(&self) -> LogSummary {
-        let files = &self.lock().visible;
+        let files = &self.content.lock().visible;
         let last = files.entries.last_key_value();
         LogSummary {
             last: last.map(|(_, it)| it.position).or(files.purged),

@@ -4,11 +4,12 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 use krakend_domain::{Digest, FleetName, VersionRecord};
 use openraft::EntryPayload;
+use parking_lot::{Mutex, MutexGuard};
 use uuid::Uuid;
 
 use super::world::world;
@@ -142,7 +143,7 @@ impl ObservedHistory {
 
 impl InvariantChecker {
     fn lock(&self) -> MutexGuard<'_, ObservedHistory> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn record_applied(

@@ -3,7 +3,7 @@
 use std::{
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicI64, Ordering},
     },
     time::Duration,
@@ -12,6 +12,7 @@ use std::{
 use krakend_domain::{Command, Digest, TokenRecord, TokenRole};
 use krakend_storage::{DiskSpace, ManagerIdentity, SnapshotFiles};
 use openraft::async_runtime::WatchReceiver;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
@@ -109,24 +110,17 @@ impl SimulatedMachine {
     }
 
     pub(super) fn id(&self) -> Uuid {
-        *self.0.id.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn process(&self) -> std::sync::MutexGuard<'_, ManagerProcess> {
-        self.0
-            .process
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        *self.0.id.lock()
     }
 
     /// Returns the running manager's process id and handle, once it has opened its data.
     pub(super) fn group(&self) -> Option<(ProcessId, GroupHandle)> {
-        let process = self.process();
+        let process = self.0.process.lock();
         process.process_id.zip(process.group.clone())
     }
 
     pub(super) fn process_id(&self) -> Option<ProcessId> {
-        self.process().process_id
+        self.0.process.lock().process_id
     }
 
     /// Runs `work` in the manager's process. Returns `None` if the manager has not started yet, crashes, or exceeds `timeout`.
@@ -153,11 +147,7 @@ impl SimulatedMachine {
 
     /// Sets the Raft timers, which take effect at the next start.
     pub(super) fn set_timers(&self, timers: RaftTimers) {
-        *self.timers() = timers;
-    }
-
-    fn timers(&self) -> std::sync::MutexGuard<'_, RaftTimers> {
-        self.0.timers.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.timers.lock() = timers;
     }
 
     pub(super) fn set_clock(&self, ahead_ms: i64) {
@@ -179,7 +169,7 @@ impl SimulatedMachine {
             return;
         }
         let process_id = world.new_process();
-        self.process().process_id = Some(process_id);
+        self.0.process.lock().process_id = Some(process_id);
         world.net().register_process(process_id, self.machine_id());
         world.net().set_powered_off(self.machine_id(), false);
         world.record("start", &[self.machine_id(), process_id.0]);
@@ -190,7 +180,7 @@ impl SimulatedMachine {
     /// Kills the manager's process. A power loss may also lose writes that were not fsynced.
     pub(super) fn crash(&self, is_power_loss: bool) {
         let world = world();
-        let ManagerProcess { process_id, group } = std::mem::take(&mut *self.process());
+        let ManagerProcess { process_id, group } = std::mem::take(&mut *self.0.process.lock());
         let Some(process_id) = process_id else { return };
         world
             .net()
@@ -213,7 +203,7 @@ impl SimulatedMachine {
         self.0.disk.wipe();
         std::fs::remove_dir_all(&self.0.dir).expect("a directory");
         let id = create_data_dir(&self.0.dir);
-        *self.0.id.lock().unwrap_or_else(PoisonError::into_inner) = id;
+        *self.0.id.lock() = id;
     }
 
     /// Kills the process and drops the last `count` log entries, but preserves the applied state on disk.
@@ -252,7 +242,7 @@ impl SimulatedMachine {
             self.machine_id(),
             Some((process_id, service)),
         );
-        self.process().group = Some(group.clone());
+        self.0.process.lock().group = Some(group.clone());
         world.spawn(process_id, watch_leader(world.clone(), group.clone()));
         world.spawn(
             process_id,
@@ -298,7 +288,7 @@ impl SimulatedMachine {
     fn config(&self) -> GroupConfig {
         let mut config = GroupConfig::new(self.0.dir.clone(), node(self.machine_id()));
         config.peers = self.0.peers.clone();
-        config.timers = *self.timers();
+        config.timers = *self.0.timers.lock();
         config.snapshots = SnapshotSettings {
             threshold_bytes: 4 * 1024,
             interval: Duration::from_secs(3),

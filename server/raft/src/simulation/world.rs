@@ -9,10 +9,12 @@ use std::{
     future::Future,
     panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     task::{Context, Poll, Wake, Waker},
     time::{Duration, Instant},
 };
+
+use parking_lot::Mutex;
 
 use super::{EventTrace, SeededRng, invariants::InvariantChecker, network::SimulatedNetwork};
 
@@ -86,12 +88,8 @@ struct TaskWaker {
 
 impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
-        lock(&self.ready).insert(self.id);
+        self.ready.lock().insert(self.id);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl SimulatedWorld {
@@ -125,10 +123,10 @@ impl SimulatedWorld {
         if world.has_task(main) && world.failure().is_none() {
             world.fail("nothing can run any more, and nothing is waited for".into());
         }
-        let tasks = std::mem::take(&mut lock(&world.state).tasks);
+        let tasks = std::mem::take(&mut world.state.lock().tasks);
         drop(tasks);
         CURRENT.set(None);
-        let mut state = lock(&world.state);
+        let mut state = world.state.lock();
         let trace = std::mem::take(&mut state.trace);
         let result = state.failure.take().map_or(Ok(()), Err);
         state.timers.clear();
@@ -144,7 +142,7 @@ impl SimulatedWorld {
         }
         for id in batch {
             self.poll(id);
-            if lock(&self.state).failure.is_some() {
+            if self.state.lock().failure.is_some() {
                 return true;
             }
         }
@@ -152,14 +150,14 @@ impl SimulatedWorld {
     }
 
     fn batch(&self) -> Vec<TaskId> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.rounds += 1;
         if state.rounds > MAX_ROUNDS {
             let message = format!("something runs for ever at {:?}", state.now);
             state.failure.get_or_insert(message);
             return Vec::new();
         }
-        let mut ready = lock(&self.ready);
+        let mut ready = self.ready.lock();
         ready.retain(|id| state.tasks.contains_key(id));
         let is_runnable = |id: &TaskId| !state.paused.contains(&state.tasks[id].process);
         let mut batch: Vec<TaskId> = ready.iter().copied().filter(is_runnable).collect();
@@ -172,7 +170,7 @@ impl SimulatedWorld {
 
     fn poll(&self, id: TaskId) {
         let (mut future, waker) = {
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             let Some(task) = state.tasks.get_mut(&id) else {
                 return;
             };
@@ -187,7 +185,7 @@ impl SimulatedWorld {
         };
         let mut context = Context::from_waker(&waker);
         let polled = catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(&mut context)));
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.current_process = HARNESS;
         let finished = match polled {
             Ok(Poll::Pending) => {
@@ -216,7 +214,7 @@ impl SimulatedWorld {
 
     fn advance_time(&self) -> bool {
         let due: Vec<Waker> = {
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             let Some((&(next, _), _)) = state.timers.first_key_value() else {
                 return false;
             };
@@ -232,7 +230,7 @@ impl SimulatedWorld {
     }
 
     fn has_task(&self, id: TaskId) -> bool {
-        lock(&self.state).tasks.contains_key(&id)
+        self.state.lock().tasks.contains_key(&id)
     }
 
     /// Spawns a task in `process`, unless that process has been killed.
@@ -242,7 +240,7 @@ impl SimulatedWorld {
         future: impl Future<Output = ()> + Send + 'static,
     ) -> TaskId {
         let future: TaskFuture = Box::pin(future);
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.last_id += 1;
         let id = state.last_id;
         if state.killed.contains(&process) {
@@ -260,14 +258,14 @@ impl SimulatedWorld {
             future: Some(future),
         };
         state.tasks.insert(id, task);
-        lock(&self.ready).insert(id);
+        self.ready.lock().insert(id);
         id
     }
 
     /// Kills a process immediately. None of its tasks ever runs again.
     pub(super) fn kill(&self, process: ProcessId) {
         let removed: Vec<SimulatedTask> = {
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             state.killed.insert(process);
             state.paused.remove(&process);
             let ids: Vec<TaskId> = state
@@ -283,7 +281,7 @@ impl SimulatedWorld {
 
     /// Pauses or resumes a process.
     pub(super) fn pause(&self, process: ProcessId, paused: bool) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if paused {
             state.paused.insert(process);
         } else {
@@ -293,11 +291,11 @@ impl SimulatedWorld {
 
     /// Returns the process whose task is being polled.
     pub(super) fn current_process(&self) -> ProcessId {
-        lock(&self.state).current_process
+        self.state.lock().current_process
     }
 
     pub(super) fn new_process(&self) -> ProcessId {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.last_id += 1;
         ProcessId(state.last_id)
     }
@@ -312,7 +310,7 @@ impl SimulatedWorld {
 
     /// Time since the simulation began.
     pub(super) fn elapsed(&self) -> Duration {
-        lock(&self.state).now
+        self.state.lock().now
     }
 
     pub(crate) fn now(&self) -> Instant {
@@ -320,27 +318,27 @@ impl SimulatedWorld {
     }
 
     pub(crate) fn random<T>(&self, draw: impl FnOnce(&mut SeededRng) -> T) -> T {
-        draw(&mut lock(&self.state).random)
+        draw(&mut self.state.lock().random)
     }
 
     pub(super) fn record(&self, event: &str, numbers: &[u64]) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let now = state.now;
         state.trace.record(event, numbers);
         state.trace.log(now, event, numbers);
     }
 
     pub(super) fn fail(&self, reason: String) {
-        lock(&self.state).failure.get_or_insert(reason);
+        self.state.lock().failure.get_or_insert(reason);
     }
 
     fn failure(&self) -> Option<String> {
-        lock(&self.state).failure.clone()
+        self.state.lock().failure.clone()
     }
 
     /// Sets a timer that wakes `waker` at `at`. Returns the key for [`Self::cancel`].
     fn wake_at(&self, at: Duration, waker: Waker) -> (Duration, u64) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.last_id += 1;
         let key = (at, state.last_id);
         state.timers.insert(key, waker);
@@ -348,7 +346,7 @@ impl SimulatedWorld {
     }
 
     fn cancel(&self, key: (Duration, u64)) {
-        let removed = lock(&self.state).timers.remove(&key);
+        let removed = self.state.lock().timers.remove(&key);
         drop(removed);
     }
 

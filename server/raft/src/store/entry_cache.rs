@@ -1,11 +1,9 @@
 //! An in-memory cache of the newest log entries.
 
-use std::{
-    collections::VecDeque,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::VecDeque, sync::Arc};
 
 use openraft::EntryPayload;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::types::{LogId, RaftEntry};
 
@@ -65,7 +63,7 @@ impl CachedEntries {
 
 impl LogEntryCache {
     fn entries(&self) -> MutexGuard<'_, CachedEntries> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock()
     }
 
     pub(crate) fn append(&self, appended: &[RaftEntry]) {

@@ -1,6 +1,6 @@
 //! Passes the errors of background writes to the task that raises alarms.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
 
 /// The error of a failed background write, retained until a retry succeeds. Writers record it here instead of raising an alarm,
 /// because some of them start before the alarms exist.
@@ -9,18 +9,14 @@ pub(crate) struct LastWriteError(Mutex<Option<String>>);
 
 impl LastWriteError {
     pub(crate) fn set(&self, reason: String) {
-        *self.lock() = Some(reason);
+        *self.0.lock() = Some(reason);
     }
 
     pub(crate) fn clear(&self) {
-        *self.lock() = None;
+        *self.0.lock() = None;
     }
 
     pub(crate) fn reason(&self) -> Option<String> {
-        self.lock().clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().clone()
     }
 }

@@ -1,6 +1,8 @@
 //! Exposes this manager's latest vote outside the Raft core, for confirming leadership.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::types::{MemberId, Vote};
 
@@ -11,7 +13,7 @@ pub(crate) struct LatestVote(Arc<Mutex<Option<Vote>>>);
 
 impl LatestVote {
     fn lock(&self) -> MutexGuard<'_, Option<Vote>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Records a vote. Must be called before the vote is saved or sent.

@@ -1,8 +1,9 @@
 //! The in-memory applied state, and the channels that announce its changes.
 
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, atomic::AtomicBool};
+use std::sync::{Arc, atomic::AtomicBool};
 
 use krakend_domain::{ClusterEvent, ClusterState, RecordKey};
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::{broadcast, watch};
 
 use super::{LastWriteError, StateHashCache, dirty_keys::DirtyKeys};
@@ -87,11 +88,11 @@ impl SharedAppliedState {
     }
 
     pub(crate) fn read(&self) -> RwLockReadGuard<'_, AppliedState> {
-        self.current.read().unwrap_or_else(PoisonError::into_inner)
+        self.current.read()
     }
 
     pub(crate) fn write(&self) -> RwLockWriteGuard<'_, AppliedState> {
-        self.current.write().unwrap_or_else(PoisonError::into_inner)
+        self.current.write()
     }
 
     pub(crate) fn publish_applied(&self, index: u64) {

@@ -1,11 +1,9 @@
 //! Computes and caches state hashes for the divergence check.
 
-use std::{
-    collections::VecDeque,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::VecDeque, sync::Arc};
 
 use krakend_domain::ClusterState;
+use parking_lot::{Mutex, MutexGuard};
 use sha2::{Digest as _, Sha256};
 
 use crate::rt;
@@ -63,7 +61,7 @@ impl StateHashCache {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashCacheState> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cache.lock()
     }
 }
 

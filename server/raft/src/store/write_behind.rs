@@ -4,7 +4,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     path::Path,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
         mpsc::{Receiver, SyncSender, sync_channel},
     },
@@ -14,6 +14,7 @@ use std::{
 
 use krakend_domain::{BUDGET_LEVEL, ClusterState, RecordKey};
 use krakend_storage::{LoadedRecord, StateStore, StateStoreError};
+use parking_lot::Mutex;
 
 use super::{
     SharedAppliedState,
@@ -108,11 +109,7 @@ impl WriteBehind {
     /// Writes the remaining changes and blocks until the thread has exited.
     pub(crate) fn close(&self) {
         self.pacer.close();
-        let thread = self
-            .thread
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let thread = self.thread.lock().take();
         if let Some(thread) = thread
             && thread.join().is_err()
         {

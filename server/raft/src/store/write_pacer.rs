@@ -3,10 +3,9 @@
 //! Every sample changes the same few large windows, so writing them promptly would write them thousands of times a day. The log
 //! has the samples anyway, and a delay only lengthens the replay after a crash.
 
-use std::{
-    sync::{Condvar, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// Changes are collected into one batch for at least this long, or for [`BATCH_DELAY_FACTOR`] times the last batch's write time
 /// if that is longer. Under load, most records then change several times per write, and writing takes a fixed share of the
@@ -72,7 +71,7 @@ struct PacerState {
 
 impl WritePacer {
     fn state(&self) -> MutexGuard<'_, PacerState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(super) fn record_applied(&self, bytes: u64) {
@@ -100,21 +99,15 @@ impl WritePacer {
 
     /// Waits for a change, and then for `delay` so that more can accumulate. Returns `true` if the pacer was closed.
     pub(super) fn wait(&self, delay: BatchDelay) -> bool {
+        let mut state = self.state();
         let is_idle = |state: &mut PacerState| !state.is_dirty && !state.is_closed;
-        let state = self.condvar.wait_while(self.state(), is_idle);
-        let state = state.unwrap_or_else(PoisonError::into_inner);
-
+        self.condvar.wait_while(&mut state, is_idle);
         let is_open = |state: &mut PacerState| !state.is_closed;
-        let waited = self
-            .condvar
-            .wait_timeout_while(state, delay.minimum, is_open);
-        let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
-
+        self.condvar
+            .wait_while_for(&mut state, is_open, delay.minimum);
         let can_wait = |state: &mut PacerState| !state.is_closed && !state.is_urgent;
-        let waited = self
-            .condvar
-            .wait_timeout_while(state, delay.optional, can_wait);
-        let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        self.condvar
+            .wait_while_for(&mut state, can_wait, delay.optional);
 
         *state = PacerState {
             is_closed: state.is_closed,

@@ -1,6 +1,8 @@
 //! Shares the open log between the log thread, appending callers and the engine's thread.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{
     LogPosition, LogRecord,
@@ -36,21 +38,7 @@ impl SharedRaftLog {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Option<LogWriter>> {
-        self.log.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn try_lock(&self) -> Option<MutexGuard<'_, Option<LogWriter>>> {
-        match self.log.try_lock() {
-            Ok(log) => Some(log),
-            Err(TryLockError::Poisoned(log)) => Some(log.into_inner()),
-            Err(TryLockError::WouldBlock) => None,
-        }
-    }
-
-    fn sync_outcome(&self) -> MutexGuard<'_, Option<FsyncOutcome>> {
-        self.sync_outcome
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.log.lock()
     }
 
     /// Appends on the caller's thread. Returns `done` as the error if the log is in use or needs a new file.
@@ -62,7 +50,7 @@ impl SharedRaftLog {
         if self.stalls.has_queued() {
             return Err(done);
         }
-        let Some(mut guard) = self.try_lock() else {
+        let Some(mut guard) = self.log.try_lock() else {
             return Err(done);
         };
         let Some(log) = guard.as_mut().filter(|it| it.has_room(records)) else {
@@ -77,35 +65,29 @@ impl SharedRaftLog {
 
     /// Buffers the committed position until the next write.
     pub(super) fn set_committed(&self, committed: LogPosition) {
-        *self.committed() = Some(committed);
+        *self.committed.lock() = Some(committed);
     }
 
     /// Takes the committed position, if it was set since the last call.
     pub(super) fn take_committed(&self) -> Option<LogPosition> {
-        self.committed().take()
-    }
-
-    fn committed(&self) -> MutexGuard<'_, Option<LogPosition>> {
-        self.committed
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.committed.lock().take()
     }
 
     /// Takes the outcome of the last fsync, if it has not been processed yet.
     pub(super) fn take_sync_outcome(&self) -> Option<FsyncOutcome> {
-        self.sync_outcome().take()
+        self.sync_outcome.lock().take()
     }
 
     /// Reports the outcome of an fsync. Called on the engine's thread.
     pub(super) fn report_sync(&self, sync_outcome: FsyncOutcome) {
-        *self.sync_outcome() = Some(sync_outcome);
+        *self.sync_outcome.lock() = Some(sync_outcome);
         self.drive_sync();
     }
 
     /// Processes a completed fsync. If another thread holds the log's lock, that thread processes it before returning.
     pub(super) fn drive_sync(&self) {
-        while self.sync_outcome().is_some() {
-            let Some(mut guard) = self.try_lock() else {
+        while self.sync_outcome.lock().is_some() {
+            let Some(mut guard) = self.log.try_lock() else {
                 return;
             };
             let Some(log) = guard.as_mut() else { return };

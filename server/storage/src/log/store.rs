@@ -1,13 +1,8 @@
 //! The public, asynchronous interface of the Raft log.
 
-use std::{
-    fs, io,
-    path::Path,
-    sync::{Arc, Mutex},
-    thread::JoinHandle,
-    time::Duration,
-};
+use std::{fs, io, path::Path, sync::Arc, thread::JoinHandle, time::Duration};
 
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
@@ -160,11 +155,7 @@ impl LogStore {
     pub async fn close(&self) {
         let stopped = self.call(|done| LogCommand::Stop { done }).await;
         if stopped.is_ok() {
-            let thread = self
-                .thread
-                .lock()
-                .unwrap_or_else(|poisoned| poisoned.into_inner())
-                .take();
+            let thread = self.thread.lock().take();
             if let Some(thread) = thread {
                 // The thread has already replied, and only has to close its files.
                 let _ = tokio::task::spawn_blocking(move || thread.join()).await;

@@ -3,10 +3,11 @@
 use std::{
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::{Duration, Instant},
 };
 
+use parking_lot::Mutex;
 use raft_log::{api::raft_log_writer::RaftLogWriter, codeq::Span, types::Segment};
 use tokio::sync::oneshot;
 
@@ -396,7 +397,7 @@ fn save_watermark(
     end_offset: u64,
     interval: Duration,
 ) {
-    let mut watermark = watermark.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut watermark = watermark.lock();
     if end_offset <= watermark.end_offset || watermark.written_at.elapsed() < interval {
         return;
     }

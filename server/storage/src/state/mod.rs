@@ -20,7 +20,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -29,6 +29,7 @@ use crate::{DiskSpace, FileError, StateStoreError, directory_bytes, failpoint, r
 use batch_builder::StateBatchBuilder;
 use bulk_write::write_chunks;
 use engine::{LOG_HEADROOM_BYTES, SledEngine};
+use parking_lot::{Mutex, MutexGuard};
 use parts::{MAX_WHOLE_BYTES, RecordSplitter};
 use record_index::RecordIndex;
 
@@ -275,7 +276,7 @@ impl StateStore {
     }
 
     fn lock(&self) -> MutexGuard<'_, StoreInner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     fn apply(

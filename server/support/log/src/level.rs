@@ -1,7 +1,6 @@
 //! Parses log levels, and changes the level while the process runs.
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use tracing_subscriber::{EnvFilter, Registry, filter::LevelFilter, reload};
 
 /// The maximum length of a level, or of a list of `target=level`.
@@ -53,7 +52,7 @@ impl LogLevelControl {
     }
 
     pub fn current(&self) -> String {
-        let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let current = self.current.lock();
         current.clone()
     }
 
@@ -64,7 +63,7 @@ impl LogLevelControl {
         };
         let level = parse_level(level)?;
         let filter = filter(self.directives, &level)?;
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.lock();
         self.handle
             .reload(filter)
             .map_err(|_| LogLevelError::NotStarted)?;

@@ -1,8 +1,9 @@
 //! Writes log lines on a thread of their own, so that a reader that stalls never blocks a request.
 
 use std::io::{self, Write};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
 
 /// While this many bytes are queued, further lines are dropped and counted.
 const MAX_QUEUED_BYTES: usize = 4 << 20;
@@ -35,12 +36,8 @@ impl LogQueue {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, LogQueueState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn push(&self, line: &[u8]) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.lines.len() >= MAX_QUEUED_BYTES {
             state.dropped += 1;
             return;
@@ -52,15 +49,13 @@ impl LogQueue {
     }
 
     pub fn dropped(&self) -> u64 {
-        self.lock().dropped
+        self.state.lock().dropped
     }
 
     /// Waits until everything is written, but no longer than `timeout`.
     pub fn flush(&self, timeout: Duration) {
-        let waited = self
-            .is_drained
-            .wait_timeout_while(self.lock(), timeout, |it| it.is_writing);
-        drop(waited);
+        self.is_drained
+            .wait_while_for(&mut self.state.lock(), |state| state.is_writing, timeout);
     }
 
     /// Writes queued lines to `output`, and never returns. Once the queue has room again, `report` is called with the number of
@@ -68,12 +63,12 @@ impl LogQueue {
     pub fn write_to(&self, mut output: impl Write, mut report: impl FnMut(u64)) -> ! {
         let mut reported = 0;
         loop {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             if state.lines.is_empty() {
                 state.is_writing = false;
                 self.is_drained.notify_all();
-                let waited = self.has_lines.wait_while(state, |it| !it.is_writing);
-                state = waited.unwrap_or_else(PoisonError::into_inner);
+                self.has_lines
+                    .wait_while(&mut state, |state| !state.is_writing);
             }
             let (lines, dropped) = (std::mem::take(&mut state.lines), state.dropped);
             drop(state);

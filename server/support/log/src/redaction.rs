@@ -3,7 +3,8 @@
 
 use std::borrow::Cow;
 use std::io::{self, Write};
-use std::sync::{PoisonError, RwLock};
+
+use parking_lot::RwLock;
 
 use crate::queue::LogQueue;
 
@@ -29,7 +30,7 @@ pub fn register_secret(secret: &str, replacement: &str) {
         .map(str::trim)
         .filter(|it| it.len() >= MIN_SECRET_BYTES);
     let forms = [secret, &quoted[1..quoted.len() - 1], &in_query];
-    let mut secrets = SECRETS.write().unwrap_or_else(PoisonError::into_inner);
+    let mut secrets = SECRETS.write();
     let pieces = lines.chain(placeholder_pieces(secret));
     for form in pieces.take(MAX_LINES_PER_SECRET).chain(forms) {
         if secret.len() >= MIN_SECRET_BYTES {
@@ -64,7 +65,7 @@ fn placeholder_pieces(secret: &str) -> impl Iterator<Item = &str> {
 
 /// Returns the text with all registered secrets replaced.
 pub fn redact(text: &str) -> Cow<'_, str> {
-    let secrets = SECRETS.read().unwrap_or_else(PoisonError::into_inner);
+    let secrets = SECRETS.read();
     let decoded = text.contains('%').then(|| percent_decoded(text).0);
     let decoded = String::from_utf8_lossy(decoded.as_deref().unwrap_or_default());
     let is_found = |secret: &str| text.contains(secret) || decoded.contains(secret);

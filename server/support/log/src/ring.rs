@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 use std::collections::vec_deque::Iter;
-use std::sync::{Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use parking_lot::Mutex;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
@@ -101,7 +101,7 @@ impl LogRingBuffer {
     /// Returns the first lines after the cursor `after`. Without a cursor, returns the newest lines, at least half of them from
     /// this process if it has that many. A cursor from an earlier run reads this run from the start.
     pub fn read(&self, after: Option<LogCursor>, lines: usize) -> LogChunk {
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.lock();
         let from = match after {
             Some(cursor) if cursor.run_id == self.run_id => cursor.lines_read.min(state.line_count),
             _ => 0,
@@ -145,7 +145,7 @@ impl LogRingBuffer {
             line.message.truncate(end.unwrap_or(0));
             line.message.shrink_to_fit();
         }
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let number = state.line_count;
         state.line_count += 1;
         match line.source {
@@ -221,7 +221,7 @@ mod tests {
         let bytes: usize = all.iter().map(|line| line.message.len()).sum();
         assert!(bytes <= MAX_BYTES, "{bytes}");
         assert!(bytes > MAX_BYTES / 2);
-        let retained = &ring.state.lock().unwrap().own.lines;
+        let retained = &ring.state.lock().own.lines;
         assert!(
             retained
                 .iter()

@@ -9,9 +9,9 @@ use std::{
         unix::fs::{MetadataExt, PermissionsExt},
     },
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
 };
 
+use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
 use crate::{TextEncodingError, decode, is_stdio, read, text};
@@ -174,7 +174,7 @@ fn restrict_permissions(file: &File) {
 /// Returns true only the first time for each path, so that a file that is read repeatedly produces a single warning.
 fn is_first_warning(path: &Path) -> bool {
     static WARNED_PATHS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
-    let mut warned = WARNED_PATHS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut warned = WARNED_PATHS.lock();
     warned.insert(path.into())
 }
 

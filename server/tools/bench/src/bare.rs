@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::Path as FilePath;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use axum::extract::{Path, State};
@@ -14,6 +14,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde_json::json;
 
 use crate::args::BareServerArguments;
@@ -98,7 +99,7 @@ async fn store_body(
     Path(fleet): Path<String>,
     body: Bytes,
 ) -> Response {
-    let mut bodies = bodies.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut bodies = bodies.lock();
     if bodies.len() >= MAX_CLIENTS && !bodies.contains_key(&fleet) {
         return StatusCode::CONFLICT.into_response();
     }
@@ -116,7 +117,7 @@ async fn get_version(
 }
 
 async fn get_latest(State(bodies): State<BodiesByFleet>, Path(fleet): Path<String>) -> Response {
-    let bodies = bodies.lock().unwrap_or_else(PoisonError::into_inner);
+    let bodies = bodies.lock();
     match bodies.get(&fleet) {
         Some((_, body)) => ([(CONTENT_TYPE, "application/json")], body.clone()).into_response(),
         None => StatusCode::NOT_FOUND.into_response(),

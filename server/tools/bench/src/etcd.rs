@@ -2,11 +2,11 @@
 
 use std::collections::HashMap;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::process::{MemberProcesses, ProcessSpec, free_ports, loopback};
@@ -89,7 +89,7 @@ impl EtcdCluster {
     /// Returns the channel for a client. It connects on the first request, and reconnects automatically.
     fn channel(&self, member: usize, number: usize) -> Result<Channel> {
         let key = (member, number % MAX_CONNECTIONS);
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels.lock();
         if let Some(channel) = channels.get(&key) {
             return Ok(channel.clone());
         }

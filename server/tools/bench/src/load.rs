@@ -1,10 +1,11 @@
 //! Generates closed-loop load: each client sends its next request when the previous one completes.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use futures::{StreamExt, TryStreamExt};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::task::JoinSet;
 
 use crate::args::{MeasurementPlan, TargetMember};
@@ -34,7 +35,7 @@ struct LoadMeasurement {
 
 impl LoadMeasurement {
     fn recorder(&self) -> MutexGuard<'_, LatencyRecorder> {
-        self.recorder.lock().unwrap_or_else(PoisonError::into_inner)
+        self.recorder.lock()
     }
 }
 

@@ -7,10 +7,10 @@ use std::{
     fs::File,
     net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
     path::PathBuf,
-    sync::{Mutex, PoisonError},
 };
 
 use anyhow::{Context, Result, bail};
+use parking_lot::Mutex;
 use rand::Rng;
 
 /// The ports to choose from. They are below the kernel's ephemeral range, so that the port of a stopped process is still free
@@ -30,9 +30,7 @@ static RESERVED_PORTS: Mutex<BTreeMap<u16, File>> = Mutex::new(BTreeMap::new());
 pub fn reserve_many(count: usize) -> Result<Vec<u16>> {
     let dir = std::env::temp_dir().join("krakend-test-ports");
     std::fs::create_dir_all(&dir).with_context(|| format!("make {}", dir.display()))?;
-    let mut reserved = RESERVED_PORTS
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
+    let mut reserved = RESERVED_PORTS.lock();
     let mut bound: Vec<(u16, TcpListener, UdpSocket)> = Vec::with_capacity(count);
     for _ in 0..count * 200 {
         if bound.len() == count {

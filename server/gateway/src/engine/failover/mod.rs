@@ -7,9 +7,10 @@ mod pool_state;
 mod response_time;
 mod retry;
 
-use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
+use std::sync::{Arc, Once};
 use std::time::SystemTime;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 pub use response_time::PeakResponseTime;
@@ -71,7 +72,7 @@ impl HostPool {
     }
 
     fn state(&self) -> MutexGuard<'_, PoolState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Starts the active health checks, if they are configured. Has no effect the second time, or outside a runtime.

@@ -3,12 +3,13 @@
 //! The states are those of sony/gobreaker. Closed: all requests pass, and consecutive failures are counted. Open: no request
 //! passes until the timeout has elapsed. Half-open: one probe request passes, and its outcome decides the next state.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::StatusCode;
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::client::BackendCallError;
@@ -234,7 +235,7 @@ impl CircuitBreakerLayer {
         &self,
         update: impl FnOnce(&mut CircuitBreaker, &CircuitBreakerOptions, Instant) -> T,
     ) -> T {
-        let mut breaker = self.breaker.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut breaker = self.breaker.lock();
         let before = breaker.state;
         let result = update(&mut breaker, &self.options, Instant::now());
         let after = breaker.state;

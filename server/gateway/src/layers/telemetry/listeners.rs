@@ -2,10 +2,11 @@
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 
 use http::header::{ALLOW, HeaderValue};
 use http::{Method, Request, Response, StatusCode};
+use parking_lot::{Mutex, RwLock};
 
 use super::logging::GatewayLog;
 use crate::encoding::render;
@@ -48,7 +49,7 @@ impl TelemetryListeners {
     /// Serves exactly these pages, and closes all other listeners. A port that cannot be bound is logged, as in KrakenD, and
     /// retried with the next configuration.
     pub fn serve(&self, pages: MetricsPages, log: &GatewayLog) {
-        let mut listeners = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut listeners = self.0.lock();
         listeners.retain(|listener| {
             pages
                 .iter()
@@ -105,11 +106,11 @@ fn start_server(address: &str, handler: MetricsPageHandler) -> io::Result<Server
 
 impl MetricsPageHandler {
     fn replace(&self, page: Arc<dyn MetricsPage>) {
-        *self.page.write().unwrap_or_else(PoisonError::into_inner) = page;
+        *self.page.write() = page;
     }
 
     fn respond(&self, method: &Method, path: &str) -> Response<GatewayBody> {
-        let page = self.page.read().unwrap_or_else(PoisonError::into_inner);
+        let page = self.page.read();
         let page = page.clone();
         if path.strip_suffix('/') == Some(page.path()) {
             let location = HeaderValue::from_static(page.path());

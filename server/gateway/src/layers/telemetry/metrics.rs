@@ -1,10 +1,11 @@
 //! `telemetry/metrics`: KrakenD's metrics, served at `/__stats`.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::HeaderValue;
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::listeners::{MetricsPage, MetricsPages};
@@ -108,10 +109,7 @@ impl KrakendMetrics {
             return None;
         }
         let name = format!("krakend.router.response.{}", gin_route(&endpoint.endpoint));
-        let mut endpoints = self
-            .endpoints
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut endpoints = self.endpoints.lock();
         let (series, metrics) = (endpoints.entry(name).or_default().clone(), self.clone());
         Some(Box::new(move |response| {
             let window = metrics.clock.window();
@@ -119,7 +117,7 @@ impl KrakendMetrics {
             metrics.disconnected.add(window);
             series.size.add(window, response.size as f64);
             series.time.add(window, response.duration.as_nanos() as f64);
-            let mut status = series.status.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut status = series.status.lock();
             *status.entry(response.status).or_default() += 1;
         }))
     }
@@ -135,7 +133,7 @@ impl KrakendMetrics {
     }
 
     fn call_observer(self: &Arc<Self>, name: String) -> CallObserver {
-        let mut calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut calls = self.calls.lock();
         let (series, metrics) = (calls.entry(name).or_default().clone(), self.clone());
         Box::new(move |call| {
             let [complete, partial] = &*series;
@@ -145,7 +143,7 @@ impl KrakendMetrics {
                 partial
             };
             let (count, latency) = if call.is_error() { failed } else { succeeded };
-            *count.lock().unwrap_or_else(PoisonError::into_inner) += 1;
+            *count.lock() += 1;
             latency.add(metrics.clock.window(), call.duration.as_nanos() as f64);
         })
     }
@@ -159,10 +157,7 @@ impl KrakendMetrics {
         ] {
             counter.report(&mut snapshot, &format!("krakend.router.{name}"), window);
         }
-        let endpoints = self
-            .endpoints
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let endpoints = self.endpoints.lock();
         for (name, series) in &*endpoints {
             series
                 .size
@@ -171,18 +166,18 @@ impl KrakendMetrics {
                 .time
                 .report(&mut snapshot, &format!("{name}.time"), window);
             snapshot.add(format!("{name}.status"), 0.0);
-            let status = series.status.lock().unwrap_or_else(PoisonError::into_inner);
+            let status = series.status.lock();
             for (code, count) in &*status {
                 snapshot.add(format!("{name}.status.{code}.count"), *count as f64);
             }
         }
         drop(endpoints);
-        let calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
+        let calls = self.calls.lock();
         for (name, series) in &*calls {
             for (series, complete) in series.iter().zip(["true", "false"]) {
                 for ((count, latency), error) in series.iter().zip(["false", "true"]) {
                     let labels = format!("{name}.complete.{complete}.error.{error}");
-                    let count = *count.lock().unwrap_or_else(PoisonError::into_inner);
+                    let count = *count.lock();
                     snapshot.add(format!("krakend.proxy.requests.{labels}"), count as f64);
                     latency.report(
                         &mut snapshot,

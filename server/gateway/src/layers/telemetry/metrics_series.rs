@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use sketches_ddsketch::DDSketch;
 
 use crate::json::LazyJson;
@@ -45,7 +45,7 @@ struct HistogramWindow {
 
 impl WindowedHistogram {
     pub fn add(&self, window: u64, value: f64) {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         state.advance_to(window);
         let (sketch, squares) = state.values.get_or_insert_with(|| (new_sketch(), 0.0));
         sketch.add(value);
@@ -53,7 +53,7 @@ impl WindowedHistogram {
     }
 
     pub fn report(&self, snapshot: &mut MetricsSnapshot, name: &str, window: u64) {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         state.advance_to(window);
         let values = state.values.as_ref();
         let count = values.map_or(0.0, |(sketch, _)| sketch.count() as f64);
@@ -111,13 +111,13 @@ struct CounterState {
 
 impl WindowedCounter {
     pub fn add(&self, window: u64) {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         state.advance_to(window);
         state.current += 1;
     }
 
     pub fn report(&self, snapshot: &mut MetricsSnapshot, name: &str, window: u64) {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         state.advance_to(window);
         snapshot.add(name.to_owned(), state.current as f64);
         snapshot.add(format!("{name}-gauge"), state.last as f64);

@@ -2,13 +2,14 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
+use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::server::incoming::{BodyDeadlines, RequestBodyError};
@@ -37,10 +38,7 @@ impl ConnectionUploads {
 
     /// Whether unread data may have kept the client from sending within the last `period`.
     fn may_have_blocked_client(&self, period: Duration) -> bool {
-        let last_resumed = *self
-            .last_resumed
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let last_resumed = *self.last_resumed.lock();
         self.paused.load(Ordering::Relaxed) > 0
             || last_resumed.is_some_and(|it| it.elapsed() < period)
     }
@@ -66,8 +64,7 @@ impl PauseGuard {
 impl Drop for PauseGuard {
     fn drop(&mut self) {
         if self.since.elapsed() >= MIN_PAUSE {
-            let last_resumed = self.uploads.last_resumed.lock();
-            *last_resumed.unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+            *self.uploads.last_resumed.lock() = Some(Instant::now());
         }
         self.uploads.paused.fetch_sub(1, Ordering::Relaxed);
     }

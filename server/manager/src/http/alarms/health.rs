@@ -3,11 +3,11 @@
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
 use krakend_domain::{ClusterState, FleetName, MINUTE_MS, WindowTier, check_health};
+use parking_lot::Mutex;
 
 use super::health_messages::{name_exhausted_limit, to_alarm};
 use crate::{
@@ -56,7 +56,7 @@ pub fn healthy_fleets(api: &ApiContext, state: &ClusterState) -> BTreeSet<FleetN
 }
 
 fn with_snapshot<T>(api: &ApiContext, state: &ClusterState, select: fn(&HealthSnapshot) -> T) -> T {
-    let mut cached = (api.shared.health.0.lock()).unwrap_or_else(PoisonError::into_inner);
+    let mut cached = api.shared.health.0.lock();
     let started = Instant::now();
     let generation = state.meta().generation;
     if generation > cached.generation

@@ -1,12 +1,10 @@
 //! Tracks browser sessions that were signed out before they expired. A session exists only in its cookie, with no server-side
 //! list, so managers learn about sign-outs from the audit trail.
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, PoisonError},
-};
+use std::collections::HashMap;
 
 use krakend_domain::{ClusterState, Digest};
+use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 
 /// The action name of a sign-out in the audit trail.
@@ -48,21 +46,21 @@ struct SignOutState {
 impl SignedOutSessions {
     /// Whether the session was signed out.
     pub fn contains(&self, state: &ClusterState, session: &BrowserSessionId) -> bool {
-        let mut inner = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.0.lock();
         inner.read_audit_trail(state);
         inner.sessions.contains_key(session)
     }
 
     /// Marks the session as signed out on this manager, which works even if the audit trail cannot be written.
     pub fn insert(&self, session: BrowserSessionId, now_ms: u64) {
-        let mut inner = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.0.lock();
         inner.sessions.insert(session, now_ms);
     }
 
     /// Picks a new session's expiry time, in Unix seconds. It is close to `wanted_s` and unique on this manager, because the
     /// session's id is derived from it.
     pub fn unique_expiry(&self, wanted_s: u64) -> u64 {
-        let mut inner = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.0.lock();
         inner.last_expiry_s = wanted_s.max(inner.last_expiry_s + 1);
         inner.last_expiry_s
     }

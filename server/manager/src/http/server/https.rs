@@ -1,15 +1,12 @@
 //! HTTPS for the API and the dashboard. It uses either the operator's certificate, which is reloaded when its files change, or
 //! one issued by the group's CA.
 
-use std::{
-    path::Path,
-    sync::{Arc, PoisonError, RwLock},
-    time::Duration,
-};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::Context;
 use krakend_proto::connection_limit::ConnectionLimiter;
 use krakend_storage::write_atomic;
+use parking_lot::RwLock;
 use rustls::{
     ServerConfig,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
@@ -50,12 +47,11 @@ pub struct ReloadableTlsConfig {
 
 impl ReloadableTlsConfig {
     fn current(&self) -> Arc<ServerConfig> {
-        let current = self.current.read();
-        current.unwrap_or_else(PoisonError::into_inner).clone()
+        self.current.read().clone()
     }
 
     fn set(&self, config: ServerConfig) {
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(config);
+        *self.current.write() = Arc::new(config);
     }
 }
 

@@ -2,13 +2,14 @@
 
 use std::net::TcpListener;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use krakend_bundle::TestSpec;
 use krakend_gateway::RouteTable;
 use krakend_gateway::samples::RequestSampler;
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use tokio_util::sync::CancellationToken;
 
@@ -74,10 +75,7 @@ impl KrakendLauncher {
             .await
             .map_err(std::io::Error::other);
         let binary = binary.map_err(ApplyError::io("reading KrakenD's version"))?;
-        let mut cached_version = self
-            .installed_version
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut cached_version = self.installed_version.lock();
         if *cached_version != binary.version {
             tracing::info!(target: "gateway", "{} has changed from KrakenD {cached_version} to {}", self.binary_path.display(), binary.version);
             cached_version.clone_from(&binary.version);
@@ -86,10 +84,7 @@ impl KrakendLauncher {
     }
 
     pub(crate) fn installed_version(&self) -> String {
-        self.installed_version
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.installed_version.lock().clone()
     }
 
     /// Starts a KrakenD for `source`, and returns it once it is healthy.

@@ -1,8 +1,9 @@
 //! Forwards a gateway process's output to the node's log, and retains its last lines.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tracing::Level;
 
@@ -38,7 +39,7 @@ impl ProcessOutputTail {
         } else {
             MAX_LINES
         };
-        let mut lines = self.lines.lock().unwrap_or_else(|e| e.into_inner());
+        let mut lines = self.lines.lock();
         if lines.len() == capacity {
             lines.pop_front();
         }
@@ -46,7 +47,7 @@ impl ProcessOutputTail {
     }
 
     pub(crate) fn to_vec(&self) -> Vec<String> {
-        let lines = self.lines.lock().unwrap_or_else(|e| e.into_inner());
+        let lines = self.lines.lock();
         lines.iter().cloned().collect()
     }
 
@@ -64,7 +65,7 @@ impl ProcessOutputTail {
     }
 
     pub(crate) fn any_contains(&self, text: &str) -> bool {
-        let lines = self.lines.lock().unwrap_or_else(|e| e.into_inner());
+        let lines = self.lines.lock();
         lines.iter().any(|l| l.contains(text))
     }
 }

@@ -1,9 +1,10 @@
 //! The state that the front proxy shares with the supervisor, mainly the current KrakenD instance.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use krakend_gateway::{AccessStore, GatewayStatistics};
+use parking_lot::{Mutex, RwLock};
 
 use super::compare::ShadowComparison;
 use super::instance::{InFlightGuard, KrakendInstance};
@@ -37,10 +38,7 @@ impl FrontProxyState {
     pub(crate) fn set_comparison(&self, comparison: Option<ShadowComparison>) {
         self.is_comparing
             .store(comparison.is_some(), Ordering::SeqCst);
-        let mut current = self
-            .comparison
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.comparison.lock();
         *current = comparison.map(Arc::new);
     }
 
@@ -48,8 +46,7 @@ impl FrontProxyState {
         if !self.is_comparing.load(Ordering::Relaxed) {
             return None;
         }
-        let current = self.comparison.lock();
-        let current = current.unwrap_or_else(PoisonError::into_inner).clone();
+        let current = self.comparison.lock().clone();
         if current.as_ref().is_some_and(|it| it.is_closed()) {
             self.set_comparison(None);
             return None;
@@ -58,16 +55,13 @@ impl FrontProxyState {
     }
 
     pub(crate) fn current(&self) -> Option<Arc<KrakendInstance>> {
-        self.current
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.current.read().clone()
     }
 
     /// Begins a request on the serving instance. The in-flight count is incremented under the lock that a switch takes, so after
     /// a switch the old instance's count can only fall.
     pub(crate) fn begin_request(&self) -> Option<InFlightGuard> {
-        let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
+        let current = self.current.read();
         current
             .as_ref()
             .map(|instance| Arc::clone(instance).begin_request())
@@ -82,15 +76,12 @@ impl FrontProxyState {
         if let (Some(old), Some(new)) = (previous, next.routes.as_ref()) {
             self.statistics.replace_routes(old, new);
         }
-        self.current
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
-            .replace(next)
+        self.current.write().replace(next)
     }
 
     /// Removes `dead` if it is the serving instance, and returns whether it was.
     pub(crate) fn remove(&self, dead: &Arc<KrakendInstance>) -> bool {
-        let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.write();
         let is_current = current
             .as_ref()
             .is_some_and(|instance| Arc::ptr_eq(instance, dead));

@@ -4,10 +4,11 @@
 //! proxy has seen the overdue upload first.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use krakend_gateway::{OverdueUploadListener, url_pattern_label};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::document::KrakendDocument;
 
@@ -106,6 +107,6 @@ impl UploadTimeouts {
     }
 
     fn lock(&self) -> MutexGuard<'_, RecentUploads> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }

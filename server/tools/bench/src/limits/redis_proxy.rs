@@ -2,7 +2,7 @@
 //! pool of connections, and runs one script for each request.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
 use axum::extract::{Path, State};
@@ -14,6 +14,7 @@ use clap::Args;
 use http_body_util::{BodyExt as _, Empty};
 use hyper_util::client::legacy::{Client, connect::HttpConnector};
 use hyper_util::rt::TokioExecutor;
+use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -82,11 +83,7 @@ impl RedisConnection {
 impl RedisProxy {
     async fn respond(&self, endpoint: &str, client: &str) -> Result<(StatusCode, Bytes)> {
         if let Some(limit) = LIMITS.iter().find(|it| it.endpoint == endpoint) {
-            let pool = || {
-                self.idle_connections
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-            };
+            let pool = || self.idle_connections.lock();
             let idle = pool().pop();
             let mut connection = match idle {
                 Some(connection) => connection,

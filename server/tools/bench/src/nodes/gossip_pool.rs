@@ -1,8 +1,8 @@
 //! Gossip for simulated nodes. Each runs the engine and driver of `krakend-node` on its own loopback socket.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
@@ -10,6 +10,7 @@ use krakend_gossip::{
     GossipConfig, GossipHandle, KeyRing, MemberEvent, MemberRole, MemberState, PacketKey,
 };
 use krakend_proto::node as wire;
+use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::net::UdpSocket;
 use tokio::sync::broadcast::{Receiver, error::RecvError};
@@ -64,8 +65,7 @@ impl SharedGossipPool {
     }
 
     fn members(&self) -> Vec<GossipHandle> {
-        let members = self.members.lock();
-        members.unwrap_or_else(PoisonError::into_inner).clone()
+        self.members.lock().clone()
     }
 
     /// Waits until every node knows all other members. Returns the seconds since `started`.
@@ -126,8 +126,7 @@ impl GossipMeasurement {
 /// Stops the node's gossip without announcing a leave, as in a crash.
 impl Drop for GossipMembership {
     fn drop(&mut self) {
-        let members = self.pool.members.lock();
-        let mut members = members.unwrap_or_else(PoisonError::into_inner);
+        let mut members = self.pool.members.lock();
         members.retain(|member| member.identity().id != self.id);
     }
 }
@@ -166,8 +165,7 @@ impl GossipMembership {
         let gossip = starting.await?;
         gossip.join(&self.pool.managers);
         tokio::spawn(count_downs(gossip.events(), self.pool.downs.clone()));
-        let members = self.pool.members.lock();
-        let mut members = members.unwrap_or_else(PoisonError::into_inner);
+        let mut members = self.pool.members.lock();
         members.push(gossip.clone());
         self.gossip = Some(gossip);
         Ok(())

@@ -5,12 +5,13 @@
 
 use std::collections::HashMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderValue, USER_AGENT};
 use http::{Method, Uri};
 use http_body_util::{BodyExt as _, Limited};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::set::KeySet;
@@ -66,8 +67,7 @@ pub struct RemoteKeySets {
 impl RemoteKeySets {
     /// Returns the shared key set for an endpoint. The set is dropped when its last user is.
     pub fn get(&self, endpoint: JwksEndpoint) -> Arc<RemoteKeySet> {
-        let by_endpoint = self.by_endpoint.lock();
-        let mut by_endpoint = by_endpoint.unwrap_or_else(PoisonError::into_inner);
+        let mut by_endpoint = self.by_endpoint.lock();
         if let Some(set) = by_endpoint.get(&endpoint).and_then(Weak::upgrade) {
             return set;
         }

@@ -7,8 +7,9 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, BufReader, BufWriter, ErrorKind, Read, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use parking_lot::Mutex;
 
 const FILE_HEADER: &[u8] = b"krakend revoked tokens, version 1\n";
 const MAX_FILE_BYTES: u64 = 256 << 20;
@@ -83,7 +84,7 @@ impl RevocationJournal {
         retention: Duration,
         mut on_record: impl FnMut(RevocationRecord<'_>, Duration),
     ) -> io::Result<()> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.retention = state.retention.max(Some(retention));
         state.compact(&self.path, &mut |revocation, age| {
             if age < retention {
@@ -96,7 +97,7 @@ impl RevocationJournal {
     pub fn append(&self, revocations: &[RevocationRecord<'_>]) -> io::Result<()> {
         let now = seconds_now();
         let records: Vec<u8> = revocations.iter().flat_map(|it| it.encode(now)).collect();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let added_bytes = records.len() as u64;
         if state.file.is_none() || state.bytes + added_bytes > state.compaction_threshold {
             state.compact(&self.path, &mut |_, _| ())?;
@@ -117,10 +118,6 @@ impl RevocationJournal {
         state.file = Some(file);
         state.bytes += added_bytes;
         Ok(())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, JournalState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

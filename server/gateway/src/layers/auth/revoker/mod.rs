@@ -7,9 +7,10 @@ mod journal;
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -164,7 +165,7 @@ impl RevocationStore {
     /// Returns the filter with these parameters, creating it if needed. A new filter is loaded from the journal and also consults
     /// its predecessors.
     fn filter(&self, params: BloomFilterParams) -> Arc<RotatingBloomFilter> {
-        let mut filters = self.filters.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut filters = self.filters.lock();
         filters.retain(|filter| filter.strong_count() > 0);
         let alive: Vec<_> = filters.iter().filter_map(Weak::upgrade).collect();
         if let Some(same) = alive.iter().find(|filter| filter.params == params) {
@@ -201,7 +202,7 @@ impl RevocationStore {
     }
 
     fn live_filters(&self) -> Vec<Arc<RotatingBloomFilter>> {
-        let filters = self.filters.lock().unwrap_or_else(PoisonError::into_inner);
+        let filters = self.filters.lock();
         filters.iter().filter_map(Weak::upgrade).collect()
     }
 

@@ -1,7 +1,8 @@
 //! A configured script, with its pool of Lua VMs and the blocking threads on which they run.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::timeout_at;
@@ -85,8 +86,7 @@ impl LuaScript {
     }
 
     fn acquire_vm(self: &Arc<Self>) -> Result<PooledLuaVm, BackendCallError> {
-        let idle = self.idle.lock();
-        let idle = idle.unwrap_or_else(PoisonError::into_inner).pop();
+        let idle = self.idle.lock().pop();
         let vm = match idle {
             Some(vm) => vm,
             None => LuaVm::new(&self.options, self.kind)
@@ -141,8 +141,7 @@ impl Drop for PooledLuaVm {
             }
             return;
         }
-        let idle = self.script.idle.lock();
-        let mut idle = idle.unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.script.idle.lock();
         if idle.len() < MAX_IDLE_VMS {
             idle.push(vm);
         }

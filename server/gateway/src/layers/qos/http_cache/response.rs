@@ -1,11 +1,12 @@
 //! A cached response, and the rules for storing and reusing it.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use http::StatusCode;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
+use parking_lot::Mutex;
 
 use super::cache_control::{directive, has_directive, parse_seconds, seconds};
 use crate::content_coding;
@@ -119,7 +120,7 @@ impl CachedResponse {
     /// Counts the body against the buffer budget, once for all its clients: they keep it in memory even if the cache evicts it.
     /// `None` if there is no memory to spare.
     pub fn reserve_body(&self) -> Option<Arc<MemoryReservation>> {
-        let mut in_use = self.in_use.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut in_use = self.in_use.lock();
         in_use.upgrade().or_else(|| {
             let bytes = self.body.len();
             if bytes > UNCOUNTED_BYTES && !MemoryReservation::default().has_spare_room(bytes) {

@@ -1,11 +1,12 @@
 //! `qos/ratelimit/proxy`: limits the rate of requests to a backend.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
 use http::StatusCode;
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::bucket::{BucketRate, RATE_LIMIT_MESSAGE, RateLimitOptionReader, TokenBucket};
@@ -75,7 +76,7 @@ impl Proxy for BackendRateLimiter {
         &self,
         request: Box<ProxyRequest>,
     ) -> BoxFuture<'_, Result<ProxyResponse, BackendCallError>> {
-        let mut bucket = self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut bucket = self.bucket.lock();
         let is_allowed = bucket.try_take(&self.rate, Instant::now());
         drop(bucket);
         if is_allowed {

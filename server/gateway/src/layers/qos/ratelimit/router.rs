@@ -1,12 +1,13 @@
 //! `qos/ratelimit/router`: limits the rate of requests to an endpoint, both overall and per client.
 
 use std::hash::{BuildHasher, Hash, RandomState};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
 use http::{HeaderName, Response, StatusCode};
+use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 use serde_json::Value;
 
@@ -221,7 +222,7 @@ impl RateLimitBuckets {
             return Some(StatusCode::TOO_MANY_REQUESTS);
         }
         let (rate, bucket) = self.global.as_ref()?;
-        let mut bucket = bucket.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut bucket = bucket.lock();
         (!bucket.try_take(rate, now)).then_some(StatusCode::SERVICE_UNAVAILABLE)
     }
 }
@@ -249,7 +250,7 @@ impl PerClientLimiter {
             })))
         };
         let Ok(client) = self.buckets.get_or_insert_with(&client, new);
-        let mut client = client.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut client = client.lock();
         if now.saturating_duration_since(client.last_seen) > self.idle_timeout {
             client.bucket = self.rate.full_bucket(now);
         }

@@ -4,11 +4,12 @@
 //! runs with a subscriber of its own that reads this event's fields.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use opentelemetry_otlp::RetryPolicy;
 use opentelemetry_sdk::error::{OTelSdkError, OTelSdkResult};
+use parking_lot::Mutex;
 use tracing::field::{Field, Visit};
 use tracing::instrument::WithSubscriber as _;
 use tracing::level_filters::LevelFilter;
@@ -63,10 +64,7 @@ impl ExportWatcher {
     ) -> Result<(), ExportError> {
         let export = export.with_subscriber(self.dispatch.clone());
         let result = tokio::time::timeout(timeout, export).await;
-        let mut rejection = self
-            .rejection
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut rejection = self.rejection.lock();
         let rejection = std::mem::take(&mut *rejection);
         result.map_err(|_| ExportError::Timeout)??;
         match rejection.count {
@@ -89,7 +87,7 @@ impl Subscriber for RejectionSubscriber {
     }
 
     fn event(&self, event: &Event<'_>) {
-        event.record(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        event.record(&mut *self.0.lock());
     }
 
     fn new_span(&self, _: &Attributes<'_>) -> Id {

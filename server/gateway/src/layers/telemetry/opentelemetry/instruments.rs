@@ -1,8 +1,9 @@
 //! The instruments of krakend-otel, and a cache of their bound series.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use opentelemetry::metrics::{Counter, Histogram, Meter};
+use parking_lot::RwLock;
 
 const DURATION_BUCKETS: [f64; 20] = [
     0.01, 0.02, 0.05, 0.075, 0.1, 0.125, 0.15, 0.175, 0.2, 0.25, 0.3, 0.35, 0.5, 0.75, 1.0, 1.5,
@@ -153,13 +154,13 @@ impl<S> Default for SeriesCache<S> {
 
 impl<S> SeriesCache<S> {
     pub fn get_or_insert(&self, is_match: impl Fn(&S) -> bool, new: impl FnOnce() -> S) -> Arc<S> {
-        let cached = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let cached = self.0.read();
         if let Some(found) = cached.iter().find(|series| is_match(series)) {
             return found.clone();
         }
         drop(cached);
         let new = Arc::new(new());
-        let mut cached = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.0.write();
         if cached.len() >= MAX_CACHED_SERIES {
             cached.clear();
         }

@@ -1,9 +1,10 @@
 //! The `auth/revoker` listener for the embedded engine, which does not open that port itself.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use krakend_gateway::Engine;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -23,7 +24,7 @@ impl EmbeddedRevokerListener {
     /// Opens, moves or closes the listener to match the engine's configuration.
     pub(crate) fn reconfigure(&self, engine: &Engine) {
         let port = port(engine);
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         if open.as_ref().map(|(port, _)| *port) == port {
             return;
         }
@@ -36,7 +37,7 @@ impl EmbeddedRevokerListener {
     }
 
     pub(crate) fn close(&self) {
-        *self.open.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.open.lock() = None;
     }
 }
 

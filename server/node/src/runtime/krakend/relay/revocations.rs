@@ -3,10 +3,10 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::gob::{GobDecoder, GobEncoder};
@@ -54,7 +54,7 @@ impl RevocationLog {
         if fields.uint() != Some(1) {
             return;
         }
-        let mut entries = self.entries();
+        let mut entries = self.entries.lock();
         match method {
             ADD => {
                 let count = fields.uint().unwrap_or(0);
@@ -74,7 +74,7 @@ impl RevocationLog {
         port: u16,
         retention: Duration,
     ) -> io::Result<RwLockWriteGuard<'_, ()>> {
-        self.entries().retention = retention;
+        self.entries.lock().retention = retention;
         let started = Instant::now();
         let mut client = None;
         self.send_since(port, &mut client, None).await?;
@@ -89,7 +89,7 @@ impl RevocationLog {
         client: &mut Option<RevokerClient>,
         since: Option<Instant>,
     ) -> io::Result<()> {
-        let (tokens, filters) = self.entries().since(since);
+        let (tokens, filters) = self.entries.lock().since(since);
         if tokens.is_empty() && filters.is_empty() {
             return Ok(());
         }
@@ -113,10 +113,6 @@ impl RevocationLog {
         }
         tracing::info!(target: "gateway", tokens = tokens.len(), filters = filters.len(), "copied the revoked tokens to the new gateway");
         Ok(())
-    }
-
-    fn entries(&self) -> MutexGuard<'_, RevocationEntries> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
