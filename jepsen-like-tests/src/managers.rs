@@ -135,7 +135,7 @@ impl ManagerProcess {
 pub fn write_secret(file: &Path) -> Result<()> {
     let mut bytes = [0_u8; 32];
     rand::rng().fill_bytes(&mut bytes);
-    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = hex::encode(bytes);
     write_private(file, &format!("{hex}\n"))
 }
 

@@ -82,10 +82,5 @@ fn hash_sources(sources: &Path) -> Result<String> {
         hasher.update([0]);
         hasher.update(std::fs::read(&file).with_context(|| format!("read {}", file.display()))?);
     }
-    Ok(hasher
-        .finalize()
-        .iter()
-        .take(6)
-        .map(|byte| format!("{byte:02x}"))
-        .collect())
+    Ok(hex::encode(&hasher.finalize()[..6]))
 }

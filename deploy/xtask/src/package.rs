@@ -110,10 +110,7 @@ fn format_checksums(dir: &Path, names: &[String]) -> Result<String> {
     let mut lines = String::new();
     for name in names {
         let content = std::fs::read(dir.join(name)).with_context(|| format!("read {name}"))?;
-        for byte in Sha256::digest(&content) {
-            write!(lines, "{byte:02x}")?;
-        }
-        writeln!(lines, "  {name}")?;
+        writeln!(lines, "{}  {name}", hex::encode(Sha256::digest(&content)))?;
     }
     Ok(lines)
 }

@@ -157,7 +157,7 @@ fn audit_record_hash(record: &Value) -> Result<String> {
         put(string(&record[key]));
     }
     let hash = Sha256::digest(text.as_bytes());
-    Ok(hash.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex::encode(hash))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -38,7 +38,7 @@ async fn start_cluster(dir: &std::path::Path) -> Result<ScenarioCluster> {
 fn large_document(number: u64, seed: u64, backend: &str) -> Value {
     let mut bytes = vec![0; LARGE_BYTES / 2];
     StdRng::seed_from_u64(seed).fill_bytes(&mut bytes);
-    let name: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let name = hex::encode(bytes);
     let mut document = documents::version(number, backend);
     document["name"] = name.into();
     document

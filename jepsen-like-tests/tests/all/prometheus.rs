@@ -8,6 +8,7 @@ use jepsen_like_tests::managers::write_private;
 use jepsen_like_tests::ports::{self, loopback};
 use jepsen_like_tests::process::ChildProcess;
 use jepsen_like_tests::wait::{PollResult, until};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -42,15 +43,7 @@ fn monitoring_dir() -> PathBuf {
 }
 
 fn percent_encode(text: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric();
-    let encode_byte = |byte: u8| {
-        if plain(byte) {
-            char::from(byte).to_string()
-        } else {
-            format!("%{byte:02X}")
-        }
-    };
-    text.bytes().map(encode_byte).collect()
+    utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
 }
 
 struct PrometheusServer {

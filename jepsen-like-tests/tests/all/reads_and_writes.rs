@@ -31,7 +31,7 @@ fn create_token_request(name: &str) -> HttpRequest {
 fn large_publication_request() -> HttpRequest {
     let mut bytes = vec![0; 1 << 20];
     StdRng::seed_from_u64(1).fill_bytes(&mut bytes);
-    let name: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let name = hex::encode(bytes);
     let document = json!({ "version": 3, "name": name, "endpoints": [] });
     let request = HttpRequest::json("POST", "/v1/fleets/default/versions", &document);
     request.header("if-none-match", "*")

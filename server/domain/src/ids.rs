@@ -91,15 +91,8 @@ pub struct DigestError;
 
 impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const DIGITS: &[u8; 16] = b"0123456789abcdef";
-        let digits = self.0.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-        let text: [u8; 64] = {
-            let mut text = [0; 64];
-            for (slot, digit) in text.iter_mut().zip(digits) {
-                *slot = DIGITS[usize::from(digit)];
-            }
-            text
-        };
+        let mut text = [0; 64];
+        hex::encode_to_slice(self.0, &mut text).map_err(|_| fmt::Error)?;
         // Cannot fail, because hexadecimal digits are valid UTF-8.
         let text = std::str::from_utf8(&text).unwrap_or_default();
         let len = f.precision().unwrap_or(text.len()).min(text.len());
@@ -117,13 +110,8 @@ impl FromStr for Digest {
     type Err = DigestError;
 
     fn from_str(s: &str) -> Result<Self, Self::Err> {
-        if s.len() != 64 || !s.is_ascii() {
-            return Err(DigestError);
-        }
         let mut bytes = [0; 32];
-        for (i, byte) in bytes.iter_mut().enumerate() {
-            *byte = u8::from_str_radix(&s[2 * i..2 * i + 2], 16).map_err(|_| DigestError)?;
-        }
+        hex::decode_to_slice(s, &mut bytes).map_err(|_| DigestError)?;
         Ok(Self(bytes))
     }
 }

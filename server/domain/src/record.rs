@@ -210,7 +210,7 @@ impl RecordKey {
 
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, RecordDecodeError> {
         postcard::from_bytes(bytes).map_err(|error| RecordDecodeError::Key {
-            key: bytes.iter().take(64).map(|b| format!("{b:02x}")).collect(),
+            key: hex::encode(&bytes[..bytes.len().min(64)]),
             reason: error.to_string(),
         })
     }

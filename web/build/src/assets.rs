@@ -80,11 +80,7 @@ struct HashedAssets {
 
 impl HashedAssets {
     fn add(&mut self, name: &str, content: Vec<u8>) {
-        let digest: String = Sha256::digest(&content)
-            .iter()
-            .take(5)
-            .map(|b| format!("{b:02x}"))
-            .collect();
+        let digest = hex::encode(&Sha256::digest(&content)[..5]);
         let (stem, extension) = name.rsplit_once('.').unwrap_or((name, ""));
         let hashed = format!("{stem}-{digest}.{extension}");
         self.names.insert(name.to_owned(), hashed.clone());

@@ -62,7 +62,7 @@ pub fn ensure_built(root: &Path, cache: &Path) -> Result<BindgenTool> {
     let version = locked_version(&lock)
         .context("Cargo.lock names no wasm-bindgen: run `cargo metadata` once")?;
     let digest = Sha256::digest(format!("{WRAPPER_SOURCE}{WALRUS_VERSION}"));
-    let program: String = digest.iter().take(4).map(|b| format!("{b:02x}")).collect();
+    let program = hex::encode(&digest[..4]);
     let dir = cache.join(format!("bindgen-{version}-{program}"));
     let program = dir.join("target/release/bindgen");
     if program.is_file() {

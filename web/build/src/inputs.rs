@@ -41,11 +41,7 @@ fn digest_files(root: &Path, mut files: Vec<PathBuf>) -> Result<String> {
         hasher.update(format!("{name}\0{}\0", bytes.len()));
         hasher.update(&bytes);
     }
-    Ok(hasher
-        .finalize()
-        .iter()
-        .map(|b| format!("{b:02x}"))
-        .collect())
+    Ok(hex::encode(hasher.finalize()))
 }
 
 /// Adds the files below `folder` to `files`, except build output and installed packages.

@@ -57,7 +57,7 @@ impl WasmToolchain {
             Self::Debian { version, .. } => ("debian", version),
         };
         let digest = Sha256::digest(format!("{kind}\n{version}\n"));
-        digest.iter().take(6).map(|b| format!("{b:02x}")).collect()
+        hex::encode(&digest[..6])
     }
 
     /// Returns a cargo command that is configured for this toolchain. The caller adds the subcommand.

@@ -1,5 +1,7 @@
 //! Parses URLs into routes, and builds URLs.
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+
 /// A page of the dashboard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PageRoute {
@@ -238,40 +240,23 @@ fn parse_path(path: &str) -> PageRoute {
     }
 }
 
-/// Percent-encodes a query value.
+/// Percent-encodes a query value. Paths and times stay readable.
 #[must_use]
 pub fn encode(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-_.~/:".contains(&byte) {
-            out.push(char::from(byte));
-        } else {
-            out.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    out
+    const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'_')
+        .remove(b'.')
+        .remove(b'~')
+        .remove(b'/')
+        .remove(b':');
+    utf8_percent_encode(text, ENCODED).to_string()
 }
 
 fn decode(text: &str) -> String {
-    let bytes = text.as_bytes();
-    let mut out = Vec::with_capacity(bytes.len());
-    let mut index = 0;
-    while let Some(byte) = bytes.get(index) {
-        let hex = || {
-            text.get(index + 1..index + 3)
-                .and_then(|h| u8::from_str_radix(h, 16).ok())
-        };
-        match (byte, hex()) {
-            (b'%', Some(value)) => {
-                out.push(value);
-                index += 2;
-            }
-            (b'+', _) => out.push(b' '),
-            _ => out.push(*byte),
-        }
-        index += 1;
-    }
-    String::from_utf8_lossy(&out).into_owned()
+    percent_decode_str(&text.replace('+', " "))
+        .decode_utf8_lossy()
+        .into_owned()
 }
 
 /// Builds a URL such as `path?a=b`, and omits parameters with empty values.

@@ -141,7 +141,7 @@ fn parse_key(entry: &Value, is_hashed: bool) -> anyhow::Result<api::ImportedApiK
         (Some(key), None) if krakend_redact::is_unfilled(key) => {
             bail!("it is a placeholder; import the file with its values filled in")
         }
-        (Some(key), None) if !is_hashed => hex(&Sha256::digest(key)),
+        (Some(key), None) if !is_hashed => hex::encode(Sha256::digest(key)),
         (Some(digest), None) | (None, Some(digest)) => digest.to_lowercase(),
         _ => bail!("it needs either \"key\" or \"sha256\", as a string"),
     };
@@ -162,7 +162,7 @@ fn parse_key(entry: &Value, is_hashed: bool) -> anyhow::Result<api::ImportedApiK
         format!(
             "{:.40}-{}",
             label.as_deref().unwrap_or("imported"),
-            hex(&Sha256::digest(&sha256)[..6])
+            hex::encode(&Sha256::digest(&sha256)[..6])
         )
     };
     Ok(api::ImportedApiKey {
@@ -177,10 +177,6 @@ fn parse_key(entry: &Value, is_hashed: bool) -> anyhow::Result<api::ImportedApiK
 fn has_only_fields(object: &Value, known: &[&str]) -> bool {
     let mut fields = object.as_object().into_iter().flat_map(|it| it.keys());
     fields.all(|it| it.starts_with(['@', '$', '_', '#']) || known.contains(&it.as_str()))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|it| format!("{it:02x}")).collect()
 }
 
 #[cfg(test)]

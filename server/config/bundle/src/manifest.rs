@@ -27,7 +27,7 @@ impl FileRef {
     pub fn from_content(content: &[u8]) -> Self {
         let digest = Sha256::digest(content);
         Self {
-            sha256: digest.iter().map(|byte| format!("{byte:02x}")).collect(),
+            sha256: hex::encode(digest),
             bytes: content.len() as u64,
         }
     }

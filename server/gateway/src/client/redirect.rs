@@ -2,6 +2,7 @@
 
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{Method, StatusCode, Uri};
+use percent_encoding::{AsciiSet, percent_encode};
 use url::Url;
 
 use super::BackendCallError;
@@ -113,15 +114,7 @@ impl RequestHop {
 
 /// Percent-encodes non-ASCII bytes one by one, so that the backend gets them back in whichever character encoding it used.
 fn encode_non_ascii(location: &HeaderValue) -> String {
-    let mut text = String::with_capacity(location.len());
-    for byte in location.as_bytes() {
-        if byte.is_ascii() {
-            text.push(char::from(*byte))
-        } else {
-            text.push_str(&format!("%{byte:02X}"))
-        }
-    }
-    text
+    percent_encode(location.as_bytes(), &AsciiSet::EMPTY).to_string()
 }
 
 /// Whether `host` equals `domain` or is a subdomain of it.

@@ -59,7 +59,7 @@ impl FindingScope {
             let digest = Md5::digest(&name);
             name.truncate(end);
             name.push('…');
-            name.extend(digest.iter().map(|byte| format!("{byte:02x}")));
+            name.push_str(&hex::encode(digest));
         }
         FindingScope {
             name,

@@ -5,7 +5,6 @@
 //! when the text is encoded again.
 
 use std::borrow::Cow;
-use std::fmt::Write as _;
 
 const RAW_BYTE_CHARS: std::ops::RangeInclusive<char> = '\u{10FEFF}'..='\u{10FFFF}';
 /// A placeholder for an empty path segment, which the router would not match. No client can send this character.
@@ -144,8 +143,7 @@ fn push_encoded(out: &mut String, text: &str, is_allowed: fn(u8) -> bool) {
             if is_allowed(*byte) {
                 out.push(char::from(*byte))
             } else {
-                // Writing to a String cannot fail.
-                let _ = write!(out, "%{byte:02X}");
+                out.push_str(percent_encoding::percent_encode_byte(*byte));
             }
         }
     }

@@ -127,9 +127,9 @@ impl OtlpCollector {
             let scopes = resource_spans.scope_spans.into_iter();
             spans.extend(scopes.flat_map(|it| it.spans).map(|span| CollectedSpan {
                 name: span.name,
-                trace: hex(&span.trace_id),
-                id: hex(&span.span_id),
-                parent: hex(&span.parent_span_id),
+                trace: hex::encode(&span.trace_id),
+                id: hex::encode(&span.span_id),
+                parent: hex::encode(&span.parent_span_id),
                 kind: span.kind,
                 status: span.status.map_or(0, |it| it.code),
                 events: span.events.into_iter().map(|it| it.name).collect(),
@@ -202,10 +202,6 @@ async fn listen() -> (TcpListener, SocketAddr) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     (listener, address)
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn attributes(attributes: &[KeyValue]) -> OtlpAttributes {

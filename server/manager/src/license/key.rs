@@ -123,7 +123,11 @@ impl LicenseKey {
     pub fn name(&self) -> String {
         match self {
             Self::Hs256(_) => self.algorithm().into(),
-            Self::EdDsa(key) => format!("{}, key {}", self.algorithm(), hex(&key.as_bytes()[..4])),
+            Self::EdDsa(key) => format!(
+                "{}, key {}",
+                self.algorithm(),
+                hex::encode(&key.as_bytes()[..4])
+            ),
         }
     }
 
@@ -178,16 +182,16 @@ impl IssuerKey {
         let seed = Zeroizing::new(rand::random::<[u8; 32]>());
         let (key, kind, verifying_line) = match algorithm {
             SigningAlgorithm::Hs256 => {
-                let line = format!("hs256:{}", hex(seed.as_slice()));
+                let line = format!("hs256:{}", hex::encode(seed.as_slice()));
                 (Self::Hs256(Zeroizing::new(seed.to_vec())), "hs256", line)
             }
             SigningAlgorithm::Eddsa => {
                 let key = SigningKey::from_bytes(&seed);
-                let line = format!("ed25519:{}", hex(key.verifying_key().as_bytes()));
+                let line = format!("ed25519:{}", hex::encode(key.verifying_key().as_bytes()));
                 (Self::EdDsa(key), "ed25519-private", line)
             }
         };
-        let text = Zeroizing::new(format!("{kind}:{}\n", hex(seed.as_slice())));
+        let text = Zeroizing::new(format!("{kind}:{}\n", hex::encode(seed.as_slice())));
         let write = || -> std::io::Result<()> {
             if krakend_settings::is_stdio(path) {
                 krakend_settings::restrict_stdout_permissions();
@@ -240,7 +244,7 @@ fn lines(text: &str) -> impl Iterator<Item = &str> {
 
 fn split(line: &str) -> Result<(&str, Zeroizing<Vec<u8>>), String> {
     let (kind, digits) = line.split_once(':').ok_or(FORMAT_HELP)?;
-    let bytes = unhex(digits.trim()).ok_or(FORMAT_HELP)?;
+    let bytes = hex::decode(digits.trim()).map_err(|_| FORMAT_HELP)?;
     Ok((kind, Zeroizing::new(bytes)))
 }
 
@@ -249,19 +253,4 @@ fn mac(key: &[u8], signed: &[u8]) -> Hmac<Sha256> {
     let mut mac = Hmac::<Sha256>::new_from_slice(key).unwrap_or_else(|_| unreachable!());
     mac.update(signed);
     mac
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-fn unhex(digits: &str) -> Option<Vec<u8>> {
-    let digits = digits.as_bytes();
-    if !digits.len().is_multiple_of(2) || !digits.iter().all(u8::is_ascii_hexdigit) {
-        return None;
-    }
-    digits
-        .chunks(2)
-        .map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok())
-        .collect()
 }

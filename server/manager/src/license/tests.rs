@@ -69,8 +69,7 @@ fn the_key_that_signed_is_named_as_its_file_has_it() {
     let LicenseKey::EdDsa(public) = &verifier else {
         unreachable!()
     };
-    let digits = public.as_bytes()[..4].iter();
-    let digits: String = digits.map(|byte| format!("{byte:02x}")).collect();
+    let digits = hex::encode(&public.as_bytes()[..4]);
     let keys = [hs256(9).1, eddsa(1).1, verifier];
     let token = license().issue(&issuer).expect("a token");
     assert_eq!(signer(&keys, &token), Some(format!("EdDSA, key {digits}")));

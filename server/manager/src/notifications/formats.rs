@@ -36,7 +36,7 @@ pub(super) struct NotificationBuilder<'a> {
 
 fn hash(identity: &impl serde::Serialize) -> String {
     let digest = Sha256::digest(postcard::to_stdvec(identity).unwrap_or_default());
-    digest[..16].iter().map(|it| format!("{it:02x}")).collect()
+    hex::encode(&digest[..16])
 }
 
 impl NotificationBuilder<'_> {

@@ -181,8 +181,8 @@ fn verify_digest(file: &mut File, path: &Path, bytes: u64) -> Result<[u8; 32], B
     if found != stored {
         return Err(BackupError::Digest {
             file: path.into(),
-            found: hex(&found),
-            stored: hex(&stored),
+            found: hex::encode(found),
+            stored: hex::encode(stored),
         });
     }
     hash.update(stored);
@@ -213,8 +213,4 @@ fn read_meta(file: &mut File, path: &Path, meta_bytes: u32) -> Result<Vec<u8>, B
         return Err(malformed("it does not match its checksum"));
     }
     Ok(header[MAGIC.len() + 8..].to_vec())
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -73,10 +73,9 @@ impl<'a> SledCursor<'a> {
 
     /// Builds the error that reports the last entry read as damaged.
     pub(super) fn damage_error(&self, reason: impl ToString) -> StateStoreError {
-        let digits = self.last_key.iter().map(|byte| format!("{byte:02x}"));
         StateStoreError::DamagedRecord {
             dir: self.dir.into(),
-            key: digits.collect(),
+            key: hex::encode(&self.last_key),
             reason: reason.to_string(),
         }
     }

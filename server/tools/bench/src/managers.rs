@@ -370,7 +370,7 @@ impl BenchClient for PublishingClient {
 fn write_secret(file: &Path) -> Result<()> {
     let mut bytes = [0_u8; 32];
     rand::rng().fill_bytes(&mut bytes);
-    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = hex::encode(bytes);
     write_private(file, &hex)
 }
 

@@ -180,7 +180,7 @@ fn the_compact_form_keeps_its_bytes() {
     ];
     let window = PackedWindow::from_sample(&sample(0, endpoints));
     let encoded = compact(&window);
-    let hex: String = encoded.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = hex::encode(&encoded);
     assert_eq!(
         hex,
         "0253904ee807808040050003000000002702c80104940301bce6010004a001021025002001032f616200034745541d01c8010494a0010001a00102250009016303001601940301a8460001da0101"

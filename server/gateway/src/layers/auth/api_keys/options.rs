@@ -64,14 +64,9 @@ impl KeyHash {
         if self == Self::Plain {
             return Some(own);
         }
-        let digits: Option<Vec<_>> = written.chars().map(|it| it.to_digit(16)).collect();
-        let digits = digits.filter(|it| it.len() == 2 * own.len())?;
-        Some(
-            digits
-                .chunks(2)
-                .map(|it| (it[0] * 16 + it[1]) as u8)
-                .collect(),
-        )
+        hex::decode(written)
+            .ok()
+            .filter(|digest| digest.len() == own.len())
     }
 }
 
@@ -139,10 +134,7 @@ impl ServiceOptions {
         };
         // The name must be the same on all nodes and in all versions, because it names the key's rate limits.
         let fingerprint = KeyHash::Sha256.digest("", &digest);
-        let name = fingerprint[..6]
-            .iter()
-            .map(|it| format!("{it:02x}"))
-            .collect::<String>();
+        let name = hex::encode(&fingerprint[..6]);
         let key = ApiKey::new(format!("#{name}"), roles, u64::MAX);
         if self.keys.insert(digest, key).is_some() {
             reader.warn(&pointer, "this key is listed twice; only these roles count");

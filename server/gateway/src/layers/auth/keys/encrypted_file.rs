@@ -58,7 +58,7 @@ impl KeyFileCipher {
         };
         // KrakenD uses the hexadecimal digits of the password's MD5 hash as the AES key.
         let digest = Md5::digest(password);
-        let digits: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
+        let digits = hex::encode(digest);
         let key = UnboundKey::new(&AES_256_GCM, digits.as_bytes()).ok()?;
         Some(KeyFileCipher(LessSafeKey::new(key)))
     }

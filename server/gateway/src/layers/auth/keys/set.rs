@@ -63,15 +63,7 @@ fn normalize_thumbprint(encoded: &str, hash_length: usize) -> String {
     if decoded.len() != 2 * hash_length {
         return encode(decoded);
     }
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    let pairs = decoded.chunks_exact(2).map(|pair| {
-        let (high, low) = (digit(pair[0])?, digit(pair[1])?);
-        u8::try_from(high * 16 + low).ok()
-    });
-    pairs
-        .collect::<Option<Vec<u8>>>()
-        .map(encode)
-        .unwrap_or_default()
+    hex::decode(decoded).map(encode).unwrap_or_default()
 }
 
 /// A parsed JWK set in which keys are looked up by identifier.

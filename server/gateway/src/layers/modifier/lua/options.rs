@@ -108,10 +108,7 @@ pub fn checksums(options: &Value) -> impl Iterator<Item = (&String, &Value)> {
 }
 
 pub fn check_md5(file: &str, content: &[u8], expected: &Value) -> Result<(), ScriptLoadError> {
-    let actual: String = Md5::digest(content)
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
+    let actual = hex::encode(Md5::digest(content));
     if expected.as_str() == Some(&actual) {
         Ok(())
     } else {
