@@ -1,12 +1,13 @@
 //! Notifications to systemd (`sd_notify(3)`): ready, stopping, a status line, and watchdog pings. Without `NOTIFY_SOCKET` they
 //! are no-ops.
+//!
+//! The socket is our own, because that of `sd_notify::notify` blocks, and has no abstract addresses.
 
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-use nix::sys::time::TimeSpec;
-use nix::time::{ClockId, clock_gettime};
+use sd_notify::NotifyState;
 
 /// Sends notifications to the service manager's socket, if there is one.
 pub struct SystemdNotifier {
@@ -17,14 +18,11 @@ pub struct SystemdNotifier {
 impl SystemdNotifier {
     /// Creates a notifier from the environment variables that systemd sets.
     pub fn from_environment() -> Self {
-        let variable = |name: &str| std::env::var(name).ok();
-        let own_pid = std::process::id().to_string();
-        let is_for_this_process = variable("WATCHDOG_PID").is_none_or(|pid| pid == own_pid);
-        let watchdog = variable("WATCHDOG_USEC").filter(|_| is_for_this_process);
-        Self::new(variable("NOTIFY_SOCKET").as_deref(), watchdog.as_deref())
+        let socket = std::env::var("NOTIFY_SOCKET").ok();
+        Self::new(socket.as_deref(), sd_notify::watchdog_enabled())
     }
 
-    pub(crate) fn new(socket: Option<&str>, watchdog_usec: Option<&str>) -> Self {
+    pub(crate) fn new(socket: Option<&str>, watchdog: Option<Duration>) -> Self {
         let address = socket.and_then(|path| match path.strip_prefix('@') {
             Some(name) => SocketAddr::from_abstract_name(name).ok(),
             None => SocketAddr::from_pathname(path).ok(),
@@ -35,39 +33,36 @@ impl SystemdNotifier {
             socket.set_nonblocking(true).ok()?;
             Some((socket, address))
         });
-        let period = watchdog_usec.and_then(|text| text.parse().ok());
-        let period = period.filter(|usec| *usec > 0).map(Duration::from_micros);
         Self {
-            watchdog: period.filter(|_| target.is_some()),
+            watchdog: watchdog.filter(|timeout| !timeout.is_zero() && target.is_some()),
             target,
         }
     }
 
     /// Reports that the node has finished starting or reloading.
     pub fn ready(&self) {
-        self.send("READY=1");
+        self.send([NotifyState::Ready]);
     }
 
     /// Reports that the node is reloading its files, until [`SystemdNotifier::ready`] is called.
     pub fn reloading(&self) {
-        let now = clock_gettime(ClockId::CLOCK_MONOTONIC).unwrap_or(TimeSpec::new(0, 0));
-        let usec = Duration::from(now).as_micros();
-        self.send(&format!("RELOADING=1\nMONOTONIC_USEC={usec}"));
+        let now = NotifyState::monotonic_usec_now();
+        self.send([NotifyState::Reloading].into_iter().chain(now));
     }
 
     /// Reports that the node has begun to shut down.
     pub fn stopping(&self) {
-        self.send("STOPPING=1");
+        self.send([NotifyState::Stopping]);
     }
 
     /// Sets the status line that `systemctl status` shows.
     pub fn status(&self, line: &str) {
-        self.send(&format!("STATUS={}", line.replace('\n', " ")));
+        self.send([NotifyState::Status(&line.replace('\n', " "))]);
     }
 
     /// Sends a keep-alive ping to systemd's watchdog.
     pub fn ping_watchdog(&self) {
-        self.send("WATCHDOG=1");
+        self.send([NotifyState::Watchdog]);
     }
 
     /// Returns the interval between watchdog pings, which is half of systemd's timeout.
@@ -75,7 +70,9 @@ impl SystemdNotifier {
         self.watchdog.map(|limit| limit / 2)
     }
 
-    fn send(&self, text: &str) {
+    fn send<'a>(&self, states: impl IntoIterator<Item = NotifyState<'a>>) {
+        let lines: Vec<_> = states.into_iter().map(|state| state.to_string()).collect();
+        let text = lines.join("\n");
         if let Some((socket, address)) = &self.target
             && let Err(error) = socket.send_to_addr(text.as_bytes(), address)
         {
@@ -101,7 +98,7 @@ mod tests {
             (format!("@{name}"), at_name),
         ];
         for (socket, listener) in cases {
-            let notifier = SystemdNotifier::new(Some(&socket), Some("4000000"));
+            let notifier = SystemdNotifier::new(Some(&socket), Some(Duration::from_secs(4)));
             notifier.ready();
             notifier.status("joined,\nall well");
             notifier.ping_watchdog();
@@ -128,11 +125,11 @@ mod tests {
 
     #[test]
     fn without_systemd_nothing_is_sent_and_the_watchdog_is_off() {
-        let notifier = SystemdNotifier::new(None, Some("4000000"));
+        let notifier = SystemdNotifier::new(None, Some(Duration::from_secs(4)));
         notifier.ready();
         assert_eq!(notifier.watchdog_interval(), None);
         assert_eq!(
-            SystemdNotifier::new(Some("@x"), Some("0")).watchdog_interval(),
+            SystemdNotifier::new(Some("@x"), Some(Duration::ZERO)).watchdog_interval(),
             None
         );
     }

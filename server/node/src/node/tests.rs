@@ -98,7 +98,8 @@ impl TestNode {
         let address = UnixAddress::from_abstract_name(&name).expect("an address");
         let systemd = UnixDatagram::bind_addr(&address).expect("bound");
         systemd.set_read_timeout(Some(TEST_TIMEOUT)).expect("set");
-        let notifier = SystemdNotifier::new(Some(&format!("@{name}")), Some("200000"));
+        let notifier =
+            SystemdNotifier::new(Some(&format!("@{name}")), Some(Duration::from_millis(200)));
         let one_thread = Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
