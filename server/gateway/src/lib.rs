@@ -29,6 +29,7 @@ mod encoding;
 mod engine;
 mod error_chain;
 mod exchange;
+pub mod gob;
 mod header_values;
 mod http1;
 mod interrupt;

@@ -1,17 +1,13 @@
 //! Fuzzes the decoding of Go's gob format, in which token revocations arrive: both RPC messages and whole Bloom filters.
 
-/// Included by path, because depending on the node crate would double the time of an instrumented build.
-#[path = "../../../node/src/runtime/krakend/relay/gob.rs"]
-mod gob;
-
 use std::io::Write as _;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures::executor::block_on;
+use krakend_gateway::gob::{GobDecoder, GobEncoder, read_value};
 
 use crate::FuzzTarget;
-use gob::{GobDecoder, GobEncoder, read_value};
 
 pub const GOB: FuzzTarget = FuzzTarget {
     name: "gob",

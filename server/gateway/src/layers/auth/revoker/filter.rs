@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 
-use super::gob;
+use super::encoded_filter;
 use super::hashing::BloomHashScheme;
 
 /// Maximum size of one partition: 4 GiB.
@@ -124,7 +124,12 @@ impl RotatingBloomFilter {
     }
 
     /// Merges another filter with the same parameters, which was received `age` before `now`. Returns this filter's fill ratio.
-    pub fn merge(&self, other: &gob::BloomFilterBits, age: Duration, now: Instant) -> f64 {
+    pub fn merge(
+        &self,
+        other: &encoded_filter::BloomFilterBits,
+        age: Duration,
+        now: Instant,
+    ) -> f64 {
         let partitions = self.partitions_at(now);
         for (partition, other) in partitions
             .bits
@@ -266,7 +271,7 @@ mod tests {
             (DEFAULT, BloomHashScheme::Default),
         ] {
             let params = BloomFilterParams::new(10, 0.01, hashing, TTL).unwrap();
-            let partitions = gob::decode_filter(encoded, &params).unwrap();
+            let partitions = encoded_filter::decode_filter(encoded, &params).unwrap();
             let merged = RotatingBloomFilter::new(params, Vec::new(), now);
             let fill_ratio = merged.merge(&partitions, Duration::ZERO, now);
             assert!(fill_ratio > 0.0 && fill_ratio < 0.2, "{fill_ratio}");
@@ -286,9 +291,9 @@ mod tests {
             };
             assert_eq!(bits(&merged), bits(&expected), "{hashing:?}");
             let other = BloomFilterParams::new(11, 0.01, hashing, TTL).unwrap();
-            assert!(gob::decode_filter(encoded, &other).is_err());
-            assert!(gob::decode_filter(&encoded[..encoded.len() / 2], &params).is_err());
+            assert!(encoded_filter::decode_filter(encoded, &other).is_err());
+            assert!(encoded_filter::decode_filter(&encoded[..encoded.len() / 2], &params).is_err());
         }
-        assert!(gob::decode_filter(b"jti-a", &params(10)).is_err());
+        assert!(encoded_filter::decode_filter(b"jti-a", &params(10)).is_err());
     }
 }

@@ -1,7 +1,7 @@
 //! `auth/revoker`: rejects tokens that were revoked before their expiry.
 
+mod encoded_filter;
 mod filter;
-mod gob;
 mod hashing;
 mod journal;
 
@@ -194,7 +194,7 @@ impl RevocationStore {
         journal.replay(params.retention(), |revocation, age| match revocation {
             RevocationRecord::Claim(claim) => filter.add(claim, age, now),
             RevocationRecord::Filter(encoded) => {
-                if let Ok(partitions) = gob::decode_filter(encoded, &params) {
+                if let Ok(partitions) = encoded_filter::decode_filter(encoded, &params) {
                     filter.merge(&partitions, age, now);
                 }
             }
@@ -230,8 +230,8 @@ impl RevocationStore {
         let now = Instant::now();
         // The newest filter belongs to the current configuration.
         let filter = self.live_filters().pop().ok_or(RevokeError::NoRevoker)?;
-        let partitions =
-            gob::decode_filter(encoded, &filter.params).map_err(RevokeError::IncompatibleFilter)?;
+        let partitions = encoded_filter::decode_filter(encoded, &filter.params)
+            .map_err(RevokeError::IncompatibleFilter)?;
         let fill_ratio = filter.merge(&partitions, Duration::ZERO, now);
         self.persist(&[RevocationRecord::Filter(encoded)])?;
         Ok(fill_ratio)

@@ -79,9 +79,9 @@ mod tests {
     use krakend_gateway::{CheckStrictness, GatewayStatistics, parse};
     use serde_json::json;
 
-    use super::super::gob::GobEncoder;
     use super::super::rpc::{ADD, CHECK, RevokerClient, UNION};
     use super::*;
+    use krakend_gateway::gob::GobEncoder;
 
     #[tokio::test]
     async fn a_client_of_krakend_s_revoker_also_works_with_the_embedded_engine() {

@@ -3,7 +3,6 @@
 
 mod engine;
 mod forward;
-mod gob;
 mod revocations;
 mod rpc;
 

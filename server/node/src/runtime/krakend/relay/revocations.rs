@@ -6,10 +6,10 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use krakend_gateway::gob::{GobDecoder, GobEncoder};
 use parking_lot::Mutex;
 use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use super::gob::{GobDecoder, GobEncoder};
 use super::rpc::{ADD, RevokerClient, UNION};
 
 /// The memory limit for recorded revocations. Beyond it, a revocation lasts only as long as the process that received it.

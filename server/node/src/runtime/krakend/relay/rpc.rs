@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use krakend_gateway::Engine;
+use krakend_gateway::gob::{GobDecoder, GobEncoder, read_value};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 use super::RelayTarget;
-use super::gob::{GobDecoder, GobEncoder, read_value};
 use super::revocations::RevocationLog;
 
 /// How long a call waits for its response, or for a gateway that is restarting.

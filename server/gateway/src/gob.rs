@@ -1,4 +1,4 @@
-//! The subset of Go's gob encoding that is needed for `net/rpc` calls to KrakenD's filter of revoked tokens.
+//! The subset of Go's gob encoding that KrakenD's filter of revoked tokens uses, for its content and its `net/rpc` calls.
 //!
 //! A stream is a sequence of messages, each with a length, a type id and a value. Messages with a negative id define types,
 //! separately for each direction. All types of this protocol are known, so definitions are skipped when reading and written from
@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 const MAX_MESSAGE_BYTES: u64 = 256 << 20;
 
 /// Reads the next value, skipping type definitions, and returns its encoded struct fields.
-pub(super) async fn read_value(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
+pub async fn read_value(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     loop {
         let length = read_length(reader).await?;
         if length > MAX_MESSAGE_BYTES {
@@ -28,8 +28,7 @@ pub(super) async fn read_value(reader: &mut (impl AsyncRead + Unpin)) -> io::Res
         let type_id = rest
             .uint()
             .ok_or_else(|| invalid("a message has no type"))?;
-        // The lowest bit is the sign, and a negative id marks a type definition.
-        if type_id & 1 == 0 {
+        if is_value(type_id) {
             let header_len = message.len() - rest.0.len();
             message.drain(..header_len);
             return Ok(message);
@@ -55,15 +54,35 @@ fn bytes_after(first: u8) -> Option<usize> {
     (count <= 8).then_some(count)
 }
 
+/// The lowest bit of a type id is its sign, and a negative id marks a type definition.
+fn is_value(type_id: u64) -> bool {
+    type_id & 1 == 0
+}
+
 fn invalid(reason: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason)
 }
 
 /// Decodes a gob value, and holds the bytes that are not yet consumed.
-pub(super) struct GobDecoder<'a>(pub(super) &'a [u8]);
+pub struct GobDecoder<'a>(pub &'a [u8]);
 
 impl<'a> GobDecoder<'a> {
-    pub(super) fn uint(&mut self) -> Option<u64> {
+    /// Returns a decoder for the fields of the first value, skipping the type definitions before it.
+    pub(crate) fn value(&mut self) -> Option<Self> {
+        loop {
+            let mut message = Self(self.bytes()?);
+            if is_value(message.uint()?) {
+                return Some(message);
+            }
+        }
+    }
+
+    /// Advances to the next field. Returns `None` if the encoder omitted that field.
+    pub(crate) fn field(&mut self) -> Option<&mut Self> {
+        (self.uint()? == 1).then_some(self)
+    }
+
+    pub fn uint(&mut self) -> Option<u64> {
         let (&first, rest) = self.0.split_first()?;
         self.0 = rest;
         if first < 0x80 {
@@ -78,7 +97,7 @@ impl<'a> GobDecoder<'a> {
         )
     }
 
-    pub(super) fn bytes(&mut self) -> Option<&'a [u8]> {
+    pub fn bytes(&mut self) -> Option<&'a [u8]> {
         let length = usize::try_from(self.uint()?).ok()?;
         let (bytes, rest) = self.0.split_at_checked(length)?;
         self.0 = rest;
@@ -88,10 +107,10 @@ impl<'a> GobDecoder<'a> {
 
 /// Builds a gob-encoded value.
 #[derive(Default)]
-pub(super) struct GobEncoder(pub(super) Vec<u8>);
+pub struct GobEncoder(pub Vec<u8>);
 
 impl GobEncoder {
-    pub(super) fn uint(mut self, number: u64) -> Self {
+    pub fn uint(mut self, number: u64) -> Self {
         if number < 0x80 {
             self.0.push(number as u8);
             return self;
@@ -103,14 +122,14 @@ impl GobEncoder {
         self
     }
 
-    pub(super) fn bytes(self, bytes: &[u8]) -> Self {
+    pub fn bytes(self, bytes: &[u8]) -> Self {
         let mut value = self.uint(bytes.len() as u64);
         value.0.extend_from_slice(bytes);
         value
     }
 
     /// Frames the value as a message. `type_id` is the id of its type in this direction of the stream.
-    pub(super) fn message(self, type_id: u64) -> Vec<u8> {
+    pub fn message(self, type_id: u64) -> Vec<u8> {
         let type_id = Self::default().uint(type_id << 1).0;
         let length = Self::default()
             .uint((type_id.len() + self.0.len()) as u64)

@@ -6,6 +6,7 @@ use flate2::read::GzDecoder;
 
 use super::filter::BloomFilterParams;
 use super::hashing::BloomHashScheme;
+use crate::gob::GobDecoder;
 
 /// Upper bound on an encoded filter's size apart from its bits.
 const MAX_OVERHEAD_BYTES: u64 = 64 * 1024;
@@ -28,10 +29,10 @@ pub fn decode_filter(
     if stream.len() as u64 == limit {
         return Err(MISMATCH);
     }
-    let mut filter = GobReader(&stream).value().ok_or(MALFORMED)?;
+    let mut filter = GobDecoder(&stream).value().ok_or(MALFORMED)?;
     let mut partition = || {
         let inner = filter.field()?.bytes()?;
-        DecodedBloomFilter::decode(GobReader(inner).value()?)
+        DecodedBloomFilter::decode(GobDecoder(inner).value()?)
     };
     let partitions =
         [partition(), partition(), partition()].map(|partition| partition.ok_or(MALFORMED));
@@ -54,7 +55,7 @@ struct DecodedBloomFilter {
 }
 
 impl DecodedBloomFilter {
-    fn decode(mut value: GobReader<'_>) -> Option<Self> {
+    fn decode(mut value: GobDecoder<'_>) -> Option<Self> {
         Some(DecodedBloomFilter {
             bits: value.field()?.bytes()?.to_vec(),
             length: value.field()?.uint()?,
@@ -67,47 +68,5 @@ impl DecodedBloomFilter {
         (self.length, self.hashes) == (params.bits, params.hashes)
             && self.hashing == Some(params.hashing)
             && self.bits.len() as u64 == params.bits.div_ceil(8)
-    }
-}
-
-/// Reads from the remaining bytes of a gob stream or value.
-struct GobReader<'g>(&'g [u8]);
-
-impl<'g> GobReader<'g> {
-    /// Returns a reader for the fields of the first value, skipping the type definitions before it.
-    fn value(&mut self) -> Option<GobReader<'g>> {
-        loop {
-            let mut message = GobReader(self.bytes()?);
-            // The lowest bit is the sign of the type ID, and a negative ID marks a type definition.
-            if message.uint()? & 1 == 0 {
-                return Some(message);
-            }
-        }
-    }
-
-    /// Advances to the next field. Returns `None` if the encoder omitted that field.
-    fn field(&mut self) -> Option<&mut Self> {
-        (self.uint()? == 1).then_some(self)
-    }
-
-    fn uint(&mut self) -> Option<u64> {
-        let (&first, rest) = self.0.split_first()?;
-        self.0 = rest;
-        if first < 0x80 {
-            return Some(first.into());
-        }
-        // Larger numbers are prefixed with their negated byte count.
-        let count = usize::from(first.wrapping_neg());
-        let (number, rest) = self.0.split_at_checked(count).filter(|_| count <= 8)?;
-        self.0 = rest;
-        let number = number.iter();
-        Some(number.fold(0, |sum, byte| sum << 8 | u64::from(*byte)))
-    }
-
-    fn bytes(&mut self) -> Option<&'g [u8]> {
-        let length = usize::try_from(self.uint()?).ok()?;
-        let (bytes, rest) = self.0.split_at_checked(length)?;
-        self.0 = rest;
-        Some(bytes)
     }
 }
