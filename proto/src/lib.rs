@@ -15,11 +15,9 @@ pub mod manager {
     tonic::include_proto!("krakend.manager.v1");
 }
 
-pub mod connection_limit;
 mod convert;
 pub mod join;
 mod lease;
-pub mod private_files;
 pub mod tls;
 
 pub use convert::{FieldLengthError, digest_from, uuid_from};

@@ -7,6 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use krakend_system::connection_limit::{ConnectionLimiter, ConnectionSlot};
 use parking_lot::Mutex;
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -17,7 +18,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
 use super::{CancellableStream, CertificateVerdict, ReloadableTls};
-use crate::connection_limit::{ConnectionLimiter, ConnectionSlot};
 
 /// A client that has not completed the handshake within this time is disconnected.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -2,7 +2,7 @@
 
 use std::{io::ErrorKind, path::Path};
 
-use krakend_proto::private_files;
+use krakend_system::private_files;
 
 /// Patterns of the files and directories that the manager stores in its data directory.
 const MANAGED_FILES: [&str; 19] = [

@@ -11,7 +11,7 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::get;
 use axum::serve::{IncomingStream, Listener};
-use krakend_proto::connection_limit::{ConnectionLimiter, ConnectionSlot, LimitedStream};
+use krakend_system::connection_limit::{ConnectionLimiter, ConnectionSlot, LimitedStream};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::status::StatusReporter;

@@ -62,7 +62,7 @@ async fn run_with_notifier(
     settings: NodeSettings,
     notifier: SystemdNotifier,
 ) -> anyhow::Result<()> {
-    krakend_proto::connection_limit::raise_open_file_limit();
+    krakend_system::open_files::raise_open_file_limit();
     let mut signals = ShutdownSignals::new()?;
     let hangups = signal(SignalKind::hangup())?;
     let notifier = Arc::new(notifier);

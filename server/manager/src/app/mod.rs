@@ -13,10 +13,11 @@ use std::{
 
 use anyhow::Context;
 use krakend_gossip::{AdvertiseResolver, GossipHandle};
-use krakend_proto::{connection_limit::raise_open_file_limit, tls::ReloadableTls};
+use krakend_proto::tls::ReloadableTls;
 use krakend_raft::{
     GroupConfig, GroupHandle, OpenError, PeerCertVerifier, RaftTimers, check_level,
 };
+use krakend_system::open_files::raise_open_file_limit;
 use tokio::{net::TcpListener, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 

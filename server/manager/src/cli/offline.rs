@@ -42,7 +42,7 @@ impl DataDirArgs {
             data_dir: self.data_dir.clone(),
             ..PartialSettings::default()
         };
-        krakend_proto::private_files::set_umask();
+        krakend_system::private_files::set_umask();
         Ok(ManagerConfig::load(
             flags,
             krakend_settings::variables(),

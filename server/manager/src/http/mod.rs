@@ -33,8 +33,8 @@ use axum::{
     routing::{MethodRouter, delete, get, post, put},
 };
 use krakend_gossip::GossipHandle;
-use krakend_proto::connection_limit::ConnectionLimiter;
 use krakend_raft::GroupHandle;
+use krakend_system::connection_limit::ConnectionLimiter;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tower_http::timeout::RequestBodyTimeoutLayer;

@@ -4,7 +4,7 @@ use std::num::{NonZeroU32, NonZeroUsize};
 use std::time::Duration;
 
 use krakend_gateway::{BufferLimits, ConnectionLimits};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use krakend_system::open_files::{max_open_files, raise_open_file_limit};
 
 /// The file descriptors reserved for listeners, stored state and sessions with managers.
 const RESERVED_FILES: usize = 128;
@@ -33,7 +33,8 @@ impl LimitSettings {
         let memory_bytes = krakend_allocator::memory_limit_bytes();
         self.buffers(memory_bytes.and_then(|bytes| bytes.try_into().ok()))
             .install();
-        let max_files = raise_open_files();
+        raise_open_file_limit();
+        let max_files = max_open_files();
         let limits = self.connections(max_files);
         if self
             .max_connections
@@ -81,21 +82,6 @@ impl LimitSettings {
             ..requested
         }
     }
-}
-
-/// Raises the soft limit to the hard one, as Go programs do, and returns the limit in force.
-fn raise_open_files() -> usize {
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    let raised = Rlimit {
-        current: maximum,
-        maximum,
-    };
-    // On failure the old limit stays, and is read below.
-    let _ = setrlimit(Resource::Nofile, raised);
-    let current = getrlimit(Resource::Nofile).current;
-    current
-        .and_then(|it| it.try_into().ok())
-        .unwrap_or(usize::MAX)
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ mod orders;
 use std::fs::{File, OpenOptions, TryLockError};
 use std::path::{Path, PathBuf};
 
-use krakend_proto::private_files;
+use krakend_system::private_files;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -10,7 +10,7 @@ use krakend_domain::{
     AuditActor, AuditChannel, ClusterState, Command, Digest, FleetName, JoinRole, NodeId, TokenId,
     TokenRecord, TokenRole, TokenScope,
 };
-use krakend_proto::connection_limit::ConnectionSlot;
+use krakend_system::connection_limit::ConnectionSlot;
 use sha2::Digest as _;
 use tokio::sync::OwnedSemaphorePermit;
 

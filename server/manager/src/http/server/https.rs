@@ -4,8 +4,8 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::Context;
-use krakend_proto::connection_limit::ConnectionLimiter;
 use krakend_storage::write_atomic;
+use krakend_system::connection_limit::ConnectionLimiter;
 use parking_lot::RwLock;
 use rustls::{
     ServerConfig,

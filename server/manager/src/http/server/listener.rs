@@ -20,7 +20,7 @@ use axum::{
     serve::{IncomingStream, Listener},
 };
 use hyper::body::{Frame, SizeHint};
-use krakend_proto::connection_limit::{
+use krakend_system::connection_limit::{
     ActiveRequestGuard, ConnectionLimiter, ConnectionSlot, LimitedStream,
 };
 use tokio::{

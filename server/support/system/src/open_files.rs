@@ -23,7 +23,7 @@ pub fn raise_open_file_limit() {
 }
 
 /// How many files this process may open at a time.
-pub(super) fn max_open_files() -> usize {
+pub fn max_open_files() -> usize {
     let current = getrlimit(Resource::Nofile)
         .current
         .unwrap_or(FALLBACK_LIMIT);

@@ -2,16 +2,14 @@
 //! no number of idle connections can lock clients out.
 
 mod limited_stream;
-mod open_file_limit;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 pub use limited_stream::LimitedStream;
-pub use open_file_limit::raise_open_file_limit;
 
 /// A connection is closed after this long without a request. A request's headers must also arrive completely within this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
@@ -48,7 +46,7 @@ impl ConnectionLimiter {
     /// together leave file descriptors for everything else.
     pub fn from_open_file_limit() -> Self {
         Self::new(
-            (open_file_limit::max_open_files() / 8).clamp(16, 4_096),
+            (crate::open_files::max_open_files() / 8).clamp(16, 4_096),
             IDLE_TIMEOUT,
         )
     }
@@ -56,7 +54,7 @@ impl ConnectionLimiter {
     /// Admits a new connection. At the limit, evicts the connection that has gone longest without a request.
     pub fn admit(&self) -> Arc<ConnectionSlot> {
         let eviction = CancellationToken::new();
-        let mut queue = lock(&self.0.queue);
+        let mut queue = self.0.queue.lock();
         if queue.connections.len() >= self.0.max_connections
             && let Some((_, oldest)) = queue.connections.pop_first()
         {
@@ -105,10 +103,10 @@ struct ConnectionActivity {
 impl ConnectionSlot {
     /// Records the start of a request, which counts as in flight until the returned guard is dropped.
     pub fn begin_request(self: &Arc<Self>) -> ActiveRequestGuard {
-        let mut activity = lock(&self.activity);
+        let mut activity = self.activity.lock();
         activity.requests_in_flight += 1;
         if let Some(sequence) = activity.sequence {
-            let mut queue = lock(&self.limiter.queue);
+            let mut queue = self.limiter.queue.lock();
             // A connection that is missing from the queue has already been evicted.
             if let Some(eviction) = queue.connections.remove(&sequence) {
                 activity.sequence = Some(queue.push(eviction));
@@ -120,9 +118,9 @@ impl ConnectionSlot {
 
     /// Removes the connection from the eviction queue, so that it is never evicted. Call this once the client has authenticated.
     pub fn exempt_from_limit(&self) {
-        let sequence = lock(&self.activity).sequence.take();
+        let sequence = self.activity.lock().sequence.take();
         if let Some(sequence) = sequence {
-            lock(&self.limiter.queue).connections.remove(&sequence);
+            self.limiter.queue.lock().connections.remove(&sequence);
         }
     }
 
@@ -133,7 +131,7 @@ impl ConnectionSlot {
 
     /// Returns when the idle timeout expires, unless a request begins before then.
     fn idle_deadline(&self) -> Instant {
-        let activity = lock(&self.activity);
+        let activity = self.activity.lock();
         match activity.requests_in_flight {
             0 => activity.idle_since + self.limiter.idle_timeout,
             _ => Instant::now() + self.limiter.idle_timeout,
@@ -153,14 +151,10 @@ pub struct ActiveRequestGuard(Arc<ConnectionSlot>);
 
 impl Drop for ActiveRequestGuard {
     fn drop(&mut self) {
-        let mut activity = lock(&self.0.activity);
+        let mut activity = self.0.activity.lock();
         activity.requests_in_flight -= 1;
         activity.idle_since = Instant::now();
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 #[cfg(test)]

@@ -54,7 +54,7 @@ async fn the_longest_idle_connection_is_evicted_and_an_authenticated_one_never_i
     let limiter = ConnectionLimiter::new(3, IDLE_TIMEOUT);
     let [authenticated, active, silent, newer] = [(); 4].map(|()| {
         let slot = limiter.admit();
-        if lock(&limiter.0.queue).last_sequence == 1 {
+        if limiter.0.queue.lock().last_sequence == 1 {
             slot.exempt_from_limit();
         }
         slot
@@ -68,5 +68,5 @@ async fn the_longest_idle_connection_is_evicted_and_an_authenticated_one_never_i
         let _ = limiter.admit();
     }
     assert!(!is_evicted(&active), "who has left needs no place");
-    assert!(lock(&limiter.0.queue).connections.len() <= 3);
+    assert!(limiter.0.queue.lock().connections.len() <= 3);
 }
