@@ -24,6 +24,7 @@ fn find_or_build(dist: PathBuf) -> PathBuf {
     }
     println!("cargo::rerun-if-changed=../../web");
     println!("cargo::rerun-if-changed=../api");
+    println!("cargo::rerun-if-changed=../support/format");
     if !krakend_web_build::can_compile() {
         println!(
             "cargo::error=the dashboard needs a WebAssembly target: run `rustup target add wasm32-unknown-unknown`, or leave the dashboard out with `--no-default-features`"

@@ -169,7 +169,7 @@ async fn a_real_krakend_is_drained_restarted_read_and_its_edited_file_adopted() 
     until("the statistics have its endpoint", TIMEOUT, || async {
         let output = cli_stdout(&group, &["stats", "--node", "node-1", "--order", "bytes"])?;
         let row = output.lines().find(|line| line.contains("/users/{id}"));
-        let counted = row.is_some_and(|row| !row.contains(" 0 B") && output.contains(" sent;"));
+        let counted = row.is_some_and(|row| !row.contains(" 0 bytes") && output.contains(" sent;"));
         Ok(if counted {
             PollResult::Ready(())
         } else {

@@ -2,6 +2,7 @@
 
 use clap::Subcommand;
 use krakend_api as api;
+use krakend_format as format;
 
 use super::{
     client::{ApiClient, ApiRequest},
@@ -44,8 +45,8 @@ async fn confirm(client: &ApiClient, output: OutputFormat) -> anyhow::Result<()>
     output.print(&confirmed, |confirmed| {
         format!(
             "statistics are being cut from {} to {}, the oldest first",
-            mebibytes(budget.statistics_bytes),
-            mebibytes(confirmed.statistics_max_bytes)
+            format::bytes(budget.statistics_bytes),
+            format::bytes(confirmed.statistics_max_bytes)
         )
     })
 }
@@ -54,8 +55,8 @@ async fn confirm(client: &ApiClient, output: OutputFormat) -> anyhow::Result<()>
 pub fn history_line(budget: &api::Budget) -> String {
     let size = format!(
         "{} of {}",
-        mebibytes(budget.statistics_bytes),
-        mebibytes(budget.statistics_max_bytes)
+        format::bytes(budget.statistics_bytes),
+        format::bytes(budget.statistics_max_bytes)
     );
     match (&budget.history_since, &budget.minutes_since) {
         (Some(history), Some(minutes)) => {
@@ -74,14 +75,14 @@ fn format_budget(budget: &api::Budget) -> String {
     };
     lines.push(format!(
         "Budget      {} for the whole state, because {} has {} of {}",
-        mebibytes(plan.state_bytes),
+        format::bytes(plan.state_bytes),
         plan.manager,
-        mebibytes(plan.resource_bytes),
+        format::bytes(plan.resource_bytes),
         variant_name(plan.resource)
     ));
     lines.push(format!(
         "Other       {} of versions, files, keys and other records",
-        mebibytes(plan.other_bytes)
+        format::bytes(plan.other_bytes)
     ));
     let source = if plan.configured {
         ", set by `statistics_max_bytes`"
@@ -90,7 +91,7 @@ fn format_budget(budget: &api::Budget) -> String {
     };
     lines.push(format!(
         "Statistics  {}{source}",
-        mebibytes(plan.statistics_bytes)
+        format::bytes(plan.statistics_bytes)
     ));
     if budget.unconfirmed {
         lines.push(
@@ -98,11 +99,4 @@ fn format_budget(budget: &api::Budget) -> String {
         );
     }
     lines.join("\n")
-}
-
-/// Memory limits and volumes are given in binary units.
-fn mebibytes(bytes: u64) -> String {
-    let mebibytes = bytes as f64 / f64::from(1 << 20);
-    let decimals = usize::from(mebibytes < 100.0);
-    format!("{mebibytes:.decimals$} MiB")
 }

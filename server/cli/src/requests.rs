@@ -1,6 +1,7 @@
 //! `requests` and `failures`: the samples of failed and slow requests, and their causes.
 
 use krakend_api as api;
+use krakend_format as format;
 use serde::de::DeserializeOwned;
 
 use super::{
@@ -124,8 +125,12 @@ fn format_request(request: &api::RequestSample) -> String {
         ""
     };
     let mut text = format!(
-        "{}  {}{incomplete}  {} {path}  {:.1} ms  node {}",
-        request.time, request.status, request.method, request.duration_ms, request.node_name
+        "{}  {}{incomplete}  {} {path}  {}  node {}",
+        request.time,
+        request.status,
+        request.method,
+        format::latency_text(Some(request.duration_ms)),
+        request.node_name
     );
     text.extend(request.version.map(|it| format!(", v{it}")));
     for (label, value) in [
@@ -141,7 +146,7 @@ fn format_request(request: &api::RequestSample) -> String {
     for call in &request.backends {
         let duration = call
             .duration_ms
-            .map(|it| format!(" after {it:.1} ms"))
+            .map(|ms| format!(" after {}", format::latency_text(Some(ms))))
             .unwrap_or_default();
         text += &format!(
             "\n    {}: {}{duration}{}",

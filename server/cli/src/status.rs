@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use krakend_api as api;
+use krakend_format as format;
 use serde::Serialize;
 
 use super::{
@@ -239,7 +240,7 @@ fn format_summary(summary: &StatusSummary) -> String {
     if let Some(p99_ms) = summary.commit_p99_ms {
         let rate = summary.entries_per_s;
         let rate = rate.map_or(String::new(), |rate| {
-            format!(", {rate:.1} entries a second")
+            format!(", {} entries a second", format::rate(rate))
         });
         lines.insert(4, format!("Commits    {p99_ms} ms (p99){rate}"));
     }

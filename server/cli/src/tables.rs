@@ -1,6 +1,7 @@
 //! Formats API responses and common values as human-readable tables and text.
 
 use krakend_api::{self as api, RolloutPhase as Phase};
+use krakend_format as format;
 
 use super::table::TextTable;
 
@@ -73,30 +74,9 @@ pub fn or_dash<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "-".into(), |value| value.to_string())
 }
 
-pub fn one_decimal(value: Option<f64>) -> String {
-    value.map_or_else(|| "no data".into(), |value| format!("{value:.1}"))
-}
-
-/// Formats milliseconds, such as `4.6 ms`, or returns `no data`.
-pub fn format_ms(value: Option<f64>) -> String {
-    value.map_or_else(|| "no data".into(), |value| format!("{value:.1} ms"))
-}
-
-/// Formats a byte count in decimal units (1 kB is 1,000 bytes), as is usual for network traffic.
-pub fn format_bytes(count: u64) -> String {
-    let units = ["B", "kB", "MB", "GB", "TB"];
-    let mut value = count as f64;
-    let mut unit = units[0];
-    for next in &units[1..] {
-        if value < 999.95 {
-            break;
-        }
-        (value, unit) = (value / 1_000.0, next);
-    }
-    match unit {
-        "B" => format!("{count} B"),
-        _ => format!("{value:.1} {unit}"),
-    }
+/// Formats a measurement that may be missing.
+pub fn or_no_data(value: Option<f64>, format_value: fn(f64) -> String) -> String {
+    value.map_or_else(|| format::NO_DATA.into(), format_value)
 }
 
 pub fn managers(list: &api::ManagerList) -> String {
@@ -267,19 +247,19 @@ pub fn format_totals(statistics: &api::Statistics) -> String {
     if totals.requests == 0 {
         return "no requests in this period".into();
     }
-    let share = 100.0 * totals.status_5xx as f64 / totals.requests.max(1) as f64;
+    let share = format::percent(totals.status_5xx as f64 / totals.requests as f64);
     let incomplete = match totals.incomplete {
         0 => String::new(),
         count => format!(", {count} incomplete"),
     };
     format!(
-        "{} requests, {share:.2} % failed (5xx){incomplete}, {} sent; p50 {}, p90 {}, p99 {}, p99.9 {}",
+        "{} requests, {share} % failed (5xx){incomplete}, {} sent; p50 {}, p90 {}, p99 {}, p99.9 {}",
         totals.requests,
-        format_bytes(totals.bytes_sent),
-        format_ms(latency.p50_ms),
-        format_ms(latency.p90_ms),
-        format_ms(latency.p99_ms),
-        format_ms(latency.p999_ms),
+        format::bytes(totals.bytes_sent),
+        format::latency_text(latency.p50_ms),
+        format::latency_text(latency.p90_ms),
+        format::latency_text(latency.p99_ms),
+        format::latency_text(latency.p999_ms),
     )
 }
 
@@ -302,9 +282,9 @@ pub fn statistics(statistics: &api::Statistics) -> String {
             row.totals.requests.to_string(),
             row.totals.status_4xx.to_string(),
             row.totals.status_5xx.to_string(),
-            one_decimal(row.latency.p50_ms),
-            one_decimal(row.latency.p99_ms),
-            format_bytes(row.totals.bytes_sent),
+            or_no_data(row.latency.p50_ms, format::latency_ms),
+            or_no_data(row.latency.p99_ms, format::latency_ms),
+            format::bytes(row.totals.bytes_sent),
             row.totals.incomplete.to_string(),
         ]);
     }
@@ -315,7 +295,7 @@ pub fn statistics(statistics: &api::Statistics) -> String {
             row.calls.to_string(),
             row.errors.to_string(),
             format_timeouts(row.timeouts),
-            one_decimal(row.latency.p99_ms),
+            or_no_data(row.latency.p99_ms, format::latency_ms),
         ]);
     }
     let over_time = match statistics.backend_points.as_slice() {
@@ -346,8 +326,8 @@ fn time_series_table(points: &[api::BackendPoint]) -> TextTable {
             point.calls.to_string(),
             point.errors.to_string(),
             format_timeouts(point.timeouts),
-            one_decimal(point.latency.p50_ms),
-            one_decimal(point.latency.p99_ms),
+            or_no_data(point.latency.p50_ms, format::latency_ms),
+            or_no_data(point.latency.p99_ms, format::latency_ms),
         ]);
     }
     table
@@ -371,18 +351,11 @@ pub fn format_freeze(freeze: &api::Freeze) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{backend_name, format_bytes};
+    use super::backend_name;
 
     #[test]
     fn the_rest_of_the_backends_is_named_once() {
         assert_eq!(backend_name("(other)", "(other)"), "(other)");
         assert_eq!(backend_name("http://b", "/x"), "http://b/x");
-    }
-
-    #[test]
-    fn bytes_are_formatted_in_the_unit_that_keeps_them_short() {
-        let formatted = [0, 999, 1_000, 999_949, 999_950, 7_260_000_000].map(format_bytes);
-        let expected = ["0 B", "999 B", "1.0 kB", "999.9 kB", "1.0 MB", "7.3 GB"];
-        assert_eq!(formatted, expected);
     }
 }

@@ -30,42 +30,53 @@ fn sources(folder: &str) -> Vec<(PathBuf, String)> {
     files.into_iter().map(read).collect()
 }
 
-/// Maps each crate's folder to the names of its dependencies, excluding dev-dependencies.
-fn dependencies() -> BTreeMap<&'static str, Vec<String>> {
-    const CRATES: [&str; 29] = [
-        "server/support/allocator",
+/// The folders of the crates in each layer, lowest first.
+const LAYERS: [&[&str]; 4] = [
+    &[
         "server/domain",
         "server/api",
-        "server/support/log",
-        "server/support/settings",
+        "server/limiter",
         "server/config/document",
         "server/config/template",
-        "server/config/bundle",
+        "server/support/allocator",
+        "server/support/format",
+        "server/support/log",
+        "server/support/settings",
+        "server/support/system",
         "server/config/redact",
-        "server/support/connect",
-        "server/cli",
+        "server/tools/test-ports",
         "web/build",
+    ],
+    &[
         "proto",
         "server/storage",
         "server/gossip",
         "server/gateway",
-        "server/raft",
-        "server/raft/tests",
-        "server/node",
+        "server/config/bundle",
+        "server/support/connect",
+        "server/tools/limiter-bench",
+    ],
+    &["server/raft", "server/node", "server/cli"],
+    &[
         "server/manager",
+        "server/raft/tests",
         "server/tools/bench",
         "server/tools/judge-bench",
-        "server/limiter",
-        "server/tools/limiter-bench",
         "server/tools/fuzz",
-        "server/tools/test-ports",
         "web",
         "jepsen-like-tests",
         "deploy/xtask",
-    ];
+    ],
+];
+
+fn manifest(folder: &str) -> String {
+    fs::read_to_string(root().join(folder).join("Cargo.toml")).expect("a manifest")
+}
+
+/// Maps each crate's folder to the names of its dependencies, excluding dev-dependencies.
+fn dependencies() -> BTreeMap<&'static str, Vec<String>> {
     let read = |folder| {
-        let path = root().join(folder).join("Cargo.toml");
-        let text = fs::read_to_string(&path).expect("a manifest");
+        let text = manifest(folder);
         let mut names = Vec::new();
         let mut in_dependencies = false;
         for line in text.lines() {
@@ -79,64 +90,24 @@ fn dependencies() -> BTreeMap<&'static str, Vec<String>> {
         }
         (folder, names)
     };
-    CRATES.into_iter().map(read).collect()
+    LAYERS.concat().into_iter().map(read).collect()
 }
 
 #[test]
 fn a_crate_depends_on_lower_layers_only() {
-    let layers = BTreeMap::from([
-        ("krakend-domain", 0),
-        ("krakend-api", 0),
-        ("krakend-limiter", 0),
-        ("krakend-log", 0),
-        ("krakend-settings", 0),
-        ("krakend-document", 0),
-        ("krakend-template", 0),
-        ("krakend-bundle", 1),
-        ("krakend-redact", 0),
-        ("krakend-connect", 1),
-        ("krakend-cli", 2),
-        ("krakend-proto", 1),
-        ("krakend-storage", 1),
-        ("krakend-gossip", 1),
-        ("krakend-gateway", 1),
-        ("krakend-raft", 2),
-        ("krakend-node", 2),
-        ("krakend-cluster-manager", 3),
-    ]);
-    let layer_by_folder = BTreeMap::from([
-        ("server/domain", 0),
-        ("server/api", 0),
-        ("server/support/allocator", 0),
-        ("server/limiter", 0),
-        ("server/support/log", 0),
-        ("server/support/settings", 0),
-        ("server/config/document", 0),
-        ("server/config/template", 0),
-        ("server/config/bundle", 1),
-        ("server/config/redact", 0),
-        ("server/support/connect", 1),
-        ("server/cli", 2),
-        ("proto", 1),
-        ("server/storage", 1),
-        ("server/gossip", 1),
-        ("server/gateway", 1),
-        ("server/raft", 2),
-        ("server/node", 2),
-        ("server/manager", 3),
-        ("server/tools/fuzz", 3),
-        ("server/tools/judge-bench", 3),
-        ("server/tools/limiter-bench", 3),
-    ]);
-    for (folder, names) in dependencies() {
-        let Some(layer) = layer_by_folder.get(folder) else {
-            continue;
-        };
-        for name in names {
-            if let Some(other) = layers.get(name.as_str()) {
-                assert!(other < layer, "{folder} (floor {layer}) depends on {name}");
+    let all = dependencies();
+    let mut lower_manifests = String::new();
+    for layer in LAYERS {
+        for folder in layer {
+            for name in all[folder]
+                .iter()
+                .filter(|name| name.starts_with("krakend-"))
+            {
+                let is_lower = lower_manifests.contains(&format!("name = {name:?}"));
+                assert!(is_lower, "{folder} depends on {name}");
             }
         }
+        lower_manifests.extend(layer.iter().copied().map(manifest));
     }
 }
 
@@ -150,7 +121,10 @@ fn dashboard_and_command_line_see_the_api_only_and_the_black_box_sees_nothing() 
         names.dedup();
         names
     };
-    assert_eq!(internal_dependencies("web"), ["krakend-api"]);
+    assert_eq!(
+        internal_dependencies("web"),
+        ["krakend-api", "krakend-format"]
+    );
     assert_eq!(
         internal_dependencies("jepsen-like-tests"),
         ["krakend-test-ports"]
@@ -159,7 +133,7 @@ fn dashboard_and_command_line_see_the_api_only_and_the_black_box_sees_nothing() 
     assert!(internal_dependencies("web/build").is_empty());
     assert_eq!(internal_dependencies("deploy/xtask"), ["krakend-web-build"]);
     let helpers = [
-        "api", "bundle", "connect", "document", "log", "redact", "settings",
+        "api", "bundle", "connect", "document", "format", "log", "redact", "settings",
     ];
     assert_eq!(
         internal_dependencies("server/cli"),

@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 
 const STAMP_FILE: &str = ".inputs";
 /// The directories that contain the sources of the dashboard and of this build tool.
-const INPUT_DIRS: [&str; 2] = ["web", "server/api"];
+const INPUT_DIRS: [&str; 3] = ["web", "server/api", "server/support/format"];
 const INPUT_FILES: [&str; 2] = ["Cargo.toml", "Cargo.lock"];
 
 /// Digest over names and contents of all inputs.

@@ -24,7 +24,7 @@ pub use assets::read_manifest;
 const MIN_WASM_OPT_RELEASE: u32 = 116;
 
 /// The crates of this repository that the dashboard consists of.
-const WORKSPACE_CRATES: [&str; 2] = ["krakend-web", "krakend-api"];
+const WORKSPACE_CRATES: [&str; 3] = ["krakend-web", "krakend-api", "krakend-format"];
 
 /// Builds the dashboard of the repository `root` into `dist`, unless that is up to date.
 ///

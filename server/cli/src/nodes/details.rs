@@ -1,9 +1,10 @@
 //! Formats the output of `nodes` commands for a single node.
 
 use krakend_api as api;
+use krakend_format as format;
 
 use super::labels;
-use crate::tables::{format_ms, one_decimal, or_dash, variant_name};
+use crate::tables::{or_dash, or_no_data, variant_name};
 
 /// Formats all details of a node, for `nodes show`.
 pub fn format_node(node: &api::Node) -> String {
@@ -109,9 +110,9 @@ fn format_traffic(node: &api::Node) -> String {
     }
     format!(
         "{} requests/s, {} errors/s, p99 {}, {} connections",
-        one_decimal(node.requests_per_s),
-        one_decimal(node.errors_per_s),
-        format_ms(node.latency_p99_ms),
+        or_no_data(node.requests_per_s, format::rate),
+        or_no_data(node.errors_per_s, format::rate),
+        format::latency_text(node.latency_p99_ms),
         or_dash(node.connections)
     )
 }

@@ -1,6 +1,7 @@
 //! `nodes list`: filters the nodes and prints them as a table.
 
 use krakend_api as api;
+use krakend_format as format;
 
 use super::labels::{self, LabelSelector};
 use crate::{
@@ -10,7 +11,7 @@ use crate::{
     node_lookup::fetch_pages,
     output::OutputFormat,
     table::{HighlightColour, TableCell, TextTable},
-    tables::{one_decimal, or_dash, plural, variant_name},
+    tables::{or_dash, or_no_data, plural, variant_name},
     watch::WatchArgs,
 };
 
@@ -165,8 +166,8 @@ pub fn table(list: &api::NodeList) -> String {
             node.fleet.as_str().into(),
             or_dash(node.applied_version).into(),
             or_dash(node.desired_version).into(),
-            one_decimal(node.requests_per_s).into(),
-            one_decimal(node.latency_p99_ms).into(),
+            or_no_data(node.requests_per_s, format::rate).into(),
+            or_no_data(node.latency_p99_ms, format::latency_ms).into(),
             format_gateway(node).into(),
             node.version.as_str().into(),
             node.gateway_address.as_str().into(),

@@ -241,8 +241,8 @@ fn side(endpoint: String, name: &str, side: &api::ComparedSide) -> [String; 7] {
     let share = |count: u64| match count {
         0 => "0".to_owned(),
         _ => {
-            let percent = 100.0 * count as f64 / side.requests.max(1) as f64;
-            format!("{count} ({percent:.1} %)")
+            let percent = krakend_format::percent(count as f64 / side.requests.max(1) as f64);
+            format!("{count} ({percent} %)")
         }
     };
     [
@@ -252,7 +252,7 @@ fn side(endpoint: String, name: &str, side: &api::ComparedSide) -> [String; 7] {
         share(side.errors),
         share(side.client_errors),
         share(side.rejections),
-        or_dash(side.p99_ms.map(|ms| format!("{ms:.1}"))),
+        or_dash(side.p99_ms.map(krakend_format::latency_ms)),
     ]
 }
 
@@ -307,8 +307,8 @@ mod tests {
         let text = format_rollout(&staged);
         for part in [
             "New against old, from second to u:",
-            "(all)        new   200       9 (4.5 %)",
-            "GET /orders  new   10        9 (90.0 %)",
+            "(all)        new   200       9 (4.50 %)",
+            "GET /orders  new   10        9 (90 %)",
             "             old   20        0  ",
         ] {
             assert!(text.contains(part), "{part}\n{text}");
