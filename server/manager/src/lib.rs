@@ -5,6 +5,7 @@
 
 mod advertise;
 mod alarm;
+mod alarm_rules;
 pub mod app;
 mod backups;
 mod budget;
@@ -37,6 +38,7 @@ mod provision;
 mod publishing;
 mod rate_limit;
 mod relay;
+mod rollout_progress;
 pub mod settings;
 #[cfg(test)]
 mod test_support;

@@ -22,7 +22,9 @@ use tokio::{net::TcpListener, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    advertise, backups, clock,
+    advertise,
+    alarm_rules::{AlarmContext, evaluate_rules, health::HealthCache},
+    backups, clock,
     control::{self, ControlLoopContext},
     data_dir, dns,
     epoch::NewestAppliedOrder,
@@ -95,8 +97,8 @@ fn spawn_tasks(app: &ManagerApp, ports: ManagerListeners) -> JoinSet<anyhow::Res
         crate::endpoints::impact,
     ));
     tasks.spawn(control::maintain_access(app.nodes.clone()));
-    let alarms_api = api.clone();
-    let alarms = Arc::new(move |view: &_| http::evaluate_rules(&alarms_api, view));
+    let alarm_context = api.alarms.clone();
+    let alarms = Arc::new(move |view: &_| evaluate_rules(&alarm_context, view));
     tasks.spawn(control::record_incidents(group(), alarms.clone(), stop()));
     tasks.spawn(notifications::deliver(group(), alarms, stop()));
     tasks.spawn(notifications::LeaderlessReporter::new(app.control.clone()).run());
@@ -181,6 +183,16 @@ pub(crate) async fn open(
     let metrics_collector = Arc::new(MetricsCollector::new(
         &group, &gossip, &trust, &sessions, &provision,
     ));
+    let alarms = Arc::new(AlarmContext {
+        settings: settings.clone(),
+        group: group.clone(),
+        gossip: gossip.clone(),
+        trust: trust.clone(),
+        nodes: nodes.clone(),
+        licensing: licensing.clone(),
+        metrics: metrics_collector.clone(),
+        health: HealthCache::default(),
+    });
     let api = Arc::new(ApiContext {
         settings,
         group: group.clone(),
@@ -189,6 +201,7 @@ pub(crate) async fn open(
         nodes: nodes.clone(),
         licensing,
         metrics: metrics_collector,
+        alarms,
         watch,
         has_admin_token,
         shared: http::SharedHttpState::default(),

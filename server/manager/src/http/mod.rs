@@ -1,9 +1,8 @@
 //! Web interface and HTTP API on port 9897.
 //!
 //! A request passes through `server`, `middleware` and the extractors of `auth` to one of the `handlers`, which reaches the
-//! state through `read` and `write`. `alarms` and `metrics` report on the group's health.
+//! state through `read` and `write`. `metrics` reports on the group's health.
 
-mod alarms;
 mod auth;
 mod handlers;
 mod metrics;
@@ -40,8 +39,8 @@ use tokio_util::sync::CancellationToken;
 use tower_http::timeout::RequestBodyTimeoutLayer;
 
 use crate::{
-    group_metrics::MetricsCollector, licensing::LicenseService, nodes::NodeServiceContext,
-    settings::ManagerConfig, trust::CredentialStore, watch::TopicWatch,
+    alarm_rules::AlarmContext, group_metrics::MetricsCollector, licensing::LicenseService,
+    nodes::NodeServiceContext, settings::ManagerConfig, trust::CredentialStore, watch::TopicWatch,
 };
 use handlers::{
     access::{self, api_keys, revocations},
@@ -55,7 +54,6 @@ use handlers::{
 use middleware::{body_limit, compression, conditional, deadline, security_headers};
 use server::{https, listener, workers};
 
-pub use alarms::evaluate_rules;
 pub use listener::bind;
 pub use peer_status::handle_request as handle_peer_status_request;
 pub use shared::SharedHttpState;
@@ -74,6 +72,7 @@ pub struct ApiContext {
     pub nodes: Arc<NodeServiceContext>,
     pub licensing: Arc<LicenseService>,
     pub metrics: Arc<MetricsCollector>,
+    pub alarms: Arc<AlarmContext>,
     pub watch: Arc<TopicWatch>,
     /// Set once the admin token's file is written. `/readyz` fails until then.
     pub has_admin_token: Arc<AtomicBool>,

@@ -7,7 +7,7 @@ use std::sync::{
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::{alarms::health, auth::signed_out::SignedOutSessions};
+use super::auth::signed_out::SignedOutSessions;
 use crate::rate_limit::RateLimiter;
 
 /// Maximum number of writes that wait for their result at the same time.
@@ -32,7 +32,6 @@ pub struct SharedHttpState {
     pub token_lookups: ConcurrencyLimit,
     pub rate_limiter: RateLimiter,
     pub signed_out: SignedOutSessions,
-    pub health: health::HealthCache,
     pub counters: RequestCounters,
 }
 
@@ -70,7 +69,6 @@ impl Default for SharedHttpState {
             token_lookups: ConcurrencyLimit::new(MAX_TOKEN_LOOKUPS),
             rate_limiter: RateLimiter::default(),
             signed_out: SignedOutSessions::default(),
-            health: health::HealthCache::default(),
             counters: RequestCounters::default(),
         }
     }

@@ -36,7 +36,7 @@ pub fn node(api: &ApiContext, state: &ClusterState, node: &NodeRecord) -> api::N
         .and_then(|recent| recent.back())
         .filter(|_| is_current);
     let applied = node.applied.as_ref();
-    let duplicate = super::alarms::duplicate_ids::find(api, node.id);
+    let duplicate = crate::alarm_rules::duplicate_ids::find(&api.alarms, node.id);
     let contact_age_ms = api.nodes.sessions.last_message_age_ms(node.id);
     let last_contact_ms = contact_age_ms.map(|ago| crate::clock::now_ms().saturating_sub(ago));
     api::Node {
@@ -61,7 +61,7 @@ pub fn node(api: &ApiContext, state: &ClusterState, node: &NodeRecord) -> api::N
             .node_profile(node.id)
             .map(|it| it.overrides.clone())
             .unwrap_or_default(),
-        ejected_hosts: super::alarms::ejected_hosts::for_node(state, node),
+        ejected_hosts: crate::alarm_rules::ejected_hosts::for_node(state, node),
         desired_version: desired,
         applied_version: applied.map(|applied| applied.number),
         applied_digest: applied.map(|applied| applied.digest.to_string()),

@@ -13,10 +13,10 @@ use krakend_domain::{Command, CommandOutput, ManagerId, WatchTopic};
 use krakend_raft::StateView;
 
 use crate::{
+    alarm_rules::clock_problems::manager_name,
     clock::rfc3339,
     http::{
         ApiContext,
-        alarms::clock_problems::manager_name,
         auth::access::{ApiCaller, RequireAdmin, RequireViewer},
         openapi::common,
         peer_status::{PeerStatus, fetch_peer_status},

@@ -19,9 +19,9 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::{configuration::parse_fleet_name, staged, tokens::IdCursorQuery};
+use crate::alarm_rules::health;
 use crate::http::{
     ApiContext,
-    alarms::health,
     auth::access::{RequireAdmin, RequireOperator, RequireViewer},
     openapi::common,
     problem::ApiError,
@@ -49,8 +49,8 @@ pub async fn list(
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let view = read_state(&api, &read, &[WatchTopic::Fleets, WatchTopic::Nodes]).await?;
-    let rollback_targets = health::rollback_targets(&api, &view.state);
-    let healthy_fleets = health::healthy_fleets(&api, &view.state);
+    let rollback_targets = health::rollback_targets(&api.alarms, &view.state);
+    let healthy_fleets = health::healthy_fleets(&api.alarms, &view.state);
     Ok(json_response(
         &view,
         page(&view.state, &rollback_targets, &healthy_fleets, &query),

@@ -13,9 +13,9 @@ use krakend_raft::{GroupStatus, MemberStatus, StateView};
 
 use super::measurements;
 use crate::{
-    backups, clock, control, group_metrics,
+    alarm_rules, backups, clock, control, group_metrics,
     http::{
-        ApiContext, alarms,
+        ApiContext,
         auth::access::RequireViewer,
         openapi::common,
         problem::ApiError,
@@ -68,7 +68,7 @@ pub async fn readyz(State(api): State<Arc<ApiContext>>) -> (StatusCode, String) 
             format!("not ready: {reason}\n"),
         )
     };
-    if let Some(reason) = alarms::not_ready_reason(&api) {
+    if let Some(reason) = alarm_rules::not_ready_reason(&api.alarms) {
         return not_ready(&reason);
     }
     if view.state.meta().group_id.is_none() {
@@ -247,7 +247,7 @@ pub fn group_status(api: &ApiContext, view: &StateView, status: &GroupStatus) ->
         count(NodeState::Unreachable),
         count(NodeState::Down),
     );
-    let report = alarms::evaluate_rules(api, view);
+    let report = alarm_rules::evaluate_rules(&api.alarms, view);
     let mut summary = api::GroupStatus {
         health: None,
         group_id: meta.group_id.map(|id| id.to_string()).unwrap_or_default(),
@@ -268,7 +268,7 @@ pub fn group_status(api: &ApiContext, view: &StateView, status: &GroupStatus) ->
         nodes_down: down,
         nodes_total: active + unreachable + down,
         alarms: report.alarms.iter().map(|it| it.to_api()).collect(),
-        incidents: alarms::incident_view_of(view, report).open(),
+        incidents: alarm_rules::incident_view_of(view, report).open(),
         last_backup: backups::last_backup(&view.state),
         budget: Some(crate::budget::to_api(&view.state)),
         now: clock::rfc3339(clock::now_ms()),

@@ -16,11 +16,11 @@ use utoipa::IntoParams;
 
 use super::{configuration::parse_fleet_name, tokens::parse_json_object};
 use crate::{
+    alarm_rules::incident_view,
     clock::parse_rfc3339,
     group_metrics,
     http::{
         ApiContext,
-        alarms::incident_view,
         auth::access::{ApiCaller, RequireOperator, RequireViewer},
         middleware::deadline::request_deadline,
         openapi::common,
@@ -96,7 +96,7 @@ pub async fn list(
     let view = read_state(&api, &read, &[WatchTopic::Incidents]).await?;
     // Fetching the leader's metrics also refreshes the managers' alarms.
     group_metrics::current_metrics(&api.metrics).await;
-    let incidents = incident_view(&api, &view);
+    let incidents = incident_view(&api.alarms, &view);
     let limit = query.limit.unwrap_or(100).clamp(1, MAX_PAGE_SIZE);
     let stored = view.state.incidents().map(AsRef::as_ref);
     let stored = stored.filter(|it| query.cursor.is_none_or(|cursor| it.id < cursor));
@@ -133,7 +133,7 @@ pub async fn show(
 ) -> Result<Response, ApiError> {
     let id = parse_id(&id)?;
     let view = read_state(&api, &read, &[WatchTopic::Incidents]).await?;
-    let incident = incident_view(&api, &view).to_api(view.state.incident(id)?);
+    let incident = incident_view(&api.alarms, &view).to_api(view.state.incident(id)?);
     Ok(json_response(&view, incident))
 }
 
@@ -281,6 +281,6 @@ async fn change(
     let written =
         write::propose(api, caller, headers, &[b"incident", &fingerprint], command).await?;
     let view = linearizable(api, request_deadline(headers)?).await?;
-    let incident = incident_view(api, &view).to_api(view.state.incident(id)?);
+    let incident = incident_view(&api.alarms, &view).to_api(view.state.incident(id)?);
     Ok(written.with_headers(Json(incident).into_response()))
 }

@@ -11,15 +11,14 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    CertificateLifetime, ClusterState, Command, Digest, ManagerSecrets, NodeRecord, NodeState,
-    SecretDependents, SecretId, SecretRotationStep, WatchTopic, next_secret_step, plural,
+    ClusterState, Command, Digest, ManagerSecrets, NodeRecord, NodeState, SecretDependents,
+    SecretId, SecretRotationStep, WatchTopic, next_secret_step, plural,
 };
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
 use crate::{
-    alarm::ActiveAlarm,
     clock::{self, rfc3339},
     http::{
         ApiContext,
@@ -284,36 +283,6 @@ pub async fn rotate(
     let in_use = id.to_string();
     let body = api::SecretInUse { in_use };
     Ok(written.with_headers((StatusCode::OK, Json(body)).into_response()))
-}
-
-/// An alarm for nodes that have not renewed their certificates in time. Managers raise their own alarms for theirs.
-pub fn certificate_alarm(api: &ApiContext, state: &ClusterState) -> Option<ActiveAlarm> {
-    let now_ms = clock::group_time_ms(state);
-    let overdue: Vec<_> = overdue_nodes(state, api.trust.lifetime, now_ms).collect();
-    let first = overdue.first()?;
-    Some(ActiveAlarm::new(
-        "certificate-expiring",
-        now_ms,
-        format!(
-            "certificates are expiring or have expired on {}, such as {}: renewal needs a session with the leader, so check the connection",
-            plural(overdue.len(), "node"),
-            first.name
-        ),
-    ))
-}
-
-/// The active or unreachable nodes whose certificate renewal is overdue.
-fn overdue_nodes(
-    state: &ClusterState,
-    lifetime: CertificateLifetime,
-    now_ms: u64,
-) -> impl Iterator<Item = &NodeRecord> {
-    state.nodes().filter(move |node| {
-        let is_running = matches!(node.state, NodeState::Active | NodeState::Unreachable);
-        let certificate = state.certificate(node.id);
-        is_running
-            && certificate.is_some_and(|it| lifetime.is_renewal_overdue(it.not_after_ms, now_ms))
-    })
 }
 
 /// Returns the seconds until this manager's certificate expires, the seconds until the earliest node certificate expires, and the

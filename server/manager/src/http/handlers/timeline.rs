@@ -13,10 +13,10 @@ use utoipa::IntoParams;
 
 use super::{configuration::parse_fleet_name, incidents::parse_time};
 use crate::{
+    alarm_rules::incident_view,
     clock::rfc3339,
     http::{
         ApiContext,
-        alarms::incident_view,
         auth::access::RequireViewer,
         openapi::common,
         problem::ApiError,
@@ -69,7 +69,7 @@ pub async fn show(
     );
     let view = read_state(&api, &read, &[WatchTopic::Incidents, WatchTopic::Events]).await?;
     require_fleet(&view.state, &fleet)?;
-    let incidents = incident_view(&api, &view);
+    let incidents = incident_view(&api.alarms, &view);
     let to_ms = to_ms.unwrap_or(incidents.now + 1);
     let from_ms = from_ms.unwrap_or(to_ms.saturating_sub(DEFAULT_RANGE_MS));
     if from_ms > to_ms {

@@ -14,7 +14,7 @@ use prometheus_client::{
     registry::Registry,
 };
 
-use crate::http::alarms::ejected_hosts;
+use crate::alarm_rules::ejected_hosts;
 
 /// Maximum number of endpoints and backends that are exported, across all fleets.
 const MAX_SERIES: usize = 10_000;

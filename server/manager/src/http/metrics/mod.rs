@@ -2,6 +2,7 @@
 
 pub mod fleet_metrics;
 pub mod raft_metrics;
+mod rollout_metrics;
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -321,7 +322,7 @@ fn registry(api: &ApiContext) -> Registry {
             .set(i64::from(license.state == state));
     }
     registry.register("license_state", "1 for the state of the licence", states);
-    super::alarms::rollouts::register_metrics(&view.state, &mut registry);
+    rollout_metrics::register(&view.state, &mut registry);
     let nodes = Family::<Vec<(String, String)>, Gauge>::default();
     for (state, name) in [
         (NodeState::Active, "active"),

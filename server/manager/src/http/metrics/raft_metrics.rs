@@ -9,7 +9,8 @@ use prometheus_client::{
     registry::Registry,
 };
 
-use crate::http::{ApiContext, alarms::all_alarms};
+use crate::alarm_rules::all_alarms;
+use crate::http::ApiContext;
 
 type MetricLabels = Vec<(String, String)>;
 
@@ -63,7 +64,7 @@ pub fn register(api: &ApiContext, view: &StateView, registry: &mut Registry) {
         rounds,
     );
     let alarms = Family::<MetricLabels, Gauge>::default();
-    for alarm in all_alarms(api, view) {
+    for alarm in all_alarms(&api.alarms, view) {
         alarms
             .get_or_create(&vec![("kind".into(), alarm.kind().to_owned())])
             .set(1);

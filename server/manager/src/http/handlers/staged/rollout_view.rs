@@ -4,11 +4,15 @@ use krakend_api as api;
 use krakend_domain::{
     BatchMember, ClusterState, ComparisonDetails, JudgeNote, NodeRecord, NodeState,
     ResponseMetrics, Rollout, RolloutAction, RolloutChange, RolloutFreeze, RolloutPhase,
-    RolloutReason, TrafficComparison, plural,
+    TrafficComparison, plural,
 };
 
 use super::{judge::to_api_settings, options::to_api_rules};
-use crate::{clock::rfc3339, http::to_api};
+use crate::{
+    clock::rfc3339,
+    http::to_api,
+    rollout_progress::{format_node_names, member_step, refusal, switched_counts},
+};
 
 pub fn freeze(freeze: &RolloutFreeze) -> api::Freeze {
     api::Freeze {
@@ -87,17 +91,6 @@ pub fn summary(state: &ClusterState, rollout: &Rollout) -> api::RolloutSummary {
         nodes_switched: switched,
         actions: actions.collect(),
     }
-}
-
-/// Returns the number of nodes that have applied the change, and the total number in the rollout.
-pub fn switched_counts(state: &ClusterState, rollout: &Rollout) -> (u32, u32) {
-    let has_change = |member: &&BatchMember| match member_step(state, rollout, member) {
-        api::RolloutStep::Applied => true,
-        api::RolloutStep::RollingBack => member.applied_ms.is_some(),
-        _ => false,
-    };
-    let switched = rollout.members().filter(has_change).count();
-    (switched as u32, rollout.members().count() as u32)
 }
 
 /// The judge's notes to display. A suspected regression is shown only while it extends the window or blocks approval.
@@ -239,75 +232,6 @@ fn left_out_suffix(state: &ClusterState, rollout: &Rollout) -> String {
     match away.collect::<Vec<_>>().as_slice() {
         [] => String::new(),
         nodes => format!(", without unreachable {}", format_node_names(nodes)),
-    }
-}
-
-/// Formats the first few node names, followed by the number of remaining nodes.
-pub fn format_node_names(nodes: &[&NodeRecord]) -> String {
-    const MAX_LISTED_NODES: usize = 3;
-    let names: Vec<_> = nodes
-        .iter()
-        .take(MAX_LISTED_NODES)
-        .map(|it| it.name.as_str())
-        .collect();
-    match nodes.len() - names.len() {
-        0 => names.join(", "),
-        others => format!("{} and {others} more", names.join(", ")),
-    }
-}
-
-fn member_step(state: &ClusterState, rollout: &Rollout, member: &BatchMember) -> api::RolloutStep {
-    use api::RolloutStep as Step;
-    let node = state.node(member.id);
-    let epoch = state.meta().epoch;
-    let is_rollback = matches!(
-        rollout.phase,
-        RolloutPhase::RollingBack | RolloutPhase::RolledBack
-    ) && rollout.change != RolloutChange::Restart;
-    let is_running = !rollout.is_finished();
-    let has_order = |node| {
-        let order = state.order(node);
-        node.serves(order.version, (epoch, order.generation))
-    };
-    let has_switched = member.applied_ms.is_some()
-        || (is_running && node.is_some_and(|it| rollout.has_switched(member, it, epoch)));
-    if refusal(rollout, member).is_some() {
-        Step::Refused
-    } else if member.excluded {
-        Step::LeftOut
-    } else if member.ordered.is_none() {
-        if is_running && node.is_none_or(|it| it.state != NodeState::Active) {
-            Step::Held
-        } else {
-            Step::Pending
-        }
-    } else if is_rollback {
-        let has_change = |it: &NodeRecord| {
-            rollout.is_latest
-                && it.state == NodeState::Active
-                && rollout.change == RolloutChange::Version
-                && it.serves(rollout.version, (0, 0))
-        };
-        if (is_running && !node.is_some_and(has_order)) || node.is_some_and(has_change) {
-            Step::RollingBack
-        } else {
-            Step::RolledBack
-        }
-    } else if has_switched {
-        Step::Applied
-    } else if is_running {
-        Step::Applying
-    } else {
-        Step::Pending
-    }
-}
-
-fn refusal<'a>(rollout: &'a Rollout, member: &BatchMember) -> Option<&'a String> {
-    match rollout.reason.as_ref()? {
-        RolloutReason::NotPrepared { node, text } | RolloutReason::Refused { node, text } => {
-            (node.id == member.id).then_some(text)
-        }
-        _ => None,
     }
 }
 

@@ -9,24 +9,25 @@ use krakend_domain::{
 };
 use krakend_raft::StateView;
 
+use super::AlarmContext;
 use super::empty_fleets::no_nodes;
-use crate::{alarm::ActiveAlarm, clock, http::ApiContext, notifications};
+use crate::{alarm::ActiveAlarm, clock, notifications};
 
 /// A destination is reported once its requests have failed for this long.
 const FAILING_DESTINATION_DELAY_MS: u64 = MINUTE_MS;
 const MAX_LISTED_NODES: usize = 5;
 
-pub fn evaluate(api: &ApiContext, view: &StateView) -> Vec<ActiveAlarm> {
+pub fn evaluate(context: &AlarmContext, view: &StateView) -> Vec<ActiveAlarm> {
     let (state, now) = (&view.state, clock::group_time_ms(&view.state));
     let mut found = Vec::new();
     if view.leader.is_none() {
         found.push(notifications::no_leader_alarm(
-            &api.settings.name,
+            &context.settings.name,
             now.saturating_sub(view.staleness_ms),
         ));
     }
-    let members = api.group.status().members.into_iter();
-    let is_leader = view.leader == Some(api.group.identity().manager_id);
+    let members = context.group.status().members.into_iter();
+    let is_leader = view.leader == Some(context.group.identity().manager_id);
     found.extend(
         members
             .filter(|it| is_leader && it.reachable == Some(false))
@@ -38,7 +39,7 @@ pub fn evaluate(api: &ApiContext, view: &StateView) -> Vec<ActiveAlarm> {
                 ActiveAlarm::new(MANAGER_UNREACHABLE_KIND, now, description).manager(&it.node.name)
             }),
     );
-    let is_not_ready = |id| api.nodes.sessions.info(id).is_some_and(|it| !it.ready);
+    let is_not_ready = |id| context.nodes.sessions.info(id).is_some_and(|it| !it.ready);
     for fleet in state.fleets().map(|it| &it.name) {
         found.extend(
             no_nodes(state, fleet, now, is_not_ready).or_else(|| unreachable_nodes(state, fleet)),

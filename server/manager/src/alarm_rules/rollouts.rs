@@ -1,15 +1,11 @@
-//! Alarms and metrics for staged rollouts. Waiting for traffic or for approval raises no alarm.
+//! Alarms for staged rollouts. Waiting for traffic or for approval raises no alarm.
 
 use krakend_domain::{
     ClusterState, EventKind, IncidentSubject, Millis, NodeRecord, NodeState, Rollout,
     RolloutChange, RolloutPhase, RolloutReason, WATCH_MS, plural,
 };
-use prometheus_client::{
-    metrics::{family::Family, gauge::Gauge},
-    registry::Registry,
-};
 
-use crate::{alarm::ActiveAlarm, http::handlers::staged::rollout_view};
+use crate::{alarm::ActiveAlarm, rollout_progress};
 
 /// Long enough for the leader to evaluate the rules several times.
 const REPLACED_FAILURE_MS: u64 = 10_000;
@@ -81,7 +77,7 @@ fn overdue_rollbacks<'s>(
 
 fn rollout_alarm(state: &ClusterState, rollout: &Rollout, now: Millis) -> Option<ActiveAlarm> {
     let reason = rollout.reason.as_ref()?;
-    let (switched, nodes) = rollout_view::switched_counts(state, rollout);
+    let (switched, nodes) = rollout_progress::switched_counts(state, rollout);
     let progress = format!("{switched} of {}", plural(nodes, "node"));
     let (abort, resume) = (rollout.command("abort"), rollout.command("resume"));
     let affects_clients = reason.affects_clients() && switched > 0;
@@ -98,7 +94,7 @@ fn rollout_alarm(state: &ClusterState, rollout: &Rollout, now: Millis) -> Option
     let (kind, status, advice) = match (rollout.phase, reason) {
         (RolloutPhase::RolledBack, _) if !unconfirmed.is_empty() => (
             "rollout-halted",
-            format!("failed, and {} did not confirm the rollback", rollout_view::format_node_names(&unconfirmed)),
+            format!("failed, and {} did not confirm the rollback", rollout_progress::format_node_names(&unconfirmed)),
             "Clients may still be affected: `krakend-cluster-manager nodes show` says why; drain or restart the node".into(),
         ),
         (_, RolloutReason::Paused { .. } | RolloutReason::Aborted { .. }) => return None,
@@ -156,40 +152,6 @@ fn rollout_alarm(state: &ClusterState, rollout: &Rollout, now: Millis) -> Option
             .subject(IncidentSubject::Rollout(rollout.id))
             .critical_if(affects_clients && !is_being_repaired),
     )
-}
-
-/// Registers the metrics of each fleet's latest rollout.
-pub fn register_metrics(state: &ClusterState, registry: &mut Registry) {
-    let [phases, nodes, switched, frozen, completed]: [Family<Vec<(&str, String)>, Gauge>; 5] =
-        Default::default();
-    for fleet in state.fleets().map(|it| &it.name) {
-        let mut labels = vec![("fleet", fleet.to_string())];
-        let is_frozen = state.freeze(fleet).is_some();
-        frozen.get_or_create(&labels).set(is_frozen.into());
-        (completed.get_or_create(&labels)).set(state.serving_version(fleet) as i64);
-        let Some(rollout) = state.latest_rollout(fleet) else {
-            continue;
-        };
-        let counts = rollout_view::switched_counts(state, rollout);
-        switched.get_or_create(&labels).set(counts.0.into());
-        nodes.get_or_create(&labels).set(counts.1.into());
-        let phase = serde_json::to_value(rollout_view::phase(rollout)).unwrap_or_default();
-        labels.push(("phase", phase.as_str().unwrap_or_default().into()));
-        phases.get_or_create(&labels).set(1);
-    }
-    registry.register(
-        "rollout_phase",
-        "1 for the phase of a fleet's latest staged rollout",
-        phases,
-    );
-    registry.register("rollout_nodes", "Nodes that take part in it", nodes);
-    registry.register(
-        "rollout_nodes_switched",
-        "Nodes that have its change",
-        switched,
-    );
-    registry.register("fleet_frozen", "1 while pipelines may not publish", frozen);
-    registry.register("fleet_completed_version", "The serving version", completed);
 }
 
 #[cfg(test)]

@@ -3,13 +3,14 @@
 use krakend_domain::{IncidentSubject, NodeId};
 use krakend_raft::StateView;
 
-use crate::{alarm::ActiveAlarm, clock, http::ApiContext, nodes::DuplicateNodeId};
+use super::AlarmContext;
+use crate::{alarm::ActiveAlarm, clock, nodes::DuplicateNodeId};
 
 /// All duplicate ids detected by node sessions or by gossip, each listed once. Sessions can distinguish two machines behind one
 /// address, because each reports the address that it serves on.
-fn all_duplicates(api: &ApiContext) -> Vec<DuplicateNodeId> {
-    let mut all = api.nodes.sessions.duplicates();
-    for gossiped in from_gossip(api) {
+fn all_duplicates(context: &AlarmContext) -> Vec<DuplicateNodeId> {
+    let mut all = context.nodes.sessions.duplicates();
+    for gossiped in from_gossip(context) {
         match all.iter_mut().find(|existing| existing.id == gossiped.id) {
             Some(existing) => existing.age_ms = existing.age_ms.max(gossiped.age_ms),
             None => all.push(gossiped),
@@ -19,9 +20,9 @@ fn all_duplicates(api: &ApiContext) -> Vec<DuplicateNodeId> {
 }
 
 /// Returns the details if node sessions or gossip have detected that `id` is duplicated.
-pub fn find(api: &ApiContext, id: NodeId) -> Option<DuplicateNodeId> {
-    let gossiped = from_gossip(api).find(|duplicate| duplicate.id == id);
-    match api.nodes.sessions.duplicate_of(id) {
+pub fn find(context: &AlarmContext, id: NodeId) -> Option<DuplicateNodeId> {
+    let gossiped = from_gossip(context).find(|duplicate| duplicate.id == id);
+    match context.nodes.sessions.duplicate_of(id) {
         Some(mut duplicate) => {
             duplicate.age_ms = duplicate
                 .age_ms
@@ -32,8 +33,8 @@ pub fn find(api: &ApiContext, id: NodeId) -> Option<DuplicateNodeId> {
     }
 }
 
-fn from_gossip(api: &ApiContext) -> impl Iterator<Item = DuplicateNodeId> {
-    let gossiped = api.gossip.duplicates().into_iter();
+fn from_gossip(context: &AlarmContext) -> impl Iterator<Item = DuplicateNodeId> {
+    let gossiped = context.gossip.duplicates().into_iter();
     gossiped.map(|gossiped| DuplicateNodeId {
         id: NodeId(gossiped.id),
         addresses: gossiped.addrs.map(|addr| addr.to_string()),
@@ -42,13 +43,13 @@ fn from_gossip(api: &ApiContext) -> impl Iterator<Item = DuplicateNodeId> {
 }
 
 /// One alarm for each duplicate id.
-pub fn alarms(api: &ApiContext, view: &StateView) -> Vec<ActiveAlarm> {
+pub fn alarms(context: &AlarmContext, view: &StateView) -> Vec<ActiveAlarm> {
     let state = &view.state;
     let now_ms = clock::group_time_ms(state);
-    let alarms = all_duplicates(api).into_iter().map(|duplicate| {
+    let alarms = all_duplicates(context).into_iter().map(|duplicate| {
         let id = duplicate.id;
         let [one, other] = duplicate.addresses;
-        let members = api.group.status().members;
+        let members = context.group.status().members;
         let manager = members.iter().find(|it| it.id == id.0);
         let name = match (state.node(id), manager) {
             (Some(node), _) => format!("{} ({})", node.name, id.to_prefixed_string()),

@@ -9,27 +9,44 @@ mod empty_fleets;
 mod gateway_certificates;
 pub mod health;
 mod health_messages;
-pub mod rollouts;
+mod node_certificates;
+mod rollouts;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use krakend_domain::{
     ClusterState, IncidentValue, NODE_NOT_SERVING_KIND, NodeId, NodeState, plural,
 };
-use krakend_raft::{AlarmKind, StateView};
+use krakend_gossip::GossipHandle;
+use krakend_raft::{AlarmKind, GroupHandle, StateView};
 use uuid::Uuid;
 
-use super::{ApiContext, handlers::secret};
 use crate::{
     alarm::ActiveAlarm,
     alarm::AlarmReport,
     backups, budget, clock, control, epoch,
     group_metrics::{
-        self,
+        self, MetricsCollector,
         alarm::{FLEET_MISSING, NO_SEAT},
     },
     incidents::IncidentView,
+    licensing::LicenseService,
+    nodes::NodeServiceContext,
+    settings::ManagerConfig,
+    trust::CredentialStore,
 };
+
+/// What the rules observe besides the replicated state.
+pub struct AlarmContext {
+    pub settings: Arc<ManagerConfig>,
+    pub group: GroupHandle,
+    pub gossip: GossipHandle,
+    pub trust: Arc<CredentialStore>,
+    pub nodes: Arc<NodeServiceContext>,
+    pub licensing: Arc<LicenseService>,
+    pub metrics: Arc<MetricsCollector>,
+    pub health: health::HealthCache,
+}
 
 /// A manager whose alarms are listed.
 struct AlarmManagerInfo {
@@ -39,16 +56,16 @@ struct AlarmManagerInfo {
 }
 
 /// Evaluates every rule.
-pub fn evaluate_rules(api: &ApiContext, view: &StateView) -> AlarmReport {
+pub fn evaluate_rules(context: &AlarmContext, view: &StateView) -> AlarmReport {
     AlarmReport {
-        alarms: all_alarms(api, view),
-        conditions: conditions::evaluate(api, view),
+        alarms: all_alarms(context, view),
+        conditions: conditions::evaluate(context, view),
     }
 }
 
 /// The stored incidents, with this manager's current observations.
-pub fn incident_view<'a>(api: &ApiContext, view: &'a StateView) -> IncidentView<'a> {
-    incident_view_of(view, evaluate_rules(api, view))
+pub fn incident_view<'a>(context: &AlarmContext, view: &'a StateView) -> IncidentView<'a> {
+    incident_view_of(view, evaluate_rules(context, view))
 }
 
 pub fn incident_view_of(view: &StateView, report: AlarmReport) -> IncidentView<'_> {
@@ -60,21 +77,26 @@ pub fn incident_view_of(view: &StateView, report: AlarmReport) -> IncidentView<'
 }
 
 /// Evaluates the rules whose results are listed as alarms.
-pub fn all_alarms(api: &ApiContext, view: &StateView) -> Vec<ActiveAlarm> {
+pub fn all_alarms(context: &AlarmContext, view: &StateView) -> Vec<ActiveAlarm> {
     let state: &ClusterState = &view.state;
     let alarms = [
-        backups::alarm(&api.settings, state),
-        epoch::alarm(&api.group, &api.gossip, &api.nodes.newest_applied, state),
-        secret::certificate_alarm(api, state),
+        backups::alarm(&context.settings, state),
+        epoch::alarm(
+            &context.group,
+            &context.gossip,
+            &context.nodes.newest_applied,
+            state,
+        ),
+        node_certificates::alarm(context, state),
     ];
     let mut alarms: Vec<_> = alarms.into_iter().flatten().collect();
     alarms.extend(rollouts::alarms(state, clock::group_time_ms(state)));
     // Without a leader, no node can deliver statistics.
-    let health = health::alarms(api, state).into_iter();
+    let health = health::alarms(context, state).into_iter();
     alarms.extend(health.filter(|it| view.leader.is_some() || it.kind() != "statistics-silent"));
     alarms.extend(budget::alarms(state, clock::group_time_ms(state)));
-    alarms.extend(clock_problems::alarms(api, view));
-    alarms.extend(crate::licensing::alarms(&api.licensing, view));
+    alarms.extend(clock_problems::alarms(context, view));
+    alarms.extend(crate::licensing::alarms(&context.licensing, view));
     alarms.extend(gossip_blocked_alarm(&view.state));
     alarms.extend(drift_alarm(&view.state));
     alarms.extend(ejected_hosts::alarms(&view.state));
@@ -84,18 +106,22 @@ pub fn all_alarms(api: &ApiContext, view: &StateView) -> Vec<ActiveAlarm> {
     ));
     alarms.extend(access::alarms(state, clock::group_time_ms(state)));
     alarms.extend(not_serving_alarms(&view.state, |id| {
-        api.nodes.sessions.info(id).is_some_and(|it| !it.ready)
+        context.nodes.sessions.info(id).is_some_and(|it| !it.ready)
     }));
-    alarms.extend(duplicate_ids::alarms(api, view));
-    alarms.extend(manager_alarms(api));
-    alarms.extend(wrong_address_alarms(api));
-    alarms.extend(control::left_out_alarm(&api.group, &api.gossip, view));
+    alarms.extend(duplicate_ids::alarms(context, view));
+    alarms.extend(manager_alarms(context));
+    alarms.extend(wrong_address_alarms(context));
+    alarms.extend(control::left_out_alarm(
+        &context.group,
+        &context.gossip,
+        view,
+    ));
     alarms
 }
 
 /// The alarms that each manager reports about itself. Any manager can list all of them.
-pub fn manager_alarms(api: &ApiContext) -> Vec<ActiveAlarm> {
-    let members = api.group.status().members.into_iter();
+pub fn manager_alarms(context: &AlarmContext) -> Vec<ActiveAlarm> {
+    let members = context.group.status().members.into_iter();
     let mut managers: Vec<_> = members
         .map(|it| AlarmManagerInfo {
             name: it.node.name,
@@ -103,22 +129,22 @@ pub fn manager_alarms(api: &ApiContext) -> Vec<ActiveAlarm> {
             voter: it.voter,
         })
         .collect();
-    let me = api.group.identity().manager_id;
+    let me = context.group.identity().manager_id;
     // A manager that is waiting to join is not a member yet, but must still show its own alarms.
     if !managers.iter().any(|it| it.id == me) {
         managers.push(AlarmManagerInfo {
-            name: api.settings.name.clone(),
+            name: context.settings.name.clone(),
             id: me,
             voter: false,
         });
     }
     managers.sort_by(|a, b| a.name.cmp(&b.name));
-    with_manager_names(&managers, &group_metrics::alarms(&api.metrics))
+    with_manager_names(&managers, &group_metrics::alarms(&context.metrics))
 }
 
 /// Alarms for managers that cannot be reached at their `advertise` address.
-pub fn wrong_address_alarms(api: &ApiContext) -> impl Iterator<Item = ActiveAlarm> {
-    let members = api.group.status().members.into_iter();
+pub fn wrong_address_alarms(context: &AlarmContext) -> impl Iterator<Item = ActiveAlarm> {
+    let members = context.group.status().members.into_iter();
     members.filter_map(|member| {
         let wrong = member.wrong_address?;
         let since_ms = clock::now_ms().saturating_sub(wrong.duration.as_millis() as u64);
@@ -274,8 +300,8 @@ pub fn not_serving_alarms(
 }
 
 /// The message of an alarm that makes this manager unfit to serve requests, if there is one.
-pub fn not_ready_reason(api: &ApiContext) -> Option<String> {
-    let mut alarms = api.group.alarms().into_iter();
+pub fn not_ready_reason(context: &AlarmContext) -> Option<String> {
+    let mut alarms = context.group.alarms().into_iter();
     alarms
         .find(|alarm| {
             matches!(

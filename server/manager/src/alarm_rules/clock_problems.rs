@@ -3,13 +3,14 @@
 use krakend_domain::{ClusterState, ManagerId, format_duration};
 use krakend_raft::StateView;
 
-use crate::{alarm::ActiveAlarm, clock, http::ApiContext};
+use super::AlarmContext;
+use crate::{alarm::ActiveAlarm, clock};
 
 /// A clock that lags the state's time by more than this raises an alarm, because nothing expires until it catches up.
 const MAX_CLOCK_LAG_MS: u64 = 60_000;
 
 /// Alarms for clock problems that need an operator's attention.
-pub fn alarms(api: &ApiContext, view: &StateView) -> Vec<ActiveAlarm> {
+pub fn alarms(context: &AlarmContext, view: &StateView) -> Vec<ActiveAlarm> {
     let state = &view.state;
     let time_ms = state.meta().time_ms;
     let mut alarms = Vec::new();
@@ -40,7 +41,7 @@ pub fn alarms(api: &ApiContext, view: &StateView) -> Vec<ActiveAlarm> {
     }
     let behind_ms = time_ms.saturating_sub(clock::now_ms());
     if behind_ms > MAX_CLOCK_LAG_MS {
-        let me = &api.settings.name;
+        let me = &context.settings.name;
         alarms.push(ActiveAlarm::new(
             "clock-behind",
             time_ms,

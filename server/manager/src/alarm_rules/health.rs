@@ -9,10 +9,10 @@ use std::{
 use krakend_domain::{ClusterState, FleetName, MINUTE_MS, WindowTier, check_health};
 use parking_lot::Mutex;
 
+use super::AlarmContext;
 use super::health_messages::{name_exhausted_limit, to_alarm};
 use crate::{
     alarm::ActiveAlarm, bundled_certificates::safe_version_before, clock, endpoints::EndpointCache,
-    http::ApiContext,
 };
 
 const RECENT_REJECTION_MS: u64 = 2 * krakend_domain::MINUTE_MS;
@@ -41,22 +41,26 @@ struct HealthSnapshot {
 }
 
 /// Alarms for failing requests, drops in traffic, restarting gateways, nodes that send no statistics and a lagging export.
-pub fn alarms(api: &ApiContext, state: &ClusterState) -> Vec<ActiveAlarm> {
-    with_snapshot(api, state, |snapshot| snapshot.alarms.clone())
+pub fn alarms(context: &AlarmContext, state: &ClusterState) -> Vec<ActiveAlarm> {
+    with_snapshot(context, state, |snapshot| snapshot.alarms.clone())
 }
 
 /// The version that each fleet would roll back to: its last healthy one.
-pub fn rollback_targets(api: &ApiContext, state: &ClusterState) -> BTreeMap<FleetName, u64> {
-    with_snapshot(api, state, |snapshot| snapshot.rollback_targets.clone())
+pub fn rollback_targets(context: &AlarmContext, state: &ClusterState) -> BTreeMap<FleetName, u64> {
+    with_snapshot(context, state, |snapshot| snapshot.rollback_targets.clone())
 }
 
 /// The fleets whose newest version is healthy.
-pub fn healthy_fleets(api: &ApiContext, state: &ClusterState) -> BTreeSet<FleetName> {
-    with_snapshot(api, state, |snapshot| snapshot.healthy_fleets.clone())
+pub fn healthy_fleets(context: &AlarmContext, state: &ClusterState) -> BTreeSet<FleetName> {
+    with_snapshot(context, state, |snapshot| snapshot.healthy_fleets.clone())
 }
 
-fn with_snapshot<T>(api: &ApiContext, state: &ClusterState, select: fn(&HealthSnapshot) -> T) -> T {
-    let mut cached = api.shared.health.0.lock();
+fn with_snapshot<T>(
+    context: &AlarmContext,
+    state: &ClusterState,
+    select: fn(&HealthSnapshot) -> T,
+) -> T {
+    let mut cached = context.health.0.lock();
     let started = Instant::now();
     let generation = state.meta().generation;
     if generation > cached.generation
@@ -68,10 +72,10 @@ fn with_snapshot<T>(api: &ApiContext, state: &ClusterState, select: fn(&HealthSn
         let endpoints = RefCell::new(std::mem::take(&mut cached.endpoints));
         let endpoints_of = |version: &_| endpoints.borrow_mut().get(version);
         let compare_versions = |old: &_, new: &_| endpoints.borrow_mut().impact(old, new);
-        let live = |fleet: &_| api.nodes.sessions.live_statistics.steps_of(fleet);
+        let live = |fleet: &_| context.nodes.sessions.live_statistics.steps_of(fleet);
         let health = check_health(
             state,
-            &api.settings.health,
+            &context.settings.health,
             &endpoints_of,
             &compare_versions,
             &live,
@@ -84,7 +88,7 @@ fn with_snapshot<T>(api: &ApiContext, state: &ClusterState, select: fn(&HealthSn
                     .version
                     .and_then(|number| safe_version_before(state, &it.fleet, number, now));
                 let mut alarm = to_alarm(state, it, target);
-                let limits = api
+                let limits = context
                     .nodes
                     .sessions
                     .access
@@ -94,7 +98,7 @@ fn with_snapshot<T>(api: &ApiContext, state: &ClusterState, select: fn(&HealthSn
                 alarm
             })
             .collect();
-        if api.settings.influx.is_some() {
+        if context.settings.influx.is_some() {
             alarms.extend(export_lag_alarm(state, now));
         }
         let interval = Duration::from_secs(1).max(started.elapsed() * REFRESH_INTERVAL_FACTOR);
