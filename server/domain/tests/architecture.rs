@@ -31,7 +31,7 @@ fn sources(folder: &str) -> Vec<(PathBuf, String)> {
 }
 
 /// The folders of the crates in each layer, lowest first.
-const LAYERS: [&[&str]; 4] = [
+const LAYERS: [&[&str]; 5] = [
     &[
         "server/domain",
         "server/api",
@@ -43,7 +43,6 @@ const LAYERS: [&[&str]; 4] = [
         "server/support/log",
         "server/support/settings",
         "server/support/system",
-        "server/config/redact",
         "server/tools/test-ports",
         "web/build",
     ],
@@ -51,12 +50,12 @@ const LAYERS: [&[&str]; 4] = [
         "proto",
         "server/storage",
         "server/gossip",
-        "server/gateway",
-        "server/config/bundle",
+        "server/config/redact",
         "server/support/connect",
         "server/tools/limiter-bench",
     ],
-    &["server/raft", "server/node", "server/cli"],
+    &["server/raft", "server/gateway", "server/config/bundle"],
+    &["server/node", "server/cli"],
     &[
         "server/manager",
         "server/raft/tests",

@@ -1,19 +1,8 @@
 //! Finds the file paths in a configuration. Go plugins are excluded, because they belong to the machine's KrakenD installation.
 
+use krakend_document::{NamespaceSpec, TLS_FILE_OPTIONS};
 use serde_json::Value;
 
-/// Pairs a substring of a section's name (short or legacy) with the keys in that section, at any depth, that hold file paths.
-const FILE_KEYS_BY_SECTION: [(&str, &[&str]); 7] = [
-    ("tls", TLS_FILE_KEYS),
-    ("backend/http/client", TLS_FILE_KEYS),
-    ("auth/validator", JWK_FILE_KEYS),
-    ("auth/signer", JWK_FILE_KEYS),
-    ("krakend-jose/", JWK_FILE_KEYS),
-    ("lua", &["sources"]),
-    ("graphql", &["query_path"]),
-];
-const TLS_FILE_KEYS: &[&str] = &["ca_certs", "certificate", "private_key", "public_key"];
-const JWK_FILE_KEYS: &[&str] = &["jwk_local_path", "jwk_local_ca"];
 /// The configuration directory in KrakenD's container images.
 pub(crate) const IMAGE_CONFIG_DIR: &str = "/etc/krakend/";
 
@@ -29,11 +18,8 @@ pub fn for_each_file(level: &mut Value, visit: PathVisitor<'_>) {
             for (key, member) in members {
                 match key.to_ascii_lowercase().as_str() {
                     "endpoints" | "async_agent" | "backend" => for_each_file(member, visit),
-                    name @ ("tls" | "client_tls") => visit_section(name, member, visit),
-                    "extra_config" => {
-                        let sections = member.as_object_mut().into_iter().flatten();
-                        sections.for_each(|(name, it)| visit_section(name, it, visit));
-                    }
+                    "tls" | "client_tls" => visit_section(TLS_FILE_OPTIONS, member, visit),
+                    "extra_config" => visit_namespaces(member, visit),
                     _ => {}
                 }
             }
@@ -42,13 +28,20 @@ pub fn for_each_file(level: &mut Value, visit: PathVisitor<'_>) {
     }
 }
 
-fn visit_section(name: &str, section: &mut Value, visit: PathVisitor<'_>) {
-    let keys = FILE_KEYS_BY_SECTION
-        .iter()
-        .find(|(part, _)| name.contains(part));
-    let Some((_, keys)) = keys.filter(|_| section["disabled"] != true) else {
+fn visit_namespaces(extra: &mut Value, visit: PathVisitor<'_>) {
+    for part in extra.as_array_mut().into_iter().flatten() {
+        visit_namespaces(part, visit);
+    }
+    for (name, options) in extra.as_object_mut().into_iter().flatten() {
+        let keys = NamespaceSpec::find(name).map_or(&[][..], |spec| spec.file_options);
+        visit_section(keys, options, visit);
+    }
+}
+
+fn visit_section(keys: &[&str], section: &mut Value, visit: PathVisitor<'_>) {
+    if keys.is_empty() || section["disabled"] == true {
         return;
-    };
+    }
     let mut moved = Vec::new();
     visit_nested(section, "", keys, &mut |path, key| {
         let old_path = path.clone();
@@ -108,7 +101,7 @@ mod tests {
                     "auth/validator": {"jwk_local_path": "d.json"},
                     "proxy": {"static": {"data": {"sources": ["no file"]}}},
                 },
-                "backend": [{"extra_config": {"backend/graphql": {"Query_Path": "e.graphql"}}}],
+                "backend": [{"extra_config": [{"backend/graphql": {"Query_Path": "e.graphql"}}]}],
             }],
             "tls": {"keys": [{"public_key": "f.pem"}]},
             "plugin": {"folder": "plugins"},

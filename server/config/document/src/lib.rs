@@ -1,4 +1,4 @@
-//! KrakenD's configuration as a document: its file formats, syntax versions and namespace names.
+//! KrakenD's configuration as a document: its file formats, syntax versions and namespaces.
 //!
 //! Everything here is a pure function on text or JSON. `krakend-gateway` decides whether a gateway can serve a document.
 
@@ -14,7 +14,8 @@ mod tree;
 pub use format::{ConfigFormat, FormatError};
 pub use migrate::{MigrateError, MigratedFile, migrate, migrate_settings};
 pub use namespaces::{
-    ALIASES, ENTERPRISE, FLEET_PROTECTIONS, WITHOUT_ALIAS, is_protecting, short_namespace,
+    ConfigLevel, Edition, NAMESPACES, NamespaceEffect, NamespaceSpec, RESTRICTING_OPTIONS,
+    TLS_FILE_OPTIONS, aliases, is_fleet_wide, short_namespace,
 };
 pub use protection::missing_protections;
 pub use protection_changes::ProtectionChanges;
@@ -23,4 +24,4 @@ pub use translate::{
     TranslateError, TranslationNote, TranslationReport, TranslationTarget, shorten_namespaces,
     translate,
 };
-pub use tree::{for_each_namespace, merged_objects};
+pub use tree::{for_each_namespace, merged_objects, namespaces_of};

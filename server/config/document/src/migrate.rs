@@ -6,8 +6,8 @@ use serde_json::Value;
 
 use crate::tree::{for_each_extra_config, member};
 use crate::{
-    ALIASES, ConfigFormat, FormatError, SyntaxVersion, TranslateError, TranslationNote,
-    TranslationReport, TranslationTarget, translate,
+    ConfigFormat, FormatError, SyntaxVersion, TranslateError, TranslationNote, TranslationReport,
+    TranslationTarget, aliases, translate,
 };
 
 /// Keys that identify a file as a gateway configuration. Without one of them, its `version` may be that of an API.
@@ -71,7 +71,7 @@ pub fn migrate(
     let mut has_both_names = false;
     for_each_extra_config(&mut document, &mut |_, extra| {
         let has = |name: &str| extra.contains_key(name);
-        has_both_names |= ALIASES.iter().any(|(short, long)| has(short) && has(long));
+        has_both_names |= aliases().any(|(short, long)| has(short) && has(long));
     });
     let translation = translate(&mut document, target)?;
     if translation.changes.is_empty() {
@@ -130,7 +130,7 @@ fn has_stray_long_name(document: &Value) -> bool {
         match value {
             Value::Array(items) => items.iter().any(has_long_name),
             Value::Object(members) => members.iter().any(|(key, member)| {
-                ALIASES.iter().any(|alias| alias.1 == key) || has_long_name(member)
+                aliases().any(|alias| alias.1 == key) || has_long_name(member)
             }),
             _ => false,
         }
@@ -184,7 +184,7 @@ fn migrate_fragment(
     let mut translation = TranslationReport::default();
     let mut renamed = rename_namespaces(text);
     let mut collisions = Vec::new();
-    for (short, long) in ALIASES {
+    for (short, long) in aliases() {
         let shorts = name_offsets(text, short);
         for offset in name_offsets(text, long) {
             let parent = enclosing_braces(text, offset).pop();
@@ -321,7 +321,7 @@ fn enclosing_braces(text: &str, offset: usize) -> Vec<usize> {
 
 fn rename_namespaces(text: &str) -> String {
     let mut renamed = text.to_owned();
-    for (short, long) in ALIASES {
+    for (short, long) in aliases() {
         for long in spellings(long) {
             for offset in key_offsets(&renamed, &long).into_iter().rev() {
                 renamed.replace_range(offset..offset + long.len(), short);

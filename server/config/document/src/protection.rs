@@ -5,21 +5,7 @@ use std::collections::{HashMap, HashSet};
 use serde_json::Value;
 
 use crate::tree::{member, objects, route, text};
-use crate::{is_protecting, short_namespace};
-
-/// Namespaces that have a protecting prefix, but whose absence does not admit any additional request.
-const HARMLESS_WHEN_ABSENT: [&str; 3] =
-    ["security/cors", "qos/http-cache", "auth/client-credentials"];
-/// Options without which a token check, a host check or a rate limit admits more requests.
-pub(crate) const RESTRICTING_OPTIONS: [&str; 7] = [
-    "allowed_hosts",
-    "roles",
-    "scopes",
-    "audience",
-    "issuer",
-    "max_rate",
-    "client_max_rate",
-];
+use crate::{NamespaceEffect, RESTRICTING_OPTIONS, namespaces_of};
 
 /// Describes each protection of `preview` that `rendering` lacks, such as `"auth/validator" of endpoint GET /admin`.
 ///
@@ -180,10 +166,10 @@ pub(crate) fn compare(
 
 /// The fields that a `flatmap_filter` deletes.
 fn deleted_fields(owner: &Value) -> Vec<&str> {
-    let extra = member(owner, "extra_config").and_then(Value::as_object);
-    let namespaces = extra.into_iter().flatten();
-    let proxy = namespaces.filter(|(name, _)| short_namespace(name) == "proxy");
-    let operations = proxy.flat_map(|(_, options)| objects(options, "flatmap_filter"));
+    let Some(&proxy) = namespaces_of(owner).get("proxy") else {
+        return Vec::new();
+    };
+    let operations = objects(proxy, "flatmap_filter").iter();
     let deletions = operations.filter(|operation| text(operation, "type") == "del");
     let arguments = deletions.flat_map(|operation| objects(operation, "args"));
     let fields = arguments.filter_map(Value::as_str);
@@ -219,10 +205,11 @@ fn protections(owner: &Value) -> Vec<ProtectionSetting<'_>> {
             option: Some("enable_mtls"),
         });
     }
-    let extra = member(owner, "extra_config").and_then(Value::as_object);
-    for (name, options) in extra.into_iter().flatten() {
-        let name = short_namespace(name);
-        if !is_protecting(name) || HARMLESS_WHEN_ABSENT.contains(&name) || !is_set(options) {
+    for (name, options) in namespaces_of(owner) {
+        // An endpoint's API keys and basic authentication take their options from the service.
+        let needs_no_options =
+            matches!(name, "auth/api-keys" | "auth/basic") && options.is_object();
+        if !NamespaceEffect::of(name).protects() || !(is_set(options) || needs_no_options) {
             continue;
         }
         found.push(whole(name));
@@ -306,6 +293,24 @@ mod tests {
                 "\"deny\" of backend 1 of endpoint GET /v1/admin"
             ]
         );
+    }
+
+    #[test]
+    fn a_protection_is_found_in_every_form_that_krakend_reads() {
+        let long = "github.com/devopsfaith/krakend-jose/validator";
+        let options = json!({"alg": "RS256"});
+        for (before, after) in [
+            (json!([{"auth/validator": options}]), json!([])),
+            (
+                json!({long: options}),
+                json!({long: options, "auth/validator": {}}),
+            ),
+            (json!({"auth/basic": {}}), json!({})),
+        ] {
+            let missing =
+                missing_protections(&service("/a", before.clone()), &service("/a", after));
+            assert_eq!(missing.len(), 1, "{before}");
+        }
     }
 
     #[test]

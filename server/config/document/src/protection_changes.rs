@@ -2,16 +2,10 @@
 
 use serde_json::Value;
 
-use crate::protection::{RESTRICTING_OPTIONS, compare, is_set, paired_backends};
+use crate::protection::{compare, is_set, paired_backends};
 use crate::tree::member;
-use crate::{is_protecting, short_namespace};
+use crate::{NamespaceEffect, RESTRICTING_OPTIONS, namespaces_of};
 
-/// Namespaces that have a protecting prefix, but whose options admit no request.
-const UNRELATED_NAMESPACES: [&str; 3] = [
-    "qos/http-cache",
-    "qos/circuit-breaker",
-    "auth/client-credentials",
-];
 /// Options that affect only performance and logging.
 const UNRELATED_OPTIONS: [&str; 5] = ["cache", "cache_size", "debug", "max_age", "operation_debug"];
 /// Options that admit fewer requests when they are lowered.
@@ -33,7 +27,7 @@ pub struct ProtectionChanges {
 }
 
 impl ProtectionChanges {
-    /// Adds the differences between two services or two endpoints, and between their backends. Both must have short namespace names.
+    /// Adds the differences between two services or two endpoints, and between their backends.
     pub fn add(&mut self, location: &str, old: &Value, new: &Value) {
         self.add_level(location, old, new);
         for (number, old, new) in paired_backends(old, new) {
@@ -53,21 +47,16 @@ impl ProtectionChanges {
         if !before.is_empty() && allowed(new).iter().any(|it| !before.contains(it)) {
             self.changed.push(format!("\"allow\" of {location}"));
         }
-        for (name, before) in old["extra_config"].as_object().into_iter().flatten() {
-            let after = &new["extra_config"][name];
-            let changed = if !is_protecting(short_namespace(name)) {
+        let new_namespaces = namespaces_of(new);
+        for (name, before) in namespaces_of(old) {
+            let after = new_namespaces.get(name).copied().unwrap_or(&Value::Null);
+            let effect = NamespaceEffect::of(name);
+            let changed = if !effect.checks_requests() && effect != NamespaceEffect::RateLimit {
                 Vec::from_iter(
                     (is_set(&before["max_payload"]) && may_weaken("max_payload", before, after))
                         .then_some("max_payload"),
                 )
-            } else if UNRELATED_NAMESPACES.contains(&name.as_str()) {
-                continue;
             } else if after.is_null() {
-                // A namespace without options, such as an endpoint's `auth/basic`, protects too.
-                self.lost.extend(
-                    (name.starts_with("auth/") && !is_set(before))
-                        .then(|| format!("{name:?} of {location}")),
-                );
                 continue;
             } else if let (Value::Object(old_options), Value::Object(new_options)) = (before, after)
             {

@@ -270,7 +270,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::ALIASES;
+    use crate::aliases;
 
     const LONG_VALIDATOR: &str = "github.com/devopsfaith/krakend-jose/validator";
 
@@ -284,7 +284,7 @@ mod tests {
 
     #[test]
     fn krakend_3_gets_short_names_at_every_level_whatever_the_version() {
-        for (short, long) in ALIASES {
+        for (short, long) in aliases() {
             let with = |version: Value, name: &str| {
                 let owner =
                     json!({"Extra_Config": {name: {}}, "backend": {"extra_config": {name: {}}}});

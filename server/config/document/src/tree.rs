@@ -1,5 +1,6 @@
 //! Walks a document the way KrakenD's parser reads it: keys are case-insensitive, and a single object counts as a one-item list.
 
+use indexmap::IndexMap;
 use serde_json::{Map, Value};
 
 /// The key under which `object` holds `name`. An exact match wins over one in another case.
@@ -97,9 +98,25 @@ pub fn for_each_namespace(document: &Value, visit: &mut dyn FnMut(&str, &Value))
     let parents = parents.chain(objects(document, "async_agent"));
     let inner = parents.flat_map(|parent| [parent].into_iter().chain(objects(parent, "backend")));
     for owner in [document].into_iter().chain(inner) {
-        let extra = objects(owner, "extra_config").iter();
-        for (name, options) in extra.filter_map(Value::as_object).flatten() {
-            visit(crate::short_namespace(name), options);
+        for (name, options) in namespaces_of(owner) {
+            visit(name, options);
         }
     }
+}
+
+/// The namespaces that take effect in a service, an endpoint or a backend, by their short names. A short name overrides its long
+/// one, and in a list of objects the last occurrence wins.
+pub fn namespaces_of(owner: &Value) -> IndexMap<&str, &Value> {
+    let members = objects(owner, "extra_config")
+        .iter()
+        .filter_map(Value::as_object)
+        .flatten();
+    let written: IndexMap<_, _> = members
+        .map(|(name, options)| (name.as_str(), options))
+        .collect();
+    let shortened = written.iter().map(|(&name, options)| {
+        let short = crate::short_namespace(name);
+        (short, *written.get(short).unwrap_or(options))
+    });
+    shortened.collect()
 }

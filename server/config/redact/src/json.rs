@@ -1,5 +1,6 @@
 //! Redacts secrets in JSON documents.
 
+use krakend_document::NamespaceSpec;
 use serde_json::{Map, Value};
 
 use super::{
@@ -12,11 +13,6 @@ use super::{
 
 /// Names that indicate a secret only as document keys; in other text they are ordinary words. New Relic calls its key `license`.
 const DOCUMENT_SECRET_NAMES: [&str; 3] = ["license", "pass", "pwd"];
-/// Members that always hold secrets, regardless of their values, as parent name and member name.
-const SECRET_MEMBERS: [(&str, &str); 2] = [
-    ("auth/basic", "users"),
-    ("telemetry/moesif", "application_id"),
-];
 /// Members that are not secret even inside an object that holds secrets.
 const PLAIN_MEMBERS: [&str; 11] = [
     "@comment",
@@ -91,6 +87,8 @@ fn redact_value(
         }
         Value::Object(map) => {
             let pair_sensitivity = pair_sensitivity(map);
+            let secret_options =
+                NamespaceSpec::find(name).map_or(&[][..], |spec| spec.secret_options);
             let is_jwk = map.contains_key("kty");
             for (key, value) in map {
                 let key = key.as_str();
@@ -105,7 +103,7 @@ fn redact_value(
                     }
                     _ if is_jwk && JWK_PRIVATE_MEMBERS.contains(&key) => ValueSensitivity::Secret,
                     _ if is_jwk => ValueSensitivity::Public,
-                    _ if SECRET_MEMBERS.contains(&(name, key)) => ValueSensitivity::Secret,
+                    _ if secret_options.contains(&key) => ValueSensitivity::Secret,
                     _ => sensitivity_of(key),
                 };
                 redact_value(value, key, sensitivity, replace);

@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use krakend_document::{ALIASES, short_namespace};
+use krakend_document::{aliases, short_namespace};
 use krakend_redact::push_token;
 use serde_json::Value;
 
@@ -304,9 +304,7 @@ fn is_retained(name: &str, earlier: &Value, winner: &Value) -> bool {
 
 /// The other name of a namespace that has a short and a long one.
 fn alias(name: &str) -> Option<&'static str> {
-    let (short, long) = *ALIASES
-        .iter()
-        .find(|(short, long)| name == *short || name == *long)?;
+    let (short, long) = aliases().find(|(short, long)| name == *short || name == *long)?;
     Some(if name == short { long } else { short })
 }
 

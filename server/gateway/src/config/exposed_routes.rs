@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use krakend_document::{NamespaceEffect, RESTRICTING_OPTIONS};
 use memchr::memmem;
 
 use super::endpoint::METHODS;
@@ -14,15 +15,6 @@ use super::{read_leniently, source};
 use crate::engine::{RouteLookup, RouteTable};
 
 const CODE: &str = "less-protected-route";
-const VALIDATOR: &str = "auth/validator";
-const PROTECTIONS: [&str; 4] = [
-    VALIDATOR,
-    "qos/ratelimit/router",
-    "security/bot-detector",
-    "validation/cel",
-];
-/// The validator options that restrict which tokens are accepted.
-const RESTRICTIONS: [&str; 4] = ["roles", "scopes", "audience", "issuer"];
 /// A sample value for path parameters that is unlikely to be a literal segment of any route.
 const ANY_SEGMENT: &str = "~";
 
@@ -123,24 +115,27 @@ fn sample_path(endpoint: &EndpointConfig) -> String {
     segments.collect::<Vec<_>>().join("/")
 }
 
-/// The first protection of `endpoint` that `wildcard` does not have.
+/// The most important protection of `endpoint` that `wildcard` does not have.
 fn missing_protection(endpoint: &EndpointConfig, wildcard: &EndpointConfig) -> Option<String> {
-    let is_missing =
-        |name: &&str| endpoint.extra.get(name).is_some() && wildcard.extra.get(name).is_none();
-    if let Some(name) = PROTECTIONS.into_iter().find(is_missing) {
-        return Some(format!("{name:?}"));
-    }
-    let (own, other) = (
-        endpoint.extra.get(VALIDATOR)?,
-        wildcard.extra.get(VALIDATOR)?,
-    );
-    let differs = |name: &&str| !own[name].is_null() && own[name] != other[name];
-    let name = RESTRICTIONS.into_iter().find(differs)?;
+    let missing = endpoint.extra.0.iter().filter_map(|(name, own)| {
+        let effect = NamespaceEffect::of(name);
+        match wildcard.extra.get(name) {
+            None if effect.protects() => Some((effect, *name)),
+            Some(other) if effect == NamespaceEffect::Access => {
+                let differs =
+                    |option: &&str| !own[option].is_null() && own[option] != other[option];
+                Some((effect, RESTRICTING_OPTIONS.into_iter().find(differs)?))
+            }
+            _ => None,
+        }
+    });
+    let (_, name) = missing.min()?;
     Some(format!("{name:?}"))
 }
 
 #[cfg(test)]
 mod tests {
+    use krakend_document::{ConfigLevel, NAMESPACES};
     use serde_json::{Value, json};
 
     use super::*;
@@ -158,7 +153,7 @@ mod tests {
     }
 
     fn validator(roles: &[&str]) -> Value {
-        json!({VALIDATOR: {"alg": "RS256", "jwk_url": "https://h/keys", "roles_key": "roles", "roles": roles}})
+        json!({"auth/validator": {"alg": "RS256", "jwk_url": "https://h/keys", "roles_key": "roles", "roles": roles}})
     }
 
     fn warnings(report: &ConfigReport) -> Vec<&str> {
@@ -191,6 +186,24 @@ mod tests {
             assert_eq!(
                 warnings(&check(&document, CheckStrictness::Strict)),
                 expected
+            );
+        }
+    }
+
+    #[test]
+    fn a_wildcard_is_compared_with_every_protection_that_an_endpoint_can_have() {
+        for spec in NAMESPACES {
+            if !spec.levels.is_empty() && !spec.levels.contains(&ConfigLevel::Endpoint) {
+                continue;
+            }
+            let extra = json!({spec.name: {}});
+            let document = document(&[("GET /v1/admin", &extra), ("POST /v1/*", &json!({}))]);
+            let report = check(&document, CheckStrictness::Lenient);
+            assert_eq!(
+                warnings(&report).len(),
+                usize::from(spec.effect.protects()),
+                "{}: {report}",
+                spec.name
             );
         }
     }

@@ -2,13 +2,14 @@
 
 use std::collections::HashSet;
 
-use krakend_document::short_namespace;
+use krakend_document::{NamespaceSpec, short_namespace};
 use serde_json::Value;
 
 use super::linter::{ConfigLinter, ConfigObject};
 use super::model::{ExtraConfig, RouterOptions};
 use super::namespaces::{
     check_edition, check_long_name, check_options, check_unhandled_namespace, is_overridden,
+    is_read_at,
 };
 use super::{protections, router};
 use crate::layers::{self, ConfigLevel, Diagnostic, DiagnosticSeverity, Diagnostics};
@@ -73,7 +74,14 @@ fn read_layer(
 ) {
     let found = layers::find_checks(level, short_namespace(name));
     let (Some((namespace, checks)), Some(options)) = (found, extra.map.get(name)) else {
-        return check_unhandled_namespace(linter, extra, name, level.name());
+        // No layer reads these, but a wildcard is compared with the protections that only KrakenD has, too.
+        if let Some(spec) = NamespaceSpec::find(name)
+            && is_read_at(extra, name, level)
+            && spec.effect.protects()
+        {
+            layers.0.push((spec.name, extra.map[name].clone()));
+        }
+        return check_unhandled_namespace(linter, extra, name, level);
     };
     check_edition(linter, extra, name, namespace);
     protections::check_nested(linter, "unknown-option", extra, name);

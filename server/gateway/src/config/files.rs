@@ -52,7 +52,7 @@ fn check_level(
         return;
     };
     for (name, options) in extra.map {
-        if is_read_at(&extra, name, level.name()) {
+        if is_read_at(&extra, name, level) {
             let mut diagnostics = Diagnostics::default();
             layers::check_files(short_namespace(name), options, read, &mut diagnostics);
             report(linter, &extra.pointer_to(name), diagnostics);

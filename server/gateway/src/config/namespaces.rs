@@ -6,94 +6,63 @@
 use std::sync::LazyLock;
 
 use krakend_document::{
-    ALIASES, ENTERPRISE, FLEET_PROTECTIONS, SyntaxVersion, WITHOUT_ALIAS, is_protecting,
+    ConfigLevel, Edition, NAMESPACES, NamespaceEffect, NamespaceSpec, SyntaxVersion, aliases,
     short_namespace,
 };
 
 use super::linter::{ConfigLinter, ConfigObject, is_comment, is_zero_value};
 use super::suggest::did_you_mean;
 use super::{old_names, protections, synonyms, tls_keys};
-use crate::layers::failover::NAMESPACE as FAILOVER;
 use crate::layers::ignored_by_community_edition;
-
-/// The levels at which KrakenD reads a namespace, by name prefix. The first match wins.
-static LEVELS: [(&str, &str); 24] = [
-    (FAILOVER, "the service or a backend"),
-    ("async/", "an async agent"),
-    ("auth/api-keys", "the service or an endpoint"),
-    ("auth/client-credentials", "a backend"),
-    ("auth/revoker", "the service"),
-    ("auth/", "an endpoint"),
-    ("backend/", "a backend"),
-    ("modifier/lua-endpoint", "the service or an endpoint"),
-    ("modifier/lua-proxy", "an endpoint"),
-    ("modifier/", "a backend"),
-    ("plugin/http-client", "a backend"),
-    ("plugin/http-server", "the service"),
-    ("plugin/", "an endpoint or a backend"),
-    ("proxy", "an endpoint or a backend"),
-    ("qos/ratelimit/router", "an endpoint"),
-    ("qos/ratelimit/service", "the service"),
-    ("qos/ratelimit/tiered", "the service or an endpoint"),
-    ("qos/", "a backend"),
-    ("router", "the service"),
-    ("security/bot-detector", "the service or an endpoint"),
-    ("security/cors", "the service"),
-    ("security/http", "the service"),
-    ("validation/cel", "an endpoint or a backend"),
-    ("validation/json-schema", "an endpoint"),
-];
-
-/// Prefixes of the Enterprise namespaces that do not affect responses to clients.
-const TUNING_ONLY: [&str; 5] = [
-    "generator/",
-    "telemetry/",
-    "redis",
-    "github_com/devopsfaith/krakend-swagger",
-    "github_com/devopsfaith/krakend-instana",
-];
-
-/// Namespaces that have a protecting prefix, but whose absence gives clients no additional access: two instruct browsers, and one
-/// is a cache.
-const HARMLESS: [&str; 3] = ["security/cors", "security/http", "qos/http-cache"];
-
-/// Rate limits and the circuit breaker, which have their own finding code when they are misplaced.
-const LIMITS: [&str; 4] = [
-    "qos/ratelimit/service",
-    "qos/ratelimit/router",
-    "qos/ratelimit/proxy",
-    "qos/circuit-breaker",
-];
 
 /// The short and long names of all protections.
 static PROTECTIONS: LazyLock<Vec<&str>> = LazyLock::new(|| {
-    let names = known_names().chain(ALIASES.iter().map(|(_, long)| *long));
+    let names = known_names().chain(aliases().map(|(_, long)| long));
     names
         .filter(|name| is_protection(short_namespace(name)))
         .collect()
 });
 
-fn is_community(short: &str) -> bool {
-    ALIASES.iter().any(|(known, _)| *known == short) || WITHOUT_ALIAS.contains(&short)
+fn is_community(name: &str) -> bool {
+    edition_of(name) == Some(Edition::Community)
+}
+
+fn is_enterprise(name: &str) -> bool {
+    edition_of(name) == Some(Edition::Enterprise)
+}
+
+fn edition_of(name: &str) -> Option<Edition> {
+    Some(NamespaceSpec::find(name)?.edition)
+}
+
+/// Whether it is a rate limit or a circuit breaker that each gateway enforces alone.
+fn is_local_limit(name: &str) -> bool {
+    NamespaceSpec::find(name).is_some_and(|spec| {
+        !spec.is_fleet_wide
+            && matches!(
+                spec.effect,
+                NamespaceEffect::RateLimit | NamespaceEffect::Breaker
+            )
+    })
 }
 
 /// Whether any edition of KrakenD has a namespace with this short name.
 pub fn is_known(short: &str) -> bool {
-    is_community(short) || ENTERPRISE.contains(&short)
+    is_community(short) || is_enterprise(short)
 }
 
 /// Whether ignoring the namespace with this short name drops a protection.
 pub fn is_protection(short: &str) -> bool {
-    is_protecting(short) && !HARMLESS.contains(&short)
+    NamespaceEffect::of(short).must_take_effect()
 }
 
 /// Describes the consequence of KrakenD ignoring a namespace that was meant to be `short`.
 pub fn consequence_of_ignoring(short: &str) -> &'static str {
-    match short {
-        "qos/http-cache" => "nothing is cached",
-        _ if short.starts_with("qos/") => "nothing is limited",
-        _ if is_protecting(short) => "nothing is checked",
-        _ => "it has no effect",
+    match NamespaceEffect::of(short) {
+        NamespaceEffect::Cache => "nothing is cached",
+        NamespaceEffect::RateLimit | NamespaceEffect::Breaker => "nothing is limited",
+        NamespaceEffect::Traffic | NamespaceEffect::Passive => "it has no effect",
+        _ => "nothing is checked",
     }
 }
 
@@ -112,20 +81,18 @@ pub fn warn_ignored(
     }
 }
 
-/// The levels at which KrakenD reads a namespace, if `level` is not among them.
-fn expected_levels(short: &str, level: &str) -> Option<&'static str> {
-    let (_, levels) = LEVELS
-        .iter()
-        .find(|(prefix, _)| short.starts_with(prefix))?;
-    let is_listed = is_community(short)
-        || LIMITS.contains(&short)
-        || FLEET_PROTECTIONS.contains(&short)
-        || short == FAILOVER;
-    (is_listed && !levels.contains(level)).then_some(*levels)
+/// Names the levels at which KrakenD reads a namespace, if `level` is not among them.
+fn expected_levels(short: &str, level: ConfigLevel) -> Option<String> {
+    let levels = NamespaceSpec::find(short)?.levels;
+    if levels.is_empty() || levels.contains(&level) {
+        return None;
+    }
+    let names: Vec<_> = levels.iter().map(|level| level.name()).collect();
+    Some(names.join(" or "))
 }
 
 /// Whether the engine or KrakenD would read the namespace `name` at `level`.
-pub fn is_read_at(extra: &ConfigObject<'_>, name: &str, level: &str) -> bool {
+pub fn is_read_at(extra: &ConfigObject<'_>, name: &str, level: ConfigLevel) -> bool {
     let short = short_namespace(name);
     !is_overridden(extra, name) && expected_levels(short, level).is_none()
 }
@@ -167,14 +134,16 @@ pub fn check_unhandled_namespace(
     linter: &mut ConfigLinter,
     extra: &ConfigObject<'_>,
     name: &str,
-    level: &str,
+    level: ConfigLevel,
 ) {
     if is_comment(name) {
         return;
     }
     let pointer = extra.pointer_to(name);
     let short = short_namespace(name);
-    let is_named = is_community(short) || ENTERPRISE.contains(&short) && !linter.is_lenient();
+    let expected_levels = expected_levels(short, level);
+    let level = level.name();
+    let is_named = is_community(short) || is_enterprise(short) && !linter.is_lenient();
     if is_named && short.starts_with("telemetry/") {
         let message = format!(
             "the embedded gateway does not support {name:?} in {level} and sends nothing there; requests are still served"
@@ -186,8 +155,8 @@ pub fn check_unhandled_namespace(
     } else if short == "redis" && !linter.is_lenient() {
         let message = "the embedded gateway connects to no Redis: the nodes of a fleet share their rate limits directly";
         linter.warn("ignored-key", pointer, message);
-    } else if let Some(levels) = expected_levels(short, level) {
-        let code = if LIMITS.contains(&short) {
+    } else if let Some(levels) = expected_levels {
+        let code = if is_local_limit(short) {
             "misplaced-namespace"
         } else {
             "ignored-key"
@@ -207,12 +176,12 @@ pub fn check_unhandled_namespace(
             "the namespace {name:?} of {level} is not supported by the embedded gateway; {advice}"
         );
         linter.unsupported("unsupported-namespace", pointer, message);
-    } else if ENTERPRISE.contains(&short) {
+    } else if is_enterprise(short) {
         let message = format!(
             "the namespace {name:?} of {level} is a feature of the Enterprise edition of KrakenD: other gateways ignore it, and {}",
             consequence_of_ignoring(short)
         );
-        if TUNING_ONLY.iter().any(|known| short.starts_with(known)) {
+        if NamespaceEffect::of(short) == NamespaceEffect::Passive {
             linter.warn("enterprise-namespace", pointer, message);
         } else {
             let message = format!("{message}; run this fleet on KrakenD Enterprise");
@@ -237,17 +206,17 @@ pub fn check_unhandled_namespace(
 /// Warns of a namespace that the engine has and KrakenD CE ignores. Every fleet is warned of a limit, because a change of engine
 /// would drop it unnoticed.
 pub fn check_edition(linter: &mut ConfigLinter, extra: &ConfigObject<'_>, name: &str, short: &str) {
-    if short == FAILOVER {
+    if edition_of(short) == Some(Edition::Embedded) {
         let message = format!("every edition of KrakenD ignores {name:?}");
         linter.needs_embedded("unknown-namespace", extra.pointer_to(name), message.into());
-    } else if ENTERPRISE.contains(&short) && !LIMITS.contains(&short) {
+    } else if is_enterprise(short) && !is_local_limit(short) {
         let message = ignored_by_community_edition(name);
         linter.needs_embedded(
             "enterprise-namespace",
             extra.pointer_to(name),
             message.into(),
         );
-    } else if ENTERPRISE.contains(&short) {
+    } else if is_enterprise(short) {
         let message = format!(
             "{name:?} works on the embedded gateway and on KrakenD Enterprise; KrakenD CE ignores it, so there {}",
             consequence_of_ignoring(short)
@@ -325,13 +294,11 @@ fn suggest_namespace(linter: &mut ConfigLinter, name: &str) -> Option<&'static s
     // The long names mix `github.com` and `github_com`, which are easily confused.
     let normalize = |name: &str| name.to_lowercase().replace("github_com", "github.com");
     let normalized = normalize(name);
-    let other_host = ALIASES
-        .iter()
-        .find(|(_, long)| normalize(long) == normalized);
+    let other_host = aliases().find(|(_, long)| normalize(long) == normalized);
     if let Some((short, _)) = other_host {
-        return Some(*short);
+        return Some(short);
     }
-    let long = ALIASES.iter().map(|(_, long)| *long);
+    let long = aliases().map(|(_, long)| long);
     let suggestion = linter.did_you_mean("namespaces", name, known_names().chain(long));
     // The linter stops suggesting names at a limit. Past it, still compare with the namespaces that check or limit requests,
     // because a typo in one of those silently disables it.
@@ -352,13 +319,8 @@ fn suggest_namespace(linter: &mut ConfigLinter, name: &str) -> Option<&'static s
 }
 
 pub fn known_names() -> impl Iterator<Item = &'static str> {
-    let short = ALIASES.iter().map(|(short, _)| *short);
-    let others = WITHOUT_ALIAS
-        .iter()
-        .chain(&ENTERPRISE)
-        .copied()
-        .chain([FAILOVER]);
-    short.chain(others.filter(|name| !name.starts_with("github")))
+    let names = NAMESPACES.iter().map(|spec| spec.name);
+    names.filter(|name| !name.starts_with("github"))
 }
 
 /// Warns if the unknown key `name` is a namespace, possibly misspelt, that was placed next to `extra_config` instead of inside
@@ -381,7 +343,7 @@ pub fn check_outside_extra_config(
     } else {
         suggest_namespace(linter, name)
     };
-    let Some(intended) = intended.or(is_protecting(short).then_some(short)) else {
+    let Some(intended) = intended.or(is_protection(short).then_some(short)) else {
         return false;
     };
     let spelling = if intended == short {

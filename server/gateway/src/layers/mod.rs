@@ -32,6 +32,7 @@ pub(crate) use diagnostics::{Diagnostic, DiagnosticSeverity};
 pub use diagnostics::{
     Diagnostics, OptionNames, ReadFileFn, enterprise_only, ignored_by_community_edition,
 };
+pub use krakend_document::ConfigLevel;
 use option_reader::OptionReader;
 pub use option_reader::lowercased;
 pub use order::{BACKEND, ENTRY, PIPE, SERVICE};
@@ -176,6 +177,7 @@ fn checks_at(level: ConfigLevel) -> Vec<(&'static str, CheckFn)> {
         ]
         .concat(),
         ConfigLevel::Backend => checks_of(BACKEND),
+        ConfigLevel::Agent => Vec::new(),
     }
 }
 
@@ -212,24 +214,5 @@ pub fn check_files(
             modifier::lua::check_files(options, read_file, diagnostics)
         }
         _ => {}
-    }
-}
-
-/// The level of the configuration at which an `extra_config` appears.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ConfigLevel {
-    Service,
-    Endpoint,
-    Backend,
-}
-
-impl ConfigLevel {
-    /// The name of the level in messages.
-    pub fn name(self) -> &'static str {
-        match self {
-            ConfigLevel::Service => "the service",
-            ConfigLevel::Endpoint => "an endpoint",
-            ConfigLevel::Backend => "a backend",
-        }
     }
 }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use krakend_api::DeclarableChange;
+use krakend_document::{NAMESPACES, NamespaceEffect};
 use krakend_domain::FindingKind::{self, ClientErrors, Errors, RejectionsGone, Removed};
 use krakend_domain::{EndpointPattern, ExpectedFinding};
 use serde_json::Value;
@@ -23,16 +24,6 @@ const TLS_REQUIREMENTS: [&str; 6] = [
     "ca_certs",
 ];
 const CORS: &str = "security/cors";
-/// Each entry is a namespace, the finding expected when it begins to reject requests, and the finding expected when it stops.
-const PROTECTIONS: [(&str, FindingKind, Option<FindingKind>); 7] = [
-    ("auth/validator", ClientErrors, Some(RejectionsGone)),
-    ("auth/api-keys", ClientErrors, Some(RejectionsGone)),
-    ("auth/basic", ClientErrors, Some(RejectionsGone)),
-    ("security/policies", ClientErrors, Some(RejectionsGone)),
-    ("security/bot-detector", ClientErrors, Some(RejectionsGone)),
-    ("validation/json-schema", ClientErrors, None),
-    ("validation/cel", Errors, None),
-];
 /// Each entry is a namespace, its rate option, and the findings expected when the limit gets stricter and looser. A limit shared
 /// by all clients responds with 5xx.
 const LIMITS: [(&str, &str, FindingKind, Option<FindingKind>); 5] = [
@@ -130,7 +121,15 @@ pub fn declarable(old: &NormalizedDocument, new: &NormalizedDocument) -> Vec<Dec
 /// Returns the declarable changes between two endpoints or roots, sorted by finding kind.
 fn differences(old: &Value, new: &Value) -> Vec<(FindingKind, String)> {
     let mut found = Vec::new();
-    for (name, stricter, looser) in PROTECTIONS {
+    for spec in NAMESPACES {
+        // The findings expected when it begins to reject requests, and when it stops.
+        let (stricter, looser) = match spec.effect {
+            NamespaceEffect::Access => (ClientErrors, Some(RejectionsGone)),
+            NamespaceEffect::Schema => (ClientErrors, None),
+            NamespaceEffect::Rule => (Errors, None),
+            _ => continue,
+        };
+        let name = spec.name;
         match (section(old, name), section(new, name)) {
             (None, Some(_)) => found.push((stricter, format!("gains {name}"))),
             (Some(_), None) => found.extend(looser.map(|it| (it, format!("loses {name}")))),

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use krakend_bundle::{MANIFEST_KEY, has_reference};
+use krakend_document::{NamespaceEffect, namespaces_of};
 use krakend_domain::{ChangeImpact, EndpointImpact, RolloutChange};
 use krakend_gateway::NO_ROUTE;
 use serde_json::{Value, json};
@@ -13,26 +14,8 @@ use super::normalized::{NormalizedDocument, remove_keys};
 use super::routes::{RoutePredecessor, predecessors, renamed, successors};
 use super::values::equal;
 
-/// The namespaces with which the gateway itself can respond with 401 or 403. If such responses stop after any other change, such as
-/// a newly forwarded header, that change has fixed a backend call.
-const ACCESS_CHECKS: [&str; 6] = [
-    "auth/",
-    "security/",
-    "validation/",
-    "modifier/lua",
-    "plugin/",
-    "router",
-];
-/// The namespaces within `ACCESS_CHECKS` that only authenticate the gateway to a backend.
-const BACKEND_CREDENTIALS: [&str; 4] = [
-    "auth/client-credentials",
-    "auth/gcp",
-    "auth/aws-sigv4",
-    "auth/ntlm",
-];
 /// Keys that cannot make a backend reject a request.
 const TIMING: [&str; 3] = ["timeout", "cache_ttl", "concurrent_calls"];
-const RATE_LIMIT_PREFIX: &str = "qos/ratelimit";
 /// JSON pointers to the settings that decide whether a request that matches no endpoint is still served.
 const ROUTING_SETTINGS: [&str; 12] = [
     "/debug_endpoint",
@@ -187,23 +170,22 @@ fn url_patterns(endpoint: &Value) -> Vec<String> {
 }
 
 /// The namespaces of an endpoint (or the root) and of its backends, with their options.
-fn sections(level: &Value) -> impl Iterator<Item = (&String, &Value)> {
+fn sections(level: &Value) -> impl Iterator<Item = (&str, &Value)> {
     let levels = std::iter::once(level).chain(backends(level));
-    levels
-        .filter_map(|it| it["extra_config"].as_object())
-        .flatten()
+    levels.flat_map(namespaces_of)
 }
 
 fn limits(level: &Value) -> Vec<Value> {
-    let limits = sections(level).filter(|(name, _)| name.starts_with(RATE_LIMIT_PREFIX));
+    let limits =
+        sections(level).filter(|(name, _)| NamespaceEffect::of(name) == NamespaceEffect::RateLimit);
     limits.map(|(_, options)| options.clone()).collect()
 }
 
+/// The settings with which the gateway itself can respond with 401 or 403. If such responses stop after any other change, such as a
+/// newly forwarded header, that change has fixed a backend call.
 fn access_checks(level: &Value) -> Value {
-    let checks = sections(level).filter(|(name, _)| {
-        ACCESS_CHECKS.iter().any(|it| name.starts_with(it))
-            && !BACKEND_CREDENTIALS.contains(&name.as_str())
-    });
+    let checks = sections(level)
+        .filter(|(name, _)| NamespaceEffect::of(name).checks_requests() || *name == "router");
     let mut checks: Vec<_> = checks.collect();
     checks.sort_by_key(|it| it.0);
     let checks = checks

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use krakend_bundle::MANIFEST_KEY;
-use krakend_document::{FLEET_PROTECTIONS, SyntaxVersion, for_each_namespace};
+use krakend_document::{SyntaxVersion, for_each_namespace, is_fleet_wide};
 use krakend_domain::{
     CertificateValidity, Command, EjectedHost, LimiterStatus, MAX_EJECTED_HOSTS, NodeCapability,
     NodeId, NodeProfile, PROFILE_LEVEL,
@@ -104,7 +104,7 @@ pub fn required_capabilities(document: &[u8]) -> BTreeSet<NodeCapability> {
         "modifier/response-headers" => drop(required.insert(NodeCapability::ResponseHeaders)),
         "krakend-node/failover" => drop(required.insert(NodeCapability::Failover)),
         "auth/api-keys" => drop(required.insert(NodeCapability::ApiKeys)),
-        _ if FLEET_PROTECTIONS.contains(&name) => {
+        _ if is_fleet_wide(name) => {
             required.insert(NodeCapability::SharedLimits);
         }
         _ => {}

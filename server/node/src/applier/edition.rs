@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use krakend_document::{FLEET_PROTECTIONS, for_each_namespace};
+use krakend_document::{NamespaceSpec, for_each_namespace};
 use krakend_domain::is_enterprise_version;
 
 use super::OrderApplier;
@@ -62,7 +62,8 @@ fn fleet_protections(document: &[u8]) -> BTreeSet<&'static str> {
     for_each_namespace(
         &serde_json::from_slice(document).unwrap_or_default(),
         &mut |name, _| {
-            found.extend(FLEET_PROTECTIONS.into_iter().find(|it| *it == name));
+            let spec = NamespaceSpec::find(name).filter(|spec| spec.is_fleet_wide);
+            found.extend(spec.map(|spec| spec.name));
         },
     );
     found

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use krakend_document::{FLEET_PROTECTIONS, for_each_namespace};
+use krakend_document::{for_each_namespace, is_fleet_wide};
 
 use super::OrderApplier;
 use crate::runtime::ApplyError;
@@ -24,7 +24,7 @@ impl OrderApplier {
         for_each_namespace(
             &serde_json::from_slice(document).unwrap_or_default(),
             &mut |name, _| {
-                needs_fleet |= name == "auth/validator" || FLEET_PROTECTIONS.contains(&name);
+                needs_fleet |= name == "auth/validator" || is_fleet_wide(name);
             },
         );
         needs_fleet && self.access.cursor().fleet.is_empty()

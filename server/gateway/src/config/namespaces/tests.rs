@@ -12,8 +12,8 @@ fn report_text(name: &str, strictness: CheckStrictness) -> String {
 
 #[test]
 fn every_name_that_krakend_takes_is_known() {
-    let long = ALIASES.iter().map(|(_, long)| *long);
-    for name in ALIASES.iter().map(|(short, _)| *short).chain(long) {
+    let long = aliases().map(|(_, long)| long);
+    for name in aliases().map(|(short, _)| short).chain(long) {
         let report_text = report_text(name, CheckStrictness::Lenient);
         assert!(
             !report_text.contains("[unknown-namespace]"),
@@ -22,8 +22,8 @@ fn every_name_that_krakend_takes_is_known() {
     }
     // The service's limits get another warning in an endpoint.
     let is_checked =
-        |name: &&&str| !LIMITS.contains(name) && **name != "qos/ratelimit/service/redis";
-    for name in ENTERPRISE.iter().filter(is_checked) {
+        |name: &&str| is_enterprise(name) && !name.starts_with("qos/ratelimit/service");
+    for name in NAMESPACES.iter().map(|spec| spec.name).filter(is_checked) {
         let report_text = report_text(name, CheckStrictness::Lenient);
         assert!(
             report_text.contains("of the Enterprise edition"),
@@ -41,8 +41,8 @@ fn no_finding_advises_removing_a_protection() {
         "auth/validator",
         "qos/ratelimit/router",
     ];
-    let long = ALIASES.iter().filter(|(short, _)| is_protecting(short));
-    let names = names.into_iter().chain(long.map(|(_, long)| *long));
+    let long = aliases().filter(|(short, _)| NamespaceEffect::of(short) < NamespaceEffect::Traffic);
+    let names = names.into_iter().chain(long.map(|(_, long)| long));
     for name in names {
         for name in [
             name.to_owned(),
@@ -84,4 +84,21 @@ fn a_name_that_krakend_ignores_leads_to_the_one_that_was_meant() {
         report_text.contains("nothing is checked") && report_text.contains("security/http"),
         "{report_text}"
     );
+}
+
+#[test]
+fn every_layer_has_a_row_with_its_level() {
+    for level in [
+        ConfigLevel::Service,
+        ConfigLevel::Endpoint,
+        ConfigLevel::Backend,
+    ] {
+        for name in crate::layers::namespaces(level) {
+            assert!(NamespaceSpec::find(name).is_some(), "{name} has no row");
+            // The service's validator only configures the cache of key sets, and checks no token.
+            if name != "auth/validator" {
+                assert_eq!(expected_levels(name, level), None, "{name}");
+            }
+        }
+    }
 }

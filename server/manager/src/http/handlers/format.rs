@@ -98,7 +98,7 @@ fn describe_namespaces(
             "router" => Some(&schema::ROUTER),
             _ => feature.map(|it| it.options),
         };
-        let aliases = krakend_document::ALIASES.iter().filter(|it| it.0 == name);
+        let aliases = krakend_document::aliases().filter(|it| it.0 == name);
         api::FormatNamespace {
             name: name.into(),
             aliases: aliases.map(|it| it.1.to_owned()).collect(),
@@ -172,6 +172,7 @@ mod tests {
                 ConfigLevel::Service => "",
                 ConfigLevel::Endpoint => "/endpoints/0",
                 ConfigLevel::Backend => "/endpoints/0/backend/0",
+                ConfigLevel::Agent => "/async_agent/0",
             };
             let mut document = example_document();
             document.pointer_mut(owner).expect(owner)["extra_config"][feature.namespace] =

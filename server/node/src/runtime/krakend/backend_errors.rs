@@ -6,12 +6,12 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use krakend_document::namespaces_of;
 use krakend_gateway::samples::FailureKind::{
     BreakerOpen, Dns, Other, Refused, Reset, Status, Timeout, Tls, Undecodable,
 };
 use krakend_gateway::samples::{BackendCall, FailureKind, LoggedFailure, RequestSampler};
 use krakend_gateway::{host_label, url_pattern_label};
-use serde_json::Value;
 
 use super::document::{BackendName, KrakendDocument};
 use super::upload_timeouts::UploadTimeouts;
@@ -125,19 +125,16 @@ impl BackendErrorReader {
                     endpoint.backends.push(logged);
                 }
             }
-            let mut namespaces = backend["extra_config"]
-                .as_object()
-                .into_iter()
-                .flat_map(|it| it.values());
-            endpoint.logs_bodies |=
-                namespaces.any(|it| it["return_error_code"] == Value::Bool(true));
-            endpoint.has_schema |= parent["extra_config"].as_object().is_some_and(|it| {
-                it.keys()
-                    .any(|it| it.ends_with("json-schema") || it.ends_with("jsonschema"))
-            });
-            endpoint.has_graphql_mutation |=
-                (backend["extra_config"].as_object().into_iter().flatten())
-                    .any(|(name, it)| name.ends_with("graphql") && it["type"] == "mutation");
+            let namespaces = namespaces_of(backend);
+            endpoint.logs_bodies |= namespaces
+                .values()
+                .any(|options| options["return_error_code"] == true);
+            endpoint.has_schema |= namespaces_of(parent)
+                .keys()
+                .any(|name| name.ends_with("json-schema"));
+            endpoint.has_graphql_mutation |= namespaces
+                .get("backend/graphql")
+                .is_some_and(|options| options["type"] == "mutation");
             endpoint.path = path;
         }
         Self {

@@ -1,0 +1,86 @@
+//! Defines what a protection is.
+
+use super::NamespaceSpec;
+
+/// Options without which a token check, a host check or a rate limit admits more requests.
+pub const RESTRICTING_OPTIONS: [&str; 7] = [
+    "allowed_hosts",
+    "roles",
+    "scopes",
+    "audience",
+    "issuer",
+    "max_rate",
+    "client_max_rate",
+];
+
+/// An unknown name in one of these families is a misspelt or a future protection.
+const GUARD_FAMILIES: [&str; 6] = [
+    "auth/",
+    "security/",
+    "validation/",
+    "governance/",
+    "plugin/",
+    "modifier/lua",
+];
+
+/// What a namespace does to requests. The protections come first, in the order of their importance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum NamespaceEffect {
+    /// Rejects clients with 401 or 403.
+    Access,
+    RateLimit,
+    /// Fails requests that do not satisfy an expression, with 500.
+    Rule,
+    /// Rejects malformed requests with 400.
+    Schema,
+    /// May reject requests in a way that the document does not show, as a script or a plugin does.
+    Guard,
+    /// Rejects other host names and plain HTTP, and instructs browsers.
+    HostPolicy,
+    /// Spares a backend that fails.
+    Breaker,
+    /// Authenticates the gateway to a backend.
+    BackendCredentials,
+    /// Admits the browsers of other origins.
+    Cors,
+    Cache,
+    /// Changes requests or responses, and protects nothing.
+    Traffic,
+    /// Changes nothing that clients see.
+    Passive,
+}
+
+impl NamespaceEffect {
+    /// The effect of the namespace with this short or long name, which need not be known.
+    pub fn of(name: &str) -> Self {
+        if let Some(spec) = NamespaceSpec::find(name) {
+            return spec.effect;
+        }
+        if name.starts_with("qos/") {
+            return Self::RateLimit;
+        }
+        if GUARD_FAMILIES.iter().any(|family| name.starts_with(family)) {
+            return Self::Guard;
+        }
+        Self::Traffic
+    }
+
+    /// Whether more requests get through without it.
+    pub fn protects(self) -> bool {
+        self <= Self::Breaker
+    }
+
+    /// Whether it decides by who the client is or by what it sends, and not by how much.
+    pub fn checks_requests(self) -> bool {
+        matches!(
+            self,
+            Self::Access | Self::Rule | Self::Schema | Self::Guard | Self::HostPolicy | Self::Cors
+        )
+    }
+
+    /// Whether a document is refused if gateways would ignore the namespace. A host policy mostly adds headers for browsers, so
+    /// that gets a warning only.
+    pub fn must_take_effect(self) -> bool {
+        self == Self::BackendCredentials || (self.protects() && self != Self::HostPolicy)
+    }
+}

@@ -1,0 +1,232 @@
+//! One row for each namespace. Those of the Enterprise edition are as listed in KrakenD's published schema.
+
+use super::ConfigLevel::{Agent, Backend, Endpoint, Service};
+use super::NamespaceEffect::{
+    Access, BackendCredentials, Breaker, Cache, Cors, Guard, HostPolicy, Passive, RateLimit, Rule,
+    Schema, Traffic,
+};
+use super::{ConfigLevel, Edition, NamespaceEffect, NamespaceSpec};
+
+/// The options that name files in `tls` and `client_tls`.
+pub const TLS_FILE_OPTIONS: &[&str] = &["ca_certs", "certificate", "private_key", "public_key"];
+const JWK_FILE_OPTIONS: &[&str] = &["jwk_local_path", "jwk_local_ca"];
+
+/// Every namespace that a gateway reads.
+pub static NAMESPACES: &[NamespaceSpec] = &[
+    community("plugin/http-server", Guard)
+        .at(&[Service])
+        .long_name("github_com/devopsfaith/krakend/transport/http/server/handler"),
+    community("plugin/http-client", Guard)
+        .at(&[Backend])
+        .long_name("github.com/devopsfaith/krakend/transport/http/client/executor"),
+    community("plugin/req-resp-modifier", Guard)
+        .at(&[Endpoint, Backend])
+        .long_name("github.com/devopsfaith/krakend/proxy/plugin"),
+    community("proxy", Traffic)
+        .at(&[Endpoint, Backend])
+        .long_name("github.com/devopsfaith/krakend/proxy"),
+    community("router", Traffic)
+        .at(&[Service])
+        .long_name("github_com/luraproject/lura/router/gin"),
+    community("qos/http-cache", Cache)
+        .at(&[Backend])
+        .long_name("github.com/devopsfaith/krakend-httpcache"),
+    community("qos/circuit-breaker", Breaker)
+        .at(&[Backend])
+        .long_name("github.com/devopsfaith/krakend-circuitbreaker/gobreaker"),
+    community("auth/client-credentials", BackendCredentials)
+        .at(&[Backend])
+        .long_name("github.com/devopsfaith/krakend-oauth2-clientcredentials"),
+    community("auth/validator", Access)
+        .at(&[Endpoint])
+        .long_name("github.com/devopsfaith/krakend-jose/validator")
+        .files(JWK_FILE_OPTIONS),
+    community("auth/signer", Guard)
+        .at(&[Endpoint])
+        .long_name("github.com/devopsfaith/krakend-jose/signer")
+        .files(JWK_FILE_OPTIONS),
+    community("auth/revoker", Guard)
+        .at(&[Service])
+        .long_name("github_com/devopsfaith/bloomfilter"),
+    community("security/bot-detector", Access)
+        .at(&[Service, Endpoint])
+        .long_name("github_com/devopsfaith/krakend-botdetector"),
+    community("security/http", HostPolicy)
+        .at(&[Service])
+        .long_name("github_com/devopsfaith/krakend-httpsecure"),
+    community("security/cors", Cors)
+        .at(&[Service])
+        .long_name("github_com/devopsfaith/krakend-cors"),
+    community("validation/cel", Rule)
+        .at(&[Endpoint, Backend])
+        .long_name("github.com/devopsfaith/krakend-cel"),
+    community("validation/json-schema", Schema)
+        .at(&[Endpoint])
+        .long_name("github.com/devopsfaith/krakend-jsonschema"),
+    community("async/amqp", Traffic)
+        .at(&[Agent])
+        .long_name("github.com/devopsfaith/krakend-amqp/agent"),
+    community("backend/amqp/consumer", Traffic)
+        .at(&[Backend])
+        .long_name("github.com/devopsfaith/krakend-amqp/consume"),
+    community("backend/amqp/producer", Traffic)
+        .at(&[Backend])
+        .long_name("github.com/devopsfaith/krakend-amqp/produce"),
+    community("backend/lambda", Traffic)
+        .at(&[Backend])
+        .long_name("github.com/devopsfaith/krakend-lambda"),
+    community("backend/pubsub/publisher", Traffic)
+        .at(&[Backend])
+        .long_name("github.com/devopsfaith/krakend-pubsub/publisher"),
+    community("backend/pubsub/subscriber", Traffic)
+        .at(&[Backend])
+        .long_name("github.com/devopsfaith/krakend-pubsub/subscriber"),
+    community("backend/graphql", Traffic)
+        .at(&[Backend])
+        .long_name("github.com/devopsfaith/krakend/transport/http/client/graphql")
+        .files(&["query_path"]),
+    community("backend/http", Traffic)
+        .at(&[Backend])
+        .long_name("github.com/devopsfaith/krakend/http"),
+    community("telemetry/gelf", Passive).long_name("github_com/devopsfaith/krakend-gelf"),
+    community("telemetry/logging", Passive).long_name("github_com/devopsfaith/krakend-gologging"),
+    community("telemetry/logstash", Passive).long_name("github_com/devopsfaith/krakend-logstash"),
+    community("telemetry/metrics", Passive).long_name("github_com/devopsfaith/krakend-metrics"),
+    community("telemetry/influx", Passive).long_name("github_com/letgoapp/krakend-influx"),
+    community("telemetry/opencensus", Passive)
+        .long_name("github_com/devopsfaith/krakend-opencensus"),
+    community("modifier/lua-endpoint", Guard)
+        .at(&[Service, Endpoint])
+        .long_name("github.com/devopsfaith/krakend-lua/router")
+        .files(&["sources"]),
+    community("modifier/lua-proxy", Guard)
+        .at(&[Endpoint])
+        .long_name("github.com/devopsfaith/krakend-lua/proxy")
+        .files(&["sources"]),
+    community("modifier/lua-backend", Guard)
+        .at(&[Backend])
+        .long_name("github.com/devopsfaith/krakend-lua/proxy/backend")
+        .files(&["sources"]),
+    community("modifier/martian", Traffic)
+        .at(&[Backend])
+        .long_name("github.com/devopsfaith/krakend-martian"),
+    community("backend/http/client", Traffic)
+        .at(&[Backend])
+        .files(TLS_FILE_OPTIONS),
+    community("qos/ratelimit/router", RateLimit).at(&[Endpoint]),
+    community("qos/ratelimit/proxy", RateLimit).at(&[Backend]),
+    community("telemetry/opentelemetry", Passive),
+    community("async/kafka", Traffic).at(&[Agent]),
+    community("backend/pubsub/publisher/kafka", Traffic).at(&[Backend]),
+    community("backend/pubsub/subscriber/kafka", Traffic).at(&[Backend]),
+    community("documentation/openapi", Passive),
+    community("documentation/postman", Passive),
+    enterprise("ai/llm", Traffic),
+    enterprise("ai/mcp", Traffic),
+    enterprise("auth/api-keys", Access)
+        .at(&[Service, Endpoint])
+        .fleet_wide(),
+    enterprise("auth/aws-sigv4", BackendCredentials),
+    enterprise("auth/basic", Access).secrets(&["users"]),
+    enterprise("auth/gcp", BackendCredentials),
+    enterprise("auth/ntlm", BackendCredentials),
+    enterprise("backend/conditional", Traffic),
+    enterprise("backend/grpc", Traffic),
+    enterprise("backend/soap", Traffic),
+    enterprise("backend/static-filesystem", Traffic),
+    enterprise("generator/openapi", Passive),
+    enterprise("governance/processors", Guard),
+    enterprise("governance/quota", RateLimit),
+    enterprise("grpc", Traffic),
+    enterprise("modifier/body-generator", Traffic),
+    enterprise("modifier/jmespath", Traffic),
+    enterprise("modifier/request-body-extractor", Traffic),
+    enterprise("modifier/request-body-extractor/early", Traffic),
+    enterprise("modifier/request-body-generator", Traffic),
+    enterprise("modifier/response-body", Traffic),
+    enterprise("modifier/response-body-generator", Traffic),
+    enterprise("modifier/response-headers", Traffic),
+    enterprise("plugin/middleware", Guard),
+    enterprise("qos/circuit-breaker/http", Breaker),
+    enterprise("qos/ratelimit/router/redis", RateLimit)
+        .at(&[Endpoint])
+        .fleet_wide(),
+    enterprise("qos/ratelimit/service", RateLimit).at(&[Service]),
+    enterprise("qos/ratelimit/service/redis", RateLimit)
+        .at(&[Service])
+        .fleet_wide(),
+    enterprise("qos/ratelimit/tiered", RateLimit)
+        .at(&[Service, Endpoint])
+        .fleet_wide(),
+    enterprise("redis", Passive),
+    enterprise("security/policies", Access),
+    enterprise("server/static-filesystem", Traffic),
+    enterprise("server/virtualhost", Traffic),
+    enterprise("telemetry/ganalytics", Passive),
+    enterprise("telemetry/instana", Passive),
+    enterprise("telemetry/moesif", Passive).secrets(&["application_id"]),
+    enterprise("telemetry/newrelic", Passive),
+    enterprise("telemetry/opentelemetry-security", Passive),
+    enterprise("validation/response-json-schema", Guard),
+    enterprise("websocket", Traffic),
+    enterprise("workflow", Traffic),
+    enterprise("github_com/devopsfaith/krakend-swagger", Passive),
+    enterprise("github_com/devopsfaith/krakend-apikeys", Traffic),
+    enterprise("github_com/devopsfaith/krakend-instana", Passive),
+    enterprise("github.com/devopsfaith/krakend-websocket", Traffic),
+    embedded("krakend-node/failover", Traffic).at(&[Service, Backend]),
+];
+
+const fn community(name: &'static str, effect: NamespaceEffect) -> NamespaceSpec {
+    NamespaceSpec {
+        name,
+        long_name: None,
+        edition: Edition::Community,
+        levels: &[],
+        effect,
+        is_fleet_wide: false,
+        file_options: &[],
+        secret_options: &[],
+    }
+}
+
+const fn enterprise(name: &'static str, effect: NamespaceEffect) -> NamespaceSpec {
+    NamespaceSpec {
+        edition: Edition::Enterprise,
+        ..community(name, effect)
+    }
+}
+
+const fn embedded(name: &'static str, effect: NamespaceEffect) -> NamespaceSpec {
+    NamespaceSpec {
+        edition: Edition::Embedded,
+        ..community(name, effect)
+    }
+}
+
+impl NamespaceSpec {
+    const fn at(mut self, levels: &'static [ConfigLevel]) -> Self {
+        self.levels = levels;
+        self
+    }
+
+    const fn long_name(mut self, name: &'static str) -> Self {
+        self.long_name = Some(name);
+        self
+    }
+
+    const fn files(mut self, options: &'static [&'static str]) -> Self {
+        self.file_options = options;
+        self
+    }
+
+    const fn secrets(mut self, options: &'static [&'static str]) -> Self {
+        self.secret_options = options;
+        self
+    }
+
+    const fn fleet_wide(mut self) -> Self {
+        self.is_fleet_wide = true;
+        self
+    }
+}
