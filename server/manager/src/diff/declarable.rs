@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::impact::backends;
 use super::normalized::NormalizedDocument;
-use super::routes::{EndpointKey, RoutePredecessor, predecessors, renamed, successors};
+use super::routes::{EndpointKey, RoutePredecessor, predecessors, renames, successors};
 use super::values::equal;
 
 /// The options of `tls` that can lock clients out.
@@ -81,15 +81,11 @@ pub fn declarable(old: &NormalizedDocument, new: &NormalizedDocument) -> Vec<Dec
         }
     };
     let predecessors = predecessors(&old.endpoints, &new.endpoints);
+    let renames = renames(&predecessors);
     for (key, before) in &old.endpoints {
-        let is_renamed = || {
-            predecessors
-                .values()
-                .any(|it| *it == RoutePredecessor::Renamed(key))
-        };
         match new.endpoints.get(key) {
             Some(after) => add_all(key, differences(before, after)),
-            None if is_renamed() => {}
+            None if renames.contains_key(key) => {}
             None => add_all(key, vec![(Removed, "is removed".into())]),
         }
     }
@@ -101,7 +97,10 @@ pub fn declarable(old: &NormalizedDocument, new: &NormalizedDocument) -> Vec<Dec
                 let changes = changes(wider).into_iter();
                 let changes =
                     changes.map(|(kind, summary)| (kind, format!("{summary} for {}", key.0)));
-                add_all(renamed(&predecessors, wider), changes.collect());
+                add_all(
+                    renames.get(wider).copied().unwrap_or(wider),
+                    changes.collect(),
+                );
             }
         }
     }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::backend_pairs::replacements;
 use super::normalized::{NormalizedDocument, remove_keys};
-use super::routes::{RoutePredecessor, predecessors, renamed, successors};
+use super::routes::{RoutePredecessor, predecessors, renames, successors};
 use super::values::equal;
 
 /// Keys that cannot make a backend reject a request.
@@ -95,6 +95,7 @@ pub fn impact(old: Value, new: Value, change: RolloutChange) -> ChangeImpact {
         impacts.insert(key.clone(), between(before, after));
     }
     let predecessors = predecessors(&old.endpoints, &new.endpoints);
+    let renames = renames(&predecessors);
     for (&key, predecessor) in &predecessors {
         if let RoutePredecessor::Renamed(former) = *predecessor {
             let alias = EndpointImpact {
@@ -108,7 +109,7 @@ pub fn impact(old: Value, new: Value, change: RolloutChange) -> ChangeImpact {
     for (&key, predecessor) in &predecessors {
         if let RoutePredecessor::Shadowed(former) = *predecessor {
             let change = between(&old.endpoints[former], &new.endpoints[key]);
-            let wider = renamed(&predecessors, former);
+            let wider = renames.get(former).copied().unwrap_or(former);
             impacts.entry(key.clone()).or_default().alias_path = Some(wider.0.clone());
             let wider = impacts.entry(wider.clone()).or_default();
             wider.is_changed = true;

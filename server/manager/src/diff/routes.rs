@@ -26,35 +26,38 @@ pub(super) fn predecessors<'k>(
     old: &'k BTreeMap<EndpointKey, Value>,
     new: &'k BTreeMap<EndpointKey, Value>,
 ) -> BTreeMap<&'k EndpointKey, RoutePredecessor<'k>> {
-    let wide = old
-        .keys()
-        .filter(|it| it.0.contains(['{', '*']) || it.0 == CATCH_ALL);
-    let candidates: Vec<_> = wide.map(|it| (it, segments(it))).collect();
+    let mut wide_routes = RouteTrie::default();
+    for key in old.keys() {
+        if key.0.contains(['{', '*']) || key.0 == CATCH_ALL {
+            wide_routes.insert(key);
+        }
+    }
     let predecessor = |key: &'k EndpointKey| {
         let own = segments(key);
-        let covering = candidates.iter().filter(|(other, route)| {
-            (other.1 == key.1 || other.0 == CATCH_ALL) && covers(route, &own)
-        });
-        let (found, route) = covering.min_by_key(|it| width(&it.1))?;
-        Some(if *route == own && !new.contains_key(*found) {
-            (key, RoutePredecessor::Renamed(found))
-        } else {
-            (key, RoutePredecessor::Shadowed(found))
-        })
+        let covering = wide_routes
+            .covering(&own)
+            .filter(|(path, method)| *method == key.1 || path == CATCH_ALL);
+        let found = covering.min_by_key(|other| (width(&segments(other)), *other))?;
+        if segments(found) == own && !new.contains_key(found) {
+            return Some((key, RoutePredecessor::Renamed(found)));
+        }
+        Some((key, RoutePredecessor::Shadowed(found)))
     };
     let added = new.keys().filter(|it| !old.contains_key(*it));
     added.filter_map(predecessor).collect()
 }
 
-/// The key that an old endpoint has in the new version, if only the names of its parameters differ.
-pub(super) fn renamed<'k>(
+/// Maps each old endpoint to the new one that differs only in the names of its parameters.
+pub(super) fn renames<'k>(
     predecessors: &BTreeMap<&'k EndpointKey, RoutePredecessor<'k>>,
-    former: &'k EndpointKey,
-) -> &'k EndpointKey {
-    let found = predecessors
-        .iter()
-        .find(|it| *it.1 == RoutePredecessor::Renamed(former));
-    found.map_or(former, |it| it.0)
+) -> BTreeMap<&'k EndpointKey, &'k EndpointKey> {
+    let mut renames = BTreeMap::new();
+    for (&key, predecessor) in predecessors {
+        if let RoutePredecessor::Renamed(former) = *predecessor {
+            renames.entry(former).or_insert(key);
+        }
+    }
+    renames
 }
 
 /// Maps each removed endpoint to the wider route that now receives its requests, such as `/users/export` to `/users/{id}`.
@@ -69,14 +72,42 @@ pub(super) fn successors<'k>(
     })
 }
 
-/// Whether the route `wider` matches every path that `other` does.
-fn covers(wider: &[&str], other: &[&str]) -> bool {
-    let (prefix, is_long_enough) = match wider.split_last() {
-        Some((&WILDCARD, prefix)) => (prefix, other.len() > prefix.len()),
-        _ => (wider, other.len() == wider.len()),
-    };
-    let mut pairs = prefix.iter().zip(other);
-    is_long_enough && pairs.all(|(a, b)| a == b || (*a == PARAMETER && *b != WILDCARD))
+/// Routes by their segments, so that a lookup visits only those that match. A node is a number, and the root is 0.
+#[derive(Default)]
+struct RouteTrie<'k> {
+    children: BTreeMap<(usize, &'k str), usize>,
+    routes: BTreeMap<usize, Vec<&'k EndpointKey>>,
+}
+
+impl<'k> RouteTrie<'k> {
+    fn insert(&mut self, key: &'k EndpointKey) {
+        let mut node = 0;
+        for segment in segments(key) {
+            let unused = self.children.len() + 1;
+            node = *self.children.entry((node, segment)).or_insert(unused);
+        }
+        self.routes.entry(node).or_default().push(key);
+    }
+
+    /// The routes that match every path that `route` does.
+    fn covering(&self, route: &[&'k str]) -> impl Iterator<Item = &'k EndpointKey> {
+        let child = |node, segment| self.children.get(&(node, segment)).copied();
+        let mut wildcards = Vec::new();
+        let mut reached = vec![0];
+        for &segment in route {
+            for node in std::mem::take(&mut reached) {
+                wildcards.extend(child(node, WILDCARD));
+                reached.extend(child(node, segment));
+                if segment != WILDCARD && segment != PARAMETER {
+                    reached.extend(child(node, PARAMETER));
+                }
+            }
+        }
+        let ends = reached.into_iter().chain(wildcards);
+        ends.filter_map(|node| self.routes.get(&node))
+            .flatten()
+            .copied()
+    }
 }
 
 /// Sort key for route precedence: of several routes that match a path, the narrowest gets the request.
