@@ -58,7 +58,7 @@ pub fn alarms(state: &ClusterState, now_ms: Millis) -> Vec<ActiveAlarm> {
     }
     if let Some(budget) = state.budget().filter(|budget| budget.is_full) {
         let description = format!(
-            "versions, files, keys and other records take {} MiB, which fills a manager's memory or disk, so new ones are refused: give the managers more, or lower `keep_versions`",
+            "versions, files, keys and other records take {} MiB, which fills a manager's memory or disk, so new ones are refused: free or add disk space, add memory, lower `keep_versions`, or remove fleets",
             budget.other_bytes >> 20
         );
         alarms.push(ActiveAlarm::new("state-full", now_ms, description));
