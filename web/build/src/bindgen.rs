@@ -1,38 +1,11 @@
-//! Builds and runs wasm-bindgen in exactly the version that the lock file names.
-//!
-//! The wasm-bindgen library is wrapped in a separate ten-line binary. That builds in a fraction of the time of
-//! `wasm-bindgen-cli`, which pulls in a TLS stack and a test server, and it keeps this crate quick to build.
-//!
-//! The wrapper first removes unused exports. Leptos depends on a byte stream library that exports functions to JavaScript. No
-//! script here calls them, but they would keep all the code that they reach in the module.
+//! Builds and runs the program in `web/build/bindgen`, which wraps the wasm-bindgen library.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result};
-use sha2::{Digest, Sha256};
+use anyhow::Result;
 
-/// The version of walrus, the library that parses WebAssembly modules. It matches the one that wasm-bindgen uses.
-const WALRUS_VERSION: &str = "0.27";
-const WRAPPER_SOURCE: &str = r#"fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let args: Vec<String> = std::env::args().collect();
-    let [_, input, out] = args.as_slice() else { return Err("usage: bindgen INPUT OUT".into()) };
-    let mut module = walrus::ModuleConfig::new()
-        .generate_name_section(false)
-        .generate_producers_section(false)
-        .parse(&std::fs::read(input)?)?;
-    let unused = |name: &str| name.contains("intounderlying");
-    let unused: Vec<_> = module.exports.iter().filter(|e| unused(&e.name)).map(|e| e.id()).collect();
-    unused.into_iter().for_each(|id| module.exports.delete(id));
-    wasm_bindgen_cli_support::Bindgen::new()
-        .input_module("app", module)
-        .web(true)?
-        .typescript(false)
-        .out_name("app")
-        .generate(out)?;
-    Ok(())
-}
-"#;
+use crate::inputs;
 
 /// The compiled wrapper binary around wasm-bindgen.
 #[derive(Clone, Debug)]
@@ -56,57 +29,36 @@ impl BindgenTool {
 /// Builds the wrapper binary unless it is already cached.
 ///
 /// # Errors
-/// The lock file names no wasm-bindgen version, or the build failed.
+/// The build failed.
 pub fn ensure_built(root: &Path, cache: &Path) -> Result<BindgenTool> {
-    let lock = std::fs::read_to_string(root.join("Cargo.lock")).context("read Cargo.lock")?;
-    let version = locked_version(&lock)
-        .context("Cargo.lock names no wasm-bindgen: run `cargo metadata` once")?;
-    let digest = Sha256::digest(format!("{WRAPPER_SOURCE}{WALRUS_VERSION}"));
-    let program = hex::encode(&digest[..4]);
-    let dir = cache.join(format!("bindgen-{version}-{program}"));
-    let program = dir.join("target/release/bindgen");
+    let sources = root.join("web/build/bindgen");
+    let target_dir = cache.join(format!("bindgen-{:.12}", inputs::digest_folder(&sources)?));
+    let program = target_dir.join("release/bindgen");
     if program.is_file() {
         return Ok(BindgenTool { program });
     }
-    eprintln!("dashboard: building wasm-bindgen {version}, once for all clones");
-    std::fs::create_dir_all(dir.join("src"))
-        .with_context(|| format!("create {}", dir.display()))?;
-    // The tool runs for seconds, and optimising it would take minutes.
-    let manifest = format!(
-        "[package]\nname = \"bindgen\"\nversion = \"0.0.0\"\nedition = \"2024\"\n\n[workspace]\n\n[dependencies]\n\
-         wasm-bindgen-cli-support = \"={version}\"\nwalrus = \"{WALRUS_VERSION}\"\n\n[profile.release]\nopt-level = 0\ndebug = false\n"
-    );
-    std::fs::write(dir.join("Cargo.toml"), manifest)
-        .context("write the manifest of wasm-bindgen's program")?;
-    std::fs::write(dir.join("src/main.rs"), WRAPPER_SOURCE)
-        .context("write wasm-bindgen's program")?;
+    eprintln!("dashboard: building wasm-bindgen, once for all clones");
     let mut cargo = crate::cargo("cargo");
     cargo
-        .current_dir(&dir)
-        .args(["build", "--release", "--target-dir"])
-        .arg(dir.join("target"));
+        .current_dir(&sources)
+        .args(["build", "--locked", "--release", "--target-dir"])
+        .arg(target_dir);
     super::run_tool(&mut cargo, "build wasm-bindgen")?;
     Ok(BindgenTool { program })
 }
 
-fn locked_version(lock: &str) -> Option<String> {
-    let mut lines = lock.lines();
-    lines.find(|line| *line == "name = \"wasm-bindgen\"")?;
-    let version = lines
-        .next()?
-        .strip_prefix("version = \"")?
-        .strip_suffix('"')?;
-    Some(version.to_owned())
-}
-
 #[cfg(test)]
 mod tests {
-    use super::*;
+    fn locked_version(lock: &str) -> &str {
+        let (_, rest) = lock.split_once("name = \"wasm-bindgen-shared\"\n").unwrap();
+        rest.lines().next().unwrap()
+    }
 
     #[test]
-    fn the_version_comes_from_the_lock_file() {
-        let lock = "[[package]]\nname = \"wasm-bindgen-shared\"\nversion = \"0.1.0\"\n\n[[package]]\nname = \"wasm-bindgen\"\nversion = \"0.2.130\"\n";
-        assert_eq!(locked_version(lock).as_deref(), Some("0.2.130"));
-        assert_eq!(locked_version(""), None);
+    fn the_tool_has_the_version_that_the_dashboard_links() {
+        assert_eq!(
+            locked_version(include_str!("../bindgen/Cargo.lock")),
+            locked_version(include_str!("../../../Cargo.lock"))
+        );
     }
 }
