@@ -1,4 +1,4 @@
-//! How far each node of a rollout has come, for the API, the alarms and the metrics.
+//! Computes each node's progress in a rollout, for the API, the alarms and the metrics.
 
 use krakend_api as api;
 use krakend_domain::{

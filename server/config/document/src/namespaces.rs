@@ -1,4 +1,4 @@
-//! What is known about each namespace of `extra_config`. Checks, diffs, bundles and redaction all read it from here.
+//! The specification of each `extra_config` namespace, shared by checks, diffs, bundles and redaction.
 
 mod effect;
 mod table;
@@ -70,7 +70,7 @@ impl ConfigLevel {
     }
 }
 
-/// Each short name that has a long one, with that one.
+/// Returns the pairs of short and long name.
 pub fn aliases() -> impl Iterator<Item = (&'static str, &'static str)> + Clone {
     NAMESPACES
         .iter()

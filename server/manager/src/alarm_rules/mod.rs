@@ -36,7 +36,7 @@ use crate::{
     trust::CredentialStore,
 };
 
-/// What the rules observe besides the replicated state.
+/// The manager's components that alarm rules read, besides the replicated state.
 pub struct AlarmContext {
     pub settings: Arc<ManagerConfig>,
     pub group: GroupHandle,

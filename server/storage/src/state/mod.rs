@@ -124,7 +124,7 @@ impl StateStore {
         }
     }
 
-    /// Has large records stored in parts from now on, which releases before 0.3 cannot read.
+    /// Enables storing large records in parts. Reading that format needs feature level 13.
     pub fn split_large_records(&self) {
         self.lock().splitter.is_enabled = true;
     }

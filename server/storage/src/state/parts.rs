@@ -13,7 +13,7 @@ const PART_PREFIX: &[u8] = &[0xff, 0xff];
 pub(super) const MAX_WHOLE_BYTES: usize = 512 * 1024;
 const MAX_PART_BYTES: usize = 128 * 1024;
 
-/// Knows which records are stored in parts.
+/// Splits and joins records, and tracks the size of each one that is stored in parts.
 #[derive(Debug, Default)]
 pub(super) struct RecordSplitter {
     pub is_enabled: bool,

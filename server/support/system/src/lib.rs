@@ -1,4 +1,4 @@
-//! What both programs need from the operating system: private files, and file descriptors that idle connections cannot use up.
+//! File permissions, the open file limit and connection limits, shared by manager and node.
 
 pub mod connection_limit;
 pub mod open_files;

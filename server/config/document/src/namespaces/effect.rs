@@ -23,7 +23,7 @@ const GUARD_FAMILIES: [&str; 6] = [
     "modifier/lua",
 ];
 
-/// What a namespace does to requests. The protections come first, in the order of their importance.
+/// A namespace's effect on requests. The variants up to `Breaker` are the protections, most important first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NamespaceEffect {
     /// Rejects clients with 401 or 403.
@@ -70,7 +70,7 @@ impl NamespaceEffect {
         self <= Self::Breaker
     }
 
-    /// Whether it decides by who the client is or by what it sends, and not by how much.
+    /// Whether the namespace checks the client's identity or the request's content, as opposed to the request rate.
     pub fn checks_requests(self) -> bool {
         matches!(
             self,
