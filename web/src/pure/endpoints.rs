@@ -3,6 +3,8 @@
 use krakend_api::BackendTotals;
 use serde_json::Value;
 
+use super::json_edit::member;
+
 /// An endpoint as a configuration document defines it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfiguredEndpoint {
@@ -20,7 +22,12 @@ struct ConfiguredBackend {
 /// Returns all endpoints of a configuration, in document order.
 #[must_use]
 pub fn from_document(document: &Value) -> Vec<ConfiguredEndpoint> {
-    let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
+    // KrakenD reads a single value as a list of one.
+    let list = |value: &Value| match value {
+        Value::Array(items) => items.clone(),
+        Value::Null => Vec::new(),
+        single => vec![single.clone()],
+    };
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let hosts = |value: &Value| {
         list(value)
@@ -28,23 +35,26 @@ pub fn from_document(document: &Value) -> Vec<ConfiguredEndpoint> {
             .map(|it| normalize_host(&text(it)))
             .collect()
     };
-    let default_hosts: Vec<String> = hosts(&document["host"]);
+    let default_hosts: Vec<String> = hosts(member(document, "host"));
     let backend = |it: &Value| {
-        let own: Vec<String> = hosts(&it["host"]);
+        let own: Vec<String> = hosts(member(it, "host"));
         ConfiguredBackend {
             hosts: if own.is_empty() {
                 default_hosts.clone()
             } else {
                 own
             },
-            url_pattern: text(&it["url_pattern"]),
+            url_pattern: text(member(it, "url_pattern")),
         }
     };
-    let endpoints = list(&document["endpoints"]);
+    let endpoints = list(member(document, "endpoints"));
     let endpoint = |it: &Value| ConfiguredEndpoint {
-        method: it["method"].as_str().unwrap_or("GET").to_owned(),
-        path: text(&it["endpoint"]),
-        backends: list(&it["backend"]).iter().map(backend).collect(),
+        method: member(it, "method")
+            .as_str()
+            .unwrap_or("GET")
+            .to_uppercase(),
+        path: text(member(it, "endpoint")),
+        backends: list(member(it, "backend")).iter().map(backend).collect(),
     };
     endpoints.iter().map(endpoint).collect()
 }

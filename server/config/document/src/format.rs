@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use serde_yaml_ng::Value as Yaml;
 
-use crate::tree::for_each_extra_config;
+use crate::view::for_each_extra_config;
 
 /// The format of a configuration file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,19 +3,20 @@
 //! Everything here is a pure function on text or JSON. `krakend-gateway` decides whether a gateway can serve a document.
 
 mod format;
+pub mod matcher;
 mod migrate;
 mod namespaces;
 mod protection;
 mod protection_changes;
 mod syntax;
 mod translate;
-mod tree;
+mod view;
 
 pub use format::{ConfigFormat, FormatError};
 pub use migrate::{MigrateError, MigratedFile, migrate, migrate_settings};
 pub use namespaces::{
     ConfigLevel, Edition, NAMESPACES, NamespaceEffect, NamespaceSpec, RESTRICTING_OPTIONS,
-    TLS_FILE_OPTIONS, aliases, is_fleet_wide, short_namespace,
+    TLS_FILE_OPTIONS, aliases, is_fleet_wide, is_public_url_option, short_namespace,
 };
 pub use protection::missing_protections;
 pub use protection_changes::ProtectionChanges;
@@ -24,4 +25,7 @@ pub use translate::{
     TranslateError, TranslationNote, TranslationReport, TranslationTarget, shorten_namespaces,
     translate,
 };
-pub use tree::{for_each_namespace, merged_objects, namespaces_of};
+pub use view::{
+    CATCH_ALL, EndpointKey, backends, endpoint_key, for_each_extra_config, for_each_namespace,
+    merged_objects, namespace, namespace_mut, namespaces_of,
+};

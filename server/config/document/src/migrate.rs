@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::tree::{for_each_extra_config, member};
+use crate::view::{for_each_extra_config, member};
 use crate::{
     ConfigFormat, FormatError, SyntaxVersion, TranslateError, TranslationNote, TranslationReport,
     TranslationTarget, aliases, translate,

@@ -28,6 +28,10 @@ pub struct NamespaceSpec {
     pub effect: NamespaceEffect,
     /// Whether the embedded gateway enforces it together with its fleet.
     pub is_fleet_wide: bool,
+    /// Whether it takes effect in an endpoint without options, because it uses those of the service.
+    pub inherits_options: bool,
+    /// The options that hold public URLs, in which a random-looking path is no secret.
+    pub public_url_options: &'static [&'static str],
     /// The options, at any depth, that hold paths of files.
     pub file_options: &'static [&'static str],
     /// The options that hold secrets although neither their names nor their values show it.
@@ -85,6 +89,17 @@ pub fn short_namespace(name: &str) -> &str {
 /// See [`NamespaceSpec::is_fleet_wide`].
 pub fn is_fleet_wide(name: &str) -> bool {
     NamespaceSpec::find(name).is_some_and(|spec| spec.is_fleet_wide)
+}
+
+/// Whether some namespace has a public URL under this name. Plugins and settings files reuse such names.
+pub fn is_public_url_option(name: &str) -> bool {
+    static OPTIONS: LazyLock<Vec<&&str>> = LazyLock::new(|| {
+        NAMESPACES
+            .iter()
+            .flat_map(|spec| spec.public_url_options)
+            .collect()
+    });
+    OPTIONS.iter().any(|option| **option == name)
 }
 
 #[cfg(test)]

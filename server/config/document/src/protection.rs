@@ -1,11 +1,10 @@
 //! Finds the protections that one rendering of a template has and another lacks.
 
-use std::collections::{HashMap, HashSet};
-
 use serde_json::Value;
 
-use crate::tree::{member, objects, route, text};
-use crate::{NamespaceEffect, RESTRICTING_OPTIONS, namespaces_of};
+use crate::matcher::{EndpointPair, MatchMode, matches, pair_endpoints};
+use crate::view::{member, objects, route, text};
+use crate::{NamespaceEffect, NamespaceSpec, RESTRICTING_OPTIONS, namespace, namespaces_of};
 
 /// Describes each protection of `preview` that `rendering` lacks, such as `"auth/validator" of endpoint GET /admin`.
 ///
@@ -14,74 +13,12 @@ use crate::{NamespaceEffect, RESTRICTING_OPTIONS, namespaces_of};
 pub fn missing_protections(preview: &Value, rendering: &Value) -> Vec<String> {
     let mut missing = Vec::new();
     compare("the service", preview, rendering, &mut missing);
-    let mut literal = HashMap::new();
-    let mut patterns = Vec::new();
-    for endpoint in objects(preview, "endpoints") {
-        let route = route(endpoint);
-        if route.contains("${") {
-            patterns.push((route, endpoint));
-        } else {
-            literal.insert(route, endpoint);
-        }
-    }
-    let mut paired = HashSet::new();
-    let mut added = Vec::new();
-    for rendered in objects(rendering, "endpoints") {
-        let route = route(rendered);
-        let by_pattern = || patterns.iter().find(|it| matches(&it.0, &route));
-        match literal.get(&route).or_else(|| Some(&by_pattern()?.1)) {
-            Some(previewed) => {
-                paired.insert(std::ptr::from_ref(*previewed));
-                compare_endpoint(&route, previewed, rendered, &mut missing);
-            }
-            None => added.push((route, rendered)),
-        }
-    }
-    let removed = objects(preview, "endpoints").iter();
-    let removed: Vec<&Value> = removed
-        .filter(|it| !paired.contains(&std::ptr::from_ref(*it)))
-        .collect();
-    for (index, (route, rendered)) in added.iter().enumerate() {
-        let origins = removed.iter().map(|it| (similarity(it, rendered), it));
-        let similar = origins
-            .filter(|it| it.0 > 0)
-            .max_by_key(|it| it.0)
-            .map(|it| it.1);
-        // If as many endpoints were removed as added, assume that the same template lines rendered them, and pair them by
-        // position.
-        let at_same_position = removed
-            .get(index)
-            .filter(|it| removed.len() == added.len() && has_same_method(it, rendered));
-        if let Some(previewed) = at_same_position.or(similar) {
-            compare_endpoint(route, previewed, rendered, &mut missing);
-        }
+    let previewed = Vec::from_iter(objects(preview, "endpoints"));
+    let rendered = Vec::from_iter(objects(rendering, "endpoints"));
+    for EndpointPair { old, new } in pair_endpoints(&previewed, &rendered, MatchMode::Rendering) {
+        compare_endpoint(&route(new), old, new, &mut missing);
     }
     missing
-}
-
-/// Scores how likely two endpoints with different paths are the same endpoint after a move. 0 means unrelated.
-fn similarity(preview: &Value, rendering: &Value) -> usize {
-    if !has_same_method(preview, rendering) {
-        return 0;
-    }
-    let segments = text(preview, "endpoint")
-        .rsplit('/')
-        .zip(text(rendering, "endpoint").rsplit('/'));
-    let common = segments.take_while(|it| matches(it.0, it.1));
-    // A shared parameter segment such as `/{id}` is no evidence of similarity.
-    let common_segments = common
-        .filter(|it| !it.1.is_empty() && !it.1.starts_with('{'))
-        .count();
-    let backends = objects(preview, "backend")
-        .first()
-        .zip(objects(rendering, "backend").first());
-    let has_same_backend =
-        backends.is_some_and(|it| matches(text(it.0, "url_pattern"), text(it.1, "url_pattern")));
-    common_segments + usize::from(has_same_backend)
-}
-
-fn has_same_method(preview: &Value, rendering: &Value) -> bool {
-    route(preview).split(' ').next() == route(rendering).split(' ').next()
 }
 
 fn compare_endpoint(route: &str, preview: &Value, rendering: &Value, missing: &mut Vec<String>) {
@@ -166,7 +103,7 @@ pub(crate) fn compare(
 
 /// The fields that a `flatmap_filter` deletes.
 fn deleted_fields(owner: &Value) -> Vec<&str> {
-    let Some(&proxy) = namespaces_of(owner).get("proxy") else {
+    let Some(proxy) = namespace(owner, "proxy") else {
         return Vec::new();
     };
     let operations = objects(proxy, "flatmap_filter").iter();
@@ -206,9 +143,8 @@ fn protections(owner: &Value) -> Vec<ProtectionSetting<'_>> {
         });
     }
     for (name, options) in namespaces_of(owner) {
-        // An endpoint's API keys and basic authentication take their options from the service.
-        let needs_no_options =
-            matches!(name, "auth/api-keys" | "auth/basic") && options.is_object();
+        let needs_no_options = options.is_object()
+            && NamespaceSpec::find(name).is_some_and(|spec| spec.inherits_options);
         if !NamespaceEffect::of(name).protects() || !(is_set(options) || needs_no_options) {
             continue;
         }
@@ -242,26 +178,6 @@ pub(crate) fn is_set(value: &Value) -> bool {
         Value::Array(items) => items.iter().any(is_set),
         Value::Object(members) => !members.is_empty(),
     }
-}
-
-/// Whether `text` fits `pattern`, in which each `${…}` stands for any text.
-fn matches(pattern: &str, text: &str) -> bool {
-    let mut pieces = pattern.split("${");
-    let Some(mut rest) = text.strip_prefix(pieces.next().unwrap_or_default()) else {
-        return false;
-    };
-    let literals = pieces.map(|piece| piece.split_once('}').map_or("", |it| it.1));
-    let mut literals: Vec<&str> = literals.collect();
-    let Some(last) = literals.pop() else {
-        return rest.is_empty();
-    };
-    for literal in literals {
-        match rest.split_once(literal) {
-            Some((_, after)) => rest = after,
-            None => return false,
-        }
-    }
-    rest.ends_with(last)
 }
 
 #[cfg(test)]

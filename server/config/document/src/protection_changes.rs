@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::protection::{compare, is_set, paired_backends};
-use crate::tree::member;
+use crate::view::member;
 use crate::{NamespaceEffect, RESTRICTING_OPTIONS, namespaces_of};
 
 /// Options that affect only performance and logging.

@@ -30,7 +30,7 @@ impl SyntaxVersion {
 
     /// The syntax that a document declares. Like KrakenD, this accepts `"4"` and `4.0`, and matches the key case-insensitively.
     pub fn from_document(document: &Value) -> Option<Self> {
-        let number = match crate::tree::member(document, "version")? {
+        let number = match crate::view::member(document, "version")? {
             Value::String(text) => text.parse().ok()?,
             other => other.as_f64()? as i64,
         };

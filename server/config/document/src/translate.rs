@@ -6,7 +6,7 @@ use std::fmt;
 
 use serde_json::{Map, Value};
 
-use crate::tree::{for_each_extra_config, key_of, member};
+use crate::view::{for_each_extra_config, key_of, member};
 use crate::{SyntaxVersion, short_namespace};
 
 /// Telemetry that KrakenD 3 ignores.

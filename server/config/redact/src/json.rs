@@ -1,6 +1,6 @@
 //! Redacts secrets in JSON documents.
 
-use krakend_document::NamespaceSpec;
+use krakend_document::{NamespaceSpec, is_public_url_option};
 use serde_json::{Map, Value};
 
 use super::{
@@ -28,13 +28,12 @@ const PLAIN_MEMBERS: [&str; 11] = [
     "kid",
 ];
 /// Members whose values are public but may look randomly generated: issuers, audiences, fingerprints and public paths.
-const PUBLIC_MEMBERS: [&str; 13] = [
+const PUBLIC_MEMBERS: [&str; 12] = [
     "endpoint",
     "audience",
     "issuer",
     "client_id",
     "kid",
-    "jwk_url",
     "jwk_fingerprints",
     "public_key",
     "certificate",
@@ -133,7 +132,9 @@ fn redact_string(
 
 fn sensitivity_of(name: &str) -> ValueSensitivity {
     match name {
-        _ if PUBLIC_MEMBERS.contains(&name) => ValueSensitivity::Public,
+        _ if PUBLIC_MEMBERS.contains(&name) || is_public_url_option(name) => {
+            ValueSensitivity::Public
+        }
         _ if DOCUMENT_SECRET_NAMES.contains(&name) || is_secret_name(name) => {
             ValueSensitivity::Secret
         }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use krakend_document::{NamespaceEffect, RESTRICTING_OPTIONS};
+use krakend_document::{EndpointKey, NamespaceEffect, RESTRICTING_OPTIONS, matcher::successors};
 use memchr::memmem;
 
 use super::endpoint::METHODS;
@@ -69,14 +69,13 @@ impl ConfigReport {
         ) else {
             return self;
         };
-        let (old_table, new_table) = (RouteTable::new(&old), RouteTable::new(&new));
+        let old = served_endpoints(&old);
+        let new = served_endpoints(&new);
         let mut linter = ConfigLinter::new(CheckStrictness::Lenient);
-        for removed in &old.endpoints {
-            let (method, path) = (&removed.method, &removed.endpoint);
-            let is_served = old_table.endpoint_of(method, &sample_path(removed)) == Some(path);
-            let wildcard = wildcard_for(&new, &new_table, method, removed);
-            if let Some(wildcard) = wildcard.filter(|it| is_served && it.route != removed.route)
-                && let Some(missing) = missing_protection(removed, wildcard)
+        for (removed @ (path, method), wider) in successors(&old, &new) {
+            let wildcard = new[wider];
+            if wildcard.is_wildcard()
+                && let Some(missing) = missing_protection(old[removed], wildcard)
             {
                 let message = format!(
                     "{method} {path} is removed, so its requests go to {}, which lacks its {missing}; keep the endpoint, or protect the wildcard too",
@@ -89,6 +88,20 @@ impl ConfigReport {
         findings.into_iter().for_each(|it| self.add(it));
         self
     }
+}
+
+/// The endpoints that the router registers. Of two that conflict, it takes the first.
+fn served_endpoints(config: &ServiceConfig) -> BTreeMap<EndpointKey, &EndpointConfig> {
+    let table = RouteTable::new(config);
+    let mut served = BTreeMap::new();
+    for endpoint in &config.endpoints {
+        let routed = table.endpoint_of(&endpoint.method, &sample_path(endpoint));
+        if endpoint.is_wildcard() || routed == Some(&endpoint.endpoint) {
+            let key = (endpoint.endpoint.to_string(), endpoint.method.to_string());
+            served.entry(key).or_insert(endpoint);
+        }
+    }
+    served
 }
 
 /// The wildcard that takes a request with this method for the path of `endpoint`.

@@ -9,8 +9,7 @@ use serde_json::Value;
 use super::client_ip::ClientIpRules;
 use super::transport::TransportConfig;
 
-/// The path of the endpoint that receives every request which no other endpoint matches.
-pub const CATCH_ALL: &str = "/__catchall";
+pub use krakend_document::CATCH_ALL;
 
 /// A parsed and validated gateway configuration.
 #[derive(Clone, Debug, PartialEq)]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use krakend_document::short_namespace;
+use krakend_document::namespace;
 use serde_json::{Map, Value};
 
 use super::TrustedNetwork;
@@ -81,7 +81,9 @@ impl PortSettings {
             },
             max_head_bytes: max_head_bytes.unwrap_or(DEFAULT_HEAD_LIMIT_BYTES),
             h2c: is_true(root, "use_h2c")
-                || router_section(root).is_some_and(|it| is_true(it, "use_h2c")),
+                || namespace(&service, "router")
+                    .and_then(Value::as_object)
+                    .is_some_and(|router| is_true(router, "use_h2c")),
             proxy_protocol_from: Vec::new(),
         })
     }
@@ -121,17 +123,6 @@ impl PortSettings {
             }
         }
     }
-}
-
-fn router_section(root: &Map<String, Value>) -> Option<&Map<String, Value>> {
-    let namespaces = root.get("extra_config")?.as_object()?;
-    let by_any_name = namespaces
-        .iter()
-        .find(|(name, _)| short_namespace(name) == "router");
-    namespaces
-        .get("router")
-        .unwrap_or(by_any_name?.1)
-        .as_object()
 }
 
 #[cfg(test)]

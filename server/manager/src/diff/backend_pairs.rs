@@ -1,9 +1,8 @@
 //! Works out which backend of an endpoint replaces which, when a change gives several of them a new `url_pattern`.
 
+use krakend_document::backends;
 use krakend_domain::BackendReplacement;
 use serde_json::Value;
-
-use super::impact::backends;
 
 /// Bounds the quadratic comparison. The judge compares the backends of a larger change as one pool.
 const MAX_PAIRED_BACKENDS: usize = 32;

@@ -4,14 +4,13 @@
 use std::time::Duration;
 
 use krakend_api::DeclarableChange;
-use krakend_document::{NAMESPACES, NamespaceEffect};
+use krakend_document::matcher::{RoutePredecessor, predecessors, renames, successors};
+use krakend_document::{EndpointKey, NAMESPACES, NamespaceEffect, backends, namespace};
 use krakend_domain::FindingKind::{self, ClientErrors, Errors, RejectionsGone, Removed};
 use krakend_domain::{EndpointPattern, ExpectedFinding};
 use serde_json::Value;
 
-use super::impact::backends;
 use super::normalized::NormalizedDocument;
-use super::routes::{EndpointKey, RoutePredecessor, predecessors, renames, successors};
 use super::values::equal;
 
 /// The options of `tls` that can lock clients out.
@@ -24,24 +23,11 @@ const TLS_REQUIREMENTS: [&str; 6] = [
     "ca_certs",
 ];
 const CORS: &str = "security/cors";
-/// Each entry is a namespace, its rate option, and the findings expected when the limit gets stricter and looser. A limit shared
-/// by all clients responds with 5xx.
-const LIMITS: [(&str, &str, FindingKind, Option<FindingKind>); 5] = [
-    (
-        "qos/ratelimit/router",
-        "client_max_rate",
-        ClientErrors,
-        Some(RejectionsGone),
-    ),
-    (
-        "qos/ratelimit/service",
-        "client_max_rate",
-        ClientErrors,
-        Some(RejectionsGone),
-    ),
-    ("qos/ratelimit/router", "max_rate", Errors, None),
-    ("qos/ratelimit/service", "max_rate", Errors, None),
-    ("qos/ratelimit/proxy", "max_rate", Errors, None),
+/// Each entry is a limit's rate option, and the findings expected when it gets stricter and looser. A
+/// limit shared by all clients responds with 5xx.
+const RATES: [(&str, FindingKind, Option<FindingKind>); 2] = [
+    ("client_max_rate", ClientErrors, Some(RejectionsGone)),
+    ("max_rate", Errors, None),
 ];
 
 pub fn declarable(old: &NormalizedDocument, new: &NormalizedDocument) -> Vec<DeclarableChange> {
@@ -139,7 +125,12 @@ fn differences(old: &Value, new: &Value) -> Vec<(FindingKind, String)> {
             _ => {}
         }
     }
-    for (name, key, stricter, looser) in LIMITS {
+    let limits = NAMESPACES
+        .iter()
+        .filter(|spec| spec.effect == NamespaceEffect::RateLimit);
+    for (name, (key, stricter, looser)) in
+        limits.flat_map(|spec| RATES.map(|rate| (spec.name, rate)))
+    {
         let [before, after] = [old, new].map(|it| rate_and_burst(section(it, name), key));
         if after.0 < before.0 || after.1 < before.1 {
             found.push((stricter, format!("gets a stricter `{key}`")));
@@ -165,7 +156,7 @@ fn forwards_backend_status(endpoint: &Value) -> bool {
 /// Returns the namespace `name` from the `extra_config` of `level`, or else from its first backend that has it.
 fn section<'v>(level: &'v Value, name: &str) -> Option<&'v Value> {
     let mut levels = std::iter::once(level).chain(backends(level));
-    levels.find_map(|it| it["extra_config"].get(name))
+    levels.find_map(|owner| namespace(owner, name))
 }
 
 /// Returns the allowed requests per second and the burst size. Both are infinite without a limit.

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use krakend_api::{ChangeKind, ConfigurationChange};
+use krakend_document::endpoint_key;
 use serde_json::Value;
 
 use super::values::{compare_fields, equal, format_short};
@@ -43,10 +44,7 @@ pub fn compare(old: &Value, new: &Value) -> Vec<ConfigurationChange> {
 fn by_key(document: &Value) -> BTreeMap<EndpointIdentity, &Value> {
     let mut map = BTreeMap::new();
     for endpoint in array_field(document, "endpoints") {
-        let path = string_field(endpoint, "endpoint")
-            .unwrap_or("(no path)")
-            .to_owned();
-        let method = method(endpoint, "GET");
+        let (path, method) = endpoint_key(endpoint);
         let mut key = (path, method, 0);
         while map.contains_key(&key) {
             key.2 += 1;

@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 
 use krakend_bundle::{MANIFEST_KEY, has_reference};
-use krakend_document::{NamespaceEffect, namespaces_of};
+use krakend_document::matcher::{RoutePredecessor, predecessors, renames, successors};
+use krakend_document::{NamespaceEffect, backends, namespace, namespaces_of};
 use krakend_domain::{ChangeImpact, EndpointImpact, RolloutChange};
 use krakend_gateway::NO_ROUTE;
 use serde_json::{Value, json};
 
 use super::backend_pairs::replacements;
 use super::normalized::{NormalizedDocument, remove_keys};
-use super::routes::{RoutePredecessor, predecessors, renames, successors};
 use super::values::equal;
 
 /// Keys that cannot make a backend reject a request.
@@ -80,7 +80,8 @@ pub fn impact(old: Value, new: Value, change: RolloutChange) -> ChangeImpact {
                     &without_keys(before, &TIMING),
                     &without_keys(after, &TIMING),
                 ),
-            has_cache: backends(after).any(|it| it["extra_config"].get("qos/http-cache").is_some()),
+            has_cache: backends(after)
+                .any(|backend| namespace(backend, "qos/http-cache").is_some()),
             mirrors_backend_status: mirrors_backend_status(after),
             former_backends: former.cloned().collect(),
             added_backends: added.cloned().collect(),
@@ -149,20 +150,16 @@ fn unrouted_impact(old: &Value, new: &Value, has_other_variables: bool) -> Endpo
     }
 }
 
-pub(super) fn backends(endpoint: &Value) -> impl Iterator<Item = &Value> {
-    endpoint["backend"].as_array().into_iter().flatten()
-}
-
 /// Whether the endpoint responds with its backend's status. Others turn a 4xx into 500, a partial 200 or static data.
 pub(super) fn mirrors_backend_status(endpoint: &Value) -> bool {
     let Some([backend]) = endpoint["backend"].as_array().map(Vec::as_slice) else {
         return false;
     };
-    let options = &backend["extra_config"]["backend/http"];
+    let options = namespace(backend, "backend/http").unwrap_or(&NULL);
     let returns_status =
         options["return_error_code"] == true && options["return_error_details"].is_null();
     (endpoint["output_encoding"] == "no-op" || returns_status)
-        && endpoint["extra_config"]["proxy"]["static"].is_null()
+        && namespace(endpoint, "proxy").is_none_or(|proxy| proxy["static"].is_null())
 }
 
 fn url_patterns(endpoint: &Value) -> Vec<String> {

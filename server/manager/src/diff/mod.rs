@@ -9,7 +9,6 @@ mod impact;
 mod normalized;
 mod protections;
 mod redaction;
-mod routes;
 mod text;
 mod values;
 

@@ -4,11 +4,9 @@
 use std::{borrow::Cow, collections::BTreeMap};
 
 use krakend_bundle::{MANIFEST_KEY, for_each_file};
-use krakend_document::shorten_namespaces;
+use krakend_document::{EndpointKey, endpoint_key, shorten_namespaces};
 use krakend_gateway::coerce_like_krakend;
 use serde_json::{Map, Value};
-
-use super::routes::EndpointKey;
 
 /// Keys that change no response.
 const COSMETIC_KEYS: [&str; 5] = ["@", "$schema", "name", "telemetry/", "documentation/"];
@@ -51,10 +49,10 @@ impl NormalizedDocument {
 }
 
 fn with_key(mut endpoint: Value) -> Option<(EndpointKey, Value)> {
-    let method = endpoint["method"].as_str().filter(|name| !name.is_empty());
-    let method = method.unwrap_or("GET").to_ascii_uppercase();
-    let path = endpoint["endpoint"].as_str()?.to_owned();
-    endpoint.as_object_mut()?.shift_remove("method");
+    endpoint["endpoint"].as_str()?;
+    let (path, method) = endpoint_key(&endpoint);
+    endpoint["endpoint"] = path.as_str().into();
+    endpoint["method"] = method.as_str().into();
     Some(((path, method), endpoint))
 }
 

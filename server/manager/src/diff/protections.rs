@@ -1,119 +1,43 @@
 //! Finds the protections that a version drops or changes. An endpoint is compared with the one whose requests it takes over, or
 //! which it seems to replace under another path or method.
 
-use std::collections::{BTreeMap, VecDeque};
+use krakend_document::matcher::RoutePredecessor::{Renamed, Shadowed};
+use krakend_document::matcher::{MatchMode, pair_endpoints, predecessors, successors};
+use krakend_document::{ProtectionChanges, endpoint_key};
 
-use krakend_document::ProtectionChanges;
-use serde_json::Value;
-
-use super::impact::backends;
 use super::normalized::NormalizedDocument;
-use super::routes::{EndpointKey, RoutePredecessor, predecessors, successors};
-
-/// The traits that a moved endpoint may have kept, from the strongest evidence to none. The last ones pair unrelated endpoints, so
-/// that a rewritten endpoint cannot lose a protection unnoticed.
-const MOVE_TRAITS: [fn(&EndpointKey, &Value) -> String; 7] = [
-    |(path, method), endpoint| {
-        format!(
-            "{method} {} {}",
-            last_segment(path),
-            backend_paths(endpoint)
-        )
-    },
-    |(path, _), endpoint| format!("{path} {}", backend_paths(endpoint)),
-    |(_, method), endpoint| format!("{method} {}", backend_paths(endpoint)),
-    |(path, _), _| path.clone(),
-    |(path, method), _| format!("{method} {}", last_segment(path)),
-    |(_, method), _| method.clone(),
-    |_, _| String::new(),
-];
 
 pub fn protection_changes(old: &NormalizedDocument, new: &NormalizedDocument) -> ProtectionChanges {
     let mut changes = ProtectionChanges::default();
     changes.add("the service", &old.root, &new.root);
-    let kept = old
-        .endpoints
-        .keys()
-        .filter(|it| new.endpoints.contains_key(*it));
-    let mut pairs: Vec<_> = kept.map(|it| (it, it)).collect();
-    pairs.extend(
-        predecessors(&old.endpoints, &new.endpoints)
-            .into_iter()
-            .map(|(key, it)| match it {
-                RoutePredecessor::Renamed(former) | RoutePredecessor::Shadowed(former) => {
-                    (former, key)
-                }
-            }),
-    );
-    pairs.extend(successors(&old.endpoints, &new.endpoints));
-    pairs.extend(moved_endpoints(old, new));
+    let before = Vec::from_iter(old.endpoints.values());
+    let after = Vec::from_iter(new.endpoints.values());
+    let mut pairs = Vec::new();
+    for pair in pair_endpoints(&before, &after, MatchMode::Version) {
+        pairs.push((endpoint_key(pair.old), endpoint_key(pair.new)));
+    }
+    for (added, Renamed(former) | Shadowed(former)) in predecessors(&old.endpoints, &new.endpoints)
+    {
+        pairs.push((former.clone(), added.clone()));
+    }
+    for (removed, wider) in successors(&old.endpoints, &new.endpoints) {
+        pairs.push((removed.clone(), wider.clone()));
+    }
     pairs.sort_unstable();
     pairs.dedup();
-    for (from, to) in pairs {
-        let former = if from == to {
-            String::new()
-        } else {
-            format!(" (in place of {} {})", from.1, from.0)
-        };
-        changes.add(
-            &format!("endpoint {} {}{former}", to.1, to.0),
-            &old.endpoints[from],
-            &new.endpoints[to],
-        );
+    for (from @ (old_path, old_method), to @ (path, method)) in &pairs {
+        let mut location = format!("endpoint {method} {path}");
+        if from != to {
+            location += &format!(" (in place of {old_method} {old_path})");
+        }
+        changes.add(&location, &old.endpoints[from], &new.endpoints[to]);
     }
     changes
 }
 
-/// Pairs removed endpoints with added ones. Of several removed ones that fit, one that has settings of its own goes first.
-fn moved_endpoints<'k>(
-    old: &'k NormalizedDocument,
-    new: &'k NormalizedDocument,
-) -> Vec<(&'k EndpointKey, &'k EndpointKey)> {
-    let only_in = |these: &'k NormalizedDocument, others: &NormalizedDocument| {
-        Vec::from_iter(
-            these
-                .endpoints
-                .iter()
-                .filter(|it| !others.endpoints.contains_key(it.0)),
-        )
-    };
-    let (mut removed, mut added, mut pairs) = (only_in(old, new), only_in(new, old), Vec::new());
-    for trait_of in MOVE_TRAITS {
-        removed.sort_by_key(|(key, endpoint)| (endpoint["extra_config"].is_null(), *key));
-        let mut by_trait = BTreeMap::<_, VecDeque<_>>::new();
-        for it in removed {
-            by_trait
-                .entry(trait_of(it.0, it.1))
-                .or_default()
-                .push_back(it);
-        }
-        added.retain(|(key, endpoint)| {
-            let former = by_trait
-                .get_mut(&trait_of(key, endpoint))
-                .and_then(VecDeque::pop_front);
-            pairs.extend(former.map(|it| (it.0, *key)));
-            former.is_none()
-        });
-        removed = by_trait.into_values().flatten().collect();
-    }
-    pairs
-}
-
-fn last_segment(path: &str) -> &str {
-    path.rsplit('/')
-        .find(|it| !it.is_empty() && !it.starts_with('{'))
-        .unwrap_or_default()
-}
-
-fn backend_paths(endpoint: &Value) -> String {
-    backends(endpoint)
-        .map(|it| it["url_pattern"].to_string())
-        .collect()
-}
-
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 

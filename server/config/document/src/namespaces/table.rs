@@ -40,11 +40,13 @@ pub static NAMESPACES: &[NamespaceSpec] = &[
     community("auth/validator", Access)
         .at(&[Endpoint])
         .long_name("github.com/devopsfaith/krakend-jose/validator")
-        .files(JWK_FILE_OPTIONS),
+        .files(JWK_FILE_OPTIONS)
+        .public_urls(&["jwk_url"]),
     community("auth/signer", Guard)
         .at(&[Endpoint])
         .long_name("github.com/devopsfaith/krakend-jose/signer")
-        .files(JWK_FILE_OPTIONS),
+        .files(JWK_FILE_OPTIONS)
+        .public_urls(&["jwk_url"]),
     community("auth/revoker", Guard)
         .at(&[Service])
         .long_name("github_com/devopsfaith/bloomfilter"),
@@ -124,10 +126,13 @@ pub static NAMESPACES: &[NamespaceSpec] = &[
     enterprise("ai/llm", Traffic),
     enterprise("ai/mcp", Traffic),
     enterprise("auth/api-keys", Access)
+        .inheriting()
         .at(&[Service, Endpoint])
         .fleet_wide(),
     enterprise("auth/aws-sigv4", BackendCredentials),
-    enterprise("auth/basic", Access).secrets(&["users"]),
+    enterprise("auth/basic", Access)
+        .inheriting()
+        .secrets(&["users"]),
     enterprise("auth/gcp", BackendCredentials),
     enterprise("auth/ntlm", BackendCredentials),
     enterprise("backend/conditional", Traffic),
@@ -185,6 +190,8 @@ const fn community(name: &'static str, effect: NamespaceEffect) -> NamespaceSpec
         levels: &[],
         effect,
         is_fleet_wide: false,
+        inherits_options: false,
+        public_url_options: &[],
         file_options: &[],
         secret_options: &[],
     }
@@ -222,6 +229,16 @@ impl NamespaceSpec {
 
     const fn secrets(mut self, options: &'static [&'static str]) -> Self {
         self.secret_options = options;
+        self
+    }
+
+    const fn public_urls(mut self, options: &'static [&'static str]) -> Self {
+        self.public_url_options = options;
+        self
+    }
+
+    const fn inheriting(mut self) -> Self {
+        self.inherits_options = true;
         self
     }
 

@@ -2,7 +2,10 @@
 
 use std::collections::HashMap;
 
-use krakend_document::{TranslationReport, TranslationTarget, translate};
+use krakend_document::{
+    TranslationReport, TranslationTarget, backends, for_each_extra_config, namespace,
+    short_namespace, translate,
+};
 use krakend_gateway::{ClientIpRules, coerce_like_krakend, host_label, url_pattern_label};
 use serde_json::{Map, Value};
 
@@ -10,34 +13,16 @@ use super::{counters::backend_names, front_proxy::tls_termination};
 use crate::runtime::ConfigRefusedError;
 
 /// KrakenD components that may reject the node's health check or change its response, as an allow-list of hosts does.
-const FILTER_NAMESPACES: [&str; 8] = [
+const FILTER_NAMESPACES: [&str; 4] = [
     "security/http",
-    "github_com/devopsfaith/krakend-httpsecure",
     "security/bot-detector",
-    "github_com/devopsfaith/krakend-botdetector",
     "modifier/lua-endpoint",
-    "github.com/devopsfaith/krakend-lua/router",
     "plugin/http-server",
-    "github_com/devopsfaith/krakend/transport/http/server/handler",
 ];
 /// KrakenD's logging components. Without them, KrakenD logs everything to standard output.
-const LOGGER_NAMESPACES: [&str; 6] = [
-    "telemetry/logging",
-    "github_com/devopsfaith/krakend-gologging",
-    "telemetry/gelf",
-    "github_com/devopsfaith/krakend-gelf",
-    "telemetry/logstash",
-    "github_com/devopsfaith/krakend-logstash",
-];
+const LOGGER_NAMESPACES: [&str; 3] = ["telemetry/logging", "telemetry/gelf", "telemetry/logstash"];
 /// Backends that take messages from their queue as soon as KrakenD starts.
-const CONSUMER_NAMESPACES: [&str; 4] = [
-    "backend/amqp/consumer",
-    "github.com/devopsfaith/krakend-amqp/consume",
-    "backend/pubsub/subscriber",
-    "github.com/devopsfaith/krakend-pubsub/subscriber",
-];
-pub(super) const ROUTER_NAMESPACES: [&str; 2] =
-    ["router", "github_com/luraproject/lura/router/gin"];
+const CONSUMER_NAMESPACES: [&str; 2] = ["backend/amqp/consumer", "backend/pubsub/subscriber"];
 
 /// The placeholder for a backend's host when KrakenD's metrics do not show which host was called.
 const SEVERAL_HOSTS: &str = "(several)";
@@ -52,7 +37,8 @@ pub(crate) struct BackendName {
 /// A parsed KrakenD configuration, with accessors for the settings that the node needs.
 #[derive(Debug, Clone)]
 pub(crate) struct KrakendDocument {
-    root: Map<String, Value>,
+    /// An object.
+    root: Value,
 }
 
 impl KrakendDocument {
@@ -62,7 +48,7 @@ impl KrakendDocument {
         let parsed = serde_json::from_slice::<Value>(bytes);
         let parsed = parsed.map(|value| coerce_like_krakend(&value).into_owned());
         let root = match parsed {
-            Ok(Value::Object(root)) => root,
+            Ok(root @ Value::Object(_)) => root,
             Ok(_) => return Err(refuse("the configuration is not a JSON object".into())),
             Err(e) => return Err(refuse(format!("the configuration is not JSON: {e}"))),
         };
@@ -74,7 +60,7 @@ impl KrakendDocument {
         &self,
         release: &str,
     ) -> Result<(Self, TranslationReport), ConfigRefusedError> {
-        let mut root = Value::Object(self.root.clone());
+        let mut root = self.root.clone();
         let translation =
             translate(&mut root, TranslationTarget::from_release(release)).map_err(|error| {
                 ConfigRefusedError {
@@ -83,28 +69,25 @@ impl KrakendDocument {
                     ),
                 }
             })?;
-        let root = root.as_object_mut().map(std::mem::take).unwrap_or_default();
         Ok((Self { root }, translation))
     }
 
-    pub(super) fn root(&self) -> &Map<String, Value> {
+    pub(super) fn root(&self) -> &Value {
         &self.root
     }
 
     /// Returns a copy for a trial process, which logs at debug level, only to the node, and consumes no queue messages.
     pub(super) fn for_trial(&self) -> Self {
         let mut root = self.root.clone();
-        root.shift_remove("async_agent");
-        if let Some(extra) = root.get_mut("extra_config").and_then(Value::as_object_mut) {
-            extra.retain(|name, _| !LOGGER_NAMESPACES.contains(&name.as_str()));
+        if let Some(members) = root.as_object_mut() {
+            members.shift_remove("async_agent");
         }
-        let endpoints = root.get_mut("endpoints").and_then(Value::as_array_mut);
-        let endpoints = endpoints.into_iter().flatten();
-        let backends = endpoints.filter_map(|it| it.get_mut("backend")?.as_array_mut());
-        let backends = backends.flatten();
-        for extra in backends.filter_map(|it| it.get_mut("extra_config")?.as_object_mut()) {
-            extra.retain(|name, _| !CONSUMER_NAMESPACES.contains(&name.as_str()));
-        }
+        for_each_extra_config(&mut root, &mut |_, extra| {
+            extra.retain(|name, _| {
+                let name = short_namespace(name);
+                !LOGGER_NAMESPACES.contains(&name) && !CONSUMER_NAMESPACES.contains(&name)
+            });
+        });
         Self { root }
     }
 
@@ -125,12 +108,9 @@ impl KrakendDocument {
 
     /// Whether the health check must return 200. Otherwise any response shows that KrakenD is serving.
     pub(crate) fn expects_health_200(&self) -> bool {
-        let extra = self.root.get("extra_config");
-        let filtered = extra.is_some_and(|extra| {
-            FILTER_NAMESPACES
-                .iter()
-                .any(|name| extra.get(name).is_some())
-        });
+        let filtered = FILTER_NAMESPACES
+            .iter()
+            .any(|name| namespace(&self.root, name).is_some());
         !filtered && self.health_path().is_some()
     }
 
@@ -172,13 +152,9 @@ impl KrakendDocument {
     pub(super) fn backends(&self) -> impl Iterator<Item = (&Value, &Value)> {
         let lists = ["endpoints", "async_agent"].map(|key| self.root.get(key));
         let lists = lists.into_iter().flatten().filter_map(Value::as_array);
-        lists.flatten().flat_map(|parent| {
-            let backends = parent.get("backend").and_then(Value::as_array);
-            backends
-                .into_iter()
-                .flatten()
-                .map(move |backend| (parent, backend))
-        })
+        lists
+            .flatten()
+            .flat_map(|parent| backends(parent).map(move |backend| (parent, backend)))
     }
 
     /// Returns the base URLs of a backend's hosts.
@@ -205,10 +181,7 @@ impl KrakendDocument {
     }
 
     fn router(&self) -> Option<&Map<String, Value>> {
-        let extra = self.root.get("extra_config")?;
-        ROUTER_NAMESPACES
-            .iter()
-            .find_map(|key| extra.get(key)?.as_object())
+        namespace(&self.root, "router")?.as_object()
     }
 }
 

@@ -53,6 +53,11 @@ pub(crate) struct KrakendInstance {
     pub(super) upload_timeouts: Arc<UploadTimeouts>,
     /// The configuration's extra listeners, each with the port on which this process serves it.
     pub(crate) listeners: Vec<(ExtraListener, u16)>,
+    pub(super) activity: InstanceActivity,
+}
+
+/// The part of a [`KrakendInstance`] that changes while it serves.
+pub(super) struct InstanceActivity {
     connections: ConnectionPool<UpstreamRequestBody>,
     in_flight: AtomicUsize,
     /// Set by every response, and cleared by [`KrakendInstance::is_responsive`].
@@ -62,49 +67,9 @@ pub(crate) struct KrakendInstance {
     retired: AtomicBool,
 }
 
-/// The constructor arguments of a [`KrakendInstance`].
-pub(crate) struct KrakendInstanceParts {
-    pub(crate) process: GatewayProcess,
-    pub(crate) file: PathBuf,
-    pub(crate) port: u16,
-    /// The process's other ports, in the order in which they were assigned when its file was rendered.
-    pub(crate) ports: Vec<u16>,
-    pub(crate) digest: [u8; 32],
-    /// The KrakenD release that this process runs.
-    pub(crate) version: String,
-    /// The content of `file` as it was written.
-    pub(crate) rendered: Vec<u8>,
-    pub(crate) routes: Option<RouteTable>,
-    pub(crate) token_screen: Option<TokenScreen>,
-    pub(crate) client_ip_rules: ClientIpRules,
-    pub(crate) needs_forwarded_proto: bool,
-    pub(crate) health_path: Option<String>,
-    pub(crate) expects_health_200: bool,
-    pub(super) counters: Option<MetricsScraper>,
-    pub(super) upload_timeouts: Arc<UploadTimeouts>,
-    /// The configuration's extra listeners, each with the port on which this process serves it.
-    pub(crate) listeners: Vec<(ExtraListener, u16)>,
-}
-
-impl KrakendInstance {
-    pub(crate) fn new(parts: KrakendInstanceParts) -> Self {
+impl Default for InstanceActivity {
+    fn default() -> Self {
         Self {
-            process: parts.process,
-            file: parts.file,
-            port: parts.port,
-            ports: parts.ports,
-            digest: parts.digest,
-            version: parts.version,
-            rendered: parts.rendered,
-            routes: parts.routes,
-            token_screen: parts.token_screen,
-            client_ip_rules: parts.client_ip_rules,
-            needs_forwarded_proto: parts.needs_forwarded_proto,
-            health_path: parts.health_path,
-            expects_health_200: parts.expects_health_200,
-            counters: parts.counters,
-            upload_timeouts: parts.upload_timeouts,
-            listeners: parts.listeners,
             connections: ConnectionPool::local(CONNECT_TIMEOUT, POOL_IDLE_TIMEOUT),
             in_flight: AtomicUsize::new(0),
             has_responded: AtomicBool::new(false),
@@ -112,22 +77,24 @@ impl KrakendInstance {
             retired: AtomicBool::new(false),
         }
     }
+}
 
+impl KrakendInstance {
     pub(crate) async fn send(
         &self,
         request: Request<UpstreamRequestBody>,
     ) -> Result<Response<ResponseBody<UpstreamRequestBody>>, HttpExchangeError> {
-        let response = self.connections.request(request).await?;
+        let response = self.activity.connections.request(request).await?;
         // Reading first keeps the cache line shared between cores.
-        if !self.has_responded.load(Ordering::Relaxed) {
-            self.has_responded.store(true, Ordering::Relaxed);
+        if !self.activity.has_responded.load(Ordering::Relaxed) {
+            self.activity.has_responded.store(true, Ordering::Relaxed);
         }
         Ok(response)
     }
 
     /// Whether the process has sent any response since the last call, or responds to a health check now, with any status.
     pub(super) async fn is_responsive(&self) -> bool {
-        if self.has_responded.swap(false, Ordering::Relaxed) {
+        if self.activity.has_responded.swap(false, Ordering::Relaxed) {
             return true;
         }
         self.get_health().await.is_some()
@@ -135,17 +102,17 @@ impl KrakendInstance {
 
     /// Counts a request as in flight until the returned guard is dropped.
     pub(crate) fn begin_request(self: Arc<Self>) -> InFlightGuard {
-        self.in_flight.fetch_add(1, Ordering::SeqCst);
+        self.activity.in_flight.fetch_add(1, Ordering::SeqCst);
         InFlightGuard(self)
     }
 
     /// Waits until no request is in flight.
     pub(crate) async fn wait_until_drained(&self) {
         loop {
-            let idle = self.idle.notified();
+            let idle = self.activity.idle.notified();
             tokio::pin!(idle);
             idle.as_mut().enable();
-            if self.in_flight.load(Ordering::SeqCst) == 0 {
+            if self.activity.in_flight.load(Ordering::SeqCst) == 0 {
                 return;
             }
             idle.await;
@@ -155,12 +122,12 @@ impl KrakendInstance {
     /// Marks the instance as retired and stops pooling its connections. A stopping KrakenD would wait about five seconds for open
     /// connections that have not yet carried a request.
     pub(crate) fn retire(&self) {
-        self.retired.store(true, Ordering::SeqCst);
-        self.connections.disable_reuse();
+        self.activity.retired.store(true, Ordering::SeqCst);
+        self.activity.connections.disable_reuse();
     }
 
     pub(crate) fn is_retired(&self) -> bool {
-        self.retired.load(Ordering::SeqCst)
+        self.activity.retired.load(Ordering::SeqCst)
     }
 
     /// Whether the process responds to its health check. The status must be 200, unless the configuration may interfere with the
@@ -204,8 +171,8 @@ impl InFlightGuard {
 
 impl Drop for InFlightGuard {
     fn drop(&mut self) {
-        if self.0.in_flight.fetch_sub(1, Ordering::SeqCst) == 1 {
-            self.0.idle.notify_waiters();
+        if self.0.activity.in_flight.fetch_sub(1, Ordering::SeqCst) == 1 {
+            self.0.activity.idle.notify_waiters();
         }
     }
 }

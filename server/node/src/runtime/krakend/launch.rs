@@ -18,7 +18,7 @@ use super::binary::KrakendBinary;
 use super::counters::MetricsSource;
 use super::document::KrakendDocument;
 use super::gateway_process::GatewayProcess;
-use super::instance::{KrakendInstance, KrakendInstanceParts};
+use super::instance::{InstanceActivity, KrakendInstance};
 use super::log::ProcessOutputTail;
 use super::plugins;
 use super::scrape::MetricsScraper;
@@ -173,7 +173,7 @@ impl KrakendLauncher {
             self.cancel.child_token(),
         )
         .map_err(io("starting the gateway"))?;
-        let instance = KrakendInstance::new(KrakendInstanceParts {
+        let instance = KrakendInstance {
             process,
             file: file.clone(),
             port,
@@ -191,7 +191,8 @@ impl KrakendLauncher {
             upload_timeouts,
             counters: (rendered.counters)
                 .map(|(source, port)| MetricsScraper::new(source, port, document.backend_names())),
-        });
+            activity: InstanceActivity::default(),
+        };
         match self.wait_until_healthy(&instance).await {
             Ok(()) => Ok(Arc::new(instance)),
             Err(error) => {

@@ -6,6 +6,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use krakend_document::namespace_mut;
 use serde_json::{Map, Value, json};
 use tokio::net::TcpListener;
 
@@ -14,16 +15,10 @@ const DEFAULT_METRICS_ADDRESS: &str = ":8090";
 /// The default port of an OpenTelemetry exporter for Prometheus.
 const DEFAULT_EXPORTER_PORT: u16 = 9090;
 
-pub(super) const METRICS: [&str; 2] = [
-    "telemetry/metrics",
-    "github_com/devopsfaith/krakend-metrics",
-];
+pub(super) const METRICS: &str = "telemetry/metrics";
 pub(super) const OPEN_TELEMETRY: &str = "telemetry/opentelemetry";
-const OPEN_CENSUS: [&str; 2] = [
-    "telemetry/opencensus",
-    "github_com/devopsfaith/krakend-opencensus",
-];
-const REVOKER: [&str; 2] = ["auth/revoker", "github_com/devopsfaith/bloomfilter"];
+const OPEN_CENSUS: &str = "telemetry/opencensus";
+const REVOKER: &str = "auth/revoker";
 
 /// A listener for metrics or token revocation, with the address written in the configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,7 +38,7 @@ impl ExtraListener {
     }
 
     pub(crate) fn is_revoker(&self) -> bool {
-        self.namespace == REVOKER[0]
+        self.namespace == REVOKER
     }
 
     /// Binds the listener. As in Go, an empty host means all addresses, both IPv4 and IPv6 where available.
@@ -68,10 +63,10 @@ pub(super) fn redirect(
     extra: &mut Map<String, Value>,
     mut assign_port: impl FnMut(ExtraListener) -> u16,
 ) {
-    for section in sections(extra, &METRICS) {
+    if let Some(section) = namespace_mut(extra, METRICS) {
         redirect_metrics(section, &mut assign_port);
     }
-    for section in sections(extra, &[OPEN_TELEMETRY]) {
+    if let Some(section) = namespace_mut(extra, OPEN_TELEMETRY) {
         let exporters = member(section, "exporters").and_then(Value::as_object_mut);
         let prometheus = exporters.and_then(|it| member(it, "prometheus"));
         let prometheus = prometheus.and_then(Value::as_array_mut);
@@ -87,18 +82,18 @@ pub(super) fn redirect(
             set(exporter, "port", json!(port));
         }
     }
-    for section in sections(extra, &OPEN_CENSUS) {
+    if let Some(section) = namespace_mut(extra, OPEN_CENSUS) {
         let exporters = member(section, "exporters").and_then(Value::as_object_mut);
         let prometheus = exporters.and_then(|it| member(it, "prometheus"));
         if let Some(exporter) = prometheus.and_then(Value::as_object_mut) {
-            redirect_port(exporter, OPEN_CENSUS[0], &mut assign_port);
+            redirect_port(exporter, OPEN_CENSUS, &mut assign_port);
         }
     }
-    for section in sections(extra, &REVOKER) {
+    if let Some(section) = namespace_mut(extra, REVOKER) {
         let seconds = member(section, "ttl").and_then(|ttl| ttl.as_u64());
         // KrakenD's Bloom filter has three rotating parts, and discards one after each TTL.
         let revocation_ttl = Duration::from_secs(seconds.unwrap_or(0).saturating_mul(3));
-        redirect_port(section, REVOKER[0], &mut |listener| {
+        redirect_port(section, REVOKER, &mut |listener| {
             assign_port(ExtraListener {
                 revocation_ttl,
                 ..listener
@@ -120,7 +115,7 @@ fn redirect_metrics(
         None => return,
     };
     if let Some(port) = port.ok().filter(|port| *port > 0) {
-        let port = assign_port(listener(METRICS[0], host, port));
+        let port = assign_port(listener(METRICS, host, port));
         section.insert("listen_address".into(), json!(format!("127.0.0.1:{port}")));
     }
 }
@@ -144,17 +139,6 @@ fn listener(namespace: &'static str, host: String, port: u16) -> ExtraListener {
         port,
         revocation_ttl: Duration::ZERO,
     }
-}
-
-/// Iterates over the sections under any of a namespace's aliases.
-fn sections<'a>(
-    extra: &'a mut Map<String, Value>,
-    names: &[&str],
-) -> impl Iterator<Item = &'a mut Map<String, Value>> {
-    let matching = extra
-        .iter_mut()
-        .filter(|(name, _)| names.contains(&name.as_str()));
-    matching.filter_map(|(_, section)| section.as_object_mut())
 }
 
 /// Looks up an object member case-insensitively, as Go's JSON decoder does.
@@ -207,11 +191,11 @@ mod tests {
         assert_eq!(
             listeners,
             [
-                (METRICS[0], String::new(), 8090),
+                (METRICS, String::new(), 8090),
                 (OPEN_TELEMETRY, String::new(), 9090),
                 (OPEN_TELEMETRY, "10.0.0.1".into(), 9095),
-                (OPEN_CENSUS[0], String::new(), 9091),
-                (REVOKER[0], String::new(), 1234),
+                (OPEN_CENSUS, String::new(), 9091),
+                (REVOKER, String::new(), 1234),
             ]
         );
         assert_eq!(

@@ -1,23 +1,13 @@
 //! Detects configured plugins that KrakenD fails to load. KrakenD serves without them, and logs that only at debug level or not
 //! at all.
 
+use krakend_document::for_each_namespace;
 use serde_json::Value;
 
 use super::document::KrakendDocument;
 use crate::runtime::ConfigRefusedError;
 
-const SERVER_NAMESPACES: [&str; 2] = [
-    "plugin/http-server",
-    "github_com/devopsfaith/krakend/transport/http/server/handler",
-];
-const CLIENT_NAMESPACES: [&str; 2] = [
-    "plugin/http-client",
-    "github.com/devopsfaith/krakend/transport/http/client/executor",
-];
-const MODIFIER_NAMESPACES: [&str; 2] = [
-    "plugin/req-resp-modifier",
-    "github.com/devopsfaith/krakend/proxy/plugin",
-];
+const MODIFIER: &str = "plugin/req-resp-modifier";
 
 /// The messages that KrakenD logs when it does not use a configured server or client plugin.
 const UNUSED_PLUGIN_MESSAGES: [&str; 4] = [
@@ -41,7 +31,7 @@ pub(super) fn check_loaded(
         .iter()
         .filter(|line| UNUSED_PLUGIN_MESSAGES.iter().any(|it| line.contains(it)));
     let mut findings: Vec<String> = unused.cloned().collect();
-    let modified = configured_names(document, &MODIFIER_NAMESPACES);
+    let modified = configured_names(document, MODIFIER);
     let used = lines
         .iter()
         .filter(|line| line.contains(MODIFIER_ADDED_MESSAGE))
@@ -49,9 +39,8 @@ pub(super) fn check_loaded(
     if used < modified.len() {
         let ineffective = modified.len() - used;
         findings.push(format!(
-            "{ineffective} of {} sections `{}` have no effect: no plugin is registered under the names there ({})",
+            "{ineffective} of {} sections `{MODIFIER}` have no effect: no plugin is registered under the names there ({})",
             modified.len(),
-            MODIFIER_NAMESPACES[0],
             distinct(modified).join(", ")
         ));
     }
@@ -74,30 +63,23 @@ pub(super) fn check_loaded(
 
 /// Whether the configuration uses any plugin.
 pub(super) fn are_configured(document: &KrakendDocument) -> bool {
-    [&SERVER_NAMESPACES, &CLIENT_NAMESPACES, &MODIFIER_NAMESPACES]
+    ["plugin/http-server", "plugin/http-client", MODIFIER]
         .iter()
-        .any(|names| !configured_names(document, *names).is_empty())
+        .any(|namespace| !configured_names(document, namespace).is_empty())
 }
 
-/// Returns the plugin names of each section under `namespaces`, at the service, endpoint and backend levels.
-fn configured_names(document: &KrakendDocument, namespaces: &[&str]) -> Vec<Vec<String>> {
-    let root = document.root().get("extra_config");
-    let endpoints = document.root().get("endpoints").and_then(Value::as_array);
-    let endpoints = endpoints.into_iter().flatten();
-    let backends = document.backends().map(|(_, backend)| backend);
-    let extras = endpoints
-        .chain(backends)
-        .filter_map(|it| it.get("extra_config"));
-    let sections = root.into_iter().chain(extras).filter_map(|extra| {
-        let section = namespaces.iter().find_map(|name| extra.get(*name))?;
-        let names = match section.get("name")? {
-            Value::Array(names) => names.iter().filter_map(Value::as_str).collect(),
-            Value::String(name) => vec![name.as_str()],
-            _ => vec![],
-        };
-        Some(names.into_iter().map(str::to_owned).collect::<Vec<_>>())
+/// Returns the plugin names of each section under `namespace`, at every level.
+fn configured_names(document: &KrakendDocument, namespace: &str) -> Vec<Vec<String>> {
+    let mut sections = Vec::<Vec<String>>::new();
+    for_each_namespace(document.root(), &mut |name, options| {
+        if name == namespace {
+            let listed = options["name"].as_array().into_iter().flatten();
+            let names = listed.chain([&options["name"]]).filter_map(Value::as_str);
+            sections.push(names.map(str::to_owned).collect());
+        }
     });
-    sections.filter(|names| !names.is_empty()).collect()
+    sections.retain(|names| !names.is_empty());
+    sections
 }
 
 fn distinct(names: Vec<Vec<String>>) -> Vec<String> {

@@ -1,9 +1,10 @@
 //! Renders the configuration file for one KrakenD process, and recovers the source configuration from such a file.
 
+use krakend_document::namespace_mut;
 use serde_json::{Map, Value, json};
 
 use super::counters::MetricsSource;
-use super::document::{KrakendDocument, ROUTER_NAMESPACES};
+use super::document::KrakendDocument;
 use super::front_proxy::tls_termination;
 use super::listeners::{self, ExtraListener, METRICS, OPEN_TELEMETRY};
 use crate::runtime::ReverseRenderError;
@@ -47,13 +48,16 @@ impl KrakendDocument {
     /// Rewrites the configuration for use behind the front proxy. KrakenD listens on loopback, moves its extra listeners to the
     /// spare `ports`, exposes its metrics, and trusts only the front proxy for the client's address.
     pub(crate) fn render(&self, source: Option<MetricsSource>, ports: &[u16]) -> RenderedConfig {
-        let mut root = self.root().clone();
-        tls_termination::render(&mut root);
+        let mut root = self.root().as_object().cloned().unwrap_or_default();
+        root.shift_remove("tls");
         root.insert("listen_ip".into(), json!("127.0.0.1"));
         root.insert("idle_timeout".into(), json!(IDLE_TIMEOUT));
         // The front proxy enforces `read_timeout` with a 408. KrakenD's own timer would race it with a 500.
         root.shift_remove("read_timeout");
         let extra = object_at(&mut root, "extra_config");
+        if self.needs_forwarded_proto() {
+            tls_termination::trust_forwarded_proto(extra);
+        }
 
         let mut spare = ports.iter().copied();
         let mut listeners = Vec::new();
@@ -68,7 +72,7 @@ impl KrakendDocument {
             MetricsSource::StatsPage => (source, add_stats_page(extra, metrics_port, &listeners)),
         });
 
-        for router in sections_or_insert(extra, &ROUTER_NAMESPACES) {
+        if let Some(router) = namespace_or_insert(extra, "router") {
             router.insert("forwarded_by_client_ip".into(), json!(true));
             router.insert(
                 "remote_ip_headers".into(),
@@ -90,7 +94,7 @@ impl KrakendDocument {
 /// Adds the node's Prometheus exporter. If the user has exporters too, the data that they receive is unchanged.
 fn add_exporter(extra: &mut Map<String, Value>, port: u16) -> u16 {
     let exporter = json!({"name": EXPORTER_NAME, "host": "127.0.0.1", "port": port});
-    if let Some(section) = extra.get_mut(OPEN_TELEMETRY).and_then(Value::as_object_mut) {
+    if let Some(section) = namespace_mut(extra, OPEN_TELEMETRY) {
         let exporters = entry(section, "exporters", json!({}));
         if let Some(exporters) = exporters.as_object_mut()
             && let Some(list) = entry(exporters, "prometheus", json!([])).as_array_mut()
@@ -120,9 +124,9 @@ fn add_stats_page(
     metrics_port: u16,
     listeners: &[(ExtraListener, u16)],
 ) -> u16 {
-    let user_listener = listeners.iter().find(|(it, _)| it.namespace == METRICS[0]);
+    let user_listener = listeners.iter().find(|(it, _)| it.namespace == METRICS);
     let port = user_listener.map_or(metrics_port, |(_, port)| *port);
-    for metrics in sections_or_insert(extra, &METRICS) {
+    if let Some(metrics) = namespace_or_insert(extra, METRICS) {
         metrics.insert("listen_address".into(), json!(format!("127.0.0.1:{port}")));
         metrics.insert("collection_time".into(), json!(COLLECTION_TIME));
         metrics.insert("endpoint_disabled".into(), json!(false));
@@ -131,21 +135,14 @@ fn add_stats_page(
     port
 }
 
-/// Iterates over the sections under any of a namespace's aliases, inserting an empty section if there is none.
-fn sections_or_insert<'a>(
+fn namespace_or_insert<'a>(
     extra: &'a mut Map<String, Value>,
-    names: &[&str],
-) -> impl Iterator<Item = &'a mut Map<String, Value>> {
-    if !names
-        .iter()
-        .any(|name| extra.get(*name).is_some_and(Value::is_object))
-    {
-        extra.insert(names[0].into(), json!({}));
+    name: &str,
+) -> Option<&'a mut Map<String, Value>> {
+    if namespace_mut(extra, name).is_none() {
+        extra.insert(name.into(), json!({}));
     }
-    let matching = extra
-        .iter_mut()
-        .filter(|(name, _)| names.contains(&name.as_str()));
-    matching.filter_map(|(_, section)| section.as_object_mut())
+    namespace_mut(extra, name)
 }
 
 fn entry<'a>(section: &'a mut Map<String, Value>, name: &str, default: Value) -> &'a mut Value {

@@ -1,36 +1,26 @@
 //! Adapts KrakenD's configuration to the front proxy's TLS termination.
 
+use krakend_document::{namespace, namespace_mut};
 use serde_json::{Map, Value, json};
 
 /// The only KrakenD component that checks whether a request came over TLS. It redirects those that did not.
-const HTTP_SECURITY: [&str; 2] = ["security/http", "github_com/devopsfaith/krakend-httpsecure"];
+const HTTP_SECURITY: &str = "security/http";
 /// The header with which the front proxy marks TLS requests. KrakenD is configured to trust it.
 pub(super) const FORWARDED_PROTO: &str = "x-forwarded-proto";
 
 /// Whether the front proxy must signal to KrakenD that requests came over TLS.
-pub(in crate::runtime::krakend) fn needs_forwarded_proto(root: &Map<String, Value>) -> bool {
-    let terminates_tls = matches!(krakend_gateway::TlsSettings::read(root), Ok(Some(_)));
-    let extra = root.get("extra_config");
-    terminates_tls
-        && extra.is_some_and(|extra| HTTP_SECURITY.iter().any(|it| extra.get(it).is_some()))
+pub(in crate::runtime::krakend) fn needs_forwarded_proto(root: &Value) -> bool {
+    let tls = root.as_object().map(krakend_gateway::TlsSettings::read);
+    matches!(tls, Some(Ok(Some(_)))) && namespace(root, HTTP_SECURITY).is_some()
 }
 
-/// Removes `tls` from KrakenD's configuration, and makes KrakenD trust the front proxy's `X-Forwarded-Proto`.
-pub(in crate::runtime::krakend) fn render(root: &mut Map<String, Value>) {
-    let needs_forwarded_proto = needs_forwarded_proto(root);
-    root.shift_remove("tls");
-    let extra = root.get_mut("extra_config").and_then(Value::as_object_mut);
-    let sections = extra.into_iter().flat_map(|extra| extra.iter_mut());
-    for (name, section) in sections.filter(|_| needs_forwarded_proto) {
-        if HTTP_SECURITY.contains(&name.as_str())
-            && let Some(section) = section.as_object_mut()
-            && let Some(headers) = section
-                .entry("ssl_proxy_headers")
-                .or_insert_with(|| json!({}))
-                .as_object_mut()
-        {
-            headers.insert("X-Forwarded-Proto".into(), json!("https"));
-        }
+/// Makes KrakenD trust the front proxy's `X-Forwarded-Proto`.
+pub(in crate::runtime::krakend) fn trust_forwarded_proto(extra: &mut Map<String, Value>) {
+    let Some(section) = namespace_mut(extra, HTTP_SECURITY) else {
+        return;
+    };
+    if let Value::Object(headers) = section.entry("ssl_proxy_headers").or_insert(json!({})) {
+        headers.insert("X-Forwarded-Proto".into(), json!("https"));
     }
 }
 

@@ -3,18 +3,14 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use krakend_gateway::CATCH_ALL;
-use serde_json::Value;
+use crate::{CATCH_ALL, EndpointKey};
 
-/// Identifies an endpoint by its path and method.
-pub(super) type EndpointKey = (String, String);
-
-const PARAMETER: &str = "{}";
+const PARAMETER: &str = "{";
 const WILDCARD: &str = "*";
 
 /// The old endpoint whose requests a new one gets.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum RoutePredecessor<'k> {
+pub enum RoutePredecessor<'k> {
     /// The old route differs only in the names of its parameters.
     Renamed(&'k EndpointKey),
     /// The new route takes over some of the old route's requests, as `/users/me` does from `/users/{id}`.
@@ -22,13 +18,13 @@ pub(super) enum RoutePredecessor<'k> {
 }
 
 /// Maps each added endpoint to its predecessor, if it has one.
-pub(super) fn predecessors<'k>(
-    old: &'k BTreeMap<EndpointKey, Value>,
-    new: &'k BTreeMap<EndpointKey, Value>,
+pub fn predecessors<'k, V>(
+    old: &'k BTreeMap<EndpointKey, V>,
+    new: &'k BTreeMap<EndpointKey, V>,
 ) -> BTreeMap<&'k EndpointKey, RoutePredecessor<'k>> {
     let mut wide_routes = RouteTrie::default();
     for key in old.keys() {
-        if key.0.contains(['{', '*']) || key.0 == CATCH_ALL {
+        if key.0.contains(['{', ':', '*']) || key.0 == CATCH_ALL {
             wide_routes.insert(key);
         }
     }
@@ -48,7 +44,7 @@ pub(super) fn predecessors<'k>(
 }
 
 /// Maps each old endpoint to the new one that differs only in the names of its parameters.
-pub(super) fn renames<'k>(
+pub fn renames<'k>(
     predecessors: &BTreeMap<&'k EndpointKey, RoutePredecessor<'k>>,
 ) -> BTreeMap<&'k EndpointKey, &'k EndpointKey> {
     let mut renames = BTreeMap::new();
@@ -61,9 +57,9 @@ pub(super) fn renames<'k>(
 }
 
 /// Maps each removed endpoint to the wider route that now receives its requests, such as `/users/export` to `/users/{id}`.
-pub(super) fn successors<'k>(
-    old: &'k BTreeMap<EndpointKey, Value>,
-    new: &'k BTreeMap<EndpointKey, Value>,
+pub fn successors<'k, V>(
+    old: &'k BTreeMap<EndpointKey, V>,
+    new: &'k BTreeMap<EndpointKey, V>,
 ) -> impl Iterator<Item = (&'k EndpointKey, &'k EndpointKey)> {
     let reversed = predecessors(new, old).into_iter();
     reversed.filter_map(|(removed, found)| match found {
@@ -124,8 +120,11 @@ fn segments((path, _): &EndpointKey) -> Vec<&str> {
     if path == CATCH_ALL {
         return vec!["", WILDCARD];
     }
-    let segments = path.split('/');
-    let segments = segments.map(|it| if it.starts_with('{') { PARAMETER } else { it });
+    let segments = path.split('/').map(|segment| match segment.find('{') {
+        _ if segment.starts_with(':') => PARAMETER,
+        Some(brace) if !segment.contains("${") => &segment[..=brace],
+        _ => segment,
+    });
     segments.collect()
 }
 
@@ -133,10 +132,10 @@ fn segments((path, _): &EndpointKey) -> Vec<&str> {
 mod tests {
     use super::*;
 
-    fn endpoints(paths: &[&str]) -> BTreeMap<EndpointKey, Value> {
+    fn endpoints(paths: &[&str]) -> BTreeMap<EndpointKey, ()> {
         paths
             .iter()
-            .map(|it| (((*it).into(), "GET".into()), Value::Null))
+            .map(|it| (((*it).into(), "GET".into()), ()))
             .collect()
     }
 

@@ -1,7 +1,16 @@
-//! Walks a document the way KrakenD's parser reads it: keys are case-insensitive, and a single object counts as a one-item list.
+//! The normalised view of a document, as KrakenD's parser reads it: keys are case-insensitive, a single
+//! object counts as a one-item list, and a namespace has its short name. Reading copies nothing.
 
 use indexmap::IndexMap;
 use serde_json::{Map, Value};
+
+use crate::NamespaceSpec;
+
+/// The path of the endpoint that takes every request that no other one matches.
+pub const CATCH_ALL: &str = "/__catchall";
+
+/// Identifies an endpoint by its path and method.
+pub type EndpointKey = (String, String);
 
 /// The key under which `object` holds `name`. An exact match wins over one in another case.
 pub(crate) fn key_of<'v>(object: &'v Value, name: &str) -> Option<&'v String> {
@@ -41,14 +50,29 @@ pub(crate) fn text<'v>(object: &'v Value, name: &str) -> &'v str {
     value.unwrap_or_default()
 }
 
-/// An endpoint's method and path, such as `GET /users/{id}`.
-pub(crate) fn route(endpoint: &Value) -> String {
+/// An endpoint's path and method, as the router registers them.
+pub fn endpoint_key(endpoint: &Value) -> EndpointKey {
     let method = match text(endpoint, "method") {
         "" => "GET".to_owned(),
         method => method.to_uppercase(),
     };
     let path = text(endpoint, "endpoint");
-    format!("{method} /{}", path.strip_prefix('/').unwrap_or(path))
+    // A variable may bring the leading slash.
+    if path.starts_with('/') || path.starts_with("${") {
+        return (path.to_owned(), method);
+    }
+    (format!("/{path}"), method)
+}
+
+/// An endpoint's method and path, such as `GET /users/{id}`.
+pub(crate) fn route(endpoint: &Value) -> String {
+    let (path, method) = endpoint_key(endpoint);
+    format!("{method} {path}")
+}
+
+/// The backends of an endpoint or an async agent.
+pub fn backends(owner: &Value) -> impl Iterator<Item = &Value> {
+    objects(owner, "backend").iter()
 }
 
 /// Merges a list of objects into one object, as KrakenD does; later keys win. `None` for any other value.
@@ -61,7 +85,7 @@ pub fn merged_objects(list: &Value) -> Option<Value> {
 
 /// Calls `visit` with each `extra_config` and a description of its owner, such as `endpoint GET /a`. An `extra_config` that is a
 /// list is first merged into one object.
-pub(crate) fn for_each_extra_config(
+pub fn for_each_extra_config(
     document: &mut Value,
     visit: &mut dyn FnMut(&str, &mut Map<String, Value>),
 ) {
@@ -96,7 +120,7 @@ pub(crate) fn for_each_extra_config(
 pub fn for_each_namespace(document: &Value, visit: &mut dyn FnMut(&str, &Value)) {
     let parents = objects(document, "endpoints").iter();
     let parents = parents.chain(objects(document, "async_agent"));
-    let inner = parents.flat_map(|parent| [parent].into_iter().chain(objects(parent, "backend")));
+    let inner = parents.flat_map(|parent| [parent].into_iter().chain(backends(parent)));
     for owner in [document].into_iter().chain(inner) {
         for (name, options) in namespaces_of(owner) {
             visit(name, options);
@@ -119,4 +143,24 @@ pub fn namespaces_of(owner: &Value) -> IndexMap<&str, &Value> {
         (short, *written.get(short).unwrap_or(options))
     });
     shortened.collect()
+}
+
+/// The options that take effect for the namespace with this short name.
+pub fn namespace<'v>(owner: &'v Value, name: &str) -> Option<&'v Value> {
+    let parts = objects(owner, "extra_config");
+    let find = |key: &str| parts.iter().rev().find_map(|part| part.get(key));
+    find(name).or_else(|| find(NamespaceSpec::find(name)?.long_name?))
+}
+
+/// Like [`namespace`], for editing an `extra_config`. `None` unless the options are an object.
+pub fn namespace_mut<'v>(
+    extra: &'v mut Map<String, Value>,
+    name: &str,
+) -> Option<&'v mut Map<String, Value>> {
+    let key = if extra.contains_key(name) {
+        name
+    } else {
+        NamespaceSpec::find(name)?.long_name?
+    };
+    extra.get_mut(key)?.as_object_mut()
 }
