@@ -33,6 +33,7 @@ pub mod log;
 mod memory;
 mod nodes;
 mod notifications;
+mod peer_status;
 mod propose;
 mod provision;
 mod publishing;

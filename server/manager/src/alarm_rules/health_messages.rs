@@ -3,6 +3,7 @@
 use krakend_domain::{
     ClusterState, FleetName, HealthFinding, HealthSymptom, NodeId, OUTAGE_SHARE, Refusal,
 };
+use krakend_format::integer;
 use krakend_gateway::NO_ROUTE;
 
 use crate::alarm::ActiveAlarm;
@@ -207,8 +208,8 @@ pub(super) fn to_alarm(
             current: at_present,
         } => format!(
             "fleet {fleet}: traffic fell to {} requests a minute, from {}",
-            format_thousands(*at_present),
-            format_thousands(*before)
+            integer(*at_present),
+            integer(*before)
         ),
     };
     let advice = match finding.symptom {
@@ -296,32 +297,19 @@ fn format_rollback_hint(fleet: &FleetName, version: u64, rollback_target: Option
 /// Formats a failure rate, such as `11.5 % of requests fail (230 of 2,000)`.
 fn format_failure_rate(failed: u64, total: u64, noun: &str) -> String {
     let percent = percent(failed, total);
-    let (failed, total) = (format_thousands(failed), format_thousands(total));
+    let (failed, total) = (integer(failed), integer(total));
     format!("{percent} % of {noun} fail ({failed} of {total})")
 }
 
 /// Formats a share of a total, such as `11.5 % of 2,000`.
 fn format_share(count: u64, total: u64) -> String {
-    format!("{} % of {}", percent(count, total), format_thousands(total))
+    format!("{} % of {}", percent(count, total), integer(total))
 }
 
 fn percent(count: u64, total: u64) -> String {
     let percent = 100.0 * count as f64 / total.max(1) as f64;
     let percent = format!("{percent:.1}");
     percent.strip_suffix(".0").unwrap_or(&percent).to_owned()
-}
-
-/// Formats a number with thousands separators, such as `1,234,567`.
-fn format_thousands(number: u64) -> String {
-    let digits = number.to_string();
-    let mut out = String::new();
-    for (index, digit) in digits.chars().enumerate() {
-        if index > 0 && (digits.len() - index).is_multiple_of(3) {
-            out.push(',');
-        }
-        out.push(digit);
-    }
-    out
 }
 
 fn node_name(state: &ClusterState, id: NodeId) -> String {
@@ -362,7 +350,7 @@ mod tests {
             format_failure_rate(7, 7, "calls"),
             "100 % of calls fail (7 of 7)"
         );
-        assert_eq!(format_thousands(1_234_567), "1,234,567");
+        assert_eq!(integer(1_234_567), "1,234,567");
     }
 
     #[test]

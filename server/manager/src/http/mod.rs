@@ -8,7 +8,6 @@ mod handlers;
 mod metrics;
 mod middleware;
 mod openapi;
-mod peer_status;
 mod problem;
 mod problem_types;
 mod read;
@@ -54,8 +53,8 @@ use handlers::{
 use middleware::{body_limit, compression, conditional, deadline, security_headers};
 use server::{https, listener, workers};
 
+pub use handlers::secret::status as secret_status;
 pub use listener::bind;
-pub use peer_status::handle_request as handle_peer_status_request;
 pub use shared::SharedHttpState;
 pub use statistics::live_statistics::handle_request as handle_live_statistics_request;
 pub use to_api::license_from_claims;

@@ -12,6 +12,7 @@ use krakend_api as api;
 use krakend_domain::{Command, CommandOutput, ManagerId, WatchTopic};
 use krakend_raft::StateView;
 
+use crate::peer_status::{PeerStatus, fetch_peer_status};
 use crate::{
     alarm_rules::clock_problems::manager_name,
     clock::rfc3339,
@@ -19,7 +20,6 @@ use crate::{
         ApiContext,
         auth::access::{ApiCaller, RequireAdmin, RequireViewer},
         openapi::common,
-        peer_status::{PeerStatus, fetch_peer_status},
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
         write,
@@ -42,7 +42,7 @@ pub async fn show(
 ) -> Result<Response, ApiError> {
     let topics = [WatchTopic::Clock, WatchTopic::Managers];
     let view = read_state(&api, &read, &topics).await?;
-    let body = clock_status(&api, &view, &fetch_peer_status(&api).await);
+    let body = clock_status(&api, &view, &fetch_peer_status(&api.group).await);
     Ok(json_response(&view, body))
 }
 

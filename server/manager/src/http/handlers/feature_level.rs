@@ -20,11 +20,11 @@ use crate::http::{
     ApiContext,
     auth::access::{RequireAdmin, RequireViewer},
     openapi::common,
-    peer_status::fetch_peer_status,
     problem::ApiError,
     read::{ReadOptions, json_response, read_state},
     write,
 };
+use crate::peer_status::fetch_peer_status;
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -48,7 +48,7 @@ pub async fn show(
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let view = read_state(&api, &read, &[WatchTopic::Managers]).await?;
-    let supported = fetch_peer_status(&api).await.levels;
+    let supported = fetch_peer_status(&api.group).await.levels;
     let members = api.group.status().members;
     let mut managers: Vec<_> = members
         .iter()

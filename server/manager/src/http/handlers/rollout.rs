@@ -23,13 +23,13 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::{configuration::parse_fleet_name, staged::rollout_view};
+use crate::peer_status;
 use crate::{
     clock::rfc3339,
     http::{
         ApiContext,
         auth::access::RequireViewer,
         openapi::common,
-        peer_status,
         problem::ApiError,
         read::{ReadOptions, json_response, parse_wait, read_state},
         to_api,
@@ -143,7 +143,8 @@ pub async fn show(
 }
 
 async fn with_seat_waiters(api: &ApiContext, mut rollout: api::Rollout) -> api::Rollout {
-    for waiter in peer_status::fetch_seat_waiters(api).await {
+    let from_leader = peer_status::fetch_seat_waiters(&api.group).await;
+    for waiter in from_leader.unwrap_or_else(|| api.nodes.sessions.seat_waiters()) {
         let serves = waiter.serves.filter(|it| it.0.as_str() == rollout.fleet);
         let has_same_content = serves.as_ref().is_some_and(|(fleet, number)| {
             let digest = api

@@ -18,13 +18,13 @@ use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
+use crate::peer_status;
 use crate::{
     clock::{self, rfc3339},
     http::{
         ApiContext,
         auth::access::{RequireAdmin, RequireViewer},
         openapi::common,
-        peer_status,
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
         write,
@@ -59,7 +59,7 @@ pub async fn show(
 ) -> Result<Response, ApiError> {
     let topics = [WatchTopic::Managers, WatchTopic::Nodes, WatchTopic::Tokens];
     let view = read_state(&api, &read, &topics).await?;
-    let from_leader = peer_status::fetch_secret_status(&api).await;
+    let from_leader = peer_status::fetch_secret_status(&api.group).await;
     let body = from_leader.unwrap_or_else(|| status(&api, &view.state));
     Ok(json_response(&view, body))
 }

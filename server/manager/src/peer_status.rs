@@ -1,22 +1,19 @@
 //! Status that only the leader collects from every manager: its supported feature level, its clock offset and the group secrets
 //! that it holds. Other managers fetch this from the leader.
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use krakend_api as api;
 use krakend_domain::ManagerId;
+use krakend_raft::GroupHandle;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::{ApiContext, handlers::secret};
 use crate::{nodes::SeatWaiter, relay};
 
-const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
+pub const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Request payloads for the leader. An empty payload requests the [`PeerStatus`].
-const SECRETS_REQUEST: &[u8] = b"secrets";
-const SEAT_WAITERS_REQUEST: &[u8] = b"seat-waiters";
+pub const SECRETS_REQUEST: &[u8] = b"secrets";
+pub const SEAT_WAITERS_REQUEST: &[u8] = b"seat-waiters";
 
 /// The managers' feature levels and clock offsets. They are exchanged as JSON, so that a manager of another version can omit
 /// fields that it does not know.
@@ -39,70 +36,47 @@ pub struct ClockOffset {
 }
 
 /// Fetches the status from the leader. Falls back to this manager's own view if the leader does not respond.
-pub async fn fetch_peer_status(api: &ApiContext) -> PeerStatus {
-    match query_leader::<PeerStatus>(api, &[]).await {
+pub async fn fetch_peer_status(group: &GroupHandle) -> PeerStatus {
+    match query_leader::<PeerStatus>(group, &[]).await {
         Some(from_leader) if from_leader.leader.is_some() => PeerStatus {
             // The leader's response has also given us a sample of its clock.
-            clocks: rebase_clock_offsets(&from_leader, local_clock_offsets(api)),
+            clocks: rebase_clock_offsets(&from_leader, local_clock_offsets(group)),
             ..from_leader
         },
-        _ => local_status(api),
+        _ => local_status(group),
     }
 }
 
 /// The leader's view of the group secrets. Returns `None` if this manager is the leader, or if the leader does not respond.
-pub async fn fetch_secret_status(api: &ApiContext) -> Option<api::SecretStatus> {
-    query_leader(api, SECRETS_REQUEST).await
+pub async fn fetch_secret_status(group: &GroupHandle) -> Option<api::SecretStatus> {
+    query_leader(group, SECRETS_REQUEST).await
 }
 
-/// The nodes that are waiting because the leader denied them a seat.
-pub async fn fetch_seat_waiters(api: &ApiContext) -> Vec<SeatWaiter> {
-    let from_leader = query_leader(api, SEAT_WAITERS_REQUEST).await;
-    from_leader.unwrap_or_else(|| api.nodes.sessions.seat_waiters())
+/// The nodes that are waiting because the leader denied them a seat. `None` as for [`fetch_secret_status`].
+pub async fn fetch_seat_waiters(group: &GroupHandle) -> Option<Vec<SeatWaiter>> {
+    query_leader(group, SEAT_WAITERS_REQUEST).await
 }
 
-async fn query_leader<T: DeserializeOwned>(api: &ApiContext, request: &[u8]) -> Option<T> {
-    if api.group.leadership().borrow().is_me {
+async fn query_leader<T: DeserializeOwned>(group: &GroupHandle, request: &[u8]) -> Option<T> {
+    if group.leadership().borrow().is_me {
         return None;
     }
-    let response = relay::call_leader(
-        &api.group,
-        relay::PEER_STATUS,
-        request.to_vec(),
-        LEADER_TIMEOUT,
-    )
-    .await?;
+    let response =
+        relay::call_leader(group, relay::PEER_STATUS, request.to_vec(), LEADER_TIMEOUT).await?;
     serde_json::from_slice(&response).ok()
 }
 
-/// Handles a request that another manager relayed to this leader. An empty response means failure.
-pub async fn handle_request(api: &ApiContext, request: &[u8]) -> Vec<u8> {
-    let response = match request {
-        SECRETS_REQUEST => {
-            let view = api
-                .group
-                .linearizable(Instant::now() + LEADER_TIMEOUT)
-                .await;
-            let Ok(view) = view else { return Vec::new() };
-            serde_json::to_vec(&secret::status(api, &view.state))
-        }
-        SEAT_WAITERS_REQUEST => serde_json::to_vec(&api.nodes.sessions.seat_waiters()),
-        _ => serde_json::to_vec(&local_status(api)),
-    };
-    response.unwrap_or_default()
-}
-
-fn local_status(api: &ApiContext) -> PeerStatus {
-    let leadership = *api.group.leadership().borrow();
+pub fn local_status(group: &GroupHandle) -> PeerStatus {
+    let leadership = *group.leadership().borrow();
     PeerStatus {
         leader: leadership.leader.filter(|_| leadership.is_me),
-        levels: api.group.supported_levels(),
-        clocks: local_clock_offsets(api),
+        levels: group.supported_levels(),
+        clocks: local_clock_offsets(group),
     }
 }
 
-fn local_clock_offsets(api: &ApiContext) -> BTreeMap<ManagerId, ClockOffset> {
-    let readings = api.group.clocks().readings.into_iter();
+fn local_clock_offsets(group: &GroupHandle) -> BTreeMap<ManagerId, ClockOffset> {
+    let readings = group.clocks().readings.into_iter();
     let offset = readings.map(|it| {
         let offset = ClockOffset {
             ahead_ms: it.ahead_ms,
