@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use futures::future::BoxFuture;
 use krakend_proto::tls::ReloadableTls;
 use krakend_storage::{DiskFaultInjector, DurationHistogram, LogPosition};
 use parking_lot::Mutex;
@@ -87,18 +88,22 @@ impl GroupConfig {
 }
 
 impl GroupInner {
-    pub(super) async fn open(
+    /// The future is boxed so that openraft's generic code is compiled once, here. The body of an
+    /// `async fn` is compiled again in each crate that awaits it.
+    pub(super) fn open(
         config: GroupConfig,
         tls: Option<ReloadableTls>,
         clock: WallClock,
-    ) -> Result<Arc<Self>, OpenError> {
-        config.timers.config(config.snapshots.keep_entries)?;
-        let dialer = PeerDialer::new(tls);
-        let storage_config = config.clone();
-        let storage = rt::spawn_blocking(move || data_dir::open(&storage_config))
-            .await
-            .map_err(|error| OpenError::Raft(error.to_string()))??;
-        Self::start(config, storage, dialer, clock).await
+    ) -> BoxFuture<'static, Result<Arc<Self>, OpenError>> {
+        Box::pin(async move {
+            config.timers.config(config.snapshots.keep_entries)?;
+            let dialer = PeerDialer::new(tls);
+            let storage_config = config.clone();
+            let storage = rt::spawn_blocking(move || data_dir::open(&storage_config))
+                .await
+                .map_err(|error| OpenError::Raft(error.to_string()))??;
+            Self::start(config, storage, dialer, clock).await
+        })
     }
 
     /// Starts Raft and the background tasks that monitor it.
