@@ -5,6 +5,7 @@ use std::{env, path::PathBuf};
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     let dist = env_path("OUT_DIR").join("dist");
+    std::fs::create_dir_all(&dist).expect("OUT_DIR is writable");
     #[cfg(feature = "dashboard")]
     let dist = find_or_build(dist);
     println!("cargo::rustc-env=DASHBOARD_DIR={}", dist.display());
@@ -18,7 +19,13 @@ fn env_path(variable: &str) -> PathBuf {
 fn find_or_build(dist: PathBuf) -> PathBuf {
     let root = env_path("CARGO_MANIFEST_DIR").join("../..");
     let built = root.join("web/dist");
-    if built.join("index.html").is_file() {
+    let options = krakend_web_build::DashboardOptions {
+        quick: env::var("PROFILE").is_ok_and(|profile| profile == "debug"),
+        ..Default::default()
+    };
+    if built.join("index.html").is_file()
+        && (options.quick || krakend_web_build::is_optimised(&built))
+    {
         println!("cargo::rerun-if-changed=../../web/dist");
         return built;
     }
@@ -29,7 +36,7 @@ fn find_or_build(dist: PathBuf) -> PathBuf {
         println!(
             "cargo::error=the dashboard needs a WebAssembly target: run `rustup target add wasm32-unknown-unknown`, or leave the dashboard out with `--no-default-features`"
         );
-    } else if let Err(error) = krakend_web_build::build(&root, &dist, false) {
+    } else if let Err(error) = krakend_web_build::build(&root, &dist, options) {
         // Cargo shows the compiler's messages only for a script that fails.
         eprintln!("{error:#}; `--no-default-features` leaves the dashboard out");
         std::process::exit(1);

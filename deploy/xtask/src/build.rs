@@ -4,15 +4,16 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
+use krakend_web_build::{Artifact, DashboardOptions, run_build};
 
-use crate::web::WebArgs;
-use crate::{run, web};
+use crate::progress::{BuildPart, BuildProgress};
+use crate::{prerequisites, run, web};
 
-/// The packages that are always built together. A different selection would rebuild dependencies with different features.
+/// The packages that are built together for release. A different selection would rebuild dependencies with different features.
 pub const PACKAGES: [&str; 4] = [
     "krakend-cluster-manager",
     "krakend-node",
-    "jepsen-like-tests",
+    "krakend-scenario",
     "krakend-bench",
 ];
 
@@ -34,7 +35,7 @@ pub fn run(args: &BuildArgs) -> Result<()> {
         optimised_binaries(&PACKAGES)?;
         smoke_test()
     } else {
-        web::run(&WebArgs::default())?;
+        demo()?;
         debug_binaries()
     }
 }
@@ -80,17 +81,66 @@ fn smoke_test() -> Result<()> {
     Ok(())
 }
 
+/// Returns a `cargo build` of `targets` that shares its dependencies with the tests.
+///
+/// Cargo unifies features over the selected packages, and includes dev-dependencies only if a test or
+/// an example is selected. The workspace has no examples.
+pub fn workspace_command(targets: &[&str]) -> Command {
+    let mut cargo = run::cargo_command();
+    cargo
+        .args(["build", "--workspace", "--examples"])
+        .args(targets);
+    cargo
+}
+
 /// Builds the debug binaries, without building the dashboard.
 ///
 /// # Errors
 /// The build fails.
 pub fn debug_binaries() -> Result<()> {
-    let mut cargo = run::cargo_command();
-    cargo.args(["build", "--locked", "--bins"]);
-    for package in PACKAGES {
-        cargo.args(["--package", package]);
-    }
-    run::run(&mut cargo)
+    run_build(&mut workspace_command(&["--bins"]), None).map(drop)
+}
+
+/// Builds the dashboard, both programs and the scenario, unoptimised.
+///
+/// # Errors
+/// A prerequisite is missing, or a build fails.
+pub fn demo() -> Result<()> {
+    prerequisites::for_build()?;
+    let root = run::repo_root();
+    BuildProgress::show(|progress| {
+        let dashboard = || {
+            let record =
+                |artifact: &Artifact| progress.lock().record(BuildPart::Dashboard, artifact);
+            let options = DashboardOptions {
+                quick: true,
+                force: false,
+                observer: Some(&record),
+            };
+            krakend_web_build::build(&root, &root.join("web/dist"), options)?;
+            progress.lock().finish(BuildPart::Dashboard);
+            Ok(())
+        };
+        let record = |artifact: &Artifact| progress.lock().record(BuildPart::Programs, artifact);
+        let mut node = workspace_command(&["--bin=krakend-node"]);
+        let mut built = Vec::new();
+        run::concurrently(dashboard, || {
+            built = run_build(&mut node, Some(&record))?;
+            Ok(())
+        })?;
+        // The manager embeds the dashboard. Its build reports the crates that it shares with the node again.
+        let record_new = |artifact: &Artifact| {
+            if !artifact.fresh
+                || built
+                    .iter()
+                    .all(|other| other.package_id != artifact.package_id)
+            {
+                record(artifact);
+            }
+        };
+        let mut manager = workspace_command(&["--bin=krakend-cluster-manager", "--bin=scenario"]);
+        run_build(&mut manager, Some(&record_new)).map(drop)
+    })
 }
 
 /// Returns the directory of the debug binaries, which is that of the current executable.

@@ -3,15 +3,13 @@
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 
-use crate::{build, krakend, run, setup, web};
+use crate::{build, krakend};
 
 const NO_KRAKEND_MESSAGE: &str =
     "found neither krakend nor Go to build it: install one of them, or use --gateway embedded";
-const MANAGER: &str = "krakend-cluster-manager";
 
 /// What `cargo xtask demo` was asked for.
 #[derive(Clone, Debug, clap::Args)]
@@ -41,27 +39,15 @@ enum GatewayKind {
 /// # Errors
 /// A tool is missing or a build fails.
 pub fn run(args: &DemoArgs) -> Result<()> {
-    let started = Instant::now();
-    let step = |text| eprintln!("{text} ({} s so far)", started.elapsed().as_secs());
     let bin_dir = build::bin_dir()?;
-    if !bin_dir.join(MANAGER).exists() {
-        eprintln!(
-            "The first run builds everything: allow about 12 minutes on two cores. Later runs start in seconds."
-        );
-    }
-    step("[1/4] checking the tools");
-    setup::for_demo(args.once)?;
     let krakend = match args.gateway {
         Some(GatewayKind::Krakend) => Some(krakend::ensure()?.context(NO_KRAKEND_MESSAGE)?),
         Some(GatewayKind::Embedded) => None,
         None => krakend::find_installed(),
     };
     let gateway = krakend.as_ref().map_or("embedded", |_| "krakend");
-    step("[2/4] building the dashboard and the node");
-    web::build_alongside(|| compile(&["krakend-node", "scenario"]))?;
-    step("[3/4] building the manager");
-    compile(&[MANAGER])?;
-    step("[4/4] starting");
+    eprintln!("Building the dashboard and the programs. Only the first run takes long.");
+    build::demo()?;
     let mut scenario = Command::new(bin_dir.join("scenario"));
     scenario
         .args([
@@ -84,18 +70,4 @@ pub fn run(args: &DemoArgs) -> Result<()> {
     // Replace this process, so that Ctrl-C goes directly to the scenario, which has to clean up.
     let error = scenario.exec();
     bail!("start {}: {error}", bin_dir.join("scenario").display())
-}
-
-/// Builds `binaries`, always selecting the same packages. A different selection would rebuild dependencies with different
-/// features.
-fn compile(binaries: &[&str]) -> Result<()> {
-    let mut cargo = run::cargo_command();
-    cargo.args(["build", "--locked"]);
-    for package in [MANAGER, "krakend-node", "jepsen-like-tests"] {
-        cargo.args(["--package", package]);
-    }
-    for program in binaries {
-        cargo.args(["--bin", program]);
-    }
-    run::run(&mut cargo)
 }

@@ -3,9 +3,9 @@
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::process::Command;
-use std::sync::Mutex;
 
 use anyhow::{Context, Result, ensure};
+use parking_lot::Mutex;
 
 use crate::{build, run};
 
@@ -63,24 +63,21 @@ pub fn run(args: &FuzzArgs) -> Result<()> {
     let is_selected =
         |name: &&str| args.targets.is_empty() || args.targets.iter().any(|it| it == name);
     let queue = Mutex::new(TARGETS.into_iter().filter(is_selected));
-    let next = || queue.lock().ok()?.next();
+    let next = || queue.lock().next();
     let errors = Mutex::new(Vec::new());
     let jobs = args.jobs.or(std::thread::available_parallelism().ok());
     std::thread::scope(|scope| {
         for _ in 0..jobs.map_or(1, NonZeroUsize::get) {
             scope.spawn(|| {
                 while let Some(name) = next() {
-                    if let (Err(error), Ok(mut errors)) = (
-                        fuzz(&program, name, &dir.join(name), args.seconds),
-                        errors.lock(),
-                    ) {
-                        errors.push(format!("{name}: {error:#}"));
+                    if let Err(error) = fuzz(&program, name, &dir.join(name), args.seconds) {
+                        errors.lock().push(format!("{name}: {error:#}"));
                     }
                 }
             });
         }
     });
-    let errors = errors.into_inner()?;
+    let errors = errors.into_inner();
     ensure!(errors.is_empty(), "{}", errors.join("\n"));
     Ok(())
 }

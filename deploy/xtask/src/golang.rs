@@ -34,14 +34,16 @@ pub fn ensure(program: &GoProgram) -> Result<Option<PathBuf>> {
         return Ok(Some(binary));
     }
     let Some(go) = find_go() else { return Ok(None) };
-    eprintln!("building {}, once; about a minute", program.description);
+    eprintln!("building {}, once; some minutes", program.description);
     std::fs::create_dir_all(&dir).with_context(|| format!("make {}", dir.display()))?;
     // Build under a temporary name and rename at the end, so that an interrupted build does not look complete.
     let temp_path = dir.join(format!("{name}-{}", std::process::id()));
     let mut build = Command::new(go);
     build
         .current_dir(&sources)
-        .args(["build", "-trimpath"])
+        // Neither setting changes the generated code, and both save the compiler time.
+        .env("GOGC", "400")
+        .args(["build", "-trimpath", "-gcflags=all=-dwarf=false"])
         .args(program.flags)
         .arg("-o")
         .arg(&temp_path)

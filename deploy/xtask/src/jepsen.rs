@@ -42,12 +42,7 @@ pub fn run(args: &JepsenArgs) -> Result<()> {
 /// manager's path.
 fn build_with_planted_bugs() -> Result<PathBuf> {
     const NAMES: [&str; 2] = ["krakend-cluster-manager", "krakend-node"];
-    let mut cargo = run::cargo_command();
-    cargo.args(["build", "--locked", "--bins"]);
-    for package in build::PACKAGES {
-        cargo.args(["--package", package]);
-    }
-    // The package selection is the same as in other builds, so only our own crates are rebuilt.
+    let mut cargo = build::workspace_command(&["--locked", "--bins"]);
     let features = NAMES.map(|name| format!("{name}/planted-bugs")).join(",");
     cargo.args(["--features", &features]);
     run::run(&mut cargo)?;

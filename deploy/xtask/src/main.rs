@@ -17,6 +17,8 @@ mod krakend;
 mod nextest;
 mod openapi;
 mod package;
+mod prerequisites;
+mod progress;
 mod run;
 mod setup;
 mod sim;
@@ -48,7 +50,7 @@ enum XtaskCommand {
     Image(image::ImageArgs),
     /// Build the dashboard into web/dist
     Web(web::WebArgs),
-    /// Build everything, start managers, nodes and traffic, and say what to try; with --once go through the scenario
+    /// Build the programs, start managers, nodes and traffic, and say what to try; with --once go through the scenario
     Demo(demo::DemoArgs),
     /// Build everything and treat a group of real managers badly: partitions, kills, pauses; exit 0 or 1
     Jepsen(jepsen::JepsenArgs),
@@ -60,8 +62,8 @@ enum XtaskCommand {
     Fuzz(fuzz::FuzzArgs),
     /// Write the API's description, openapi.json, as the code has it
     Openapi,
-    /// Run every test, the formatter's and the linter's included
-    Test,
+    /// Test every crate, and a cluster from end to end; needs only what the demo needs
+    Test(test::TestArgs),
     /// Run what we ship on a real Kubernetes, Docker Compose or systemd, in namespaces of its own; needs root
     E2e(e2e::E2eArgs),
     /// Check the Helm chart and the shell scripts
@@ -85,7 +87,7 @@ fn main() -> Result<()> {
         XtaskCommand::Bench(args) => bench::run(&args),
         XtaskCommand::Fuzz(args) => fuzz::run(&args),
         XtaskCommand::Openapi => openapi::run(),
-        XtaskCommand::Test => test::run(),
+        XtaskCommand::Test(args) => test::run(&args),
         XtaskCommand::E2e(args) => e2e::run(&args),
         XtaskCommand::LintDeploy => deploy_lint::run(),
         XtaskCommand::Fmt => run::cargo(&["fmt", "--all"]),

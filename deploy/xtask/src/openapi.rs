@@ -14,7 +14,7 @@ const OPENAPI_PATH: &str = "server/manager/src/http/openapi.json";
 pub fn run() -> Result<()> {
     let mut cargo = run::cargo_command();
     cargo.env("OPENAPI_FILE", run::repo_root().join(OPENAPI_PATH));
-    cargo.args(["test", "--locked", "--package", "krakend-cluster-manager"]);
+    cargo.args(["test", "--locked", "--workspace"]);
     cargo.args(["--lib", "the_description_is_what_the_code_says"]);
     run::run(&mut cargo)
 }

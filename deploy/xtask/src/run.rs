@@ -91,6 +91,26 @@ pub fn capture(command: &mut Command) -> Result<String> {
     Ok(stdout)
 }
 
+/// Runs two jobs at the same time, and waits for both.
+///
+/// # Errors
+/// Either fails.
+pub fn concurrently(
+    first: impl FnOnce() -> Result<()> + Send,
+    second: impl FnOnce() -> Result<()>,
+) -> Result<()> {
+    // The other job may run for minutes, so an error is shown at once.
+    let report = |error: &anyhow::Error| eprintln!("error: {error:#}");
+    std::thread::scope(|scope| {
+        let first = scope.spawn(|| first().inspect_err(report));
+        let second = second().inspect_err(report);
+        first
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            .and(second)
+    })
+}
+
 /// A directory that is deleted with its content when dropped.
 pub struct TempDir(PathBuf);
 

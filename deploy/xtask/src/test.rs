@@ -1,27 +1,42 @@
-//! `cargo xtask test`: runs every check, from formatting to the scenario tests, without modifying the sources.
+//! `cargo xtask test`: the quick tier, and with `--full` every other check. Neither modifies the sources.
 
+mod quick;
+mod tiers;
+
+use std::ffi::OsString;
 use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
+use krakend_web_build::run_build;
 
-use crate::{
-    debian::{ALERTMANAGER, PROMETHEUS},
-    deploy_lint, krakend, nextest, run, setup, web,
-};
+use crate::debian::{ALERTMANAGER, PROMETHEUS};
+use crate::run::{self, TempDir};
+use crate::{build, deploy_lint, krakend, nextest, prerequisites, setup, web};
 
-/// Runs all stages, and stops at the first that fails.
+/// Options of `cargo xtask test`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct TestArgs {
+    /// Add linters, browser, real KrakenD, outside tools, long simulations and fault runs
+    #[arg(long)]
+    full: bool,
+}
+
+type Environment = Vec<(&'static str, OsString)>;
+
+/// Runs the stages, and stops at the first that fails.
 ///
 /// # Errors
 /// A stage fails. The error names it.
-pub fn run() -> Result<()> {
-    let skips_file = std::env::temp_dir().join(format!("xtask-skips-{}", std::process::id()));
-    let result = run_stages(&skips_file);
-    let skipped = std::fs::read_to_string(&skips_file).unwrap_or_default();
-    // The file does not exist if no test was skipped.
-    let _ = std::fs::remove_file(&skips_file);
-    print_skipped(&skipped);
+pub fn run(args: &TestArgs) -> Result<()> {
+    if !args.full {
+        return run_quick();
+    }
+    let dir = TempDir::new(&std::env::temp_dir(), "xtask")?;
+    let skips_file = dir.path().join("skips");
+    let result = run_full(&skips_file);
+    print_skipped(&std::fs::read_to_string(&skips_file).unwrap_or_default());
     result
 }
 
@@ -41,70 +56,100 @@ pub fn lint() -> Result<()> {
     ])
 }
 
-fn run_stages(skips_file: &Path) -> Result<()> {
-    let stages: [(&str, &dyn Fn() -> Result<()>); 6] = [
-        ("what is needed", &|| setup::ensure(run::is_ci())),
-        ("format", &|| run::cargo(&["fmt", "--all", "--check"])),
-        ("chart and scripts", &deploy_lint::run),
-        ("dashboard and gateway", &|| {
-            web::build_alongside(|| build("--test=gateway"))
-        }),
-        ("programs and tests, with the linter", &|| {
-            build("--all-targets")
-        }),
-        ("tests", &|| run_tests(skips_file)),
-    ];
-    for (index, (name, stage)) in stages.iter().enumerate() {
-        let start = Instant::now();
-        eprintln!("[{}/{}] {name}", index + 1, stages.len());
-        stage().with_context(|| format!("stage {:?} failed", *name))?;
-        eprintln!(
-            "[{}/{}] {name}: {:.0} s",
-            index + 1,
-            stages.len(),
-            start.elapsed().as_secs_f32()
-        );
-    }
+fn run_quick() -> Result<()> {
+    stage("the demo's build", build::demo)?;
+    let mut cargo = build::workspace_command(&["--tests"]);
+    let artifacts = stage("building the tests", || run_build(&mut cargo, None))?;
+    // With CI=true, a test fails if an outside tool is missing.
+    stage("quick tests", || {
+        quick::run(&artifacts, &vec![("CI", "false".into())])
+    })?;
+    eprintln!("\n{}", tiers::FULL_ADDS);
     Ok(())
 }
 
-/// Builds `targets`, always for the whole workspace. A different package selection would rebuild dependencies with different
-/// features.
-fn build(targets: &str) -> Result<()> {
-    let mut cargo = run::cargo_command();
-    cargo.args(["build", "--locked", "--workspace", targets]);
-    run::run(with_clippy(&mut cargo))
+fn run_full(skips_file: &Path) -> Result<()> {
+    prerequisites::for_build()?;
+    prerequisites::for_editor()?;
+    stage("format", || run::cargo(&["fmt", "--all", "--check"]))?;
+    let compile = |targets: &[&str]| {
+        let mut cargo = build::workspace_command(targets);
+        run_build(
+            with_clippy(cargo.args(["--profile=full", "--keep-going"])),
+            None,
+        )
+    };
+    stage("tools, chart, scripts, dashboard and node", || {
+        let tools = || setup::ensure(run::is_ci()).and_then(|()| deploy_lint::run());
+        let dashboard = || web::run(&web::WebArgs::default());
+        let node = || compile(&["--test=gateway", "--test=rollouts"]).map(drop);
+        run::concurrently(tools, || run::concurrently(dashboard, node))
+    })?;
+    let artifacts = stage("programs and tests, with the linter", || {
+        compile(&["--bins", "--tests"])
+    })?;
+    let environment = full_environment(skips_file)?;
+    // A failure in the first tier does not hide those in the second.
+    let quick = stage("quick tests", || quick::run(&artifacts, &environment));
+    stage("other tests", || run_other_tests(environment)).and(quick)
 }
 
-/// Compiles our crates with `clippy-driver` and fails the build on warnings. A separate `cargo clippy` run would check all
-/// dependencies again, which takes minutes. The resulting binaries are less optimised than rustc's, so they are never shipped.
+fn stage<T>(name: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
+    let started = Instant::now();
+    eprintln!("==> {name}");
+    let result = work().with_context(|| format!("stage {name:?} failed"));
+    eprintln!("==> {name}: {} s", started.elapsed().as_secs());
+    result
+}
+
+/// Compiles our crates with `clippy-driver`, because a separate `cargo clippy` would check all
+/// dependencies again. The resulting binaries are less optimised than rustc's, so they are never shipped.
 fn with_clippy(cargo: &mut Command) -> &mut Command {
+    let own_compiler = concat!("rustc ", env!("CARGO_PKG_RUST_VERSION"), ".");
+    let compiler = run::try_capture("rustc", &["--version"]).unwrap_or_default();
+    // A newer compiler has new lints, which must not fail a user's run.
+    let arguments = if run::is_ci() || compiler.starts_with(own_compiler) {
+        "-Dwarnings__CLIPPY_HACKERY__"
+    } else {
+        "--cap-lints=warn__CLIPPY_HACKERY__"
+    };
+    // This is how `cargo clippy` passes its arguments to the driver.
     cargo
         .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
-        // This is how `cargo clippy -- -D warnings` passes its arguments to the driver.
-        .env("CLIPPY_ARGS", "-Dwarnings__CLIPPY_HACKERY__")
+        .env("CLIPPY_ARGS", arguments)
 }
 
-fn run_tests(skips_file: &Path) -> Result<()> {
-    let threads = 2 * std::thread::available_parallelism().map_or(2, usize::from);
-    let mut command = run::in_repository(nextest::ensure()?);
-    with_clippy(&mut command)
-        .args(["nextest", "run", "--locked", "--workspace"])
-        .args(["--test-threads", &threads.to_string()])
-        .env("XTASK_SKIPS", skips_file)
-        // The full test run simulates five times as many seeds as the default, which is sized so that `cargo test` of one crate
-        // ends within a minute.
-        .env("KRAKEND_SIM_TIMES", "5");
+fn full_environment(skips_file: &Path) -> Result<Environment> {
+    let mut environment = vec![
+        ("XTASK_SKIPS", skips_file.into()),
+        ("KRAKEND_SIM_TIMES", "5".into()),
+    ];
     if let Some(krakend) = krakend::ensure()? {
-        command.env("KRAKEND_BIN", krakend);
+        environment.push(("KRAKEND_BIN", krakend.into()));
     }
     if let Some(program) = ALERTMANAGER.ensure()? {
-        command.env("ALERTMANAGER_BIN", program);
+        environment.push(("ALERTMANAGER_BIN", program.into()));
     }
-    let program = PROMETHEUS.ensure()?;
-    if let Some(dir) = program.as_deref().and_then(Path::parent) {
-        command.env("PROMETHEUS_DIR", dir);
+    if let Some(dir) = PROMETHEUS.ensure()?.as_deref().and_then(Path::parent) {
+        environment.push(("PROMETHEUS_DIR", dir.into()));
     }
+    Ok(environment)
+}
+
+fn run_other_tests(environment: Environment) -> Result<()> {
+    let slots = 1 + 2 * std::thread::available_parallelism().map_or(2, usize::from);
+    let mut command = run::in_repository(nextest::ensure()?);
+    with_clippy(&mut command)
+        .args([
+            "nextest",
+            "run",
+            "--locked",
+            "--workspace",
+            "--cargo-profile=full",
+        ])
+        .args(["--test-threads", &slots.to_string()])
+        .args(["--filterset", &tiers::full_only_filterset()])
+        .envs(environment);
     run::run(&mut command)
 }
 

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Result, bail};
+use krakend_web_build::DashboardOptions;
 
 use crate::run;
 
@@ -21,6 +22,9 @@ pub struct WebArgs {
     /// Build even when nothing changed
     #[arg(long)]
     pub force: bool,
+    /// Neither optimise nor compress it, as for the demo
+    #[arg(long)]
+    pub quick: bool,
 }
 
 /// Builds the dashboard unless it is up to date.
@@ -30,7 +34,12 @@ pub struct WebArgs {
 pub fn run(args: &WebArgs) -> Result<()> {
     let root = run::repo_root();
     let dist = root.join("web/dist");
-    krakend_web_build::build(&root, &dist, args.force)?;
+    let options = DashboardOptions {
+        quick: args.quick,
+        force: args.force,
+        observer: None,
+    };
+    krakend_web_build::build(&root, &dist, options)?;
     report_sizes(&dist, args.json)
 }
 
@@ -49,19 +58,6 @@ pub fn build_for_release() -> Result<()> {
     Ok(())
 }
 
-/// Builds the dashboard in parallel with `other`, because the dashboard's build uses only one core for minutes.
-///
-/// # Errors
-/// Either of the two fails.
-pub fn build_alongside(other: impl FnOnce() -> Result<()>) -> Result<()> {
-    let dashboard = std::thread::spawn(|| run(&WebArgs::default()));
-    let other = other();
-    let built = dashboard.join();
-    built
-        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-        .and(other)
-}
-
 /// Prints the dashboard's file sizes, and fails if their total exceeds the limit.
 fn report_sizes(dist: &Path, json: bool) -> Result<()> {
     let manifest = krakend_web_build::read_manifest(dist)?;
@@ -72,11 +68,11 @@ fn report_sizes(dist: &Path, json: bool) -> Result<()> {
             eprintln!("{:>9} {:>9}  {}", file.bytes, file.gzip_bytes, file.path);
         }
         eprintln!(
-            "dashboard: {} bytes for the first view, compressed",
+            "dashboard: {} bytes for the first view",
             manifest.gzip_bytes
         );
     }
-    if manifest.gzip_bytes > LIMIT_GZIP_BYTES {
+    if !manifest.is_quick && manifest.gzip_bytes > LIMIT_GZIP_BYTES {
         bail!(
             "the dashboard needs {} bytes, more than the limit of {LIMIT_GZIP_BYTES}",
             manifest.gzip_bytes

@@ -14,7 +14,7 @@ use jepsen_like_tests::robustness::workload::WorkloadKind;
 use jepsen_like_tests::robustness::{
     FaultRunOptions, FaultRunOutcome, LargeFleetOutcome, LargeFleetSize, run, run_large_fleet,
 };
-use tokio::signal::unix::{SignalKind, signal};
+use krakend_scenario::wait::shutdown_signal;
 
 /// Automake's exit code for a skipped test, which is neither a failure nor a pass.
 const SKIPPED_EXIT_CODE: u8 = 77;
@@ -265,19 +265,4 @@ fn duration(text: &str) -> Result<Duration> {
         bail!("from 1 s to 24 h");
     }
     Ok(Duration::from_secs(seconds))
-}
-
-/// Completes on Ctrl-C or SIGTERM.
-async fn shutdown_signal() {
-    let mut terminate = signal(SignalKind::terminate()).ok();
-    let terminated = async {
-        match &mut terminate {
-            Some(terminate) => terminate.recv().await,
-            None => std::future::pending().await,
-        }
-    };
-    tokio::select! {
-        _ = tokio::signal::ctrl_c() => {}
-        _ = terminated => {}
-    }
 }

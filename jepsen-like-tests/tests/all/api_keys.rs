@@ -6,12 +6,11 @@ use std::net::Ipv4Addr;
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::backend::SampleBackend;
 use jepsen_like_tests::http::HttpRequest;
-use jepsen_like_tests::options::find_krakend;
 use jepsen_like_tests::wait::{PollResult, until};
 use jepsen_like_tests::{ports, tokens};
+use krakend_test_tools::find_krakend;
 use serde_json::{Value, json};
 
-use crate::common;
 use crate::group::{ManagerGroup, TIMEOUT};
 use crate::operator::{cli, cli_stdout};
 use crate::pool::NodePool;
@@ -262,7 +261,6 @@ async fn a_node_without_a_seat_gets_changes_too() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn krakend_ce_gets_revocations_from_its_front_door_and_never_api_keys() -> Result<()> {
     let Some(krakend) = find_krakend() else {
-        common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
         return Ok(());
     };
     let group = ManagerGroup::start(1).await?;
@@ -305,7 +303,6 @@ async fn krakend_ce_gets_revocations_from_its_front_door_and_never_api_keys() ->
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_node_does_not_serve_its_own_file_without_its_protections() -> Result<()> {
     let Some(krakend) = find_krakend() else {
-        common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
         return Ok(());
     };
     let group = ManagerGroup::start(1).await?;

@@ -8,10 +8,9 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use jepsen_like_tests::{
-    GatewayKind, ScenarioOptions, documents,
+    ScenarioOptions, documents,
     http::HttpRequest,
     managers::{ManagerProcess, write_private},
-    options::sibling_bin_dir,
     scenario_cluster::ScenarioCluster,
     steps::{form_group, join},
     wait::{PollResult, until},
@@ -23,13 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts three managers with a licence and one node, and publishes two versions to the node.
 async fn start_cluster(dir: &Path) -> Result<ScenarioCluster> {
-    let options = ScenarioOptions {
-        gateway: GatewayKind::Embedded,
-        nodes: 1,
-        dir: dir.join("run"),
-        bin_dir: sibling_bin_dir()?,
-        krakend_bin: None,
-    };
+    let options = ScenarioOptions::embedded(1, dir.join("run"))?;
     let mut cluster = ScenarioCluster::prepare(options, None).await?;
     form_group::run(&mut cluster).await?;
     cluster.install_license(7).await?;

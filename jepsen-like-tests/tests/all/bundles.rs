@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::managers::write_private;
-use jepsen_like_tests::options::{find_krakend, sibling_bin_dir};
+use jepsen_like_tests::options::sibling_bin_dir;
 use jepsen_like_tests::wait::{PollResult, until};
+use krakend_test_tools::find_krakend;
 use serde_json::{Value, json};
 
-use crate::common;
 use crate::group::TIMEOUT;
 use crate::operator::command;
 use crate::test_fleet::{NODES, TestFleet};
@@ -27,7 +27,6 @@ fn write(dir: &Path, name: &str, text: &str) -> Result<()> {
 /// variable and secrets directory.
 async fn start_mixed_fleet(home: &Path) -> Result<Option<(TestFleet, PathBuf)>> {
     let Some(krakend) = find_krakend() else {
-        common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
         return Ok(None);
     };
     let fleet = TestFleet::start_with_each_settings(1, |index| {

@@ -5,10 +5,9 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::http::{HttpRequest, HttpResponse};
-use jepsen_like_tests::options::find_krakend;
+use krakend_test_tools::find_krakend;
 use serde_json::{Value, json};
 
-use crate::common;
 use crate::group::{ManagerGroup, TIMEOUT};
 use crate::operator::cli;
 use crate::pool::NodePool;
@@ -31,7 +30,6 @@ fn document(pattern: &str) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_nodes_krakend_checks_the_document_through_any_manager() -> Result<()> {
     let Some(krakend) = find_krakend() else {
-        common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
         return Ok(());
     };
     let group = ManagerGroup::start(3).await?;

@@ -15,17 +15,10 @@ use crate::group::{ManagerGroup, TIMEOUT, header};
 
 /// Finds one of the Python tools that `cargo xtask setup` installs into a virtual environment in the user's cache.
 fn find_tool(name: &str) -> Option<PathBuf> {
-    let configured = std::env::var_os("KRAKEND_CM_CONTRACT_TOOLS").map(PathBuf::from);
-    let cache = std::env::var_os("XDG_CACHE_HOME")
-        .map(PathBuf::from)
-        .or_else(|| Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache")));
-    let dir = configured.or_else(|| Some(cache?.join("krakend-cluster-manager/contract-venv")))?;
+    let dir = common::find_tool("KRAKEND_CM_CONTRACT_TOOLS", "contract-venv")?;
     let tool = dir.join("bin").join(name);
     if !tool.is_file() {
-        common::skip(&format!(
-            "{} is not there: run `cargo xtask setup`",
-            tool.display()
-        ));
+        common::skip(&format!("no {name}: run `cargo xtask setup`"));
         return None;
     }
     Some(tool)

@@ -12,6 +12,7 @@ use serde_json::Value;
 use std::net::Ipv4Addr;
 use std::path::Path;
 
+use crate::common::wait_for_status;
 use crate::group::{ManagerGroup, TIMEOUT};
 use crate::operator::cli_stdout;
 use crate::page;
@@ -58,19 +59,6 @@ async fn confirm_dialog(page: &DashboardPage<'_>, typed: Option<&str>, toast: &s
     page.wait_for_text("toast", toast).await
 }
 
-async fn wait_for_health(pool: &NodePool, index: usize, expected: u16) -> Result<()> {
-    until(&format!("its health is {expected}"), TIMEOUT, || async {
-        let response = HttpRequest::get("/__health")
-            .send(pool.public(index), TIMEOUT)
-            .await?;
-        Ok(match response.status.as_u16() {
-            found if found == expected => PollResult::Ready(()),
-            found => PollResult::Pending(found.to_string()),
-        })
-    })
-    .await
-}
-
 async fn drain_and_restart(page: &DashboardPage<'_>, pool: &NodePool) -> Result<()> {
     let id = pool.id(0);
     let path = format!("/v1/nodes/{id}");
@@ -78,12 +66,12 @@ async fn drain_and_restart(page: &DashboardPage<'_>, pool: &NodePool) -> Result<
     page.click("node-drain").await?;
     confirm_dialog(page, None, "node-1 is draining").await?;
     wait_for_api(page, &path, |node| node["draining_since"].is_string()).await?;
-    wait_for_health(pool, 0, 503).await?;
+    wait_for_status(pool.public(0), "/__health", 503).await?;
     page.wait_for_text("node-drain", "Undrain").await?;
     page.click("node-drain").await?;
     page.wait_for_text("toast", "takes traffic again").await?;
     wait_for_api(page, &path, |node| node["draining_since"].is_null()).await?;
-    wait_for_health(pool, 0, 200).await?;
+    wait_for_status(pool.public(0), "/__health", 200).await?;
     page.click("node-restart").await?;
     confirm_dialog(page, None, "is restarting its gateway").await?;
     wait_for_api(page, "/v1/events?history=true&limit=100", |body| {
@@ -91,7 +79,7 @@ async fn drain_and_restart(page: &DashboardPage<'_>, pool: &NodePool) -> Result<
             .is_some_and(|it| it["subject_id"] == id)
     })
     .await?;
-    wait_for_health(pool, 0, 200).await
+    wait_for_status(pool.public(0), "/__health", 200).await
 }
 
 /// A node joins with a token created in the dashboard. The token is then listed as used up, and revoked.

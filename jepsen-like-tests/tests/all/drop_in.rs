@@ -7,15 +7,15 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::backend::SampleBackend;
 use jepsen_like_tests::http::HttpRequest;
-use jepsen_like_tests::options::{find_krakend, sibling_bin_dir};
+use jepsen_like_tests::options::sibling_bin_dir;
 use jepsen_like_tests::ports::{loopback, reserve_many};
 use jepsen_like_tests::process::ChildProcess;
 use jepsen_like_tests::wait::{PollResult, until};
+use krakend_test_tools::find_krakend;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 
-use crate::common;
 use crate::group::TIMEOUT;
 
 type EnvVars<'e> = &'e [(&'e str, &'e str)];
@@ -116,9 +116,6 @@ impl ProjectDir {
 /// The flags that choose each gateway.
 fn gateway_flags() -> Vec<String> {
     let real = find_krakend().map(|it| format!("--gateway krakend --krakend-bin {}", it.display()));
-    if real.is_none() {
-        common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
-    }
     ["--gateway embedded".to_owned()]
         .into_iter()
         .chain(real)
@@ -215,7 +212,6 @@ fn check_uses_the_gateway_that_will_serve_the_file() -> Result<()> {
     let output = project.krakend("check -c real.json", &[], 1)?;
     ensure!(output.contains("add `--gateway krakend`"), "{output}");
     let Some(real) = find_krakend() else {
-        common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
         return Ok(());
     };
     std::fs::create_dir(project.path("real"))?;

@@ -103,7 +103,7 @@ async fn a_host_that_is_a_secret_is_reported_by_its_reference() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_limit_tells_the_clients_of_a_balancer_apart_with_either_gateway() -> Result<()> {
-    let krakend = jepsen_like_tests::options::find_krakend();
+    let krakend = krakend_test_tools::find_krakend();
     let settings = |node| {
         let gateway = match krakend.as_ref().filter(|_| node == 0) {
             Some(binary) => format!("gateway: krakend\nkrakend_bin: {}", binary.display()),

@@ -3,20 +3,19 @@
 use anyhow::{Result, ensure};
 use jepsen_like_tests::backend::SampleBackend;
 use jepsen_like_tests::http::HttpRequest;
-use jepsen_like_tests::options::{find_krakend, sibling_bin_dir};
+use jepsen_like_tests::options::sibling_bin_dir;
 use jepsen_like_tests::ports::{loopback, reserve_many};
 use jepsen_like_tests::process::ChildProcess;
 use jepsen_like_tests::wait::{PollResult, until};
+use krakend_test_tools::find_krakend;
 use serde_json::json;
 use tokio::process::Command;
 
-use crate::common;
 use crate::group::TIMEOUT;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn answers_of_both_gateways_are_compared_by_endpoint_while_krakend_serves() -> Result<()> {
     let Some(krakend) = find_krakend() else {
-        common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
         return Ok(());
     };
     let ports = reserve_many(4)?;

@@ -7,6 +7,7 @@ use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::ports::{self, loopback};
 use jepsen_like_tests::process::ChildProcess;
 use jepsen_like_tests::wait::{PollResult, until};
+use krakend_test_tools::{find_on_path, find_tool};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -25,34 +26,7 @@ const WORKERS: usize = 4;
 
 /// Finds HAProxy on the `PATH`, or where `cargo xtask setup` unpacks Debian's package.
 fn find_haproxy() -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let on_path = std::env::split_paths(&path).map(|dir| dir.join("haproxy"));
-    let home = std::env::var_os("HOME")
-        .map(PathBuf::from)
-        .unwrap_or_default();
-    let cache = std::env::var_os("XDG_CACHE_HOME").map_or(home.join(".cache"), PathBuf::from);
-    let unpacked = cache.join("krakend-cluster-manager/haproxy/usr/sbin/haproxy");
-    on_path.chain([unpacked]).find(|path| path.is_file())
-}
-
-/// Reports a skipped test on standard error and in the file that `cargo xtask test` summarises. Fails the test if `CI=true`.
-fn skip(reason: &str) {
-    use std::io::Write;
-    assert!(
-        std::env::var("CI").as_deref() != Ok("true"),
-        "{reason}; with CI=true that is a failure"
-    );
-    eprintln!("skipped: {reason}");
-    let Some(file) = std::env::var_os("XTASK_SKIPS") else {
-        return;
-    };
-    let file = std::fs::OpenOptions::new()
-        .create(true)
-        .append(true)
-        .open(file);
-    if let Ok(mut file) = file {
-        let _ = writeln!(file, "{reason}");
-    }
+    find_on_path("haproxy").or_else(|| find_tool("HAPROXY_BIN", "haproxy/usr/sbin/haproxy"))
 }
 
 struct HaproxyProcess {
@@ -251,7 +225,6 @@ fn assert_even_shares(shares: &BTreeMap<String, u64>, count: usize) -> Result<()
 #[tokio::test(flavor = "multi_thread")]
 async fn behind_haproxy_no_request_fails_and_every_node_gets_its_share() -> Result<()> {
     let Some(binary) = find_haproxy() else {
-        skip("no haproxy on the PATH or unpacked: run `cargo xtask setup`");
         return Ok(());
     };
     let dns: Vec<_> = ports::reserve_many(3)?.into_iter().map(loopback).collect();

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::{
-    GatewayKind, ScenarioOptions,
+    ScenarioOptions,
     http::HttpRequest,
-    options::sibling_bin_dir,
     scenario_cluster::ScenarioCluster,
     steps::{form_group, join, publish_first},
     wait::{PollResult, until},
@@ -71,13 +70,7 @@ async fn status(cluster: &ScenarioCluster) -> Result<Value> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_are_exchanged_under_traffic_and_a_node_that_was_away_comes_back() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let options = ScenarioOptions {
-        gateway: GatewayKind::Embedded,
-        nodes: 3,
-        dir: dir.path().join("run"),
-        bin_dir: sibling_bin_dir()?,
-        krakend_bin: None,
-    };
+    let options = ScenarioOptions::embedded(3, dir.path().join("run"))?;
     let mut cluster = ScenarioCluster::prepare(options, None).await?;
     form_group::run(&mut cluster).await?;
     join::run(&mut cluster).await?;

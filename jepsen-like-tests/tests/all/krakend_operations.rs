@@ -3,18 +3,19 @@
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::backend::SampleBackend;
 use jepsen_like_tests::http::HttpRequest;
-use jepsen_like_tests::options::find_krakend;
 use jepsen_like_tests::ports;
 use jepsen_like_tests::wait::{PollResult, until};
+use krakend_test_tools::find_krakend;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::common::wait_for_status;
+use crate::group;
 use crate::group::{ManagerGroup, TIMEOUT};
 use crate::operator::{cli, cli_stdout};
 use crate::pool::NodePool;
-use crate::{common, group};
 
 /// Returns the configuration file of the KrakenD process that the first node started last.
 fn gateway_file(pool: &NodePool) -> Result<PathBuf> {
@@ -35,36 +36,6 @@ fn gateway_file(pool: &NodePool) -> Result<PathBuf> {
     }
     let newest = found.into_iter().max();
     newest.map(|(_, path)| path).context("no gateway-N.json")
-}
-
-async fn wait_until_serving(pool: &NodePool) -> Result<()> {
-    until("KrakenD serves", TIMEOUT, || async {
-        let response = HttpRequest::get("/users/7")
-            .send(pool.public(0), TIMEOUT)
-            .await?;
-        Ok(match response.status.as_u16() {
-            200 => PollResult::Ready(()),
-            other => PollResult::Pending(format!("{other}: {}", response.excerpt())),
-        })
-    })
-    .await
-}
-
-async fn wait_for_health(pool: &NodePool, expected: u16) -> Result<()> {
-    until(
-        &format!("the health path answers {expected}"),
-        TIMEOUT,
-        || async {
-            let response = HttpRequest::get("/__health")
-                .send(pool.public(0), TIMEOUT)
-                .await?;
-            Ok(match response.status.as_u16() {
-                found if found == expected => PollResult::Ready(()),
-                found => PollResult::Pending(found.to_string()),
-            })
-        },
-    )
-    .await
 }
 
 async fn wait_for_event(group: &ManagerGroup, kind: &str) -> Result<()> {
@@ -103,7 +74,6 @@ fn start_traffic(pool: &NodePool, stop: Arc<AtomicBool>) -> tokio::task::JoinHan
 #[tokio::test(flavor = "multi_thread")]
 async fn a_real_krakend_is_drained_restarted_read_and_its_edited_file_adopted() -> Result<()> {
     let Some(krakend) = find_krakend() else {
-        common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
         return Ok(());
     };
     let group = ManagerGroup::start(3).await?;
@@ -119,7 +89,7 @@ async fn a_real_krakend_is_drained_restarted_read_and_its_edited_file_adopted() 
         "extra_config": {"router": {"return_error_msg": true}},
     });
     pool.publish_document(&group, &document).await?;
-    wait_until_serving(&pool).await?;
+    wait_for_status(pool.public(0), "/users/7", 200).await?;
     let node = group
         .request(0, HttpRequest::get("/v1/nodes"))
         .await?
@@ -129,11 +99,11 @@ async fn a_real_krakend_is_drained_restarted_read_and_its_edited_file_adopted() 
 
     // A drained node fails the load balancers' health check, but still serves requests.
     cli_stdout(&group, &["nodes", "drain", "node-1"])?;
-    wait_for_health(&pool, 503).await?;
-    wait_until_serving(&pool).await?;
+    wait_for_status(pool.public(0), "/__health", 503).await?;
+    wait_for_status(pool.public(0), "/users/7", 200).await?;
     ensure!(cli_stdout(&group, &["nodes"])?.contains("active, draining"));
     cli_stdout(&group, &["nodes", "undrain", "node-1"])?;
-    wait_for_health(&pool, 200).await?;
+    wait_for_status(pool.public(0), "/__health", 200).await?;
 
     // A restart under traffic starts a new process from a new file and loses no request.
     let before = gateway_file(&pool)?;
@@ -218,5 +188,5 @@ async fn a_real_krakend_is_drained_restarted_read_and_its_edited_file_adopted() 
         "{adopted}"
     );
     wait_for_event(&group, "drift_gone").await?;
-    wait_until_serving(&pool).await
+    wait_for_status(pool.public(0), "/users/7", 200).await
 }

@@ -6,8 +6,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::http::HttpRequest;
-use jepsen_like_tests::options::find_krakend;
 use jepsen_like_tests::wait::{PollResult, until};
+use krakend_test_tools::find_krakend;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
@@ -31,7 +31,6 @@ struct KrakendInstallations {
 impl KrakendInstallations {
     fn new() -> Result<Option<Self>> {
         let Some(reference) = find_krakend() else {
-            common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
             return Ok(None);
         };
         let mut version = Command::new(&reference);

@@ -5,10 +5,9 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use jepsen_like_tests::{
-    GatewayKind, ScenarioOptions, documents,
+    ScenarioOptions, documents,
     http::{HttpRequest, HttpResponse},
     managers::write_private,
-    options::sibling_bin_dir,
     scenario_cluster::ScenarioCluster,
     steps::{form_group, join},
 };
@@ -19,13 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const LARGE_BYTES: usize = 5 << 20;
 
 async fn start_cluster(dir: &std::path::Path) -> Result<ScenarioCluster> {
-    let options = ScenarioOptions {
-        gateway: GatewayKind::Embedded,
-        nodes: 1,
-        dir: dir.join("run"),
-        bin_dir: sibling_bin_dir()?,
-        krakend_bin: None,
-    };
+    let options = ScenarioOptions::embedded(1, dir.join("run"))?;
     let mut cluster = ScenarioCluster::prepare(options, None).await?;
     form_group::run(&mut cluster).await?;
     let token = cluster.api.create_join_token().await?;

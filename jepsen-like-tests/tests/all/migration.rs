@@ -7,29 +7,16 @@ use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::backend::SampleBackend;
 use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::managers::write_private;
-use jepsen_like_tests::options::{find_krakend, sibling_bin_dir};
+use jepsen_like_tests::options::sibling_bin_dir;
 use jepsen_like_tests::ports::{loopback, reserve_many};
 use jepsen_like_tests::process::ChildProcess;
 use jepsen_like_tests::wait::{PollResult, until};
+use krakend_test_tools::find_krakend;
 use serde_json::{Value, json};
 
-use crate::common;
+use crate::common::wait_for_status;
 use crate::group::{ManagerGroup, TIMEOUT};
 use crate::operator::cli_stdout;
-
-/// Polls `path` on this port until it responds with 200.
-async fn wait_until_serving(port: u16, path: &str) -> Result<()> {
-    until(&format!("port {port} serves {path}"), TIMEOUT, || async {
-        Ok(
-            match HttpRequest::get(path).send(loopback(port), TIMEOUT).await {
-                Ok(response) if response.status == 200 => PollResult::Ready(()),
-                Ok(response) => PollResult::Pending(response.excerpt()),
-                Err(error) => PollResult::Pending(format!("{error:#}")),
-            },
-        )
-    })
-    .await
-}
 
 fn start_krakend(binary: &Path, file: &Path, log: &Path) -> Result<ChildProcess> {
     let file = file.to_str().context("a path in UTF-8")?;
@@ -39,7 +26,6 @@ fn start_krakend(binary: &Path, file: &Path, log: &Path) -> Result<ChildProcess>
 #[tokio::test(flavor = "multi_thread")]
 async fn a_live_machine_moves_from_krakend_to_a_node_and_back() -> Result<()> {
     let Some(binary) = find_krakend() else {
-        common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
         return Ok(());
     };
     let group = ManagerGroup::start(1).await?;
@@ -53,7 +39,7 @@ async fn a_live_machine_moves_from_krakend_to_a_node_and_back() -> Result<()> {
     let (file, log) = (dir.path().join("krakend.json"), dir.path().join("log"));
     std::fs::write(&file, document.to_string())?;
     let mut before = start_krakend(&binary, &file, &log)?;
-    wait_until_serving(ports[0], "/users/7").await?;
+    wait_for_status(loopback(ports[0]), "/users/7", 200).await?;
 
     let token = cli_stdout(&group, &["token", "create-join"])?;
     let token_file = dir.path().join("join-token");
@@ -81,7 +67,7 @@ async fn a_live_machine_moves_from_krakend_to_a_node_and_back() -> Result<()> {
     before.terminate()?;
     before.wait(TIMEOUT).await?;
     let mut running = ChildProcess::start("node", &node, &settings_flags, &log)?;
-    wait_until_serving(ports[0], "/users/7").await?;
+    wait_for_status(loopback(ports[0]), "/users/7", 200).await?;
     until("the node has joined", TIMEOUT, || async {
         let nodes = cli_stdout(&group, &["nodes"])?;
         Ok(if nodes.contains("gateway-1") {
@@ -103,7 +89,7 @@ async fn a_live_machine_moves_from_krakend_to_a_node_and_back() -> Result<()> {
     std::fs::write(&next, document.to_string())?;
     let next = next.to_str().context("UTF-8")?;
     cli_stdout(&group, &["config", "publish", next, "--wait"])?;
-    wait_until_serving(ports[0], "/people/7").await?;
+    wait_for_status(loopback(ports[0]), "/people/7", 200).await?;
 
     let exported = file.to_str().context("UTF-8")?;
     std::fs::remove_file(&file)?;
@@ -117,7 +103,7 @@ async fn a_live_machine_moves_from_krakend_to_a_node_and_back() -> Result<()> {
     let restored: Value = serde_json::from_slice(&std::fs::read(&file)?)?;
     ensure!(restored == document, "{restored}");
     let mut after = start_krakend(&binary, &file, &log)?;
-    wait_until_serving(ports[0], "/people/7").await?;
+    wait_for_status(loopback(ports[0]), "/people/7", 200).await?;
     after.terminate()?;
     after.wait(TIMEOUT).await?;
     Ok(())

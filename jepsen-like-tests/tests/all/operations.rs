@@ -8,6 +8,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use crate::common::wait_for_status;
 use crate::group;
 use crate::group::{ManagerGroup, TIMEOUT};
 use crate::operator::{cli, cli_stdout};
@@ -32,20 +33,6 @@ async fn get_node(group: &ManagerGroup, index: usize, id: &str) -> Result<Value>
 async fn health(address: std::net::SocketAddr) -> Result<u16> {
     let response = HttpRequest::get("/__health").send(address, TIMEOUT).await?;
     Ok(response.status.as_u16())
-}
-
-async fn wait_for_health(address: std::net::SocketAddr, expected: u16) -> Result<()> {
-    until(
-        &format!("the health path answers {expected}"),
-        TIMEOUT,
-        || async {
-            Ok(match health(address).await? {
-                found if found == expected => PollResult::Ready(()),
-                found => PollResult::Pending(found.to_string()),
-            })
-        },
-    )
-    .await
 }
 
 async fn wait_for_event(group: &ManagerGroup, index: usize, kind: &str) -> Result<Value> {
@@ -89,10 +76,10 @@ async fn a_node_is_drained_and_restarted_through_any_manager_and_stays_drained_o
     pool.publish(&group).await?;
     let (leader, follower) = (group.leader().await?, group.follower().await?);
     let (id, public) = (pool.id(0).to_owned(), pool.public(0));
-    wait_for_health(public, 200).await?;
+    wait_for_status(public, "/__health", 200).await?;
 
     cli_stdout(&group, &["nodes", "drain", "node-1"])?;
-    wait_for_health(public, 503).await?;
+    wait_for_status(public, "/__health", 503).await?;
     pool.assert_route_served(0).await?;
     let node = get_node(&group, follower, &id).await?;
     ensure!(
@@ -117,12 +104,12 @@ async fn a_node_is_drained_and_restarted_through_any_manager_and_stays_drained_o
         "drained before any manager is asked"
     );
     pool.wait_until_joined(TIMEOUT).await?;
-    wait_for_health(public, 503).await?;
+    wait_for_status(public, "/__health", 503).await?;
     group.restart(leader)?;
     let leader = group.wait_until_converged().await?;
     ensure!(get_node(&group, leader, &id).await?["draining_since"].is_string());
     cli_stdout(&group, &["nodes", "undrain", &id[..8]])?;
-    wait_for_health(public, 200).await?;
+    wait_for_status(public, "/__health", 200).await?;
     let node = get_node(&group, leader, &id).await?;
     ensure!(node["draining_since"].is_null(), "{node}");
 

@@ -53,11 +53,7 @@ fn run_ok(command: &mut Command) -> Result<String> {
 /// Returns the path of a cached tarball of a fresh Debian. debootstrap builds it once, from the mirror that apt uses on this
 /// machine.
 fn fresh_debian() -> Result<PathBuf> {
-    let cache = match std::env::var_os("XDG_CACHE_HOME").filter(|it| !it.is_empty()) {
-        Some(dir) => PathBuf::from(dir),
-        None => std::env::home_dir().context("no HOME")?.join(".cache"),
-    };
-    let cache = cache.join(MANAGER);
+    let cache = common::cache_dir();
     let release = std::fs::read_to_string("/etc/os-release")?;
     let suite = release
         .lines()

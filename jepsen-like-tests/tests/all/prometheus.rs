@@ -32,8 +32,8 @@ pub fn find_prometheus_dir() -> Option<PathBuf> {
     let configured = std::env::var_os("PROMETHEUS_DIR").map(PathBuf::from);
     let path = std::env::var_os("PATH").unwrap_or_default();
     let on_path = std::env::split_paths(&path).collect::<Vec<_>>();
-    let cached = common::cache_dir().map(|dir| dir.join("prometheus/usr/bin"));
-    let all = configured.into_iter().chain(on_path).chain(cached);
+    let cached = common::cache_dir().join("prometheus/usr/bin");
+    let all = configured.into_iter().chain(on_path).chain([cached]);
     all.into_iter()
         .find(|dir| dir.join("prometheus").is_file() && dir.join("promtool").is_file())
 }

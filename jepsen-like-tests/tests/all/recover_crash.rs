@@ -13,22 +13,10 @@ use rand::{Rng, RngCore, SeedableRng, rngs::StdRng};
 use serde_json::Value;
 use tokio::process::Command;
 
+use crate::pool::data_dir::copy_dir;
+
 const TIMEOUT: Duration = Duration::from_secs(60);
 const ROUNDS: usize = 24;
-
-fn copy_dir(from: &Path, to: &Path) -> Result<()> {
-    std::fs::create_dir_all(to)?;
-    for entry in std::fs::read_dir(from)? {
-        let entry = entry?;
-        let target = to.join(entry.file_name());
-        if entry.file_type()?.is_dir() {
-            copy_dir(&entry.path(), &target)?;
-        } else {
-            std::fs::copy(entry.path(), target)?;
-        }
-    }
-    Ok(())
-}
 
 /// Starts a single manager, lets it write to its data directory, and kills it.
 async fn killed_manager(dir: &Path) -> Result<ManagerProcess> {

@@ -8,15 +8,16 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use jepsen_like_tests::backend::SampleBackend;
 use jepsen_like_tests::http::HttpRequest;
-use jepsen_like_tests::options::{find_krakend, sibling_bin_dir};
+use jepsen_like_tests::options::sibling_bin_dir;
 use jepsen_like_tests::ports::{loopback, reserve_many};
 use jepsen_like_tests::process::ChildProcess;
 use jepsen_like_tests::wait::{PollResult, until};
+use krakend_test_tools::find_krakend;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
 
-use crate::common;
+use crate::common::wait_for_status;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,20 +32,6 @@ fn document(port: u16, backend: u16, endpoints: &[&str]) -> String {
     let document =
         json!({"version": 3, "port": port, "listen_ip": "127.0.0.1", "endpoints": endpoints});
     document.to_string()
-}
-
-async fn wait_until_serving(port: u16, path: &str) -> Result<()> {
-    until(&format!("{path} on port {port}"), TIMEOUT, || async {
-        let response = HttpRequest::get(path)
-            .send(loopback(port), REQUEST_TIMEOUT)
-            .await?;
-        Ok(if response.status.is_success() {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(format!("{} {}", response.status, response.excerpt()))
-        })
-    })
-    .await
 }
 
 /// Sends requests back to back until `stop` is set, and returns the number of responses.
@@ -103,7 +90,7 @@ async fn reload(mode: LaunchMode, gateway: &str, krakend: Option<&Path>) -> Resu
     let log = dir.path().join("log");
     let binary = sibling_bin_dir()?.join("krakend-node");
     let mut node = ChildProcess::start("alone", &binary, &arguments, &log)?;
-    wait_until_serving(ports[0], "/old").await?;
+    wait_for_status(loopback(ports[0]), "/old", 200).await?;
     let send_sighup = |node: &ChildProcess| kill(Pid::from_raw(node.pid()), Signal::SIGHUP);
 
     let stop = Arc::new(AtomicBool::new(false));
@@ -112,7 +99,7 @@ async fn reload(mode: LaunchMode, gateway: &str, krakend: Option<&Path>) -> Resu
         .collect();
     std::fs::write(&file, document(ports[0], ports[2], &["/old", "/new"]))?;
     send_sighup(&node)?;
-    wait_until_serving(ports[0], "/new").await?;
+    wait_for_status(loopback(ports[0]), "/new", 200).await?;
     std::fs::write(&file, "{\"version\": 3, ")?;
     send_sighup(&node)?;
     let error_line = until("the broken file is named", TIMEOUT, || async {
@@ -125,7 +112,7 @@ async fn reload(mode: LaunchMode, gateway: &str, krakend: Option<&Path>) -> Resu
     })
     .await?;
     ensure!(error_line.contains(&config), "{error_line}");
-    wait_until_serving(ports[0], "/new").await?;
+    wait_for_status(loopback(ports[0]), "/new", 200).await?;
     stop.store(true, Ordering::Relaxed);
     for client in clients {
         ensure!(client.await?? > 0, "a client was never answered");
@@ -134,7 +121,7 @@ async fn reload(mode: LaunchMode, gateway: &str, krakend: Option<&Path>) -> Resu
     // When the port changes, the new port is served before the old one closes.
     std::fs::write(&file, document(ports[1], ports[2], &["/old"]))?;
     send_sighup(&node)?;
-    wait_until_serving(ports[1], "/old").await?;
+    wait_for_status(loopback(ports[1]), "/old", 200).await?;
     until("the old port is free", TIMEOUT, || async {
         Ok(match std::net::TcpListener::bind(loopback(ports[0])) {
             Ok(_) => PollResult::Ready(()),
@@ -153,7 +140,6 @@ async fn a_changed_file_is_taken_with_sighup_and_no_request_is_lost() -> Result<
     reload(LaunchMode::Run, "embedded", None).await?;
     reload(LaunchMode::Node, "embedded", None).await?;
     let Some(krakend) = find_krakend() else {
-        common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
         return Ok(());
     };
     reload(LaunchMode::Run, "krakend", Some(&krakend)).await?;

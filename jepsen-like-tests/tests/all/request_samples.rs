@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::http::HttpRequest;
-use jepsen_like_tests::options::find_krakend;
 use jepsen_like_tests::wait::{PollResult, until};
+use krakend_test_tools::find_krakend;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::common;
 use crate::group::{TIMEOUT, assert_problem};
 use crate::test_fleet::TestFleet;
 
@@ -369,7 +368,6 @@ async fn each_cause_is_found_through_a_follower_also_after_its_node_has_stopped(
 #[tokio::test(flavor = "multi_thread")]
 async fn each_cause_is_found_in_the_log_of_a_real_krakend() -> Result<()> {
     let Some(krakend) = find_krakend() else {
-        common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
         return Ok(());
     };
     run_all_checks(

@@ -1,11 +1,10 @@
 //! Staged rollouts as operators and pipelines use them.
 
 use anyhow::{Context, Result, ensure};
-use jepsen_like_tests::options::find_krakend;
 use jepsen_like_tests::wait::{PollResult, until};
+use krakend_test_tools::find_krakend;
 use serde_json::json;
 
-use crate::common;
 use crate::group::TIMEOUT;
 use crate::test_fleet::clients::{ClientBehaviour, LoadClients};
 use crate::test_fleet::{NODES, TestFleet};
@@ -122,7 +121,6 @@ async fn a_freeze_stops_a_pipeline_and_an_emergency_skips_all_but_the_preparatio
 #[tokio::test(flavor = "multi_thread")]
 async fn ten_rollouts_a_restart_and_changes_of_the_gateway_lose_no_request() -> Result<()> {
     let Some(krakend) = find_krakend() else {
-        common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
         return Ok(());
     };
     let requests: u64 = std::env::var("ROLLOUT_REQUESTS").map_or(Ok(50_000), |it| it.parse())?;

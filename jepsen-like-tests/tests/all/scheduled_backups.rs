@@ -4,9 +4,8 @@ use std::{path::Path, time::Duration};
 
 use anyhow::{Context, Result};
 use jepsen_like_tests::{
-    GatewayKind, ScenarioOptions,
+    ScenarioOptions,
     http::HttpRequest,
-    options::sibling_bin_dir,
     scenario_cluster::ScenarioCluster,
     steps::form_group,
     wait::{PollResult, until},
@@ -18,13 +17,7 @@ const RETAINED_BACKUPS: usize = 3;
 
 /// Starts three managers that share a backup directory, so that an election on a busy machine does not matter.
 async fn start_cluster(dir: &Path, backups: &Path) -> Result<ScenarioCluster> {
-    let options = ScenarioOptions {
-        gateway: GatewayKind::Embedded,
-        nodes: 1,
-        dir: dir.join("run"),
-        bin_dir: sibling_bin_dir()?,
-        krakend_bin: None,
-    };
+    let options = ScenarioOptions::embedded(1, dir.join("run"))?;
     let mut cluster = ScenarioCluster::prepare(options, None).await?;
     std::fs::create_dir(backups)?;
     for manager in &cluster.managers {

@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::{
-    GatewayKind, ScenarioOptions,
+    ScenarioOptions,
     http::{HttpRequest, HttpResponse},
     managers::{ManagerProcess, PORTS_PER_MANAGER, write_private, write_secret},
     options::sibling_bin_dir,
@@ -22,13 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Starts one serving node and three managers, each with its own secret file as on separate machines.
 async fn start_cluster(dir: &Path, extra_settings: &str) -> Result<ScenarioCluster> {
-    let options = ScenarioOptions {
-        gateway: GatewayKind::Embedded,
-        nodes: 1,
-        dir: dir.join("run"),
-        bin_dir: sibling_bin_dir()?,
-        krakend_bin: None,
-    };
+    let options = ScenarioOptions::embedded(1, dir.join("run"))?;
     let mut cluster = ScenarioCluster::prepare(options, None).await?;
     let shared = cluster.options.dir.join("group-secret");
     for manager in &cluster.managers {

@@ -7,13 +7,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::backend::SampleBackend;
 use jepsen_like_tests::http::HttpRequest;
-use jepsen_like_tests::options::{find_krakend, sibling_bin_dir};
+use jepsen_like_tests::options::sibling_bin_dir;
 use jepsen_like_tests::ports::{loopback, reserve_many};
 use jepsen_like_tests::process::ChildProcess;
 use jepsen_like_tests::wait::{PollResult, until};
+use krakend_test_tools::find_krakend;
 use serde_json::json;
-
-use crate::common;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -132,7 +131,6 @@ async fn wait_until_serving(fixture: &StandaloneFixture) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_krakend_alone_serves_comes_back_after_a_crash_and_is_gone_after_sigterm() -> Result<()> {
     let Some(krakend) = find_krakend() else {
-        common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
         return Ok(());
     };
     let fixture = create_fixture()?;
@@ -205,7 +203,6 @@ async fn a_krakend_alone_serves_comes_back_after_a_crash_and_is_gone_after_sigte
 #[test]
 fn an_invalid_file_gives_krakends_own_message_and_exit_code() -> Result<()> {
     let Some(krakend) = find_krakend() else {
-        common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
         return Ok(());
     };
     let fixture = create_fixture()?;

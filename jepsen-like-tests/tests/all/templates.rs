@@ -6,11 +6,10 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::http::HttpRequest;
-use jepsen_like_tests::options::find_krakend;
 use jepsen_like_tests::wait::{PollResult, until};
+use krakend_test_tools::find_krakend;
 use serde_json::json;
 
-use crate::common;
 use crate::group::TIMEOUT;
 use crate::test_fleet::{NODES, TestFleet};
 use config_repository::ConfigRepository;
@@ -50,7 +49,6 @@ async fn wait_until_serving(fleet: &TestFleet, expected: [&str; NODES]) -> Resul
 /// Starts a fleet whose first node runs KrakenD and whose other nodes run the embedded gateway.
 async fn start_mixed_fleet() -> Result<Option<TestFleet>> {
     let Some(krakend) = find_krakend() else {
-        common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
         return Ok(None);
     };
     let settings = |node| match node {

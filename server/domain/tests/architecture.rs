@@ -44,6 +44,7 @@ const LAYERS: [&[&str]; 5] = [
         "server/support/settings",
         "server/support/system",
         "server/tools/test-ports",
+        "server/tools/test-tools",
         "web/build",
     ],
     &[
@@ -55,7 +56,7 @@ const LAYERS: [&[&str]; 5] = [
         "server/tools/limiter-bench",
     ],
     &["server/raft", "server/gateway", "server/config/bundle"],
-    &["server/node", "server/cli"],
+    &["server/node", "server/cli", "jepsen-like-tests/scenario"],
     &[
         "server/manager",
         "server/raft/tests",
@@ -126,7 +127,11 @@ fn dashboard_and_command_line_see_the_api_only_and_the_black_box_sees_nothing() 
     );
     assert_eq!(
         internal_dependencies("jepsen-like-tests"),
-        ["krakend-test-ports"]
+        ["krakend-scenario"]
+    );
+    assert_eq!(
+        internal_dependencies("jepsen-like-tests/scenario"),
+        ["krakend-test-ports", "krakend-test-tools"]
     );
     assert!(internal_dependencies("server/tools/test-ports").is_empty());
     assert!(internal_dependencies("web/build").is_empty());

@@ -11,11 +11,11 @@ use krakend_node::runtime::{
 };
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use runtime_support::{MockBackend, TestRuntime, client, eventually, krakend_binary};
+use runtime_support::{MockBackend, TestRuntime, client, eventually, find_krakend};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_gateway_is_started_again_and_counts_on() {
-    let Some(binary) = krakend_binary() else {
+    let Some(binary) = find_krakend() else {
         return;
     };
     let backend = MockBackend::start().await;
@@ -53,7 +53,7 @@ async fn a_killed_gateway_is_started_again_and_counts_on() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gateway_that_hangs_is_replaced() {
-    let Some(binary) = krakend_binary() else {
+    let Some(binary) = find_krakend() else {
         return;
     };
     let backend = MockBackend::start().await;
@@ -62,8 +62,13 @@ async fn a_gateway_that_hangs_is_replaced() {
     running.runtime.apply(&document).await.expect("applied");
     kill(Pid::from_raw(running.gateway_pids()[0]), Signal::SIGSTOP).expect("stopped");
     let client = client();
-    let hung = tokio::time::timeout(Duration::from_secs(90), running.get(&client, "/one"));
-    assert!(hung.await.expect("the request ends").0.is_server_error());
+    // A request may still be served before the signal has stopped every thread.
+    let mut status = StatusCode::OK;
+    while status == StatusCode::OK {
+        let hung = tokio::time::timeout(Duration::from_secs(90), running.get(&client, "/one"));
+        status = hung.await.expect("the request ends").0;
+    }
+    assert!(status.is_server_error());
     eventually("serving again", async || {
         running.get(&client, "/one").await.0 == StatusCode::OK
     })
@@ -73,7 +78,7 @@ async fn a_gateway_that_hangs_is_replaced() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gateway_that_does_not_start_is_reported_with_its_last_lines() {
-    let Some(binary) = krakend_binary() else {
+    let Some(binary) = find_krakend() else {
         return;
     };
     let backend = MockBackend::start().await;
@@ -106,7 +111,7 @@ async fn a_gateway_that_does_not_start_is_reported_with_its_last_lines() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_version_is_the_program_s_own_and_a_wrong_program_is_named() {
-    let Some(binary) = krakend_binary() else {
+    let Some(binary) = find_krakend() else {
         return;
     };
     let running = TestRuntime::start(EngineSelection::Krakend(binary)).await;
@@ -135,7 +140,7 @@ async fn the_version_is_the_program_s_own_and_a_wrong_program_is_named() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_ends_under_the_configuration_it_began_with() {
-    let Some(binary) = krakend_binary() else {
+    let Some(binary) = find_krakend() else {
         return;
     };
     let backend = MockBackend::start().await;
@@ -173,7 +178,7 @@ async fn a_request_ends_under_the_configuration_it_began_with() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_goes_away_is_counted_and_holds_nothing_up() {
-    let Some(binary) = krakend_binary() else {
+    let Some(binary) = find_krakend() else {
         return;
     };
     let backend = MockBackend::start().await;
@@ -209,7 +214,7 @@ async fn a_client_that_goes_away_is_counted_and_holds_nothing_up() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_apply_that_is_given_up_leaves_no_process() {
-    let Some(binary) = krakend_binary() else {
+    let Some(binary) = find_krakend() else {
         return;
     };
     let backend = MockBackend::start().await;
@@ -237,7 +242,7 @@ async fn an_apply_that_is_given_up_leaves_no_process() {
 /// At this size, KrakenD's `/__stats` page would take half a minute for its first response.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thousand_endpoints_serve_at_once_and_again_soon_after_a_kill() {
-    let Some(binary) = krakend_binary() else {
+    let Some(binary) = find_krakend() else {
         return;
     };
     let backend = MockBackend::start().await;
@@ -289,7 +294,7 @@ fn with_listeners(backend: &MockBackend, version: &str, extra: &serde_json::Valu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_user_s_own_exporters_answer_at_their_ports_across_switches_and_deaths() {
-    let Some(binary) = krakend_binary() else {
+    let Some(binary) = find_krakend() else {
         return;
     };
     let backend = MockBackend::start().await;
@@ -389,7 +394,7 @@ async fn call_revoker(port: u16, method: &str, input: &[u8]) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_token_stays_revoked_with_the_next_version_and_after_a_death() {
-    let Some(binary) = krakend_binary() else {
+    let Some(binary) = find_krakend() else {
         return;
     };
     let backend = MockBackend::start().await;
@@ -441,7 +446,7 @@ async fn a_revoked_token_stays_revoked_with_the_next_version_and_after_a_death()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_version_whose_plugin_does_not_load_is_refused_with_krakend_s_reason() {
-    let Some(binary) = krakend_binary() else {
+    let Some(binary) = find_krakend() else {
         return;
     };
     let backend = MockBackend::start().await;
@@ -469,7 +474,7 @@ async fn a_version_whose_plugin_does_not_load_is_refused_with_krakend_s_reason()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_krakend_that_a_script_starts_ends_with_its_node() {
-    let Some(binary) = krakend_binary() else {
+    let Some(binary) = find_krakend() else {
         return;
     };
     let backend = MockBackend::start().await;

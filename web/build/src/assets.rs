@@ -20,6 +20,9 @@ pub struct AssetManifest {
     pub gzip_bytes: u64,
     #[serde(default)]
     pub has_editor: bool,
+    /// Whether the module is unoptimised, and no file is compressed.
+    #[serde(default)]
+    pub is_quick: bool,
     pub files: Vec<AssetFile>,
 }
 
@@ -39,7 +42,13 @@ pub struct AssetFile {
 ///
 /// # Errors
 /// A file cannot be read or written.
-pub fn write(web: &Path, bindgen_dir: &Path, editor: Option<Vec<u8>>, dist: &Path) -> Result<()> {
+pub fn write(
+    web: &Path,
+    bindgen_dir: &Path,
+    editor: Option<Vec<u8>>,
+    dist: &Path,
+    is_quick: bool,
+) -> Result<()> {
     let mut assets = HashedAssets::default();
     for font in FONTS {
         assets.add(font, read(&web.join("fonts").join(font))?);
@@ -56,7 +65,7 @@ pub fn write(web: &Path, bindgen_dir: &Path, editor: Option<Vec<u8>>, dist: &Pat
     let boot = assets.rewrite_references(&read_text(&web.join("boot.js"))?);
     assets.add("boot.js", boot.into_bytes());
     let page = assets.rewrite_references(&read_text(&web.join("index.html"))?);
-    assets.store(dist, page.as_bytes())
+    assets.store(dist, page.as_bytes(), is_quick)
 }
 
 /// Concatenates all style sheets, sorted by file name.
@@ -96,17 +105,24 @@ impl HashedAssets {
             })
     }
 
-    fn store(self, dist: &Path, page: &[u8]) -> Result<()> {
+    fn store(self, dist: &Path, page: &[u8], is_quick: bool) -> Result<()> {
         let assets = dist.join("assets");
         if dist.exists() {
             std::fs::remove_dir_all(dist).with_context(|| format!("clear {}", dist.display()))?;
         }
         std::fs::create_dir_all(&assets).with_context(|| format!("create {}", assets.display()))?;
-        let mut manifest = AssetManifest::default();
+        let mut manifest = AssetManifest {
+            is_quick,
+            ..AssetManifest::default()
+        };
         for (name, content) in &self.contents {
             let path = format!("assets/{name}");
-            manifest.files.push(write_asset(dist, path, content, true)?);
+            let compress = !is_quick && !name.ends_with(".woff2");
+            manifest
+                .files
+                .push(write_asset(dist, path, content, compress)?);
         }
+        // The manager inserts a nonce into the page, so a compressed copy of it would be of no use.
         manifest
             .files
             .push(write_asset(dist, "index.html".to_owned(), page, false)?);
@@ -119,13 +135,12 @@ impl HashedAssets {
     }
 }
 
-fn write_asset(dist: &Path, path: String, content: &[u8], immutable: bool) -> Result<AssetFile> {
+fn write_asset(dist: &Path, path: String, content: &[u8], compress: bool) -> Result<AssetFile> {
     let file = dist.join(&path);
     std::fs::write(&file, content).with_context(|| format!("write {}", file.display()))?;
     let bytes = content.len() as u64;
     let mut gzip_bytes = bytes;
-    // The manager inserts a nonce into the page, so a compressed copy of it would be of no use.
-    if immutable && !path.ends_with(".woff2") {
+    if compress {
         let compressed = gzip(content)?;
         gzip_bytes = compressed.len() as u64;
         let compressed_path = dist.join(format!("{path}.gz"));
@@ -133,10 +148,10 @@ fn write_asset(dist: &Path, path: String, content: &[u8], immutable: bool) -> Re
             .with_context(|| format!("write {}", compressed_path.display()))?;
     }
     Ok(AssetFile {
+        immutable: path.starts_with("assets/"),
         path,
         bytes,
         gzip_bytes,
-        immutable,
     })
 }
 

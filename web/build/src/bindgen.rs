@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 
-use crate::inputs;
+use crate::{BuildObserver, inputs, run_build};
 
 /// The compiled wrapper binary around wasm-bindgen.
 #[derive(Clone, Debug)]
@@ -30,20 +30,19 @@ impl BindgenTool {
 ///
 /// # Errors
 /// The build failed.
-pub fn ensure_built(root: &Path, cache: &Path) -> Result<BindgenTool> {
+pub fn ensure_built(root: &Path, cache: &Path, observer: BuildObserver<'_>) -> Result<BindgenTool> {
     let sources = root.join("web/build/bindgen");
     let target_dir = cache.join(format!("bindgen-{:.12}", inputs::digest_folder(&sources)?));
     let program = target_dir.join("release/bindgen");
     if program.is_file() {
         return Ok(BindgenTool { program });
     }
-    eprintln!("dashboard: building wasm-bindgen, once for all clones");
     let mut cargo = crate::cargo("cargo");
     cargo
         .current_dir(&sources)
-        .args(["build", "--locked", "--release", "--target-dir"])
+        .args(["build", "--release", "--target-dir"])
         .arg(target_dir);
-    super::run_tool(&mut cargo, "build wasm-bindgen")?;
+    run_build(&mut cargo, observer).context("build wasm-bindgen")?;
     Ok(BindgenTool { program })
 }
 

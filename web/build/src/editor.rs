@@ -30,7 +30,6 @@ pub fn bundle_if_possible(sources: &Path, cache: &Path) -> Result<Option<Vec<u8>
             eprintln!("dashboard: {error:#}; configurations are edited in a plain text area");
             return Ok(None);
         }
-        npm(&work_dir, &["run", "check"], "type-check the text editor")?;
         npm(&work_dir, &["run", "bundle"], "bundle the text editor")?;
         std::fs::write(&stamp, digest).with_context(|| format!("write {}", stamp.display()))?;
     }
@@ -38,6 +37,15 @@ pub fn bundle_if_possible(sources: &Path, cache: &Path) -> Result<Option<Vec<u8>
         std::fs::read(&output).with_context(|| format!("read {}", output.display()))?;
     bundle.extend(license_comment(&work_dir)?.into_bytes());
     Ok(Some(bundle))
+}
+
+/// Type-checks the sources that [`bundle_if_possible`] has bundled.
+pub fn type_check(cache: &Path) -> Result<()> {
+    npm(
+        &cache.join("editor"),
+        &["run", "check"],
+        "type-check the text editor",
+    )
 }
 
 fn npm(dir: &Path, arguments: &[&str], purpose: &str) -> Result<()> {

@@ -4,6 +4,7 @@
 //! module if it is installed, npm bundles the text editor, and each file name gets a content hash. The slow parts (the standard library, the dependencies,
 //! wasm-bindgen) are cached in the user's cache directory, so a fresh clone builds only the dashboard itself.
 
+mod artifacts;
 mod assets;
 mod bindgen;
 mod editor;
@@ -17,6 +18,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 
+pub use artifacts::{Artifact, BuildObserver, run_build};
 pub use assets::read_manifest;
 
 /// The oldest wasm-opt release that is used. Release 108 exports the wrong table if a module has two, which leaves the page
@@ -26,27 +28,48 @@ const MIN_WASM_OPT_RELEASE: u32 = 116;
 /// The crates of this repository that the dashboard consists of.
 const WORKSPACE_CRATES: [&str; 3] = ["krakend-web", "krakend-api", "krakend-format"];
 
+/// How to build the dashboard.
+#[derive(Clone, Copy, Default)]
+pub struct DashboardOptions<'o> {
+    /// Leaves it unoptimised and uncompressed: ten times the download, which suits only loopback.
+    pub quick: bool,
+    /// Builds even if nothing changed.
+    pub force: bool,
+    pub observer: BuildObserver<'o>,
+}
+
+/// Whether `dist` holds a dashboard that is fit for a release.
+pub fn is_optimised(dist: &Path) -> bool {
+    read_manifest(dist).is_ok_and(|manifest| !manifest.is_quick)
+}
+
 /// Builds the dashboard of the repository `root` into `dist`, unless that is up to date.
 ///
 /// # Errors
 /// A missing tool (the message names the command that installs it), or a failed build.
-pub fn build(root: &Path, dist: &Path, force: bool) -> Result<()> {
+pub fn build(root: &Path, dist: &Path, options: DashboardOptions<'_>) -> Result<()> {
     let started = Instant::now();
     let cache = cache_dir()?;
     let _lock = lock_cache(&cache)?;
     let editor = editor::bundle_if_possible(&root.join("web/editor"), &cache)?;
     let digest = format!("{} editor={}", inputs::digest(root)?, editor.is_some());
-    if !force && inputs::is_current(dist, &digest) {
+    if !options.force && inputs::is_current(dist, &digest) && (options.quick || is_optimised(dist))
+    {
         eprintln!("dashboard: up to date");
         return Ok(());
     }
+    if editor.is_some() && !options.quick {
+        editor::type_check(&cache)?;
+    }
     let toolchain = toolchain::find()?;
-    let bindgen = bindgen::ensure_built(root, &cache)?;
-    let wasm = compile(root, &toolchain, &cache)?;
+    let bindgen = bindgen::ensure_built(root, &cache, options.observer)?;
+    let wasm = compile(root, &toolchain, &cache, options)?;
     let work_dir = create_work_dir(&cache)?;
     bindgen.generate(&wasm, &work_dir)?;
-    shrink(&work_dir.join("app_bg.wasm"))?;
-    assets::write(&root.join("web"), &work_dir, editor, dist)?;
+    if !options.quick {
+        shrink(&work_dir.join("app_bg.wasm"))?;
+    }
+    assets::write(&root.join("web"), &work_dir, editor, dist, options.quick)?;
     inputs::write_stamp(dist, &digest)?;
     std::fs::remove_dir_all(&work_dir).with_context(|| format!("remove {}", work_dir.display()))?;
     eprintln!(
@@ -118,19 +141,20 @@ fn create_work_dir(cache: &Path) -> Result<PathBuf> {
     Ok(dir)
 }
 
-fn compile(root: &Path, toolchain: &toolchain::WasmToolchain, cache: &Path) -> Result<PathBuf> {
+fn compile(
+    root: &Path,
+    toolchain: &toolchain::WasmToolchain,
+    cache: &Path,
+    options: DashboardOptions<'_>,
+) -> Result<PathBuf> {
     let target_dir = cache.join(format!("wasm-{}", toolchain.cache_key()));
-    if !target_dir.is_dir() {
-        eprintln!(
-            "dashboard: first build with this compiler; it takes some minutes, later ones seconds"
-        );
-    }
+    let profile = if options.quick { "web-quick" } else { "web" };
     // Clean the workspace crates first. All clones share this directory and cargo detects changes by modification time, so it
     // could mistake another clone's artifacts for up-to-date ones.
     let mut cargo = toolchain.cargo();
     cargo
         .current_dir(root)
-        .args(["clean", "--quiet", "--profile", "web"])
+        .args(["clean", "--quiet", "--profile", profile])
         .args(["--target", toolchain::TARGET, "--target-dir"])
         .arg(&target_dir);
     for package in WORKSPACE_CRATES {
@@ -140,13 +164,14 @@ fn compile(root: &Path, toolchain: &toolchain::WasmToolchain, cache: &Path) -> R
     let mut cargo = toolchain.cargo();
     cargo
         .current_dir(root)
-        .args(["build", "--package", "krakend-web", "--profile", "web"])
+        .args(["build", "--package", "krakend-web", "--profile", profile])
         .args(["--target", toolchain::TARGET, "--target-dir"])
         .arg(&target_dir);
-    run_tool(&mut cargo, "build the dashboard")?;
+    run_build(&mut cargo, options.observer).context("build the dashboard")?;
     Ok(target_dir
         .join(toolchain::TARGET)
-        .join("web/krakend-web.wasm"))
+        .join(profile)
+        .join("krakend-web.wasm"))
 }
 
 /// Shrinks the module in place. Without wasm-opt it stays a little larger, and works the same.

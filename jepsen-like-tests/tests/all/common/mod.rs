@@ -2,16 +2,22 @@
 
 #![allow(dead_code, reason = "each test binary uses a part of it")]
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::options::sibling_bin_dir;
 use jepsen_like_tests::robustness::nemesis::FaultKind;
 use jepsen_like_tests::robustness::report::FaultRunReport;
 use jepsen_like_tests::robustness::workload::WorkloadKind;
 use jepsen_like_tests::robustness::{FaultRunOptions, FaultRunOutcome, run};
+use jepsen_like_tests::wait::{PollResult, until};
 use jepsen_like_tests::{GatewayKind, ScenarioOptions, run_once};
+pub use krakend_test_tools::{cache_dir, find_tool, report_skipped, skip};
 use tempfile::TempDir;
+
+use crate::group::TIMEOUT;
 
 /// Runs the scenario in a temporary directory, which is kept if the scenario fails.
 pub async fn assert_scenario_passes(gateway: GatewayKind, krakend_bin: Option<PathBuf>) {
@@ -118,35 +124,18 @@ pub async fn assert_survives_faults(
     Some((*outcome, dir))
 }
 
-/// Reports a skipped test like [`report_skipped`], but fails the test if `CI=true`.
-pub fn skip(reason: &str) {
-    assert!(
-        std::env::var("CI").as_deref() != Ok("true"),
-        "{reason}; with CI=true that is a failure"
-    );
-    report_skipped(reason);
-}
-
-/// Reports a test that cannot run on this machine, on standard error and in the file that `cargo xtask test` summarises.
-pub fn report_skipped(reason: &str) {
-    eprintln!("skipped: {reason}");
-    if let Some(file) = std::env::var_os("XTASK_SKIPS") {
-        use std::io::Write;
-        let file = std::fs::OpenOptions::new()
-            .create(true)
-            .append(true)
-            .open(file);
-        if let Ok(mut file) = file {
-            let _ = writeln!(file, "{reason}");
-        }
-    }
-}
-
-/// The directory into which `cargo xtask setup` unpacks tools.
-pub fn cache_dir() -> Option<PathBuf> {
-    let cache = std::env::var_os("XDG_CACHE_HOME").filter(|dir| !dir.is_empty());
-    let cache = cache
-        .map(PathBuf::from)
-        .or_else(|| Some(std::env::home_dir()?.join(".cache")));
-    Some(cache?.join("krakend-cluster-manager"))
+/// Waits until the gateway at `address` responds to `path` with this status.
+pub async fn wait_for_status(address: SocketAddr, path: &str, status: u16) -> anyhow::Result<()> {
+    let description = format!("{address}{path} responds with {status}");
+    until(&description, TIMEOUT, || async {
+        let response = HttpRequest::get(path).send(address, TIMEOUT).await?;
+        anyhow::ensure!(
+            response.status == status,
+            "{} {}",
+            response.status,
+            response.excerpt()
+        );
+        Ok(PollResult::Ready(()))
+    })
+    .await
 }

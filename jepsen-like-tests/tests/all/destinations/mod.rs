@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
@@ -151,14 +151,8 @@ impl Alertmanager {
     /// Starts Debian's Alertmanager, from `ALERTMANAGER_BIN` or from where `cargo xtask setup` unpacks it. Returns `None`, and
     /// reports that, if it is missing.
     pub async fn start(dir: &Path) -> Result<Option<Self>> {
-        let cached = common::cache_dir()
-            .map(|it| it.join("prometheus-alertmanager/usr/bin/prometheus-alertmanager"));
-        let Some(program) = std::env::var_os("ALERTMANAGER_BIN")
-            .map(PathBuf::from)
-            .or(cached)
-            .filter(|it| it.is_file())
-        else {
-            common::skip("Alertmanager: it is not here; `cargo xtask setup` fetches it");
+        let cached = "prometheus-alertmanager/usr/bin/prometheus-alertmanager";
+        let Some(program) = common::find_tool("ALERTMANAGER_BIN", cached) else {
             return Ok(None);
         };
         let probe = std::process::Command::new("unshare")

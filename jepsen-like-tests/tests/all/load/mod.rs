@@ -18,7 +18,7 @@ use crate::pool::NodePool;
 /// The number of responses after which the charts have lines and the tables have rows.
 pub const MIN_RESPONSES_FOR_CHARTS: u64 = 4_000;
 /// Pause of each client between two requests.
-const REQUEST_INTERVAL: Duration = Duration::from_millis(8);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(40);
 /// The requested paths, each with its number of requests per round.
 const REQUEST_MIX: [(&str, u64); 7] = [
     ("/users/7", 6),

@@ -40,20 +40,11 @@ pub fn find_browser() -> Option<BrowserBinaries> {
 
 /// Loads axe-core, which `cargo xtask setup` installs into the user's cache.
 pub fn load_axe() -> Result<Option<String>> {
-    let configured = std::env::var_os("KRAKEND_CM_AXE").map(PathBuf::from);
-    let cache = std::env::var_os("XDG_CACHE_HOME")
-        .map(PathBuf::from)
-        .or_else(|| Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache")));
-    let file = configured.or_else(|| {
-        Some(cache?.join("krakend-cluster-manager/axe-core/node_modules/axe-core/axe.min.js"))
-    });
-    match file.filter(|file| file.is_file()) {
-        Some(file) => Ok(Some(std::fs::read_to_string(file)?)),
-        None => {
-            common::skip("axe-core is not there: run `cargo xtask setup`");
-            Ok(None)
-        }
-    }
+    let file = common::find_tool(
+        "KRAKEND_CM_AXE",
+        "axe-core/node_modules/axe-core/axe.min.js",
+    );
+    Ok(file.map(std::fs::read_to_string).transpose()?)
 }
 
 /// Creates and returns the directory for screenshots.
@@ -245,7 +236,10 @@ impl DashboardPage<'_> {
                     violations.push(line);
                 }
                 let file = dir.join(format!("{name}{size}-{scheme}.png"));
-                self.browser.screenshot(&file).await?;
+                // Screenshots are for people, so CI saves their time.
+                if std::env::var_os("KRAKEND_NO_SCREENSHOTS").is_none() {
+                    self.browser.screenshot(&file).await?;
+                }
                 self.audit_accessibility(&format!("{name}{size}-{scheme}"))
                     .await?;
             }

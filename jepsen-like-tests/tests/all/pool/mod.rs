@@ -1,7 +1,7 @@
 //! Starts and controls real node processes that join a manager group, each with its own directory.
 #![allow(dead_code)]
 
-mod data_dir;
+pub mod data_dir;
 mod per_node;
 mod wrappers;
 

@@ -1,12 +1,13 @@
 //! The two gateways under comparison: a real KrakenD, and the engine in this process.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use krakend_gateway::{CheckStrictness, ConfigReport, Engine, GatewayStatistics, Server, parse};
+pub use krakend_test_tools::find_krakend;
 
 /// The placeholder for the backend's address in configuration documents.
 pub const BACKEND: &str = "http://backend.test";
@@ -98,20 +99,4 @@ impl Drop for KrakendProcess {
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
-}
-
-/// Finds a KrakenD binary to compare with. If there is none, prints that the test is skipped, or panics in CI.
-pub fn find_krakend() -> Option<PathBuf> {
-    let from_env = std::env::var_os("KRAKEND_BIN").map(PathBuf::from);
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let on_path = std::env::split_paths(&path).map(|folder| folder.join("krakend"));
-    let mut candidates = from_env.into_iter().chain(on_path);
-    let found = candidates.find(|path| path.is_file());
-    if found.is_none() {
-        let reason = "no KrakenD to compare with; run `cargo xtask setup`, or set KRAKEND_BIN";
-        let required = std::env::var_os("CI").is_some_and(|ci| ci == "true");
-        assert!(!required, "{reason}");
-        eprintln!("SKIPPED: {reason}");
-    }
-    found
 }

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use hyper::Request;
+pub use krakend_test_tools::find_krakend;
 
 use crate::support::*;
 
@@ -258,29 +259,6 @@ async fn the_engine_answers_as_a_real_krakend_does() {
     });
     let requests: Vec<_> = requests.collect();
     assert_same_as_krakend(&backend, &backend.document(ENDPOINTS), &requests).await;
-}
-
-/// Finds a KrakenD binary to compare with. If there is none, prints that the test is skipped, or panics in CI.
-pub fn find_krakend() -> Option<PathBuf> {
-    let from_env = std::env::var_os("KRAKEND_BIN").map(PathBuf::from);
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let on_path = std::env::split_paths(&path).map(|folder| folder.join("krakend"));
-    let built = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../../server/tools/reference-krakend/krakend"
-    );
-    let found = from_env
-        .into_iter()
-        .chain(on_path)
-        .chain([PathBuf::from(built)])
-        .find(|path| path.is_file());
-    if found.is_none() {
-        let reason = "no KrakenD to compare with; run `cargo xtask setup`, or set KRAKEND_BIN";
-        let required = std::env::var_os("CI").is_some_and(|ci| ci == "true");
-        assert!(!required, "{reason}");
-        eprintln!("SKIPPED: {reason}");
-    }
-    found
 }
 
 /// A running KrakenD. Dropping it kills the process and removes its directory.

@@ -6,12 +6,12 @@ use http::StatusCode;
 use krakend_node::runtime::EngineSelection;
 use serde_json::{Value, json};
 
-use crate::runtime_support::{MockBackend, client, krakend_binary};
+use crate::runtime_support::{MockBackend, client, find_krakend};
 use crate::{occupied_port, start_rebindable};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dry_run_reports_each_error_and_does_not_affect_the_serving_gateway() {
-    let krakend = krakend_binary().map(EngineSelection::Krakend);
+    let krakend = find_krakend().map(EngineSelection::Krakend);
     for kind in [EngineSelection::Embedded].into_iter().chain(krakend) {
         let backend = MockBackend::start().await;
         let (running, address) = start_rebindable(kind).await;

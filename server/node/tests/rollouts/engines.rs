@@ -10,7 +10,7 @@ use nix::unistd::Pid;
 use serde_json::json;
 
 use crate::runtime_support::{
-    LoadGenerator, MockBackend, TestRuntime, client, eventually, get, krakend_binary,
+    LoadGenerator, MockBackend, TestRuntime, client, eventually, find_krakend, get,
 };
 use crate::{occupied_port, start_auto};
 
@@ -19,7 +19,7 @@ const GRACE: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_in_both_directions_lose_no_request_and_no_connection_and_all_are_counted() {
-    let Some(binary) = krakend_binary() else {
+    let Some(binary) = find_krakend() else {
         return;
     };
     let backend = MockBackend::start().await;
@@ -63,7 +63,7 @@ async fn changes_in_both_directions_lose_no_request_and_no_connection_and_all_ar
 
 #[tokio::test(flavor = "multi_thread")]
 async fn telemetry_answers_right_after_a_change_while_the_old_engine_ends_its_requests() {
-    let Some(binary) = krakend_binary() else {
+    let Some(binary) = find_krakend() else {
         return;
     };
     for (from, to) in [(Embedded, Krakend), (Krakend, Embedded)] {
@@ -98,7 +98,7 @@ async fn telemetry_answers_right_after_a_change_while_the_old_engine_ends_its_re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn draining_and_the_count_of_restarts_outlive_a_change() {
-    let Some(binary) = krakend_binary() else {
+    let Some(binary) = find_krakend() else {
         return;
     };
     let document = MockBackend::start().await.document("v0");
@@ -123,7 +123,7 @@ async fn draining_and_the_count_of_restarts_outlive_a_change() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_change_leaves_the_old_engine_serving() {
-    let Some(binary) = krakend_binary() else {
+    let Some(binary) = find_krakend() else {
         return;
     };
     let backend = MockBackend::start().await;
@@ -146,7 +146,7 @@ async fn a_failed_change_leaves_the_old_engine_serving() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_engine_change_that_could_lose_revoked_tokens_is_refused() {
-    let Some(binary) = krakend_binary() else {
+    let Some(binary) = find_krakend() else {
         return;
     };
     let backend = MockBackend::start().await;
@@ -178,7 +178,7 @@ async fn an_engine_change_that_could_lose_revoked_tokens_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pinned_engine_and_a_missing_krakend_say_what_to_do() {
-    let Some(binary) = krakend_binary() else {
+    let Some(binary) = find_krakend() else {
         return;
     };
     let pinned = TestRuntime::start(EngineSelection::Krakend(binary.clone())).await;

@@ -18,7 +18,7 @@ use serde_json::json;
 use tonic::transport::Channel;
 
 use crate::manager::MockManager;
-use crate::runtime_support::{MockBackend, TestRuntime, client, eventually, krakend_binary};
+use crate::runtime_support::{MockBackend, TestRuntime, client, eventually, find_krakend};
 use crate::start_auto;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(40);
@@ -134,7 +134,7 @@ async fn a_prepared_version_is_downloaded_once_and_serves_only_when_it_is_ordere
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ordered_restart_happens_once_restores_the_document_and_is_refused_when_it_fails() {
-    let Some(binary) = krakend_binary() else {
+    let Some(binary) = find_krakend() else {
         return;
     };
     let directory = tempfile::tempdir().expect("a directory");
@@ -173,7 +173,7 @@ async fn an_ordered_restart_happens_once_restores_the_document_and_is_refused_wh
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_engine_of_an_order_is_stored_once_it_serves_and_later_orders_keep_it() {
-    let Some(binary) = krakend_binary() else {
+    let Some(binary) = find_krakend() else {
         return;
     };
     let backend = MockBackend::start().await;

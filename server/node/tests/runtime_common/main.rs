@@ -10,9 +10,7 @@ use std::time::Duration;
 use http::{Request, StatusCode};
 use http_body_util::{BodyExt, Full};
 use krakend_node::runtime::{ApplyError, EngineSelection, RebindPolicy};
-use runtime_support::{
-    LoadGenerator, MockBackend, TestRuntime, client, eventually, krakend_binary,
-};
+use runtime_support::{LoadGenerator, MockBackend, TestRuntime, client, eventually, find_krakend};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -21,7 +19,7 @@ const PATHS: &[&str] = &["/pass", "/send", "/one", "/two", "/item/7"];
 
 /// Returns both engines, or only the embedded one if KrakenD is not installed.
 fn gateways() -> Vec<EngineSelection> {
-    let krakend = krakend_binary().map(EngineSelection::Krakend);
+    let krakend = find_krakend().map(EngineSelection::Krakend);
     [EngineSelection::Embedded]
         .into_iter()
         .chain(krakend)

@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -19,35 +18,13 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use krakend_node::runtime::{self, EngineSelection, GatewayRuntime, RebindPolicy, RuntimeOptions};
+pub use krakend_test_tools::find_krakend;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 pub type HttpClient = Client<HttpConnector, Full<Bytes>>;
-
-/// Returns the KrakenD binary to test with. If there is none, it panics with `CI=true`, and otherwise prints that the test is
-/// skipped.
-pub fn krakend_binary() -> Option<PathBuf> {
-    let built = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../../server/tools/reference-krakend/krakend"
-    );
-    let binary = std::env::var_os("KRAKEND_BIN").map_or_else(|| built.into(), PathBuf::from);
-    if binary.is_file() {
-        return Some(binary);
-    }
-    assert!(
-        std::env::var_os("CI").is_none_or(|v| v != "true"),
-        "no KrakenD at {}",
-        binary.display()
-    );
-    eprintln!(
-        "skipped: no KrakenD at {}; build server/tools/reference-krakend or set KRAKEND_BIN",
-        binary.display()
-    );
-    None
-}
 
 /// A backend that responds with JSON and counts calls by path. `/held` blocks until [`MockBackend::release`].
 pub struct MockBackend {

@@ -11,16 +11,6 @@ use krakend_raft::{ProposeError, SnapshotSettings};
 
 const YEAR_MS: i64 = 365 * 86_400_000;
 
-async fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
-    let waiting = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    let waited = tokio::time::timeout(TEST_TIMEOUT, waiting).await;
-    assert!(waited.is_ok(), "{description}");
-}
-
 async fn check_skewed_leader(ahead_ms: i64) {
     let managers = start_group(3, SnapshotSettings::default()).await;
     let first = wait_for_leader(&managers).await;

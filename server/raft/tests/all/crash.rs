@@ -10,12 +10,11 @@ use std::{
     os::unix::process::ExitStatusExt,
     path::Path,
     process::{Command, Stdio},
-    time::Duration,
 };
 
 use crate::support::*;
 use krakend_domain::{Digest, FleetName, VersionPublication};
-use krakend_raft::{GroupHandle, SnapshotSettings, failpoint};
+use krakend_raft::{GroupHandle, failpoint};
 
 const DIR_VAR: &str = "CRASH_TEST_DIR";
 const FAILPOINT_VAR: &str = "CRASH_TEST_PLACE";
@@ -23,16 +22,6 @@ const NTH_VAR: &str = "CRASH_TEST_NTH";
 const SIGABRT: i32 = 6;
 /// Enough writes to reach every failpoint.
 const WRITES: u64 = 3_000;
-
-fn frequent_snapshots() -> SnapshotSettings {
-    SnapshotSettings {
-        threshold_bytes: 1,
-        interval: Duration::from_secs(3600),
-        keep_entries: 5,
-        keep_bytes: u64::MAX,
-        poll_interval: Duration::from_millis(100),
-    }
-}
 
 fn is_install_failpoint(point: &str) -> bool {
     point.starts_with("install")

@@ -3,31 +3,12 @@
 use std::{
     fs,
     path::{Path, PathBuf},
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use crate::support::*;
 use krakend_raft::{AlarmKind, GroupHandle, ManagerIdentity, OpenError, SnapshotSettings};
 use uuid::Uuid;
-
-/// Settings that write a snapshot after any write, and retain very little of the log.
-fn frequent_snapshots() -> SnapshotSettings {
-    SnapshotSettings {
-        threshold_bytes: 1,
-        interval: Duration::from_secs(3600),
-        keep_entries: 5,
-        keep_bytes: u64::MAX,
-        poll_interval: Duration::from_millis(100),
-    }
-}
-
-async fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + 2 * TEST_TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "{description}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
 
 fn files(dir: &Path, extension: &str) -> Vec<PathBuf> {
     let mut paths: Vec<_> = fs::read_dir(dir)

@@ -11,6 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use crate::support::wait_until;
 use crate::support::{small_disk::SmallDisk, *};
 use krakend_domain::{
     Command, Digest, FleetName, GatewayKind, NodeId, NodeRegistration, SampleStreamId,
@@ -22,14 +23,6 @@ use krakend_raft::{
 use uuid::Uuid;
 
 const MIB: u64 = 1024 * 1024;
-
-pub async fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TEST_TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "{description}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
 
 async fn eventually<T, F: Future<Output = Option<T>>>(
     description: &str,

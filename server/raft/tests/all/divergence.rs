@@ -1,20 +1,12 @@
 //! Tests the quarantine and rebuild of a manager whose state has diverged.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::support::*;
 use krakend_raft::{AlarmKind, GroupHandle, ReadError, SnapshotSettings};
 
 fn has_alarm(handle: &GroupHandle, kind: AlarmKind) -> bool {
     handle.alarms().iter().any(|it| it.kind == kind)
-}
-
-async fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TEST_TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "{description}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
 }
 
 /// Whether the manager requests a restart within a few poll intervals.

@@ -10,7 +10,6 @@ use std::{
     collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
-    time::{Duration, Instant},
 };
 
 use crate::fixture_commands::{self, NODES};
@@ -414,12 +413,4 @@ async fn add_and_remove_manager(manager: &TestManager) {
         .await
         .unwrap();
     other.crash().await;
-}
-
-async fn wait_until(description: &str, condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + TEST_TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "{description}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
 }

@@ -16,7 +16,7 @@ use krakend_domain::{
 use krakend_raft::{DiskSpace, GroupHandle, ProposeError, SnapshotSettings};
 use uuid::Uuid;
 
-use crate::disk::{fake_disk, is_low, wait_until};
+use crate::disk::{fake_disk, is_low};
 use crate::support::*;
 
 const MIB: u64 = 1024 * 1024;

@@ -6,14 +6,6 @@ use crate::support::*;
 use krakend_domain::{Command, FEATURE_LEVEL};
 use krakend_raft::{FormGroupError, GroupHandle, MembershipError, SnapshotSettings};
 
-async fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = test_deadline();
-    while !condition() {
-        assert!(Instant::now() < deadline, "not seen in time: {description}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
 fn is_voter(handle: &GroupHandle, id: uuid::Uuid) -> Option<bool> {
     let members = handle.status().members;
     members.iter().find(|it| it.id == id).map(|it| it.voter)

@@ -9,8 +9,9 @@ use krakend_domain::{
 use krakend_raft::{AlarmKind, GroupHandle};
 use uuid::Uuid;
 
-use crate::disk::{top_up, wait_until};
+use crate::disk::top_up;
 use crate::released_statistics::{node_id, register_node};
+use crate::support::wait_until;
 use crate::support::{small_disk::SmallDisk, *};
 
 const MIB: u64 = 1024 * 1024;

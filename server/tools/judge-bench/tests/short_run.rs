@@ -16,3 +16,15 @@ fn few_harmless_versions_go_back_and_few_bad_ones_complete() {
         "{report}"
     );
 }
+
+#[test]
+fn a_seed_repeats_its_run() {
+    let run = || {
+        measure(JudgeBenchOptions {
+            seed: 1,
+            rollouts: 1,
+            max_nodes: 3,
+        })
+    };
+    assert_eq!(run().to_string(), run().to_string());
+}

@@ -15,22 +15,7 @@ pub struct ReferenceKrakend {
 impl ReferenceKrakend {
     /// Reports a skip if there is no reference KrakenD. In CI, having no KrakenD is a failure.
     pub fn find() -> Option<Self> {
-        let from_env = std::env::var_os("KRAKEND_BIN").map(PathBuf::from);
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        let on_path = std::env::split_paths(&path).map(|folder| folder.join("krakend"));
-        let Some(binary) = from_env
-            .into_iter()
-            .chain(on_path)
-            .find(|path| path.is_file())
-        else {
-            let reason = "no KrakenD to compare with; run `cargo xtask setup`, or set KRAKEND_BIN";
-            assert!(
-                std::env::var_os("CI").is_none_or(|ci| ci != "true"),
-                "{reason}"
-            );
-            eprintln!("SKIPPED: {reason}");
-            return None;
-        };
+        let binary = krakend_test_tools::find_krakend()?;
         let probe = Command::new(&binary)
             .arg("render-templates")
             .output()

@@ -7,7 +7,8 @@ use axum::{
     http::{HeaderMap, HeaderValue, StatusCode, Uri, header},
     response::{IntoResponse, Response},
 };
-use rust_embed::RustEmbed;
+use bytes::Bytes;
+use include_dir::{Dir, include_dir};
 
 use crate::http::{
     ApiContext,
@@ -15,10 +16,7 @@ use crate::http::{
     problem::ApiError,
 };
 
-#[derive(RustEmbed)]
-#[folder = "$DASHBOARD_DIR"]
-#[allow_missing = true]
-struct DashboardAssets;
+static DASHBOARD: Dir<'_> = include_dir!("$DASHBOARD_DIR");
 
 const NOT_BUILT_MESSAGE: &str = "This manager was built without the dashboard (`--no-default-features`). The API is under /v1.\n";
 
@@ -34,12 +32,12 @@ pub async fn serve(State(api): State<Arc<ApiContext>>, uri: Uri, headers: Header
     if path.contains('.') && path != "index.html" {
         return serve_asset(path, &headers);
     }
-    let Some(page) = DashboardAssets::get("index.html") else {
+    let Some(page) = DASHBOARD.get_file("index.html") else {
         return (StatusCode::OK, NOT_BUILT_MESSAGE).into_response();
     };
     let nonce = format!("{:032x}", rand::random::<u128>());
-    let page = String::from_utf8_lossy(&page.data).replace(NONCE_PLACEHOLDER, &nonce);
-    let mut response = file_response("index.html", page.into_bytes());
+    let page = String::from_utf8_lossy(page.contents()).replace(NONCE_PLACEHOLDER, &nonce);
+    let mut response = file_response("index.html", page.into());
     if let Some(policy) = dashboard_csp(&api, &nonce) {
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_SECURITY_POLICY, policy);
@@ -89,22 +87,22 @@ fn is_safe_csp_source(address: &str) -> bool {
 
 fn serve_asset(name: &str, headers: &HeaderMap) -> Response {
     if accepts_gzip(headers)
-        && let Some(file) = DashboardAssets::get(&format!("{name}.gz"))
+        && let Some(file) = DASHBOARD.get_file(format!("{name}.gz"))
     {
-        let mut response = file_response(name, file.data.into_owned());
+        let mut response = file_response(name, file.contents().into());
         let encoding = header::HeaderValue::from_static("gzip");
         response
             .headers_mut()
             .insert(header::CONTENT_ENCODING, encoding);
         return response;
     }
-    match DashboardAssets::get(name) {
-        Some(file) => file_response(name, file.data.into_owned()),
+    match DASHBOARD.get_file(name) {
+        Some(file) => file_response(name, file.contents().into()),
         None => ApiError::not_found("there is no such file").into_response(),
     }
 }
 
-fn file_response(name: &str, data: Vec<u8>) -> Response {
+fn file_response(name: &str, data: Bytes) -> Response {
     let content_type = match name.rsplit_once('.').map(|(_, extension)| extension) {
         Some("html") => "text/html; charset=utf-8",
         Some("js") => "text/javascript; charset=utf-8",
@@ -170,7 +168,7 @@ mod tests {
     #[test]
     fn browsers_keep_what_has_a_hash_in_its_name_and_ask_for_the_page_each_time() {
         let cached =
-            |name: &str| file_response(name, Vec::new()).headers()["cache-control"].clone();
+            |name: &str| file_response(name, Bytes::new()).headers()["cache-control"].clone();
         assert_eq!(cached("index.html"), "no-cache");
         for name in ["assets/app-02c425fe22.js", "assets/app-417f9e886a.css"] {
             assert_eq!(cached(name), "public, max-age=31536000, immutable");

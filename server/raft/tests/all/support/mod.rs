@@ -275,3 +275,21 @@ pub async fn stop_all(mut managers: Vec<TestManager>) {
         manager.crash().await;
     }
 }
+
+pub async fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + 2 * TEST_TIMEOUT;
+    while !condition() {
+        assert!(Instant::now() < deadline, "{description}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+pub fn frequent_snapshots() -> SnapshotSettings {
+    SnapshotSettings {
+        threshold_bytes: 1,
+        interval: Duration::from_secs(3600),
+        keep_entries: 5,
+        keep_bytes: u64::MAX,
+        poll_interval: Duration::from_millis(100),
+    }
+}

@@ -5,9 +5,9 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use clap::Parser;
-use jepsen_like_tests::options::{find_krakend, sibling_bin_dir};
-use jepsen_like_tests::{GatewayKind, ScenarioOptions, run_interactively, run_once};
-use tokio::signal::unix::{SignalKind, signal};
+use krakend_scenario::options::sibling_bin_dir;
+use krakend_scenario::wait::shutdown_signal;
+use krakend_scenario::{GatewayKind, ScenarioOptions, run_interactively, run_once};
 
 /// Starts a group of managers, nodes, a sample backend and traffic on this machine.
 #[derive(Debug, Parser)]
@@ -36,7 +36,9 @@ struct ScenarioArguments {
 #[tokio::main]
 async fn main() -> Result<ExitCode> {
     let arguments = ScenarioArguments::parse();
-    let krakend_bin = arguments.krakend_bin.or_else(find_krakend);
+    let krakend_bin = arguments
+        .krakend_bin
+        .or_else(krakend_test_tools::installed_krakend);
     let gateway = arguments.gateway.unwrap_or(if krakend_bin.is_some() {
         GatewayKind::Krakend
     } else {
@@ -83,19 +85,4 @@ async fn main() -> Result<ExitCode> {
     } else {
         ExitCode::FAILURE
     })
-}
-
-/// Completes on Ctrl-C or SIGTERM.
-async fn shutdown_signal() {
-    let mut terminate = signal(SignalKind::terminate()).ok();
-    let terminated = async {
-        match &mut terminate {
-            Some(terminate) => terminate.recv().await,
-            None => std::future::pending().await,
-        }
-    };
-    tokio::select! {
-        _ = tokio::signal::ctrl_c() => {}
-        _ = terminated => {}
-    }
 }

@@ -18,9 +18,40 @@ pub struct ChildProcess {
     child: Child,
     pid: Pid,
     exit_status: Option<ExitStatus>,
-    /// The process groups from before restarts, which may still contain orphaned children.
-    previous_groups: Vec<Pid>,
-    handed_over: bool,
+    /// Its own process group, and those from before restarts, which may still contain orphaned children.
+    groups: Vec<ProcessGroupGuard>,
+}
+
+/// Kills a process group when dropped, and also when this process dies, as a test does on Ctrl-C.
+#[derive(Debug)]
+struct ProcessGroupGuard {
+    id: Pid,
+    /// A member of the group that waits for the end of its input. It also keeps the id from being reused.
+    _watcher: Child,
+}
+
+impl ProcessGroupGuard {
+    fn new(id: Pid) -> Result<Self> {
+        let watcher = Command::new("/bin/sh")
+            .args(["-c", "trap '' HUP TERM; read -r line; kill -KILL 0"])
+            .process_group(id.as_raw())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .context("start the watcher of a process group")?;
+        Ok(Self {
+            id,
+            _watcher: watcher,
+        })
+    }
+}
+
+impl Drop for ProcessGroupGuard {
+    fn drop(&mut self) {
+        // Kill the whole group, because a killed node leaves its gateway behind.
+        let _ = killpg(self.id, Signal::SIGKILL);
+    }
 }
 
 /// Retries on `ETXTBSY`. A binary that was just written can be busy briefly if another thread forked meanwhile, because that
@@ -94,18 +125,14 @@ impl ChildProcess {
             child,
             pid,
             exit_status: None,
-            previous_groups: Vec::new(),
-            handed_over: false,
+            groups: vec![ProcessGroupGuard::new(pid)?],
         })
     }
 
     /// Takes over the process groups of the process that this one replaces. Its orphans keep running, as on a real machine, until
     /// this process is dropped.
-    pub fn adopt_groups_of(&mut self, mut previous: Self) {
-        self.previous_groups.append(&mut previous.previous_groups);
-        self.previous_groups.push(previous.pid);
-        previous.previous_groups.clear();
-        previous.handed_over = true;
+    pub fn adopt_groups_of(&mut self, previous: Self) {
+        self.groups.extend(previous.groups);
     }
 
     /// The process's name in messages.
@@ -183,16 +210,22 @@ impl ChildProcess {
     }
 }
 
-impl Drop for ChildProcess {
-    fn drop(&mut self) {
-        if self.handed_over {
-            return;
-        }
-        for group in &self.previous_groups {
-            let _ = killpg(*group, Signal::SIGKILL);
-        }
-        // Kill the whole group, because a killed node leaves its gateway behind. The group is usually empty already, so the error
-        // is ignored.
-        let _ = killpg(self.pid, Signal::SIGKILL);
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_process_ends_when_its_owner_dies_without_cleaning_up() -> Result<()> {
+        let mut process = ChildProcess::start(
+            "sleep",
+            Path::new("sleep"),
+            &["600"],
+            Path::new("/dev/null"),
+        )?;
+        process.expect_running()?;
+        // The kernel closes a dead owner's end of the pipe.
+        process.groups[0]._watcher.stdin = None;
+        assert!(!process.wait(Duration::from_secs(60)).await?.success());
+        Ok(())
     }
 }

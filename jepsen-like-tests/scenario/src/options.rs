@@ -1,6 +1,6 @@
 //! The options of a scenario run, and the lookup of the binaries under test.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
 
@@ -39,6 +39,17 @@ pub struct ScenarioOptions {
 }
 
 impl ScenarioOptions {
+    /// Options for nodes with the embedded gateway, and the programs in [`sibling_bin_dir`].
+    pub fn embedded(nodes: usize, dir: PathBuf) -> Result<Self> {
+        Ok(Self {
+            gateway: GatewayKind::Embedded,
+            nodes,
+            dir,
+            bin_dir: sibling_bin_dir()?,
+            krakend_bin: None,
+        })
+    }
+
     /// Returns the path of a binary under test.
     ///
     /// # Errors
@@ -70,21 +81,4 @@ pub fn sibling_bin_dir() -> Result<PathBuf> {
         dir
     };
     Ok(dir.to_owned())
-}
-
-/// Finds a KrakenD binary. Tries `KRAKEND_BIN`, the `PATH`, and then the repository's own build (see `cargo xtask setup`).
-pub fn find_krakend() -> Option<PathBuf> {
-    let from_env = std::env::var_os("KRAKEND_BIN").map(PathBuf::from);
-    let on_path = std::env::var_os("PATH").map(|path| {
-        std::env::split_paths(&path)
-            .map(|dir| dir.join("krakend"))
-            .collect::<Vec<_>>()
-    });
-    let in_repository =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../server/tools/reference-krakend/krakend");
-    from_env
-        .into_iter()
-        .chain(on_path.unwrap_or_default())
-        .chain([in_repository])
-        .find(|path| path.is_file())
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use base64::Engine;
+use krakend_test_tools::find_on_path;
 use serde_json::{Value, json};
 
 use crate::http::HttpRequest;
@@ -41,12 +42,6 @@ impl BrowserBinaries {
 /// Whether `certutil` is installed, which is needed to make the browser trust a CA.
 pub fn has_certutil() -> bool {
     find_on_path("certutil").is_some()
-}
-
-fn find_on_path(name: &str) -> Option<PathBuf> {
-    std::env::split_paths(&std::env::var_os("PATH")?)
-        .map(|dir| dir.join(name))
-        .find(|path| path.is_file())
 }
 
 /// A browser session with a single page.

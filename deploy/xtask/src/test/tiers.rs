@@ -1,0 +1,133 @@
+//! Divides the tests between the quick tier and the rest of `--full`.
+
+use anyhow::{Result, ensure};
+
+use QuickSelection::{Except, Only};
+
+pub const FULL_ADDS: &str = "Only `cargo xtask test --full` adds:
+  - linters: rustfmt, Clippy, TypeScript, shellcheck and Helm
+  - the optimised dashboard, with every page in a browser
+  - a real KrakenD, and comparisons with it
+  - outside tools: Prometheus, Alertmanager, HAProxy, Schemathesis, Debian packages
+  - long simulations of Raft, gossip, rate limits, rollouts, incidents and statistics
+  - fault runs, which need root, and the remaining black-box tests";
+
+/// The tests of one executable that are in the quick tier, by prefixes of their names.
+pub enum QuickSelection {
+    Only(&'static [&'static str]),
+    Except(&'static [&'static str]),
+}
+
+/// These executables start first. One without a row is in the quick tier as a whole.
+pub static SELECTIONS: &[(&str, QuickSelection)] = &[
+    (
+        "jepsen-like-tests::all",
+        Only(&[
+            "embedded::",
+            "access::",
+            "api::",
+            "api_keys::a_change_reaches_every_node",
+            "backup::a_restored_backup",
+            "rollouts::a_rollout_goes_by_the_policy",
+            "settings_reference::",
+        ]),
+    ),
+    (
+        "krakend-domain",
+        Except(&[
+            "incident::tests::",
+            "life_cycle::tests::simulation::",
+            "rollout::tests::late_failures::",
+            "rollout::tests::membership::",
+            "rollout::tests::properties::",
+            "series::tests::",
+            "series::window_map::",
+        ]),
+    ),
+    (
+        "krakend-raft-tests::all",
+        Except(&["crash::", "released_statistics::"]),
+    ),
+    (
+        "krakend-gateway::gateway",
+        Except(&["client_connections::", "http2_heads::", "websockets::"]),
+    ),
+    (
+        "krakend-raft",
+        Except(&["simulation::", "store::footprint::"]),
+    ),
+    (
+        "krakend-node::runtime_common",
+        Except(&["counted_statuses::"]),
+    ),
+    ("krakend-bench", Except(&["longevity::"])),
+    ("krakend-gossip::fuzz", Only(&[])),
+    ("krakend-gossip::virtual_time", Only(&[])),
+    ("krakend-gossip::rounds", Only(&[])),
+    ("krakend-gossip::memory", Only(&[])),
+    ("krakend-node::runtime_krakend", Only(&[])),
+    ("krakend-gateway::differential", Only(&[])),
+    ("krakend-template::differential", Only(&[])),
+    ("krakend-judge-bench::short_run", Except(&["few_harmless"])),
+    ("krakend-limiter-bench::short_run", Only(&[])),
+];
+
+impl QuickSelection {
+    /// Returns those of `names` that are in the quick tier.
+    ///
+    /// # Errors
+    /// A prefix matches nothing, as after a test was renamed.
+    pub fn select<'n>(&self, names: &[&'n str]) -> Result<Vec<&'n str>> {
+        let (Only(prefixes) | Except(prefixes)) = self;
+        for prefix in *prefixes {
+            let is_used = names.iter().any(|name| name.starts_with(prefix));
+            ensure!(
+                is_used,
+                "no test begins with {prefix:?}: update {}",
+                file!()
+            );
+        }
+        let is_listed = |name: &str| prefixes.iter().any(|prefix| name.starts_with(prefix));
+        let mut selected = names.to_vec();
+        selected.retain(|name| is_listed(name) == matches!(self, Only(_)));
+        Ok(selected)
+    }
+
+    /// The nextest filterset of the tests that [`Self::select`] leaves out.
+    fn complement(&self) -> String {
+        match self {
+            Only([]) => "all()".to_owned(),
+            Except([]) => "none()".to_owned(),
+            Only(prefixes) => format!("not test(/^({})/)", prefixes.join("|")),
+            Except(prefixes) => format!("test(/^({})/)", prefixes.join("|")),
+        }
+    }
+}
+
+/// The nextest filterset of all tests that are not in the quick tier.
+pub fn full_only_filterset() -> String {
+    let sets = SELECTIONS
+        .iter()
+        .map(|(id, selection)| format!("(binary_id(={id}) & {})", selection.complement()));
+    Vec::from_iter(sets).join(" | ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_test_is_in_exactly_one_tier() {
+        let names = ["a::x", "b::a::y"];
+        for (selection, quick, rest) in [
+            (Only(&["a::"]), &names[..1], "not test(/^(a::)/)"),
+            (Except(&["a::"]), &names[1..], "test(/^(a::)/)"),
+            (Only(&[]), &[], "all()"),
+            (Except(&[]), &names, "none()"),
+        ] {
+            assert_eq!(selection.select(&names).unwrap(), quick);
+            assert_eq!(selection.complement(), rest);
+        }
+        assert!(Only(&["renamed::"]).select(&names).is_err());
+    }
+}

@@ -1,0 +1,66 @@
+//! Finds the outside programs that tests use, and reports the tests that are skipped without them.
+
+use std::io::Write;
+use std::path::PathBuf;
+use std::{env, fs::File};
+
+/// Searches the `PATH`.
+pub fn find_on_path(name: &str) -> Option<PathBuf> {
+    env::split_paths(&env::var_os("PATH")?)
+        .map(|dir| dir.join(name))
+        .find(|path| path.is_file())
+}
+
+/// The directory into which `cargo xtask setup` installs tools.
+pub fn cache_dir() -> PathBuf {
+    let base = match env::var_os("XDG_CACHE_HOME") {
+        Some(dir) if !dir.is_empty() => dir.into(),
+        _ => env::home_dir().unwrap_or_default().join(".cache"),
+    };
+    base.join("krakend-cluster-manager")
+}
+
+/// The path in the environment `variable`, or else `cached` below [`cache_dir`]. Skips the test if
+/// nothing is there.
+pub fn find_tool(variable: &str, cached: &str) -> Option<PathBuf> {
+    let path = env::var_os(variable).map_or_else(|| cache_dir().join(cached), PathBuf::from);
+    if !path.exists() {
+        skip(&format!("no {}: run `cargo xtask setup`", path.display()));
+        return None;
+    }
+    Some(path)
+}
+
+/// A KrakenD from `KRAKEND_BIN`, the `PATH`, or a `go build` of the reference KrakenD.
+pub fn installed_krakend() -> Option<PathBuf> {
+    let built = concat!(env!("CARGO_MANIFEST_DIR"), "/../reference-krakend/krakend");
+    let from_env = env::var_os("KRAKEND_BIN").map(PathBuf::from);
+    let candidates = [from_env, find_on_path("krakend"), Some(built.into())];
+    candidates.into_iter().flatten().find(|path| path.is_file())
+}
+
+/// Like [`installed_krakend`], and skips the test if there is none.
+pub fn find_krakend() -> Option<PathBuf> {
+    let found = installed_krakend();
+    if found.is_none() {
+        skip("no krakend on the PATH or in KRAKEND_BIN; `cargo xtask setup` builds one");
+    }
+    found
+}
+
+/// Like [`report_skipped`], but fails the test if `CI=true`.
+pub fn skip(reason: &str) {
+    let is_ci = env::var("CI").is_ok_and(|ci| ci == "true");
+    assert!(!is_ci, "{reason}; with CI=true that is a failure");
+    report_skipped(reason);
+}
+
+/// Reports a test that cannot run here, on standard error and for the summary of `cargo xtask test --full`.
+pub fn report_skipped(reason: &str) {
+    eprintln!("skipped: {reason}");
+    if let Some(path) = env::var_os("XTASK_SKIPS")
+        && let Ok(mut file) = File::options().create(true).append(true).open(path)
+    {
+        let _ = file.write_all(format!("{reason}\n").as_bytes());
+    }
+}
