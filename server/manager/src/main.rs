@@ -14,13 +14,6 @@ const EXIT_SETTINGS: u8 = 78;
 /// Exit code for damaged files that only an operator can restore (sysexits' EX_IOERR).
 const EXIT_DAMAGED: u8 = 74;
 
-/// Disables transparent huge pages. The allocator requests 2 MiB pages where the kernel offers them. Zeroing those for
-/// short-lived allocations costs a third of the Raft thread's time, and much of the resident memory goes unused.
-fn disable_huge_pages() {
-    // The call fails on kernels without transparent huge pages, which is harmless.
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
-}
-
 /// Restarts by `exec` with the same arguments and settings, so no supervisor is needed and an existing one notices nothing.
 /// Returns only on failure, for example if the binary was removed.
 fn restart_process() -> ExitCode {
@@ -66,7 +59,7 @@ fn check_settings(settings: &settings::ManagerConfig) -> ExitCode {
 }
 
 fn main() -> ExitCode {
-    disable_huge_pages();
+    krakend_allocator::prepare_process();
     let arguments = cli::CliArguments::from_command_line();
     if let Some(command) = arguments.command {
         return cli::run(command, &arguments.client);

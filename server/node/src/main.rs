@@ -4,14 +4,7 @@
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Disables transparent huge pages, so that the kernel can reclaim memory in small pages. The allocator requests 2 MiB pages,
-/// which stay mostly unused after a large configuration is freed.
-fn disable_huge_pages() {
-    // The call fails on a kernel without huge pages, where there is nothing to disable.
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
-}
-
 fn main() -> std::process::ExitCode {
-    disable_huge_pages();
+    krakend_allocator::prepare_process();
     krakend_node::cli::main()
 }

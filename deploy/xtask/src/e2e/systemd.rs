@@ -82,6 +82,8 @@ pub fn prepare(programs: &Path, state: &Path) -> Result<()> {
         std::fs::write(root.join("etc/hostname"), &name)?;
         let hosts = "127.0.0.1 localhost\n10.56.0.1 m1 manager-1.example.org\n10.56.0.2 m2\n";
         std::fs::write(root.join("etc/hosts"), hosts)?;
+        // Fedora has this module, which crashes a static program that loads it.
+        std::fs::write(root.join("etc/nsswitch.conf"), "hosts: myhostname files\n")?;
     }
     Ok(())
 }
@@ -90,7 +92,7 @@ pub fn prepare(programs: &Path, state: &Path) -> Result<()> {
 fn debian_root() -> Result<PathBuf> {
     let suite = sh(". /etc/os-release; echo $VERSION_CODENAME")?;
     let cache = run::cache_dir()?;
-    let root = cache.join(format!("e2e-root-{suite}"));
+    let root = cache.join(format!("e2e-debian-{suite}"));
     if root.is_dir() {
         return Ok(root);
     }
@@ -107,7 +109,7 @@ fn debian_root() -> Result<PathBuf> {
     debootstrap
         .args([
             "--variant=minbase",
-            "--include=systemd,systemd-sysv,dbus,sudo,iproute2",
+            "--include=systemd,systemd-sysv,dbus,sudo,iproute2,libnss-myhostname",
             &suite,
         ])
         .arg(&temp_root)

@@ -1,9 +1,11 @@
-//! The memory of this process: its limit, its use, and making mimalloc return what is free. The latter is the only unsafe code in
-//! the workspace.
+//! The memory of this process: its limit, its use, and making mimalloc return what is free. This is the only crate with unsafe
+//! code, so it also configures the C library.
 
 mod limit;
+mod process;
 
 pub use limit::{memory_limit_bytes, resident_bytes};
+pub use process::prepare_process;
 
 /// `mi_option_purge_delay` of `mimalloc.h`, which the bindings omit.
 const PURGE_DELAY_OPTION: libmimalloc_sys::mi_option_t = 15;
