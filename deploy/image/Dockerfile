@@ -12,11 +12,11 @@ RUN apt-get update && apt-get install -y --no-install-recommends npm
 ENV KRAKEND_REQUIRE_EDITOR=1
 WORKDIR /src
 COPY . .
-# Static, so that the programs also run on Alpine. `cargo rustc` applies the flag to the last link only.
+# Static, so that the programs also run on Alpine. The command is defined in .cargo/config.toml.
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
-    mkdir /out && for program in krakend-node krakend-cluster-manager; do \
-        cargo rustc --locked --profile dist -p $program --bin $program -- -C target-feature=+crt-static \
-        && strip -o /out/$program target/dist/$program || exit 1; \
+    cargo build-static --locked --bin krakend-node --bin krakend-cluster-manager \
+    && mkdir /out && for program in krakend-node krakend-cluster-manager; do \
+        strip -o /out/$program target/$(rustc --print host-tuple)/dist/$program || exit 1; \
     done
 
 # `--build-context programs=DIR` takes static programs that are built already.

@@ -50,12 +50,11 @@ pub fn run(args: &BenchArgs) -> Result<()> {
             "server/tools/bench-etcd",
         )?),
     };
-    match benchmark {
-        "gossip" | "statistics" => build::optimised_binaries(&["krakend-bench"])?,
-        "gateway" | "soak" => build::optimised_binaries(&["krakend-bench", "krakend-node"])?,
-        _ => build::optimised_binaries(&build::PACKAGES)?,
-    }
-    let release = build::optimised_dir()?;
+    let release = build::optimised_binaries(match benchmark {
+        "gossip" | "statistics" => &["krakend-bench"],
+        "gateway" | "soak" => &["krakend-bench", "krakend-node"],
+        _ => &["krakend-bench", "krakend-node", "krakend-cluster-manager"],
+    })?;
     let program = release.join("krakend-bench");
     let mut bench = Command::new(&program);
     if benchmark == "capacity" {

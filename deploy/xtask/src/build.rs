@@ -1,26 +1,21 @@
 //! `cargo xtask build`: builds the dashboard and then the binaries, because the manager embeds the dashboard.
 
+use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use krakend_web_build::{Artifact, DashboardOptions, run_build};
 
 use crate::progress::{BuildPart, BuildProgress};
 use crate::{prerequisites, run, web};
 
-/// The packages that are built together for release. A different selection would rebuild dependencies with different features.
-pub const PACKAGES: [&str; 4] = [
-    "krakend-cluster-manager",
-    "krakend-node",
-    "krakend-scenario",
-    "krakend-bench",
-];
+pub const PROGRAMS: [&str; 2] = ["krakend-cluster-manager", "krakend-node"];
 
 /// What `cargo xtask build` was asked for.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct BuildArgs {
-    /// For speed, with LTO, into target/dist; ends with the scenario of `demo --once` on what was built
+    /// Optimised and static, into target/dist; ends with the scenario of `demo --once` on what was built
     #[arg(long)]
     release: bool,
 }
@@ -31,54 +26,51 @@ pub struct BuildArgs {
 /// A build fails, or the optimised binaries fail the demo scenario.
 pub fn run(args: &BuildArgs) -> Result<()> {
     if args.release {
-        web::build_for_release()?;
-        optimised_binaries(&PACKAGES)?;
-        smoke_test()
-    } else {
-        demo()?;
-        debug_binaries()
+        return release().map(drop);
     }
+    demo()?;
+    debug_binaries()
 }
 
-/// Builds the optimised binaries of `packages`, without building the dashboard.
+/// Builds the programs of images and packages, and returns their directory.
+///
+/// # Errors
+/// A build fails, or the programs fail the demo scenario.
+pub fn release() -> Result<PathBuf> {
+    prerequisites::for_build()?;
+    prerequisites::for_editor()?;
+    run::concurrently(web::build_for_release, || {
+        optimised_binaries(&["krakend-node"]).map(drop)
+    })?;
+    let dir = optimised_binaries(&["krakend-cluster-manager", "scenario"])?;
+    // The tests run only unoptimised programs, and a compiler has been seen to optimise a condition away.
+    eprintln!("trying the programs: managers, nodes and traffic, then faults");
+    let mut scenario = Command::new(dir.join("scenario"));
+    scenario.args(["--once", "--gateway", "embedded", "--bin-dir"]);
+    run::run(scenario.arg(&dir).stdout(std::io::stderr()))
+        .with_context(|| format!("do not use the programs in {}", dir.display()))?;
+    Ok(dir)
+}
+
+/// Builds these binaries optimised and static, and returns their directory.
 ///
 /// # Errors
 /// The build fails.
-pub fn optimised_binaries(packages: &[&str]) -> Result<()> {
+pub fn optimised_binaries(names: &[&str]) -> Result<PathBuf> {
     let mut cargo = run::cargo_command();
-    cargo.args(["build", "--locked", "--profile", "dist", "--bins"]);
-    for package in packages {
-        cargo.args(["--package", package]);
+    cargo
+        .arg("build-static")
+        .args(names.iter().map(|name| format!("--bin={name}")));
+    // Cargo's own directory is named after the architecture.
+    let dir = bin_dir()?.with_file_name("dist");
+    for artifact in run_build(&mut cargo, None)? {
+        if let Some(built) = artifact.executable {
+            let link = dir.join(artifact.target.name);
+            let _ = fs::remove_file(&link);
+            fs::hard_link(built, &link).with_context(|| format!("write {}", link.display()))?;
+        }
     }
-    run::run(&mut cargo)
-}
-
-/// Returns the directory of the optimised binaries.
-///
-/// # Errors
-/// The path of the current executable cannot be determined.
-pub fn optimised_dir() -> Result<PathBuf> {
-    let debug = bin_dir()?;
-    let target = debug.parent().context("the programs have no directory")?;
-    Ok(target.join("dist"))
-}
-
-/// Runs the demo scenario against the optimised binaries that users get. The tests only run unoptimised builds, and a compiler
-/// has been seen to optimise a condition away.
-fn smoke_test() -> Result<()> {
-    let dir = optimised_dir()?;
-    let mut scenario = Command::new(dir.join("scenario"));
-    scenario.args(["--once", "--gateway", "embedded", "--bin-dir"]);
-    eprintln!("trying the programs: managers, nodes and traffic, then faults");
-    let status = scenario.arg(&dir).status();
-    let status = status.with_context(|| format!("start {}", dir.join("scenario").display()))?;
-    if !status.success() {
-        bail!(
-            "the programs in {} do not work: do not use them",
-            dir.display()
-        );
-    }
-    Ok(())
+    Ok(dir)
 }
 
 /// Returns a `cargo build` of `targets` that shares its dependencies with the tests.

@@ -5,8 +5,9 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 
+use crate::build::PROGRAMS;
 use crate::conda::CondaEnvironment;
-use crate::image::{PROGRAMS, VERSION};
+use crate::image::VERSION;
 use crate::run::{self, TempDir};
 
 pub const CHART: &str = "deploy/helm/krakend-cluster";

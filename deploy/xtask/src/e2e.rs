@@ -19,7 +19,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 
-use crate::image;
+use crate::build;
 use crate::run::{self, TempDir};
 use report::ScenarioReport;
 
@@ -64,7 +64,7 @@ pub fn run(args: &E2eArgs) -> Result<()> {
     let environment = tools::environment(args.platform)?;
     let programs = match &args.programs {
         Some(dir) => std::path::absolute(dir)?,
-        None => image::build_static_programs()?,
+        None => build::release()?,
     };
     let state = TempDir::new(&std::env::temp_dir(), "krakend-e2e")?;
     match args.platform {

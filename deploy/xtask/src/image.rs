@@ -10,13 +10,12 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
+use crate::build::{self, PROGRAMS};
 use crate::debian::DebianTool;
 use crate::package::ReleaseMetadata;
 use crate::run::{self, TempDir};
-use crate::{build, web};
 pub use archive::{ImageArchive, LayerOwner};
 
-pub const PROGRAMS: [&str; 2] = ["krakend-cluster-manager", "krakend-node"];
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The shell and the CA certificates of both images.
@@ -53,7 +52,7 @@ pub fn run(args: &ImageArgs) -> Result<()> {
     );
     let programs = match &args.programs {
         Some(dir) => dir.clone(),
-        None => build_static_programs()?,
+        None => build::release()?,
     };
     let default_output = || run::repo_root().join("target/images");
     let output = args.output.clone().unwrap_or_else(default_output);
@@ -63,24 +62,6 @@ pub fn run(args: &ImageArgs) -> Result<()> {
         println!("{} ({megabytes:.1} MB)", archive.display());
     }
     Ok(())
-}
-
-/// Builds both programs for release with glibc linked in, and returns their directory.
-///
-/// # Errors
-/// The build fails.
-pub fn build_static_programs() -> Result<PathBuf> {
-    web::build_for_release()?;
-    for program in PROGRAMS {
-        // Unlike RUSTFLAGS, `cargo rustc` leaves dependencies and procedural macros as they are.
-        let mut cargo = run::cargo_command();
-        cargo
-            .args(["rustc", "--locked", "--profile", "dist"])
-            .args(["--package", program, "--bin", program])
-            .args(["--", "-C", "target-feature=+crt-static"]);
-        run::run(&mut cargo)?;
-    }
-    build::optimised_dir()
 }
 
 /// Writes the image `program:tag` into `output`, and returns the archive's path.
@@ -125,8 +106,8 @@ fn install_program(built: &Path, installed: &Path) -> Result<()> {
     let headers = run::capture(Command::new("objdump").arg("--private-headers").arg(built))?;
     ensure!(
         !headers.contains(" NEEDED "),
-        "{} is linked dynamically and would not start in the image. Leave out --programs, or build it with \
-         `cargo rustc --bin NAME -- -C target-feature=+crt-static`",
+        "{} is linked dynamically and would not start in the image. `cargo xtask build --release` links \
+         statically unless RUSTFLAGS is set; then add `-C target-feature=+crt-static` to it",
         built.display()
     );
     fs::create_dir_all(installed.parent().context("no directory")?)?;

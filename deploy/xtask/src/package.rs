@@ -2,7 +2,6 @@
 
 mod debian;
 mod files;
-mod libraries;
 mod release;
 
 use std::fmt::Write;
@@ -25,7 +24,7 @@ const PROGRAMS: [(&str, &str); 2] = [
 /// What `cargo xtask package` was asked for.
 #[derive(Clone, Debug, clap::Args)]
 pub struct PackageArgs {
-    /// Package the programs that are in this directory, for instance target/debug, and build none
+    /// Package the programs in this directory, and build none. The packages depend on no shared library
     #[arg(long, value_name = "DIR")]
     programs: Option<PathBuf>,
     /// Directory to write into [default: target/packages]
@@ -44,29 +43,16 @@ pub fn run(args: &PackageArgs) -> Result<()> {
     let release = ReleaseMetadata::read(&args.version)?;
     let programs = match &args.programs {
         Some(dir) => dir.clone(),
-        None => {
-            let mut build = Command::new(std::env::current_exe()?);
-            run::run(build.args(["build", "--release"]))?;
-            build::optimised_dir()?
-        }
+        None => build::release()?,
     };
     let output = match &args.output {
         Some(dir) => dir.clone(),
         None => run::repo_root().join("target/packages"),
     };
-    std::fs::create_dir_all(&output).with_context(|| format!("make {}", output.display()))?;
-    let work = output.join(format!("unfinished-{}", std::process::id()));
-    let artifacts = build_artifacts(&release, &programs, &work);
-    let moved = artifacts.and_then(|names| {
-        for name in &names {
-            std::fs::rename(work.join(name), output.join(name))
-                .with_context(|| format!("move {name} to {}", output.display()))?;
-        }
-        Ok(names)
-    });
-    // Ignore a cleanup failure, so that it does not mask an earlier error.
-    let _ = std::fs::remove_dir_all(&work);
-    for name in moved? {
+    let work = run::TempDir::new(&output, "unfinished")?;
+    for name in build_artifacts(&release, &programs, work.path())? {
+        std::fs::rename(work.path().join(&name), output.join(&name))
+            .with_context(|| format!("move {name} to {}", output.display()))?;
         println!("{}", output.join(name).display());
     }
     Ok(())

@@ -39,6 +39,8 @@ pub type BuildObserver<'o> = Option<&'o dyn Fn(&Artifact)>;
 /// The build fails.
 pub fn run_build(cargo: &mut Command, observer: BuildObserver<'_>) -> Result<Vec<Artifact>> {
     cargo.args(["--locked", "--message-format=json-render-diagnostics"]);
+    // With huge pages, the compiler's allocator causes far fewer page faults.
+    cargo.env("MALLOC_CONF", "thp:always,metadata_thp:always");
     if observer.is_some() {
         cargo.arg("--quiet");
     }

@@ -12,6 +12,7 @@ mod inputs;
 mod toolchain;
 
 use std::fs::File;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
@@ -214,10 +215,10 @@ fn wasm_opt_release() -> Option<u32> {
 /// Runs a tool with its output passed on to standard error.
 fn run_tool(tool: &mut Command, purpose: &str) -> Result<()> {
     let name = tool.get_program().to_string_lossy().into_owned();
-    let status = tool
-        .stdout(std::io::stderr())
-        .status()
-        .with_context(|| format!("{purpose}: {name} could not be started"))?;
+    let status = match tool.stdout(std::io::stderr()).status() {
+        Err(error) if error.kind() == ErrorKind::NotFound => bail!("{name} is needed to {purpose}"),
+        status => status.with_context(|| format!("{purpose}: {name} could not be started"))?,
+    };
     if !status.success() {
         bail!("{purpose}: {name} ended with {status}; its messages are above");
     }

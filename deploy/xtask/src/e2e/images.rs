@@ -8,8 +8,9 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 
 use super::report::ScenarioReport;
+use crate::build::PROGRAMS;
 use crate::debian::DebianTool;
-use crate::image::{self, ImageArchive, LayerOwner, PROGRAMS, VERSION};
+use crate::image::{self, ImageArchive, LayerOwner, VERSION};
 use crate::package::ReleaseMetadata;
 use crate::run::{self, TempDir};
 

@@ -7,7 +7,6 @@ use std::process::Command;
 use anyhow::Result;
 
 use super::files::{PackageTree, read_repo_file};
-use super::libraries;
 use super::release::{ReleaseMetadata, capture_stdout};
 use crate::run;
 
@@ -30,13 +29,11 @@ pub fn build(
             .arg(tree.path("")),
     )?;
     let size = size.split_whitespace().next().unwrap_or_default();
-    let libraries = libraries::depends_field(&tree.path("usr/bin").join(program))?;
     let control = read_repo_file(&format!("deploy/packages/{program}.control"))?
         .replace("@VERSION@", &release.version)
         .replace("@ARCHITECTURE@", &release.architecture)
         .replace("@MAINTAINER@", &release.maintainer)
-        .replace("@SIZE@", size)
-        .replace("@LIBRARIES@", &libraries);
+        .replace("@SIZE@", size);
     tree.write("DEBIAN/control", control)?;
     tree.write("DEBIAN/conffiles", format!("/etc/krakend/{settings}\n"))?;
     tree.write(
