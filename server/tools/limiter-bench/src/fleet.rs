@@ -318,3 +318,15 @@ impl SimulatedFleet {
 fn is_in_minority(node: usize) -> bool {
     node.is_multiple_of(3)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn three_overloaded_nodes_admit_about_what_the_ideal_bucket_does() {
+        let total = run(Scenario::new(7, 3)).total();
+        assert!(total.ideal < total.offered);
+        assert!(total.admitted.abs_diff(total.ideal) < total.ideal / 20);
+    }
+}
