@@ -33,6 +33,8 @@ mod serving;
 mod sketch;
 mod state;
 mod statistics;
+#[cfg(test)]
+mod test_support;
 mod token;
 mod topic;
 mod upload;

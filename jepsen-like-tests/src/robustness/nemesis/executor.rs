@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -99,7 +99,7 @@ impl FaultPlanExecutor {
     /// Returns the faults so far. A fault that is still active is reported as ending now.
     pub fn intervals(&self) -> Vec<FaultInterval> {
         let now = self.clock.now_ns();
-        let mut intervals = self.lock().clone();
+        let mut intervals = self.intervals.lock().clone();
         for interval in &mut intervals {
             interval.to_ns = interval.to_ns.min(now);
         }
@@ -258,7 +258,7 @@ impl FaultPlanExecutor {
             .iter()
             .map(|number| format!("{}", number + 1))
             .collect();
-        let mut intervals = self.lock();
+        let mut intervals = self.intervals.lock();
         intervals.push(FaultInterval {
             lane,
             what: format!("{label} {}", names.join(",")),
@@ -270,10 +270,6 @@ impl FaultPlanExecutor {
 
     fn end_interval(&self, interval: usize) {
         let now = self.clock.now_ns();
-        self.lock()[interval].to_ns = now;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<FaultInterval>> {
-        self.intervals.lock()
+        self.intervals.lock()[interval].to_ns = now;
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use krakend_document::is_same_value;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -174,7 +175,9 @@ impl TestSpec {
         let is_same = match &expected.body {
             Value::Null => true,
             Value::String(text) => text.is_empty() || *text == body,
-            wanted => serde_json::from_str(&body).is_ok_and(|actual| is_equal(&actual, wanted)),
+            wanted => {
+                serde_json::from_str(&body).is_ok_and(|actual| is_same_value(&actual, wanted))
+            }
         };
         let quoted = || {
             redact(&body)
@@ -184,22 +187,6 @@ impl TestSpec {
                 .collect::<String>()
         };
         (!is_same).then(|| format!("another body than expected: {}", quoted()))
-    }
-}
-
-/// Compares JSON values as Go does, where 1 and 1.0 are equal.
-fn is_equal(a: &Value, b: &Value) -> bool {
-    match (a, b) {
-        (Value::Number(a), Value::Number(b)) => a.as_f64() == b.as_f64(),
-        (Value::Array(a), Value::Array(b)) => {
-            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| is_equal(a, b))
-        }
-        (Value::Object(a), Value::Object(b)) => {
-            a.len() == b.len()
-                && a.iter()
-                    .all(|(key, a)| b.get(key).is_some_and(|b| is_equal(a, b)))
-        }
-        _ => a == b,
     }
 }
 

@@ -75,6 +75,21 @@ pub fn backends(owner: &Value) -> impl Iterator<Item = &Value> {
     objects(owner, "backend").iter()
 }
 
+/// Compares values as Go does: `3` equals `3.0`, and the order of keys is ignored.
+pub fn is_same_value(a: &Value, b: &Value) -> bool {
+    match (a, b) {
+        (Value::Number(a), Value::Number(b)) => a.as_f64() == b.as_f64(),
+        (Value::Array(a), Value::Array(b)) => {
+            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| is_same_value(a, b))
+        }
+        (Value::Object(a), Value::Object(b)) => {
+            let is_in_b = |(key, a)| b.get(key).is_some_and(|b| is_same_value(a, b));
+            a.len() == b.len() && a.iter().all(is_in_b)
+        }
+        _ => a == b,
+    }
+}
+
 /// Merges a list of objects into one object, as KrakenD does; later keys win. `None` for any other value.
 pub fn merged_objects(list: &Value) -> Option<Value> {
     let objects = list.as_array()?.iter().map(Value::as_object);

@@ -8,8 +8,8 @@ use uuid::Uuid;
 
 use super::*;
 use crate::{
-    CommandError, Digest, EventKind, FleetName, GatewayKind, LicenseClaims, LicenseRecord,
-    LogEntry, NodeRegistration, SeatStatus, TokenRecord, TokenRole,
+    CommandError, EventKind, FleetName, GatewayKind, LicenseClaims, LicenseRecord, LogEntry,
+    NodeRegistration, SeatStatus,
 };
 
 const START: u64 = 1_800_000_000_000;
@@ -37,21 +37,7 @@ impl TestCluster {
             index: 0,
             now: START,
         };
-        let first_token = TokenRecord {
-            id: Uuid::nil(),
-            name: "admin".into(),
-            role: TokenRole::Admin,
-            sha256: Digest([0; 32]),
-            created_by: "test".into(),
-            expires_ms: None,
-        };
-        let group_id = Uuid::from_u128(1);
-        group
-            .apply(Command::Bootstrap {
-                group_id,
-                first_token,
-            })
-            .expect("begun");
+        group.apply(Command::test_bootstrap()).expect("begun");
         group
             .apply(Command::RaiseFeatureLevel {
                 level: crate::FEATURE_LEVEL,

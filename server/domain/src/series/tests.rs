@@ -11,9 +11,8 @@ use uuid::Uuid;
 
 use super::*;
 use crate::{
-    BackendSample, ClusterState, Command, Digest, EndpointSample, GatewayKind, LatencySketch,
-    LogEntry, NodeRegistration, RecordKey, SampleStreamId, StatisticsSample, TokenRecord,
-    TokenRole,
+    BackendSample, ClusterState, Command, EndpointSample, GatewayKind, LatencySketch, LogEntry,
+    NodeRegistration, RecordKey, SampleStreamId, StatisticsSample,
 };
 
 /// The start time of the tests, aligned to a full hour.
@@ -38,17 +37,7 @@ impl TestCluster {
             now: START_MS,
             seq: 0,
         };
-        group.apply(Command::Bootstrap {
-            group_id: Uuid::from_u128(1),
-            first_token: TokenRecord {
-                id: Uuid::from_u128(2),
-                name: "admin".into(),
-                role: TokenRole::Admin,
-                sha256: Digest([7; 32]),
-                created_by: "bootstrap".into(),
-                expires_ms: None,
-            },
-        });
+        group.apply(Command::test_bootstrap());
         group.apply(Command::RaiseFeatureLevel {
             level,
             by: "admin".into(),

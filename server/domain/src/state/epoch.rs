@@ -95,8 +95,8 @@ mod tests {
     use uuid::Uuid;
 
     use crate::{
-        ClusterState, Command, CommandError, CommandOutput, Digest, EventKind, LogEntry,
-        ManagerRecord, NewEpoch, NewEpochReason, TokenRecord, TokenRole,
+        ClusterState, Command, CommandError, CommandOutput, EventKind, LogEntry, ManagerRecord,
+        NewEpoch, NewEpochReason,
     };
 
     const NOW: u64 = 1_800_000_000_000;
@@ -126,19 +126,7 @@ mod tests {
 
     fn bootstrapped() -> ClusterState {
         let mut state = ClusterState::default();
-        let first_token = TokenRecord {
-            id: Uuid::from_u128(1),
-            name: "admin".into(),
-            role: TokenRole::Admin,
-            sha256: Digest([7; 32]),
-            created_by: "bootstrap".into(),
-            expires_ms: None,
-        };
-        let bootstrap = Command::Bootstrap {
-            group_id: Uuid::from_u128(1),
-            first_token,
-        };
-        apply(&mut state, 1, bootstrap).unwrap();
+        apply(&mut state, 1, Command::test_bootstrap()).unwrap();
         for id in 11..14 {
             let record = ManagerRecord {
                 id: Uuid::from_u128(id),

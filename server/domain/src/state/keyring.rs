@@ -166,9 +166,8 @@ mod tests {
     use uuid::Uuid;
 
     use crate::{
-        ClusterState, Command, CommandError, CommandOutput, Digest, EventKind, FleetName,
-        GatewayKind, GossipKeyId, GossipKeyRecord, LogEntry, NodeId, NodeRegistration, NodeState,
-        SecretId, TokenRecord, TokenRole,
+        ClusterState, Command, CommandError, CommandOutput, EventKind, FleetName, GatewayKind,
+        GossipKeyId, GossipKeyRecord, LogEntry, NodeId, NodeRegistration, NodeState, SecretId,
     };
 
     const NOW: u64 = 1_800_000_000_000;
@@ -186,20 +185,7 @@ mod tests {
 
     fn bootstrapped(nodes: u128) -> ClusterState {
         let mut state = ClusterState::default();
-        let first_token = TokenRecord {
-            id: Uuid::nil(),
-            name: "admin".into(),
-            role: TokenRole::Admin,
-            sha256: Digest([0; 32]),
-            created_by: "test".into(),
-            expires_ms: None,
-        };
-        let group_id = Uuid::from_u128(1);
-        let bootstrap = Command::Bootstrap {
-            group_id,
-            first_token,
-        };
-        apply(&mut state, bootstrap).expect("begun");
+        apply(&mut state, Command::test_bootstrap()).expect("begun");
         for id in 1..=nodes {
             let registration = NodeRegistration {
                 node_id: NodeId(Uuid::from_u128(id)),

@@ -48,26 +48,13 @@ mod tests {
     use uuid::Uuid;
 
     use crate::{
-        ClusterState, Command, CommandError, CommandOutput, Digest, EventKind, LogEntry,
-        NodeCertificateInfo, NodeId, SecretId, TokenRecord, TokenRole,
+        ClusterState, Command, CommandError, CommandOutput, EventKind, LogEntry,
+        NodeCertificateInfo, NodeId, SecretId,
     };
 
     fn bootstrapped() -> ClusterState {
         let mut state = ClusterState::default();
-        let first_token = TokenRecord {
-            id: Uuid::nil(),
-            name: "admin".into(),
-            role: TokenRole::Admin,
-            sha256: Digest([0; 32]),
-            created_by: "test".into(),
-            expires_ms: None,
-        };
-        let group_id = Uuid::from_u128(1);
-        let bootstrap = Command::Bootstrap {
-            group_id,
-            first_token,
-        };
-        apply(&mut state, bootstrap).expect("begun");
+        apply(&mut state, Command::test_bootstrap()).expect("begun");
         state
     }
 

@@ -122,7 +122,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::{ClusterState, Command, Digest, FleetName, LogEntry, TokenRecord, TokenRole};
+    use crate::{ClusterState, Command, Digest, FleetName, LogEntry};
 
     const NOW: u64 = 1_800_000_000_000;
 
@@ -139,20 +139,7 @@ mod tests {
                 index: 0,
                 now: NOW,
             };
-            let first_token = TokenRecord {
-                id: Uuid::from_u128(1),
-                name: "admin".into(),
-                role: TokenRole::Admin,
-                sha256: Digest([7; 32]),
-                created_by: "bootstrap".into(),
-                expires_ms: None,
-            };
-            let group_id = Uuid::from_u128(1);
-            let bootstrap = Command::Bootstrap {
-                group_id,
-                first_token,
-            };
-            group.apply(bootstrap).expect("a new group");
+            group.apply(Command::test_bootstrap()).expect("a new group");
             group
         }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use http::{HeaderValue, Request, Response, Uri};
 use hyper::body::Body;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use tokio::runtime::Handle;
 use tower_service::Service as _;
@@ -205,12 +205,8 @@ impl<B: RequestBody> ConnectionPool<B> {
 }
 
 impl<B: RequestBody> PoolShard<B> {
-    fn lock(&self) -> MutexGuard<'_, IdleConnections<B>> {
-        self.connections.lock()
-    }
-
     fn close_all(&self) {
-        let connections = std::mem::take(&mut *self.lock());
+        let connections = std::mem::take(&mut *self.connections.lock());
         drop(connections);
     }
 
@@ -221,7 +217,7 @@ impl<B: RequestBody> PoolShard<B> {
     /// Takes the most recently used connection to `origin` that is still usable.
     fn take(&self, origin: &BackendOrigin) -> Option<Box<BackendConnection<B>>> {
         loop {
-            let by_authority = &mut self.lock()[usize::from(origin.is_tls)];
+            let by_authority = &mut self.connections.lock()[usize::from(origin.is_tls)];
             let mut newest = by_authority.get_mut(origin.authority.as_str())?.pop()?;
             let idle = newest.idle_since.elapsed();
             if !self.is_expired(idle)
@@ -236,7 +232,7 @@ impl<B: RequestBody> PoolShard<B> {
     /// Adds an idle connection to the shard, or closes it if the shard is full.
     pub fn put(self: Arc<Self>, connection: Box<BackendConnection<B>>) {
         let idle_since = Instant::now();
-        let mut connections = self.lock();
+        let mut connections = self.connections.lock();
         // Read the limit under the lock. `disable_reuse` sets it to 0 before it empties the shard, so no connection can be added
         // afterwards.
         let max_idle_per_host = self.max_idle_per_host.load(Ordering::Relaxed);
@@ -272,7 +268,7 @@ impl<B: RequestBody> PoolShard<B> {
 
     /// Drops the idle connections that have expired or that the backend has closed. Returns false if none are left.
     fn reap_idle(&self) -> bool {
-        let mut connections = self.lock();
+        let mut connections = self.connections.lock();
         for by_authority in &mut *connections {
             by_authority.retain(|_, idle| {
                 idle.retain_mut(|it| {

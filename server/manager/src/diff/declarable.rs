@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use krakend_api::DeclarableChange;
 use krakend_document::matcher::{RoutePredecessor, predecessors, renames, successors};
-use krakend_document::{EndpointKey, NAMESPACES, NamespaceEffect, backends, namespace};
+use krakend_document::{
+    EndpointKey, NAMESPACES, NamespaceEffect, backends, is_same_value, namespace,
+};
 use krakend_domain::FindingKind::{self, ClientErrors, Errors, RejectionsGone, Removed};
 use krakend_domain::{EndpointPattern, ExpectedFinding};
 use serde_json::Value;
 
 use super::normalized::NormalizedDocument;
-use super::values::equal;
 
 /// The options of `tls` that can lock clients out.
 const TLS_REQUIREMENTS: [&str; 6] = [
@@ -51,7 +52,7 @@ pub fn declarable(old: &NormalizedDocument, new: &NormalizedDocument) -> Vec<Dec
     let (old_tls, new_tls) = (&old.root["tls"], &new.root["tls"]);
     for key in TLS_REQUIREMENTS
         .into_iter()
-        .filter(|it| !equal(&old_tls[it], &new_tls[it]))
+        .filter(|it| !is_same_value(&old_tls[it], &new_tls[it]))
     {
         add(None, ClientErrors, format!("changes `tls.{key}`"));
     }
@@ -118,7 +119,7 @@ fn differences(old: &Value, new: &Value) -> Vec<(FindingKind, String)> {
         match (section(old, name), section(new, name)) {
             (None, Some(_)) => found.push((stricter, format!("gains {name}"))),
             (Some(_), None) => found.extend(looser.map(|it| (it, format!("loses {name}")))),
-            (Some(old), Some(new)) if !equal(old, new) => {
+            (Some(old), Some(new)) if !is_same_value(old, new) => {
                 found.push((stricter, format!("changes {name} to reject more")));
                 found.extend(looser.map(|it| (it, format!("changes {name} to reject less"))));
             }

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use krakend_api::{ChangeKind, ConfigurationChange};
-use krakend_document::endpoint_key;
+use krakend_document::{endpoint_key, is_same_value};
 use serde_json::Value;
 
-use super::values::{compare_fields, equal, format_short};
+use super::values::{compare_fields, format_short};
 
 /// An endpoint's path and method, and an index that distinguishes duplicates within a document.
 type EndpointIdentity = (String, String, usize);
@@ -20,7 +20,7 @@ pub fn compare(old: &Value, new: &Value) -> Vec<ConfigurationChange> {
     let mut changes = Vec::new();
     for key in keys {
         let (kind, details) = match (old.get(key), new.get(key)) {
-            (Some(old), Some(new)) if equal(old, new) => continue,
+            (Some(old), Some(new)) if is_same_value(old, new) => continue,
             (Some(old), Some(new)) => (ChangeKind::Changed, details(old, new)),
             (None, Some(new)) => (ChangeKind::Added, summary(new, "added")),
             (Some(old), None) => (ChangeKind::Removed, summary(old, "removed")),

@@ -5,14 +5,13 @@ use std::collections::BTreeMap;
 
 use krakend_bundle::{MANIFEST_KEY, has_reference};
 use krakend_document::matcher::{RoutePredecessor, predecessors, renames, successors};
-use krakend_document::{NamespaceEffect, backends, namespace, namespaces_of};
+use krakend_document::{NamespaceEffect, backends, is_same_value, namespace, namespaces_of};
 use krakend_domain::{ChangeImpact, EndpointImpact, RolloutChange};
 use krakend_gateway::NO_ROUTE;
 use serde_json::{Value, json};
 
 use super::backend_pairs::replacements;
 use super::normalized::{NormalizedDocument, remove_keys};
-use super::values::equal;
 
 /// Keys that cannot make a backend reject a request.
 const TIMING: [&str; 3] = ["timeout", "cache_ttl", "concurrent_calls"];
@@ -41,7 +40,7 @@ pub fn impact(old: Value, new: Value, change: RolloutChange) -> ChangeImpact {
     let (old, new) = (NormalizedDocument::new(old), NormalizedDocument::new(new));
     // A restart reloads secrets, files and the binary, so its effect is unknown.
     let is_unknown = change != RolloutChange::Version || old.is_preview || new.is_preview;
-    let differs = |old: &Value, new: &Value| !equal(old, new) || depends_on_node(new);
+    let differs = |old: &Value, new: &Value| !is_same_value(old, new) || depends_on_node(new);
     let access_differs = |old, new| differs(&access_checks(old), &access_checks(new));
     let limits_differ = |old, new| {
         let (old, new) = (limits(old), limits(new));
@@ -50,14 +49,14 @@ pub fn impact(old: Value, new: Value, change: RolloutChange) -> ChangeImpact {
         let may_be_lost = matches!(change, RolloutChange::Gateway(_))
             && new.iter().any(|it| it.get("every").is_none());
         let (old, new) = (Value::from(old), Value::from(new));
-        !equal(&old, &new) || may_be_lost || (has_other_variables && depends_on_node(&new))
+        !is_same_value(&old, &new) || may_be_lost || (has_other_variables && depends_on_node(&new))
     };
     let root_impact = EndpointImpact {
         is_changed: is_unknown || differs(&old.root, &new.root),
         access_changed: is_unknown || access_differs(&old.root, &new.root),
         limit_changed: limits_differ(&old.root, &new.root),
-        backends_changed: !equal(&old.root["host"], &new.root["host"]),
-        forwarding_changed: !equal(
+        backends_changed: !is_same_value(&old.root["host"], &new.root["host"]),
+        forwarding_changed: !is_same_value(
             &without_keys(&old.root, &TIMING),
             &without_keys(&new.root, &TIMING),
         ),
@@ -74,7 +73,7 @@ pub fn impact(old: Value, new: Value, change: RolloutChange) -> ChangeImpact {
             access_changed: root_impact.access_changed || access_differs(before, after),
             limit_changed: root_impact.limit_changed || limits_differ(before, after),
             backends_changed: root_impact.backends_changed
-                || !equal(&before["backend"], &after["backend"]),
+                || !is_same_value(&before["backend"], &after["backend"]),
             forwarding_changed: root_impact.forwarding_changed
                 || differs(
                     &without_keys(before, &TIMING),
@@ -141,7 +140,7 @@ pub fn impact(old: Value, new: Value, change: RolloutChange) -> ChangeImpact {
 fn unrouted_impact(old: &Value, new: &Value, has_other_variables: bool) -> EndpointImpact {
     let differs = |pointer: &&str| {
         let [old, new] = [old, new].map(|it| it.pointer(pointer).unwrap_or(&NULL));
-        !equal(old, new) || (has_other_variables && depends_on_node(new))
+        !is_same_value(old, new) || (has_other_variables && depends_on_node(new))
     };
     EndpointImpact {
         is_changed: ROUTING_SETTINGS.iter().any(differs),

@@ -1,6 +1,7 @@
 //! Finds the differences between JSON values and formats them compactly.
 
 use krakend_api::ChangeKind;
+use krakend_document::is_same_value;
 use serde_json::{Map, Value};
 
 /// A value in a diff line is truncated to this many characters.
@@ -70,7 +71,7 @@ fn descend(
     out: &mut Vec<ValueChange>,
 ) {
     if let (Some(old), Some(new)) = (old, new)
-        && equal(old, new)
+        && is_same_value(old, new)
     {
         return;
     }
@@ -105,22 +106,6 @@ fn descend(
 
 fn has_nested_values(items: &[Value]) -> bool {
     items.iter().any(|it| it.is_object() || it.is_array())
-}
-
-/// JSON equality: `3` equals `3.0`, and key order is ignored.
-pub fn equal(a: &Value, b: &Value) -> bool {
-    match (a, b) {
-        (Value::Number(a), Value::Number(b)) => a == b || a.as_f64() == b.as_f64(),
-        (Value::Array(a), Value::Array(b)) => {
-            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| equal(a, b))
-        }
-        (Value::Object(a), Value::Object(b)) => {
-            a.len() == b.len()
-                && a.iter()
-                    .all(|(key, value)| b.get(key).is_some_and(|other| equal(value, other)))
-        }
-        _ => a == b,
-    }
 }
 
 /// Formats a value for one line: strings without quotes, everything else as JSON, truncated if long.

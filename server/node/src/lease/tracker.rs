@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use krakend_domain::{LicenseLimits, Millis};
 use krakend_proto::{LeaseClaims, node};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use super::{
@@ -119,7 +119,7 @@ impl LeaseTracker {
                 tracing::error!(
                     "the lease on disk is not accepted: {error}; the free limits apply until a manager sends a new one"
                 );
-                self.lock().error = Some(error.to_string());
+                self.state.lock().error = Some(error.to_string());
                 return;
             }
         };
@@ -137,7 +137,7 @@ impl LeaseTracker {
             format_duration(stored.meter.remaining_ms(claims.duration_ms)),
         );
         self.save(&stored);
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.lease = Some(CurrentLease::new(stored, claims, now.boot_ms));
         self.charge(&mut state);
     }
@@ -160,13 +160,13 @@ impl LeaseTracker {
         let claims = stored.verify(enrollment)?;
         self.save_group(enrollment, &claims)?;
         let _guard = self.file_lock.lock();
-        if let Some(lease) = &mut self.lock().lease {
+        if let Some(lease) = &mut self.state.lock().lease {
             // Wall clock adjustments are tracked since the boot, so carry them over to the new lease.
             lease.stored.meter.charge((self.clock)());
             stored.meter.moved_ms = lease.stored.meter.moved_ms;
         }
         stored.save(&self.store)?;
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let was_valid = *self.valid.borrow();
         state.error = None;
         state.lease = Some(CurrentLease::new(stored, claims, now.boot_ms));
@@ -185,7 +185,7 @@ impl LeaseTracker {
 
     /// Drops the lease unless it verifies under this enrolment, which may be with another group.
     pub fn new_enrollment(&self, new_enrollment: &NodeEnrollment) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let still_verifies = state
             .lease
             .as_ref()
@@ -214,7 +214,7 @@ impl LeaseTracker {
 
     /// Charges the elapsed time, and returns whether the lease is valid. Never blocks on the disk.
     pub fn check(&self) -> bool {
-        self.charge(&mut self.lock());
+        self.charge(&mut self.state.lock());
         *self.valid.borrow()
     }
 
@@ -253,7 +253,7 @@ impl LeaseTracker {
     pub fn write_if_due(&self) {
         let _guard = self.file_lock.lock();
         let stored = {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             let Some(lease) = state.lease.as_mut().filter(|lease| lease.needs_write) else {
                 return;
             };
@@ -281,7 +281,7 @@ impl LeaseTracker {
     /// a lease.
     pub fn discard(&self, reason: &str) {
         {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             state.lease = None;
             state.error = Some(reason.to_owned());
             self.set_valid(false);
@@ -295,7 +295,7 @@ impl LeaseTracker {
     /// Compares the wall clock with the group's time from a manager. Logs a large offset, and whether an expired lease really ran
     /// out or expired because of a wrong clock.
     pub fn check_clock(&self, group_ms: Millis) {
-        let state = self.lock();
+        let state = self.state.lock();
         let now = (self.clock)();
         let offset_ms = now.wall_ms as i64 - group_ms as i64;
         if offset_ms.unsigned_abs() >= CLOCK_WARNING_THRESHOLD_MS {
@@ -325,7 +325,7 @@ impl LeaseTracker {
 
     /// Whether less than a fifth of a valid lease is left although a session has lasted longer than that.
     pub fn is_renewal_overdue(&self, session_ms: Millis) -> bool {
-        let state = self.lock();
+        let state = self.state.lock();
         let Some(lease) = state.lease.as_ref().filter(|_| self.is_valid()) else {
             return false;
         };
@@ -346,7 +346,7 @@ impl LeaseTracker {
 
     /// Whether this node had a lease and has lost it. In that case its samples are not spooled for the managers.
     pub fn has_expired(&self) -> bool {
-        let state = self.lock();
+        let state = self.state.lock();
         let expired = |lease: &CurrentLease| lease.stored.ended_wall_ms.is_some();
         state.lease.as_ref().map_or(state.error.is_some(), expired)
     }
@@ -354,7 +354,7 @@ impl LeaseTracker {
     /// Charges the elapsed time and returns a snapshot of the lease.
     pub fn view(&self) -> LeaseView {
         self.check();
-        let state = self.lock();
+        let state = self.state.lock();
         let error = state.error.clone();
         let Some(lease) = &state.lease else {
             return LeaseView {
@@ -404,7 +404,7 @@ impl LeaseTracker {
         loop {
             self.check();
             let duration_ms = {
-                let state = self.lock();
+                let state = self.state.lock();
                 state.lease.as_ref().map(|lease| lease.claims.duration_ms)
             };
             let interval =
@@ -420,10 +420,6 @@ impl LeaseTracker {
             self.write_needed.notified().await;
             self.write_if_due();
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, LeaseTrackerState> {
-        self.state.lock()
     }
 }
 

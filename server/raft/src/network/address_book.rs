@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::types::{GroupMember, ManagerNode, MemberId};
 
@@ -18,13 +18,9 @@ pub(crate) struct AddressBook {
 }
 
 impl AddressBook {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<MemberId, ManagerNode>> {
-        self.known.lock()
-    }
-
     /// Records the address that a member announced. Removes the entry if the membership already has that address.
     pub(crate) fn record(&self, id: MemberId, member: &GroupMember, node: ManagerNode) {
-        let mut known = self.lock();
+        let mut known = self.known.lock();
         if member.node == node {
             known.remove(&id);
         } else if known.len() < MAX_ENTRIES || known.contains_key(&id) {
@@ -34,7 +30,7 @@ impl AddressBook {
 
     /// Returns the member's new addresses if those in the membership are out of date.
     pub(crate) fn moved(&self, id: MemberId, member: &GroupMember) -> Option<ManagerNode> {
-        let known = self.lock().get(&id).cloned();
+        let known = self.known.lock().get(&id).cloned();
         known.filter(|node| *node != member.node)
     }
 
@@ -46,7 +42,7 @@ impl AddressBook {
 
     /// Returns all entries, for sharing with peers.
     pub(crate) fn all(&self) -> BTreeMap<MemberId, ManagerNode> {
-        self.lock().clone()
+        self.known.lock().clone()
     }
 }
 

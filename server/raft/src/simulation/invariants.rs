@@ -9,7 +9,7 @@ use std::{
 
 use krakend_domain::{Digest, FleetName, VersionRecord};
 use openraft::EntryPayload;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::world::world;
@@ -142,10 +142,6 @@ impl ObservedHistory {
 }
 
 impl InvariantChecker {
-    fn lock(&self) -> MutexGuard<'_, ObservedHistory> {
-        self.0.lock()
-    }
-
     fn record_applied(
         &self,
         entry: EntrySummary,
@@ -167,7 +163,7 @@ impl InvariantChecker {
                 new.hash,
             ],
         );
-        let mut history = self.lock();
+        let mut history = self.0.lock();
         let first = history
             .applied
             .entry(entry.index)
@@ -202,12 +198,12 @@ impl InvariantChecker {
 
     /// Whether the voters are exactly `ids`, according to the newest membership applied on any manager.
     pub(super) fn are_voters(&self, ids: BTreeSet<MemberId>) -> bool {
-        self.lock().voters == [ids]
+        self.0.lock().voters == [ids]
     }
 
     pub(super) fn record_leader(&self, term: u64, leader: Uuid) {
         world().record("leads", &[term, leader.as_u128() as u64]);
-        let first = *self.lock().leaders.entry(term).or_insert(leader);
+        let first = *self.0.lock().leaders.entry(term).or_insert(leader);
         if first != leader {
             world().fail(format!(
                 "election safety: both {first} and {leader} lead term {term}"
@@ -217,11 +213,11 @@ impl InvariantChecker {
 
     /// Returns the highest index that any client has observed. Operations that start later must not see an older state.
     pub(super) fn observed_index(&self) -> u64 {
-        self.lock().observed_index
+        self.0.lock().observed_index
     }
 
     pub(super) fn record_read(&self, min_index: u64, view: &StateView) {
-        let mut history = self.lock();
+        let mut history = self.0.lock();
         let index = view.applied_index;
         if index < min_index {
             world().fail(format!(
@@ -240,7 +236,7 @@ impl InvariantChecker {
 
     /// Records that a client is about to propose a publication on top of `parent`.
     pub(super) fn record_parent(&self, operation: u64, parent: Option<Digest>) {
-        self.lock().parents.insert(operation, parent);
+        self.0.lock().parents.insert(operation, parent);
     }
 
     /// Records that a publication was acknowledged, with its version number and log index.
@@ -250,7 +246,7 @@ impl InvariantChecker {
         min_index: u64,
         write: AcknowledgedWrite,
     ) {
-        let mut history = self.lock();
+        let mut history = self.0.lock();
         if write.index <= min_index {
             world().fail(format!(
                 "writes: {operation} is entry {}, and {min_index} was known before it was asked",
@@ -272,12 +268,12 @@ impl InvariantChecker {
 
     /// Records that a publication was definitively rejected.
     pub(super) fn record_rejected(&self, operation: u64) {
-        self.lock().rejected.insert(operation);
+        self.0.lock().rejected.insert(operation);
     }
 
     /// Checks the final state, on which all managers agree, against the responses that the clients received.
     pub(super) fn check_final_state(&self, state: &krakend_domain::ClusterState) {
-        let history = self.lock();
+        let history = self.0.lock();
         let mut published = BTreeMap::new();
         let mut parent = None;
         for (number, version) in &history.versions {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::types::{MemberId, Vote};
 
@@ -12,17 +12,13 @@ use crate::types::{MemberId, Vote};
 pub(crate) struct LatestVote(Arc<Mutex<Option<Vote>>>);
 
 impl LatestVote {
-    fn lock(&self) -> MutexGuard<'_, Option<Vote>> {
-        self.0.lock()
-    }
-
     /// Records a vote. Must be called before the vote is saved or sent.
     pub(crate) fn set(&self, vote: &Vote) {
-        *self.lock() = Some(*vote);
+        *self.0.lock() = Some(*vote);
     }
 
     pub(crate) fn get(&self) -> Option<Vote> {
-        *self.lock()
+        *self.0.lock()
     }
 
     /// Whether this manager has voted neither in a later term than `term`, nor for a candidate other than `leader` in `term`.
@@ -31,7 +27,7 @@ impl LatestVote {
         if crate::planted_bugs::is_active(crate::planted_bugs::PlantedBug::ConfirmIgnoresVote) {
             return true;
         }
-        self.lock().is_none_or(|vote| {
+        self.0.lock().is_none_or(|vote| {
             let leader_id = &vote.leader_id;
             leader_id.term < term || (leader_id.term == term && leader_id.voted_for == leader)
         })
@@ -39,7 +35,7 @@ impl LatestVote {
 
     /// Whether the latest vote is the committed vote that made `leader` the leader of `term`.
     pub(crate) fn is_elected(&self, leader: MemberId, term: u64) -> bool {
-        self.lock().is_some_and(|vote| {
+        self.0.lock().is_some_and(|vote| {
             let leader_id = &vote.leader_id;
             vote.committed && leader_id.term == term && leader_id.voted_for == leader
         })

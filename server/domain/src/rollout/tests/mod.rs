@@ -26,7 +26,7 @@ use super::*;
 use crate::{
     ClusterState, Command, CommandError, CommandOutput, EventKind, FEATURE_LEVEL, LicenseClaims,
     LicenseRecord, LiveSample, LiveSeries, LogEntry, NodeProfile, NodeRegistration, NodeState,
-    SampleStreamId, StatisticsSample, TokenRecord, TokenRole, VersionPublication,
+    SampleStreamId, StatisticsSample, VersionPublication,
 };
 use traffic::TestTraffic;
 
@@ -106,17 +106,7 @@ impl TestFleet {
     }
 
     fn bootstrap(&mut self) {
-        self.apply_ok(Command::Bootstrap {
-            group_id: Uuid::from_u128(1),
-            first_token: TokenRecord {
-                id: Uuid::from_u128(1),
-                name: "admin".into(),
-                role: TokenRole::Admin,
-                sha256: Digest([7; 32]),
-                created_by: "bootstrap".into(),
-                expires_ms: None,
-            },
-        });
+        self.apply_ok(Command::test_bootstrap());
         let (level, by) = (FEATURE_LEVEL, "admin".into());
         self.apply_ok(Command::RaiseFeatureLevel { level, by });
         self.apply_ok(Command::InstallLicense(LicenseRecord {

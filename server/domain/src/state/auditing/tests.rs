@@ -21,19 +21,7 @@ impl TestCluster {
             state: ClusterState::default(),
             index: 0,
         };
-        let first_token = TokenRecord {
-            id: Uuid::nil(),
-            name: "admin".into(),
-            role: TokenRole::Admin,
-            sha256: Digest([0; 32]),
-            created_by: "bootstrap".into(),
-            expires_ms: None,
-        };
-        let group_id = Uuid::from_u128(1);
-        group.apply_ok(Command::Bootstrap {
-            group_id,
-            first_token,
-        });
+        group.apply_ok(Command::test_bootstrap());
         group.apply_ok(Command::RaiseFeatureLevel {
             level: crate::RELEASED_LEVEL,
             by: "founding".into(),

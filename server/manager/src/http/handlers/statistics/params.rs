@@ -9,10 +9,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, openapi::Object};
 use uuid::Uuid;
 
-use crate::{
-    clock::parse_rfc3339,
-    http::{handlers::configuration, openapi::common, problem::ApiError},
-};
+use crate::http::handlers::{configuration, incidents::parse_time};
+use crate::http::{openapi::common, problem::ApiError};
 
 const MAX_TOP: usize = 2_000;
 const MAX_RANGE_S: u64 = 31 * 86_400;
@@ -124,18 +122,6 @@ fn parse_step(text: &str) -> Result<u64, ApiError> {
     let parsed =
         parsed.map_err(|error| ApiError::bad_request("bad-step", format!("`step`: {error}")))?;
     Ok(parsed.saturating_mul(1000))
-}
-
-fn parse_time(name: &str, text: Option<&str>) -> Result<Option<u64>, ApiError> {
-    text.map(|text| {
-        parse_rfc3339(text).ok_or_else(|| {
-            ApiError::bad_request(
-                "bad-time",
-                format!("`{name}` is {text:?}: write RFC 3339, for instance 2026-11-21T10:00:00Z"),
-            )
-        })
-    })
-    .transpose()
 }
 
 #[cfg(test)]
