@@ -162,7 +162,7 @@ pub async fn bytes_are_displayed(page: &DashboardPage<'_>, dir: &Path) -> Result
         .await?;
     page.wait_until(
         "bytes have a line, a sum and an axis",
-        "const cell = document.querySelector('[aria-labelledby=\"requests-title\"]'); return cell.querySelector('path.line.s-sent')?.getAttribute('d').length > 20 && /[1-9].*(bytes|MiB) in this range/.test(cell.innerText) && cell.querySelectorAll('.axis-y').length >= 3",
+        "const cell = document.querySelector('[aria-labelledby=\"requests-title\"]'); return cell.querySelector('path.line.s-sent')?.getAttribute('d').length > 20 && /[1-9].*(bytes|[KM]iB) in this range/.test(cell.innerText) && cell.querySelectorAll('.axis-y').length >= 3",
     )
     .await?;
     page.screenshot(&dir.join("traffic-bytes-light.png"), (1440, 900), "light")
