@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 
-use crate::run;
+use crate::{run, test};
 
 /// What `cargo xtask sim` was asked for.
 #[derive(Clone, Debug, clap::Args)]
@@ -29,9 +29,10 @@ pub fn run(args: &SimArgs) -> Result<()> {
     } else {
         "simulation::tests::no_seed"
     };
-    // Select the whole workspace, as every other test run does, so that nothing is built twice.
-    cargo.args([
+    // Build as `test --full` does, so that nothing is built twice.
+    test::with_clippy(&mut cargo).args([
         "test",
+        "--profile=full",
         "--locked",
         "--workspace",
         "--lib",

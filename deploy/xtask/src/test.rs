@@ -104,7 +104,7 @@ fn stage<T>(name: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
 
 /// Compiles our crates with `clippy-driver`, because a separate `cargo clippy` would check all
 /// dependencies again. The resulting binaries are less optimised than rustc's, so they are never shipped.
-fn with_clippy(cargo: &mut Command) -> &mut Command {
+pub fn with_clippy(cargo: &mut Command) -> &mut Command {
     let own_compiler = concat!("rustc ", env!("CARGO_PKG_RUST_VERSION"), ".");
     let compiler = run::try_capture("rustc", &["--version"]).unwrap_or_default();
     // A newer compiler has new lints, which must not fail a user's run.

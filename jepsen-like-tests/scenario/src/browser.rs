@@ -379,6 +379,8 @@ fn capabilities(chromium: &Path, profile: &Path, downloads: &Path) -> Value {
         // Chromium does not run as root without this flag. It only loads our own page.
         "--no-sandbox",
         "--disable-gpu",
+        // Without a GPU, a spinner makes the browser paint every frame on the CPU.
+        "--force-prefers-reduced-motion",
         "--disable-quic",
         "--disable-dev-shm-usage",
         "--no-first-run",

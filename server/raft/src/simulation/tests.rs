@@ -160,7 +160,15 @@ mod planted {
     use super::{MAX_SEEDS_PER_BUG, PlantedBug, first_failure, run};
 
     fn assert_found(bug: PlantedBug) {
-        let failure = first_failure(0..MAX_SEEDS_PER_BUG, Some(bug), run).failure;
+        // The search begins at the seed that is known to find the bug. An outdated one only costs time.
+        let start = match bug {
+            PlantedBug::AckBeforeFsync => 39,
+            PlantedBug::ConfirmIgnoresVote => 300,
+            _ => 0,
+        };
+        let failure = [start..MAX_SEEDS_PER_BUG, 0..start]
+            .into_iter()
+            .find_map(|seeds| first_failure(seeds, Some(bug), run).failure);
         let (seed, outcome) = failure.unwrap_or_else(|| panic!("{bug:?} is not found"));
         let reason = outcome.result.unwrap_err();
         println!("{bug:?} is found by seed {seed}: {reason}");
