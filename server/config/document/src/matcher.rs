@@ -1,7 +1,8 @@
 //! Pairs the endpoints of two documents. [`pair_endpoints`] finds an endpoint's former self, and
-//! [`predecessors`] and [`successors`] find the endpoints between which requests move.
+//! [`RouteTransfers`] finds the endpoints between which requests move.
 
-mod routes;
+mod route_index;
+mod transfers;
 
 use std::collections::HashMap;
 
@@ -9,7 +10,8 @@ use serde_json::Value;
 
 use crate::view::{backends, endpoint_key, namespaces_of, route, text};
 use EndpointTrait::{FirstBackendPath, LastSegments, Method, Path};
-pub use routes::{RoutePredecessor, predecessors, renames, successors};
+pub(crate) use route_index::has_placeholder;
+pub use transfers::{RouteTransfer, RouteTransfers, TransferKind};
 
 /// The traits that a moved endpoint may have kept, strongest evidence first.
 const EVIDENCE: [&[EndpointTrait]; 7] = [

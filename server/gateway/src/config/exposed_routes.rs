@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use krakend_document::{EndpointKey, NamespaceEffect, RESTRICTING_OPTIONS, matcher::successors};
+use krakend_document::matcher::{RouteTransfer, RouteTransfers};
+use krakend_document::{EndpointKey, NamespaceEffect, RESTRICTING_OPTIONS};
 use memchr::memmem;
 
 use super::endpoint::METHODS;
@@ -72,10 +73,12 @@ impl ConfigReport {
         let old = served_endpoints(&old);
         let new = served_endpoints(&new);
         let mut linter = ConfigLinter::new(CheckStrictness::Lenient);
-        for (removed @ (path, method), wider) in successors(&old, &new) {
-            let wildcard = new[wider];
+        for RouteTransfer { from, to, .. } in RouteTransfers::between(&old, &new).all {
+            let (path, method) = from;
+            let wildcard = new[to];
             if wildcard.is_wildcard()
-                && let Some(missing) = missing_protection(old[removed], wildcard)
+                && !new.contains_key(from)
+                && let Some(missing) = missing_protection(old[from], wildcard)
             {
                 let message = format!(
                     "{method} {path} is removed, so its requests go to {}, which lacks its {missing}; keep the endpoint, or protect the wildcard too",

@@ -1,5 +1,8 @@
 //! Tests response manipulation and routing, which need no socket.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use krakend_document::matcher::RouteTransfers;
 use serde_json::json;
 
 use super::manipulate::ResponseManipulation;
@@ -60,6 +63,55 @@ fn an_allowed_branch_without_allowed_leaves_disappears() {
         manipulated(r#""allow": ["a.b"]"#, json!({"a": {"c": 1}, "d": 1})),
         json!({})
     );
+}
+
+/// The diff's model of the router must find every pair of endpoints between which the router moves a request.
+#[test]
+fn the_matcher_finds_every_transfer_of_the_router() {
+    let routes =
+        "/a /a/b /a/{y} /{x}/b /{x}/{y} /a/{y}/{z} /{x}/b/c /a/* /{x}/* /{x}/b/* /__catchall";
+    let routes = Vec::from_iter(routes.split(' '));
+    let mut paths = Vec::new();
+    for first in ["/a", "/~"] {
+        for rest in ["", "/", "/b", "/~", "/b/", "/b/c", "/b/~", "/~/~", "/b/~/~"] {
+            paths.push(format!("{first}{rest}"));
+        }
+    }
+    // Every document of up to three routes, with the route that gets each path.
+    let subsets = (1..1_u32 << routes.len()).filter(|subset| subset.count_ones() <= 3);
+    let documents = Vec::from_iter(subsets.map(|subset| {
+        let mut keys = BTreeMap::new();
+        let mut endpoints = Vec::new();
+        for (_, route) in (0..).zip(&routes).filter(|(bit, _)| subset >> bit & 1 == 1) {
+            keys.insert((route.to_string(), "GET".to_owned()), ());
+            endpoints
+                .push(json!({"endpoint": route, "backend": [{"url_pattern": "/"}]}).to_string());
+        }
+        let config = config(&endpoints.join(","));
+        let table = RouteTable::new(&config);
+        let routed = Vec::from_iter(paths.iter().map(|path| match table.lookup("GET", path) {
+            RouteLookup::Found(index, _) => Some(config.endpoints[index].endpoint.clone()),
+            RouteLookup::Wildcard(found) => Some(config.endpoints[found.index].endpoint.clone()),
+            _ => None,
+        }));
+        (keys, routed)
+    }));
+    for (old, old_routes) in &documents {
+        for (new, new_routes) in documents.iter().step_by(5) {
+            let mut moved = BTreeSet::new();
+            for (from, to) in old_routes.iter().zip(new_routes) {
+                moved.extend(from.as_ref().zip(to.as_ref()).filter(|_| from != to));
+            }
+            let transfers = RouteTransfers::between(old, new).all.into_iter();
+            let found = BTreeSet::from_iter(transfers.map(|found| (&found.from.0, &found.to.0)));
+            assert!(found.is_superset(&moved), "{old:?} {new:?} {found:?}");
+            // Around wildcards the router redirects or rejects some paths.
+            let mut keys = old.keys().chain(new.keys());
+            if keys.all(|(path, _)| !path.contains(['*', '_'])) {
+                assert_eq!(found, moved, "{old:?} {new:?}");
+            }
+        }
+    }
 }
 
 fn table() -> RouteTable {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use krakend_api::DeclarableChange;
-use krakend_document::matcher::{RoutePredecessor, predecessors, renames, successors};
+use krakend_document::matcher::{RouteTransfer, RouteTransfers, TransferKind};
 use krakend_document::{
     EndpointKey, NAMESPACES, NamespaceEffect, backends, is_same_value, namespace,
 };
@@ -67,8 +67,8 @@ pub fn declarable(old: &NormalizedDocument, new: &NormalizedDocument) -> Vec<Dec
             add(Some(EndpointPattern { method, path }), kind, summary);
         }
     };
-    let predecessors = predecessors(&old.endpoints, &new.endpoints);
-    let renames = renames(&predecessors);
+    let transfers = RouteTransfers::between(&old.endpoints, &new.endpoints);
+    let renames = transfers.renames();
     for (key, before) in &old.endpoints {
         match new.endpoints.get(key) {
             Some(after) => add_all(key, differences(before, after)),
@@ -76,30 +76,24 @@ pub fn declarable(old: &NormalizedDocument, new: &NormalizedDocument) -> Vec<Dec
             None => add_all(key, vec![(Removed, "is removed".into())]),
         }
     }
-    for (key, predecessor) in &predecessors {
-        let changes = |former| differences(&old.endpoints[former], &new.endpoints[*key]);
-        match *predecessor {
-            RoutePredecessor::Renamed(former) => add_all(key, changes(former)),
-            RoutePredecessor::Shadowed(wider) => {
-                let changes = changes(wider).into_iter();
-                let changes =
-                    changes.map(|(kind, summary)| (kind, format!("{summary} for {}", key.0)));
-                add_all(
-                    renames.get(wider).copied().unwrap_or(wider),
-                    changes.collect(),
-                );
+    for RouteTransfer { from, to, kind } in transfers.all {
+        // The judge counts the requests of both routes under one of them.
+        let (judged, suffix) = match kind {
+            TransferKind::Renamed => (to, String::new()),
+            TransferKind::TakenOver => (
+                renames.get(from).copied().unwrap_or(from),
+                format!(" for {}", to.0),
+            ),
+            TransferKind::FallenThrough => {
+                (to, format!(" for {}, whose requests it now gets", from.0))
             }
+            TransferKind::Crossed => continue,
+        };
+        let mut changes = differences(&old.endpoints[from], &new.endpoints[to]);
+        for (_, summary) in &mut changes {
+            *summary += &suffix;
         }
-    }
-    for (removed, wider) in successors(&old.endpoints, &new.endpoints) {
-        let changes = differences(&old.endpoints[removed], &new.endpoints[wider]).into_iter();
-        let changes = changes.map(|(kind, summary)| {
-            (
-                kind,
-                format!("{summary} for {}, whose requests it now gets", removed.0),
-            )
-        });
-        add_all(wider, changes.collect());
+        add_all(judged, changes);
     }
     found
 }

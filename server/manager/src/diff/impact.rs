@@ -1,10 +1,10 @@
 //! The impact of a change on each endpoint, for the rollout judge. Where the documents cannot show that something is the same, it
 //! counts as changed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use krakend_bundle::{MANIFEST_KEY, has_reference};
-use krakend_document::matcher::{RoutePredecessor, predecessors, renames, successors};
+use krakend_document::matcher::{RouteTransfer, RouteTransfers, TransferKind};
 use krakend_document::{NamespaceEffect, backends, is_same_value, namespace, namespaces_of};
 use krakend_domain::{ChangeImpact, EndpointImpact, RolloutChange};
 use krakend_gateway::NO_ROUTE;
@@ -94,46 +94,48 @@ pub fn impact(old: Value, new: Value, change: RolloutChange) -> ChangeImpact {
         let [before, after] = [&old, &new].map(|it| it.endpoints.get(key).unwrap_or(&NULL));
         impacts.insert(key.clone(), between(before, after));
     }
-    let predecessors = predecessors(&old.endpoints, &new.endpoints);
-    let renames = renames(&predecessors);
-    for (&key, predecessor) in &predecessors {
-        if let RoutePredecessor::Renamed(former) = *predecessor {
-            let alias = EndpointImpact {
-                alias_path: Some(key.0.clone()),
-                ..EndpointImpact::default()
-            };
-            let change = between(&old.endpoints[former], &new.endpoints[key]);
-            impacts.extend([(key.clone(), change), (former.clone(), alias)]);
-        }
+    let transfers = RouteTransfers::between(&old.endpoints, &new.endpoints);
+    let renames = transfers.renames();
+    for (&from, &to) in &renames {
+        let alias = EndpointImpact {
+            alias_path: Some(to.0.clone()),
+            ..EndpointImpact::default()
+        };
+        let change = between(&old.endpoints[from], &new.endpoints[to]);
+        impacts.extend([(to.clone(), change), (from.clone(), alias)]);
     }
-    for (&key, predecessor) in &predecessors {
-        if let RoutePredecessor::Shadowed(former) = *predecessor {
-            let change = between(&old.endpoints[former], &new.endpoints[key]);
-            let wider = renames.get(former).copied().unwrap_or(former);
-            impacts.entry(key.clone()).or_default().alias_path = Some(wider.0.clone());
-            let wider = impacts.entry(wider.clone()).or_default();
-            wider.is_changed = true;
-            wider.is_shadowed = true;
-            wider.access_changed |= change.access_changed;
-            wider.limit_changed |= change.limit_changed;
-        }
+    for RouteTransfer { from, to, .. } in transfers.of_kind(TransferKind::TakenOver) {
+        let change = between(&old.endpoints[from], &new.endpoints[to]);
+        let wider = renames.get(from).copied().unwrap_or(from);
+        let added = impacts.entry(to.clone()).or_default();
+        added.alias_path.get_or_insert_with(|| wider.0.clone());
+        mark_rerouted(impacts.entry(wider.clone()).or_default(), &change);
     }
-    for (removed, key) in successors(&old.endpoints, &new.endpoints) {
-        let change = between(&old.endpoints[removed], &new.endpoints[key]);
-        let removed_impact = impacts.entry(removed.clone()).or_default();
-        removed_impact.alias_path = Some(key.0.clone());
-        removed_impact.is_replaced = !old.endpoints.contains_key(key)
-            && !matches!(predecessors.get(key), Some(RoutePredecessor::Renamed(_)));
-        let wider = impacts.entry(key.clone()).or_default();
-        (wider.is_changed, wider.is_shadowed, wider.is_added) = (true, true, false);
-        wider.access_changed |= change.access_changed;
-        wider.limit_changed |= change.limit_changed;
+    let renamed = BTreeSet::from_iter(renames.values());
+    for RouteTransfer { from, to, .. } in transfers.of_kind(TransferKind::FallenThrough) {
+        let change = between(&old.endpoints[from], &new.endpoints[to]);
+        let removed = impacts.entry(from.clone()).or_default();
+        if removed.alias_path.is_none() {
+            removed.alias_path = Some(to.0.clone());
+            removed.is_replaced = !old.endpoints.contains_key(to) && !renamed.contains(&to);
+        }
+        let wider = impacts.entry(to.clone()).or_default();
+        mark_rerouted(wider, &change);
+        wider.is_added = false;
         wider.former_backends.extend(change.former_backends);
         wider.added_backends.extend(change.added_backends);
     }
     let unrouted = unrouted_impact(&old.root, &new.root, has_other_variables);
     impacts.insert((NO_ROUTE.into(), String::new()), unrouted);
     ChangeImpact(impacts)
+}
+
+/// Records that an endpoint's statistics include requests which another endpoint serves before or after the `change`.
+fn mark_rerouted(impact: &mut EndpointImpact, change: &EndpointImpact) {
+    impact.is_changed = true;
+    impact.is_shadowed = true;
+    impact.access_changed |= change.access_changed;
+    impact.limit_changed |= change.limit_changed;
 }
 
 /// Scanners cause 404s and failed handshakes at any time, so these count only where a setting that could cause them has changed.

@@ -1,8 +1,7 @@
 //! Finds the protections that a version drops or changes. An endpoint is compared with the one whose requests it takes over, or
 //! which it seems to replace under another path or method.
 
-use krakend_document::matcher::RoutePredecessor::{Renamed, Shadowed};
-use krakend_document::matcher::{MatchMode, pair_endpoints, predecessors, successors};
+use krakend_document::matcher::{MatchMode, RouteTransfers, pair_endpoints};
 use krakend_document::{ProtectionChanges, endpoint_key};
 
 use super::normalized::NormalizedDocument;
@@ -16,12 +15,13 @@ pub fn protection_changes(old: &NormalizedDocument, new: &NormalizedDocument) ->
     for pair in pair_endpoints(&before, &after, MatchMode::Version) {
         pairs.push((endpoint_key(pair.old), endpoint_key(pair.new)));
     }
-    for (added, Renamed(former) | Shadowed(former)) in predecessors(&old.endpoints, &new.endpoints)
-    {
-        pairs.push((former.clone(), added.clone()));
+    let transfers = RouteTransfers::between(&old.endpoints, &new.endpoints);
+    if !transfers.is_complete {
+        let unknown = "those of routes that overlap in part, which are too many to compare";
+        changes.changed.push(unknown.into());
     }
-    for (removed, wider) in successors(&old.endpoints, &new.endpoints) {
-        pairs.push((removed.clone(), wider.clone()));
+    for transfer in transfers.all {
+        pairs.push((transfer.from.clone(), transfer.to.clone()));
     }
     pairs.sort_unstable();
     pairs.dedup();
@@ -150,6 +150,12 @@ mod tests {
             ),
             (limit(5), limit(50), (0, 1)),
             (limit(50), limit(5), (0, 0)),
+            (limit(5), limit(-1), (0, 1)),
+            (
+                limit(5),
+                service("qos/ratelimit/service", json!({"max_rate": "5"})),
+                (0, 1),
+            ),
             (json!({}), limit(5), (0, 0)),
         ] {
             let found = protection_changes(&old, &new);

@@ -176,6 +176,17 @@ fn the_requests_of_a_removed_route_count_for_the_wider_one_that_gets_them() {
 }
 
 #[test]
+fn the_requests_of_routes_that_overlap_in_part_are_judged_together() {
+    let protected = json!({"endpoint": "/{tenant}/b", "extra_config": {"auth/validator": {}}});
+    let old = json!({"endpoints": [protected]});
+    let new = json!({"endpoints": [protected, {"endpoint": "/a/{id}"}]});
+    let found = impact(&old, &new, RolloutChange::Version).0;
+    let of = |path: &str| &found[&(path.into(), "GET".into())];
+    assert_eq!(of("/a/{id}").alias_path.as_deref(), Some("/{tenant}/b"));
+    assert!(of("/{tenant}/b").access_changed);
+}
+
+#[test]
 fn a_moved_backend_is_named_in_both_versions() {
     let mut new = document();
     new["endpoints"][0]["backend"][0]["url_pattern"] = json!("/v2/{id}");
