@@ -10,11 +10,11 @@ use krakend_bundle::{
     RestoreReferencesError, TemplateLayout, TemplateRecord, TestSpec, VariableReference,
     VariableValue, is_reserved_variable, is_secret_variable, is_trivial_value, resolve,
 };
-use krakend_gateway::Finding;
 use krakend_proto::node::node_service_client::NodeServiceClient;
 use tonic::transport::Channel;
 
 use crate::applier::download::{self, DownloadError};
+use crate::ineffective::ProtectionGap;
 use crate::orders::DesiredVersion;
 use crate::runtime::{ConfigOverrides, ConfigRefusedError};
 use crate::settings::NodeSettings;
@@ -41,7 +41,7 @@ pub struct ResolvedVersion {
     /// The document with its references filled in, if the version is a bundle.
     resolved: Option<Arc<ResolvedDocument>>,
     /// Protections that are ineffective with this node's values, unless the publisher has accepted warnings.
-    ineffective: Arc<[Finding]>,
+    ineffective: Arc<[ProtectionGap]>,
 }
 
 impl ResolvedVersion {
@@ -56,7 +56,7 @@ impl ResolvedVersion {
     /// Refuses this version if it has ineffective protections that the `served` version does not have.
     pub fn require_protection(&self, served: Option<&Self>) -> Result<(), ConfigRefusedError> {
         let served = served.map(|it| &it.ineffective[..]).unwrap_or_default();
-        let is_new = |finding: &&Finding| served.iter().all(|it| it.subject != finding.subject);
+        let is_new = |gap: &&ProtectionGap| served.iter().all(|known| known.subject != gap.subject);
         match ineffective::describe(self.ineffective.iter().filter(is_new)) {
             text if text.is_empty() => Ok(()),
             text => Err(refusal(text)),
@@ -210,20 +210,24 @@ impl BundleResolver {
         let has_own_values = resolved_version.flexible.is_some()
             || !self.overrides.is_empty()
             || manifest.is_some_and(|it| it.variables.is_some());
-        if has_own_values {
-            let served = self.overrides.apply(resolved_version.document());
-            let findings = disk::run_blocking(|| ineffective::protections(document, &served));
-            for line in ineffective::describe(&findings).lines() {
-                tracing::error!("NOT PROTECTED: {line}");
-            }
-            if !record.as_ref().is_some_and(|it| it.allow_warnings) {
-                resolved_version.ineffective = findings.into();
-            }
+        if !has_own_values {
+            return Ok(resolved_version);
         }
-        // Versions without a template record may have been served before this check existed, so only rollouts refuse them.
-        if record.is_some() {
-            resolved_version.require_protection(None)?;
+        let served = self.overrides.apply(resolved_version.document());
+        let without_effect = disk::run_blocking(|| ineffective::protections(document, &served));
+        let mut gaps = disk::run_blocking(|| ineffective::bypassed(document, &served));
+        gaps.extend_from_slice(&without_effect);
+        for line in ineffective::describe(&gaps).lines() {
+            tracing::error!("NOT PROTECTED: {line}");
         }
+        if record.as_ref().is_some_and(|record| record.allow_warnings) {
+            return Ok(resolved_version);
+        }
+        // Released nodes serve the other gaps, and must still start after an upgrade. Only rollouts refuse those.
+        if record.is_some() && !without_effect.is_empty() {
+            return Err(refusal(ineffective::describe(&without_effect)));
+        }
+        resolved_version.ineffective = gaps.into();
         Ok(resolved_version)
     }
 

@@ -4,10 +4,19 @@
 use std::collections::BTreeSet;
 
 use krakend_bundle::{depends_on_node_values, has_reference};
+use krakend_document::bypassed_protections;
 use krakend_gateway::{CheckStrictness, Finding, check_new_before_krakend};
 
+/// A protection that the publisher wrote and this node does not apply.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProtectionGap {
+    /// Identifies the gap across versions.
+    pub subject: String,
+    message: String,
+}
+
 /// The ineffective protections of `document` that were not yet known when `published` was checked.
-pub fn protections(published: &[u8], document: &[u8]) -> Vec<Finding> {
+pub fn protections(published: &[u8], document: &[u8]) -> Vec<ProtectionGap> {
     let mut findings = dropped_protections(document, &|_| false);
     if !findings.is_empty() {
         let is_filled_in = |text: &str| has_reference(text) || text.contains("{{");
@@ -15,7 +24,22 @@ pub fn protections(published: &[u8], document: &[u8]) -> Vec<Finding> {
         let known: BTreeSet<String> = known.map(|finding| finding.message).collect();
         findings.retain(|finding| !known.contains(&finding.message));
     }
-    findings
+    let gaps = findings.into_iter().map(|finding| ProtectionGap {
+        subject: finding.subject,
+        message: finding.message,
+    });
+    gaps.collect()
+}
+
+/// The protections of `published` that requests escape in `document`, because they reach another endpoint.
+pub fn bypassed(published: &[u8], document: &[u8]) -> Vec<ProtectionGap> {
+    let parse = |text| serde_json::from_slice(text).unwrap_or_default();
+    let bypassed = bypassed_protections(&parse(published), &parse(document));
+    let gaps = bypassed.into_iter().map(|protection| ProtectionGap {
+        message: format!("some requests escape {protection}"),
+        subject: protection,
+    });
+    gaps.collect()
 }
 
 fn dropped_protections(document: &[u8], is_filled_in: &dyn Fn(&str) -> bool) -> Vec<Finding> {
@@ -30,11 +54,11 @@ fn dropped_protections(document: &[u8], is_filled_in: &dyn Fn(&str) -> bool) -> 
         .collect()
 }
 
-/// Formats one line for each finding, with this node's secrets redacted.
-pub fn describe<'f>(findings: impl IntoIterator<Item = &'f Finding>) -> String {
+/// Formats one line for each gap, with this node's secrets redacted.
+pub fn describe<'g>(gaps: impl IntoIterator<Item = &'g ProtectionGap>) -> String {
     const MAX_LISTED: usize = 20;
-    let lines = findings.into_iter().take(MAX_LISTED).map(|finding| {
-        let message = krakend_log::redact(&finding.message);
+    let lines = gaps.into_iter().take(MAX_LISTED).map(|gap| {
+        let message = krakend_log::redact(&gap.message);
         format!("with this node's variables, {message}")
     });
     lines.collect::<Vec<_>>().join("\n")

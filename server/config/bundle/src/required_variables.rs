@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use krakend_document::missing_protections;
+use krakend_document::{bypassed_protections, missing_protections};
 use serde_json::Value;
 
 use crate::FlexibleConfig;
@@ -108,9 +108,12 @@ impl RequiredVariableProbe<'_> {
     /// The protections that the preview lacks and a rendering with these values has.
     fn added_protections(&self, assignment: &VariableAssignment<'_>) -> BTreeSet<String> {
         let text = (self.render)(assignment).filter(|text| text != self.text);
-        let document = text.and_then(|text| (self.parse)(&text));
-        let added = document.map(|it| missing_protections(&it, self.document));
-        added.into_iter().flatten().collect()
+        let Some(document) = text.and_then(|text| (self.parse)(&text)) else {
+            return BTreeSet::new();
+        };
+        let mut added = BTreeSet::from_iter(missing_protections(&document, self.document));
+        added.extend(bypassed_protections(&document, self.document));
+        added
     }
 
     fn render_with(&self, name: &str, value: &str) -> Option<String> {

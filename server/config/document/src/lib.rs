@@ -18,7 +18,7 @@ pub use namespaces::{
     ConfigLevel, Edition, NAMESPACES, NamespaceEffect, NamespaceSpec, RESTRICTING_OPTIONS,
     TLS_FILE_OPTIONS, aliases, is_fleet_wide, is_public_url_option, short_namespace,
 };
-pub use protection::missing_protections;
+pub use protection::{bypassed_protections, missing_protections};
 pub use protection_changes::ProtectionChanges;
 pub use syntax::SyntaxVersion;
 pub use translate::{

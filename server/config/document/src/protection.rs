@@ -1,9 +1,14 @@
 //! Finds the protections that one rendering of a template has and another lacks.
 
+use std::collections::BTreeMap;
+
 use serde_json::Value;
 
-use crate::matcher::{EndpointPair, MatchMode, matches, pair_endpoints};
-use crate::view::{member, objects, route, text};
+use crate::matcher::{
+    EndpointPair, MatchMode, RouteTransfer, RouteTransfers, has_placeholder, matches,
+    pair_endpoints,
+};
+use crate::view::{endpoint_key, member, objects, route, text};
 use crate::{NamespaceEffect, NamespaceSpec, RESTRICTING_OPTIONS, namespace, namespaces_of};
 
 /// Describes each protection of `preview` that `rendering` lacks, such as `"auth/validator" of endpoint GET /admin`.
@@ -19,6 +24,33 @@ pub fn missing_protections(preview: &Value, rendering: &Value) -> Vec<String> {
         compare_endpoint(&route(new), old, new, &mut missing);
     }
     missing
+}
+
+/// Describes each protection of `preview` that requests escape in `rendering`, because they reach another endpoint there.
+pub fn bypassed_protections(preview: &Value, rendering: &Value) -> Vec<String> {
+    let previewed = Vec::from_iter(objects(preview, "endpoints"));
+    let rendered = Vec::from_iter(objects(rendering, "endpoints"));
+    let is_filled_in = |endpoint: &Value| has_placeholder(text(endpoint, "endpoint"));
+    let mut old = BTreeMap::new();
+    for &endpoint in previewed.iter().filter(|endpoint| !is_filled_in(endpoint)) {
+        old.insert(endpoint_key(endpoint), endpoint);
+    }
+    // A path with a reference stands for the path that it became.
+    for pair in pair_endpoints(&previewed, &rendered, MatchMode::Rendering) {
+        if is_filled_in(pair.old) {
+            old.entry(endpoint_key(pair.new)).or_insert(pair.old);
+        }
+    }
+    let keys = rendered.iter().map(|endpoint| endpoint_key(endpoint));
+    let new = BTreeMap::from_iter(keys.zip(rendered.iter().copied()));
+    let mut bypassed = Vec::new();
+    for RouteTransfer { from, to, .. } in RouteTransfers::between(&old, &new).all {
+        let old = old[from];
+        let new = new[to];
+        let location = format!("endpoint {} (in place of {})", route(new), route(old));
+        compare(&location, old, new, &mut bypassed);
+    }
+    bypassed
 }
 
 fn compare_endpoint(route: &str, preview: &Value, rendering: &Value, missing: &mut Vec<String>) {
@@ -245,6 +277,29 @@ mod tests {
                 "\"deny\" of backend 1 of endpoint GET /dev-admin"
             ]
         );
+    }
+
+    #[test]
+    fn requests_that_reach_an_open_endpoint_bypass_a_protection() {
+        // A path with `!` has a token check.
+        let document = |paths: &str| {
+            let endpoints = paths.split(' ').map(|path| match path.strip_suffix('!') {
+                Some(path) => json!({"endpoint": path, "extra_config": {"auth/basic": {}}}),
+                None => json!({"endpoint": path}),
+            });
+            json!({"endpoints": Vec::from_iter(endpoints)})
+        };
+        for (preview, rendering, count) in [
+            ("/u/export! /u/{id}", "/u/{id}", 1),
+            ("/u/{id}!", "/u/{id}! /u/debug", 1),
+            ("/v1/admin! /__catchall", "/v2/admin! /__catchall", 1),
+            ("/u/export! /u/{id}!", "/u/{id}!", 0),
+            ("/${P}/admin! /__catchall", "/v2/admin! /__catchall", 0),
+            ("/${P}/about /__catchall!", "/v2/about /__catchall!", 0),
+        ] {
+            let bypassed = bypassed_protections(&document(preview), &document(rendering));
+            assert_eq!(bypassed.len(), count, "{preview}: {bypassed:?}");
+        }
     }
 
     #[test]

@@ -82,7 +82,11 @@ impl ProtectionChanges {
 /// Whether an option's change needs a review. A restricting option that is added needs none, and one that is removed is listed as lost.
 fn may_weaken(option: &str, old: &Value, new: &Value) -> bool {
     let (old, new) = (&old[option], &new[option]);
-    let is_lowered = LIMIT_OPTIONS.contains(&option) && is_set(new) && new.as_f64() <= old.as_f64();
+    // Gateways ignore a limit that is not a positive number.
+    let is_lowered = LIMIT_OPTIONS.contains(&option)
+        && new
+            .as_f64()
+            .is_some_and(|limit| limit > 0.0 && Some(limit) <= old.as_f64());
     let is_set_in = [old, new].into_iter().filter(|it| is_set(it)).count();
     let min_set = if RESTRICTING_OPTIONS.contains(&option) {
         2
