@@ -1,5 +1,6 @@
 //! Tests publishing templates, other file formats and documents with warnings to a fleet.
 
+mod bypassed_routes;
 mod config_repository;
 
 use std::path::Path;

@@ -184,6 +184,19 @@ pub struct PublishReport {
     pub diff: Option<api::ConfigurationDiff>,
 }
 
+/// The manager's response, with the result of comparing the version's protections with those it replaces.
+#[derive(serde::Serialize)]
+struct PrintedVersion<'p> {
+    #[serde(flatten)]
+    published: &'p api::Published,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    lost_protections: &'p [String],
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    changed_protections: &'p [String],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    diff_error: Option<String>,
+}
+
 /// Prints the published version. Table output also shows what it changes and what happens next.
 pub async fn print_report(
     client: &ApiClient,
@@ -194,18 +207,31 @@ pub async fn print_report(
     output: OutputFormat,
 ) -> anyhow::Result<PublishReport> {
     let mut report = PublishReport::default();
-    if output == OutputFormat::Table && !published.unchanged {
-        if published.rollout.is_some() {
+    let mut diff_error = None;
+    if !published.unchanged {
+        match diff_against_replaced(client, fleet, published.number, after.show_secrets).await {
+            Ok(diff) => report.diff = diff,
+            Err(error) => diff_error = Some(format!("{error:#}")),
+        }
+        if output == OutputFormat::Table && published.rollout.is_some() {
             report.staged = rollout::lookup::find(client, fleet, published.rollout)
                 .await
                 .ok();
         }
-        report.diff =
-            diff_against_replaced(client, fleet, published.number, after.show_secrets).await;
     }
-    output.print(published, |published| {
+    let diff = report.diff.as_ref();
+    let printed = PrintedVersion {
+        published,
+        lost_protections: diff.map_or(&[], |diff| &diff.lost_protections),
+        changed_protections: diff.map_or(&[], |diff| &diff.changed_protections),
+        diff_error,
+    };
+    output.print(&printed, |printed| {
         let mut lines = vec![tables::published(published, note)];
-        lines.extend(report.diff.as_ref().map(format_diff_summary));
+        lines.extend(diff.map(format_diff_summary));
+        if let Some(error) = &printed.diff_error {
+            lines.push(format!("not checked for lost protections: {error}"));
+        }
         lines.extend(
             report
                 .staged
@@ -223,17 +249,17 @@ async fn diff_against_replaced(
     fleet: &str,
     number: u64,
     show_secrets: bool,
-) -> Option<api::ConfigurationDiff> {
+) -> anyhow::Result<Option<api::ConfigurationDiff>> {
     let path = format!(
         "/v1/fleets/{}/diff?to={number}&{}",
         percent_encode(fleet),
         secrets_parameter(show_secrets)
     );
-    let diff: api::ConfigurationDiff = client.get(&path).await.ok()?;
-    (diff.from > 0).then_some(diff)
+    let diff: api::ConfigurationDiff = client.get(&path).await?;
+    Ok((diff.from > 0).then_some(diff))
 }
 
-/// Formats one line for each change, up to [`MAX_LISTED_CHANGES`].
+/// Formats one line for each change, up to [`MAX_LISTED_CHANGES`], and for each protection that is lost or changed.
 fn format_diff_summary(diff: &api::ConfigurationDiff) -> String {
     let mut lines = vec![format!(
         "it replaces v{}: {}",
@@ -252,6 +278,7 @@ fn format_diff_summary(diff: &api::ConfigurationDiff) -> String {
             diff.from, diff.to
         ));
     }
+    lines.extend(protection_lines(diff));
     lines.join("\n")
 }
 
@@ -276,17 +303,16 @@ pub fn format_diff(diff: &api::ConfigurationDiff) -> String {
             }
         }
     }
-    lines.extend(
-        diff.lost_protections
-            .iter()
-            .map(|it| format!("lost protection: {it}")),
-    );
-    lines.extend(
-        diff.changed_protections
-            .iter()
-            .map(|it| format!("changed protection: {it}")),
-    );
+    lines.extend(protection_lines(diff));
     lines.join("\n")
+}
+
+/// The list is never cut, because any entry may be the one that matters.
+fn protection_lines(diff: &api::ConfigurationDiff) -> impl Iterator<Item = String> {
+    let lost = diff.lost_protections.iter();
+    let changed = diff.changed_protections.iter();
+    lost.map(|protection| format!("lost protection: {protection}"))
+        .chain(changed.map(|protection| format!("changed protection: {protection}")))
 }
 
 fn format_counts(diff: &api::ConfigurationDiff) -> String {
@@ -342,13 +368,13 @@ mod tests {
             unified: String::new(),
             files: Vec::new(),
             declarable: Vec::new(),
-            lost_protections: Vec::new(),
+            lost_protections: vec!["a check".into()],
             changed_protections: Vec::new(),
             certificate_warnings: Vec::new(),
         };
         let text = format_diff_summary(&diff);
         let lines: Vec<_> = text.lines().collect();
-        assert_eq!(lines.len(), 1 + MAX_LISTED_CHANGES + 1);
+        assert_eq!(lines.len(), 1 + MAX_LISTED_CHANGES + 2);
         assert_eq!(
             lines[..3],
             [
@@ -358,5 +384,6 @@ mod tests {
             ]
         );
         assert_eq!(lines[21], "and 5 more: `config diff 3 4`");
+        assert_eq!(lines[22], "lost protection: a check");
     }
 }

@@ -1,4 +1,4 @@
-//! Warns, before publishing, about the endpoints that a new version removes.
+//! Warns, before publishing, about the endpoints and protections that a new version removes.
 
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
@@ -40,8 +40,8 @@ pub fn can_prompt(output: OutputFormat) -> bool {
         && std::io::stdout().is_terminal()
 }
 
-/// Lists the endpoints that the fleet serves and the document lacks. With `should_prompt`, the user must confirm their removal.
-/// Returns true if the user confirmed.
+/// Lists the endpoints that the fleet serves and the document lacks. With `should_prompt`, the user must confirm their removal,
+/// and that of any protection. Returns true if the user confirmed the removal of endpoints.
 pub async fn warn_and_confirm(
     client: &ApiClient,
     body: &[u8],
@@ -52,24 +52,35 @@ pub async fn warn_and_confirm(
     let Ok(diff) = diff_against_served(client, body, fleet).await else {
         return Ok(false);
     };
-    if diff.endpoints_removed == 0 {
+    let removes_endpoints = warn_of_removals(client, fleet, &diff).await;
+    if !should_prompt || (!removes_endpoints && diff.lost_protections.is_empty()) {
         return Ok(false);
+    }
+    for protection in &diff.lost_protections {
+        print_stderr!("it drops {protection}");
+    }
+    if !crate::prompt::confirm("Publish anyway?")? {
+        return Err(ExitCodeError::with_code(1, "nothing was published"));
+    }
+    Ok(removes_endpoints)
+}
+
+/// Returns whether it listed any endpoint.
+async fn warn_of_removals(client: &ApiClient, fleet: &str, diff: &api::ConfigurationDiff) -> bool {
+    if diff.endpoints_removed == 0 {
+        return false;
     }
     let path = format!(
         "/v1/statistics?fleet={}&range_s={SECONDS_PER_DAY}&top=2000",
         percent_encode(fleet)
     );
     let statistics = client.get::<api::Statistics>(&path).await.ok();
-    let removed = find_removed(&diff, statistics.as_ref());
+    let removed = find_removed(diff, statistics.as_ref());
     if removed.is_empty() {
-        return Ok(false);
+        return false;
     }
     print_stderr!("{}", format_warning(fleet, &removed, statistics.is_some()));
-    if !should_prompt || crate::prompt::confirm("Publish anyway?")? {
-        Ok(should_prompt)
-    } else {
-        Err(ExitCodeError::with_code(1, "nothing was published"))
-    }
+    true
 }
 
 pub(super) async fn diff_against_served(

@@ -1,0 +1,46 @@
+//! Tests protections that requests escape by reaching another endpoint.
+
+use anyhow::{Result, ensure};
+use jepsen_like_tests::http::HttpRequest;
+use serde_json::{Value, json};
+
+use super::config_repository::ConfigRepository;
+use crate::group::TIMEOUT;
+use crate::test_fleet::TestFleet;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_publication_names_the_protection_and_a_rendering_stops_the_rollout() -> Result<()> {
+    let mut fleet = TestFleet::start(1).await?;
+    fleet.pool.restart_with_env(2, &[("STAGE", "dev")]).await?;
+    fleet.pool.wait_until_joined(TIMEOUT).await?;
+    let endpoint = |path| json!({"endpoint": path, "backend": [{"url_pattern": "/users/1"}]});
+    let open = endpoint("/shop/{id}");
+    let mut protected = endpoint("/{tenant}/users");
+    protected["extra_config"] = fleet.document("")["endpoints"][1]["extra_config"].take();
+    let document = |endpoints: Value| json!({"version": 3, "host": [fleet.backend.url()], "endpoints": endpoints});
+    let closed = document(json!([protected]));
+    let exposed = document(json!([protected, open]));
+    let lost = r#""auth/validator" of endpoint GET /shop/{id} (in place of GET /{tenant}/users)"#;
+
+    fleet.publish(&closed, "--yes --wait", 0).await?;
+    let output = fleet.publish(&exposed, "--output json", 0).await?;
+    ensure!(serde_json::from_str::<Value>(&output)?["lost_protections"] == json!([lost]));
+    fleet.run("config rollback 2", 0).await?;
+    let output = fleet.run("config rollback 3", 0).await?;
+    ensure!(output.contains(lost), "{output}");
+    fleet.run("config rollback 2 --wait", 0).await?;
+
+    let repository = ConfigRepository::new(&fleet, "gateway");
+    let conditional = format!(r#"{{{{ if eq (env "STAGE") "dev" }}}},{open}{{{{ end }}}}"#);
+    let template = exposed
+        .to_string()
+        .replace(&format!(",{open}"), &conditional);
+    repository.write("krakend.tmpl", &template)?;
+    let output = repository
+        .config("publish --wait --canary 1 --var STAGE=prod", &[], 3)
+        .await?;
+    ensure!(output.contains(lost), "{output}");
+    let request = HttpRequest::get("/shop/users");
+    ensure!(request.send(fleet.pool.public(2), TIMEOUT).await?.status == 401);
+    Ok(())
+}
