@@ -34,6 +34,7 @@ pub fn read(
     linter.check_keys(object, &ENDPOINT);
     let extra = extra::read_endpoint_or_backend(linter, object, ConfigLevel::Endpoint);
     token_rules::check_endpoint(linter, object);
+    check_signer(linter, object);
     let method = read_method(linter, object);
     let is_routed = METHODS.contains(&method.as_str());
     let path = read_path(linter, object)?;
@@ -97,6 +98,19 @@ fn check_edition(linter: &mut ConfigLinter, object: &ConfigObject<'_>, path: &st
         format!("the path {path} {krakend_behavior}"),
     );
     linter.needs_embedded("bad-path", object.nearest_pointer("endpoint"), message);
+}
+
+/// KrakenD's token signer replaces the endpoint's handler, together with the layers that wrap that.
+fn check_signer(linter: &mut ConfigLinter, object: &ConfigObject<'_>) {
+    if response_filters::namespace(object, "auth/signer").is_none() {
+        return;
+    }
+    for name in ["qos/ratelimit/router", "modifier/lua-endpoint"] {
+        if let Some((pointer, _)) = response_filters::namespace(object, name) {
+            let message = format!("KrakenD skips {name:?} in an endpoint with \"auth/signer\"");
+            linter.needs_embedded("ignored-key", pointer, message.into());
+        }
+    }
 }
 
 fn read_concurrent_calls(linter: &mut ConfigLinter, object: &ConfigObject<'_>) -> usize {

@@ -1,6 +1,7 @@
 //! Parses and validates endpoint paths, backend URL patterns and host addresses.
 
 use http::uri::PathAndQuery;
+use percent_encoding::percent_decode_str;
 
 use super::routes::MAX_PARAMETERS;
 
@@ -72,6 +73,11 @@ pub fn path_problem(path: &str, anywhere: bool) -> Option<EndpointPathProblem> {
     if names.len() < count {
         return Some(EndpointPathProblem::Suspicious(
             "uses a parameter twice; give each its own name".to_owned(),
+        ));
+    }
+    if percent_decode_str(path).ne(path.bytes()) {
+        return Some(EndpointPathProblem::Suspicious(
+            "is percent-encoded, but a request's path is decoded first and so misses this endpoint; write the characters themselves".to_owned(),
         ));
     }
     path.contains(['?', '#']).then(|| {

@@ -61,6 +61,7 @@ pub fn check_precedence(linter: &mut ConfigLinter, backend: &ConfigObject<'_>) {
         }
         return;
     }
+    check_denied_names(linter, backend, &denied);
     let contains = |outer: &str, inner: &str| format!("{inner}.").starts_with(&format!("{outer}."));
     let is_allowed = |field: &&String| {
         allowed
@@ -72,6 +73,25 @@ pub fn check_precedence(linter: &mut ConfigLinter, backend: &ConfigObject<'_>) {
             "\"deny\" is ignored beside \"allow\", so {field:?} is passed on; list only the wanted fields in \"allow\""
         );
         linter.warn_dropped_protection(CODE, backend.pointer_to("deny"), &message);
+    }
+}
+
+/// Warns of a denied field that is written as in a flatmap, or as it appears before or after the step that filters.
+fn check_denied_names(linter: &mut ConfigLinter, backend: &ConfigObject<'_>, denied: &[String]) {
+    let parents = ["target", "group"].map(|key| backend.non_empty_string(key));
+    let mapping = backend.map.get("mapping").and_then(Value::as_object);
+    let is_unseen = |field: &&String| {
+        let first = field.split('.').next().unwrap_or_default();
+        let mut parents = parents.iter().flatten();
+        field.split('.').any(|segment| segment == "*")
+            || parents.any(|parent| field.starts_with(&format!("{parent}.")))
+            || mapping.is_some_and(|names| names.values().any(|name| name == first))
+    };
+    if let Some(field) = denied.iter().find(is_unseen) {
+        let message = format!(
+            "\"deny\" probably does not remove {field:?}: it takes the backend's own names below \"target\", before \"mapping\" and \"group\", and no *; for the items of a list, use a flatmap_filter"
+        );
+        linter.warn(CODE, backend.pointer_to("deny"), message);
     }
 }
 

@@ -58,6 +58,43 @@ fn assert_clean(text: &str) {
 }
 
 #[test]
+fn a_filter_or_schema_that_probably_misses_its_subject_is_a_warning() {
+    for backend in [
+        r#", "deny": ["list.*.pw"]"#,
+        r#", "deny": ["user.pw"], "target": "user""#,
+        r#", "deny": ["user.pw"], "group": "user""#,
+        r#", "deny": ["pw"], "mapping": {"password": "pw"}"#,
+    ] {
+        assert_plain_warning(&document("", "", backend), "probably does not remove");
+    }
+    assert_clean(&document("", "", r#", "deny": ["user"], "group": "user""#));
+    let schema = |text: &str| in_endpoint(&format!(r#""validation/json-schema": {text}"#));
+    for text in [
+        r#"{"schema": {"type": "object"}}"#,
+        r#"{"properties": {"a": {"requierd": ["b"]}}}"#,
+    ] {
+        assert_plain_warning(&schema(text), "checks nothing");
+    }
+    assert_clean(&schema(
+        r#"{"title": "t", "nullable": true, "properties": {"typo": {"example": {"type": 1}}}}"#,
+    ));
+    let encoded = document("", "", "").replace("/a/", "/caf%C3%A9/");
+    assert_plain_warning(&encoded, "is percent-encoded");
+}
+
+#[test]
+fn only_a_fleet_with_krakend_is_warned_of_a_limit_beside_a_signer() {
+    let text = in_endpoint(&format!(
+        r#""qos/ratelimit/router": {{"max_rate": 1}}, "auth/signer": {{{VALIDATOR}, "kid": "k"}}"#
+    ));
+    let warns = |strictness| {
+        let report = check(text.as_bytes(), strictness);
+        report.to_string().contains("KrakenD skips")
+    };
+    assert!(warns(CheckStrictness::Lenient) && !warns(CheckStrictness::Strict));
+}
+
+#[test]
 fn a_duplicate_that_overwrites_a_protection_drops_it() {
     let (open, admin) = (validator(""), validator(r#", "roles": ["admin"]"#));
     let limit = extra(r#""qos/ratelimit/router": {"max_rate": 5}"#);

@@ -1,6 +1,7 @@
 //! `validation/json-schema`: rejects requests whose body does not match the endpoint's schema.
 
 mod formats;
+mod keywords;
 mod metered_json;
 mod patterns;
 
@@ -37,6 +38,7 @@ struct CompiledSchema {
 }
 
 pub fn check(schema: &Value, diagnostics: &mut Diagnostics) {
+    keywords::check(schema, "", diagnostics);
     if let Err(reason) = compile(schema) {
         let message = format!("{reason}; correct the schema, or KrakenD accepts every body");
         diagnostics.error("", message);

@@ -10,10 +10,10 @@ use serde_json::Value;
 pub(super) type OriginalPatterns = BTreeMap<String, String>;
 
 /// Keywords whose values are data, not schemas.
-const DATA_KEYWORDS: [&str; 4] = ["const", "default", "enum", "examples"];
+pub(super) const DATA_KEYWORDS: [&str; 4] = ["const", "default", "enum", "examples"];
 
 /// Keywords whose values map arbitrary names to schemas.
-const SCHEMA_MAPS: [&str; 6] = [
+pub(super) const SCHEMA_MAPS: [&str; 6] = [
     "$defs",
     "definitions",
     "dependencies",
