@@ -193,8 +193,8 @@ struct PrintedVersion<'p> {
     lost_protections: &'p [String],
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     changed_protections: &'p [String],
-    #[serde(skip_serializing_if = "Option::is_none")]
-    diff_error: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    protections_unchecked: bool,
 }
 
 /// Prints the published version. Table output also shows what it changes and what happens next.
@@ -207,11 +207,11 @@ pub async fn print_report(
     output: OutputFormat,
 ) -> anyhow::Result<PublishReport> {
     let mut report = PublishReport::default();
-    let mut diff_error = None;
+    let mut is_uncompared = false;
     if !published.unchanged {
         match diff_against_replaced(client, fleet, published.number, after.show_secrets).await {
             Ok(diff) => report.diff = diff,
-            Err(error) => diff_error = Some(format!("{error:#}")),
+            Err(_) => is_uncompared = true,
         }
         if output == OutputFormat::Table && published.rollout.is_some() {
             report.staged = rollout::lookup::find(client, fleet, published.rollout)
@@ -224,13 +224,16 @@ pub async fn print_report(
         published,
         lost_protections: diff.map_or(&[], |diff| &diff.lost_protections),
         changed_protections: diff.map_or(&[], |diff| &diff.changed_protections),
-        diff_error,
+        protections_unchecked: is_uncompared,
     };
     output.print(&printed, |printed| {
         let mut lines = vec![tables::published(published, note)];
         lines.extend(diff.map(format_diff_summary));
-        if let Some(error) = &printed.diff_error {
-            lines.push(format!("not checked for lost protections: {error}"));
+        if printed.protections_unchecked {
+            lines.push(
+                "warning: the diff failed, so lost protections are not listed; run `config diff`"
+                    .into(),
+            );
         }
         lines.extend(
             report
