@@ -209,13 +209,17 @@ impl BundleResolver {
         }
         let has_own_values = resolved_version.flexible.is_some()
             || !self.overrides.is_empty()
-            || manifest.is_some_and(|it| it.variables.is_some());
+            || manifest.as_ref().is_some_and(|it| it.variables.is_some());
         if !has_own_values {
             return Ok(resolved_version);
         }
         let served = self.overrides.apply(resolved_version.document());
         let without_effect = disk::run_blocking(|| ineffective::protections(document, &served));
-        let mut gaps = disk::run_blocking(|| ineffective::bypassed(document, &served));
+        let mut gaps = disk::run_blocking(|| {
+            let template = manifest.as_ref().filter(|_| record.is_some());
+            let preview = template.and_then(|manifest| TemplateRecord::preview(document, manifest));
+            ineffective::bypassed(preview.as_deref().unwrap_or(document), &served)
+        });
         gaps.extend_from_slice(&without_effect);
         for line in ineffective::describe(&gaps).lines() {
             tracing::error!("NOT PROTECTED: {line}");

@@ -31,7 +31,8 @@ pub fn protections(published: &[u8], document: &[u8]) -> Vec<ProtectionGap> {
     gaps.collect()
 }
 
-/// The protections of `published` that requests escape in `document`, because they reach another endpoint.
+/// The protections of `published` that requests escape in `document`, because rules are missing or
+/// they reach another endpoint.
 pub fn bypassed(published: &[u8], document: &[u8]) -> Vec<ProtectionGap> {
     let parse = |text| serde_json::from_slice(text).unwrap_or_default();
     let bypassed = bypassed_protections(&parse(published), &parse(document));

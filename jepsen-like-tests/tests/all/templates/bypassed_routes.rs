@@ -32,14 +32,16 @@ async fn a_publication_names_the_protection_and_a_rendering_stops_the_rollout() 
 
     let repository = ConfigRepository::new(&fleet, "gateway");
     let conditional = format!(r#"{{{{ if eq (env "STAGE") "dev" }}}},{open}{{{{ end }}}}"#);
-    let template = exposed
-        .to_string()
-        .replace(&format!(",{open}"), &conditional);
-    repository.write("krakend.tmpl", &template)?;
-    let output = repository
-        .config("publish --wait --canary 1 --var STAGE=prod", &[], 3)
-        .await?;
-    ensure!(output.contains(lost), "{output}");
+    let text = exposed.to_string();
+    let with_condition = text.replace(&format!(",{open}"), &conditional);
+    let with_reference = text.replace("/shop/", r#"/{{ env "STAGE" }}/"#);
+    for template in [with_condition, with_reference] {
+        repository.write("krakend.tmpl", &template)?;
+        let output = repository
+            .config("publish --wait --canary 1 --var STAGE=prod", &[], 3)
+            .await?;
+        ensure!(output.contains("some requests escape"), "{output}");
+    }
     let request = HttpRequest::get("/shop/users");
     ensure!(request.send(fleet.pool.public(2), TIMEOUT).await?.status == 401);
     Ok(())

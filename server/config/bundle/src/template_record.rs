@@ -59,14 +59,19 @@ impl TemplateRecord {
             None => resolve(document, manifest, &node)?,
         };
         let parse = |text: &[u8]| serde_json::from_slice::<Value>(text);
-        let no_defaults = BTreeMap::new();
-        let defaults = PlaceholderEnvironment(manifest.variables.as_ref().unwrap_or(&no_defaults));
         // A default that is not valid JSON matters only on nodes that use it, and those have already returned an error above.
-        if let Ok(preview) = resolve_value(parse(document)?, manifest, &defaults) {
-            require_protections(&parse(&preview.document)?, &parse(&resolved.document)?)
+        if let Some(preview) = Self::preview(document, manifest) {
+            require_protections(&parse(&preview)?, &parse(&resolved.document)?)
                 .map_err(|error| error.redacted(&resolved.secrets))?;
         }
         Ok(resolved)
+    }
+
+    /// The document of a template that was rendered once, with the version's defaults filled in. `None` if it has no references.
+    pub fn preview(document: &[u8], manifest: &BundleManifest) -> Option<Vec<u8>> {
+        let defaults = PlaceholderEnvironment(manifest.variables.as_ref()?);
+        let document = serde_json::from_slice(document).ok()?;
+        Some(resolve_value(document, manifest, &defaults).ok()?.document)
     }
 }
 

@@ -30,6 +30,8 @@ pub struct NamespaceSpec {
     pub is_fleet_wide: bool,
     /// Whether it takes effect in an endpoint without options, because it uses those of the service.
     pub inherits_options: bool,
+    /// The options that hold a guard's rules. Without one, or with fewer items, more requests pass.
+    pub rule_options: &'static [&'static str],
     /// The options that hold public URLs, in which a random-looking path is no secret.
     pub public_url_options: &'static [&'static str],
     /// The options, at any depth, that hold paths of files.

@@ -16,17 +16,32 @@ use crate::{NamespaceEffect, NamespaceSpec, RESTRICTING_OPTIONS, namespace, name
 /// A `${…}` in one of the preview's paths matches any text. An endpoint that the rendering does not have needs no protection,
 /// unless it seems to have moved to another path.
 pub fn missing_protections(preview: &Value, rendering: &Value) -> Vec<String> {
-    let mut missing = Vec::new();
-    compare("the service", preview, rendering, &mut missing);
+    compare_levels(preview, rendering, compare)
+}
+
+/// Compares the services, each endpoint with its former self, and their backends.
+fn compare_levels(
+    preview: &Value,
+    rendering: &Value,
+    compare: fn(&str, &Value, &Value, &mut Vec<String>),
+) -> Vec<String> {
+    let mut found = Vec::new();
+    compare("the service", preview, rendering, &mut found);
     let previewed = Vec::from_iter(objects(preview, "endpoints"));
     let rendered = Vec::from_iter(objects(rendering, "endpoints"));
     for EndpointPair { old, new } in pair_endpoints(&previewed, &rendered, MatchMode::Rendering) {
-        compare_endpoint(&route(new), old, new, &mut missing);
+        let location = format!("endpoint {}", route(new));
+        compare(&location, old, new, &mut found);
+        for (number, old, new) in paired_backends(old, new) {
+            let location = format!("backend {number} of {location}");
+            compare(&location, old, new, &mut found);
+        }
     }
-    missing
+    found
 }
 
-/// Describes each protection of `preview` that requests escape in `rendering`, because they reach another endpoint there.
+/// Describes each protection of `preview` that requests escape in `rendering`, because it has fewer rules there, or
+/// because they reach another endpoint.
 pub fn bypassed_protections(preview: &Value, rendering: &Value) -> Vec<String> {
     let previewed = Vec::from_iter(objects(preview, "endpoints"));
     let rendered = Vec::from_iter(objects(rendering, "endpoints"));
@@ -43,7 +58,7 @@ pub fn bypassed_protections(preview: &Value, rendering: &Value) -> Vec<String> {
     }
     let keys = rendered.iter().map(|endpoint| endpoint_key(endpoint));
     let new = BTreeMap::from_iter(keys.zip(rendered.iter().copied()));
-    let mut bypassed = Vec::new();
+    let mut bypassed = compare_levels(preview, rendering, compare_rules);
     for RouteTransfer { from, to, .. } in RouteTransfers::between(&old, &new).all {
         let old = old[from];
         let new = new[to];
@@ -53,15 +68,24 @@ pub fn bypassed_protections(preview: &Value, rendering: &Value) -> Vec<String> {
     bypassed
 }
 
-fn compare_endpoint(route: &str, preview: &Value, rendering: &Value, missing: &mut Vec<String>) {
-    compare(&format!("endpoint {route}"), preview, rendering, missing);
-    for (number, previewed, rendered) in paired_backends(preview, rendering) {
-        compare(
-            &format!("backend {number} of endpoint {route}"),
-            previewed,
-            rendered,
-            missing,
-        );
+fn compare_rules(location: &str, preview: &Value, rendering: &Value, fewer: &mut Vec<String>) {
+    let count = |rules: &Value| match rules {
+        Value::Array(items) => items.iter().filter(|item| is_set(item)).count(),
+        single => usize::from(is_set(single)),
+    };
+    for (name, before) in namespaces_of(preview) {
+        let Some(spec) = NamespaceSpec::find(name) else {
+            continue;
+        };
+        let after = namespace(rendering, name).unwrap_or(&Value::Null);
+        if spec.effect == NamespaceEffect::Rule && count(after) < count(before) {
+            fewer.push(format!("a rule in {name:?} of {location}"));
+        }
+        for option in spec.rule_options {
+            if count(&after[option]) < count(&before[option]) {
+                fewer.push(format!("{option:?} in {name:?} of {location}"));
+            }
+        }
     }
 }
 
@@ -131,6 +155,12 @@ pub(crate) fn compare(
             missing.push(format!("{field:?} in \"deny\" of {location}"));
         }
     }
+}
+
+/// Whether a service, an endpoint or a backend removes fields from responses.
+pub(crate) fn filters_fields(owner: &Value) -> bool {
+    let has = |key| member(owner, key).is_some_and(is_set);
+    has("allow") || has("deny") || !deleted_fields(owner).is_empty()
 }
 
 /// The fields that a `flatmap_filter` deletes.
@@ -299,6 +329,37 @@ mod tests {
         ] {
             let bypassed = bypassed_protections(&document(preview), &document(rendering));
             assert_eq!(bypassed.len(), count, "{preview}: {bypassed:?}");
+        }
+    }
+
+    #[test]
+    fn a_guard_with_fewer_rules_is_bypassed() {
+        for (name, full, reduced) in [
+            (
+                "modifier/lua-proxy",
+                json!({"pre": "a()", "live": true}),
+                json!({"live": true}),
+            ),
+            (
+                "security/bot-detector",
+                json!({"deny": ["a", "b"]}),
+                json!({"deny": ["a"]}),
+            ),
+            (
+                "router",
+                json!({"max_payload": 9}),
+                json!({"max_payload": 0}),
+            ),
+            (
+                "validation/cel",
+                json!([{"check_expr": "a"}, {"check_expr": "b"}]),
+                json!([{"check_expr": "a"}]),
+            ),
+        ] {
+            let full = service("/a", json!({name: full}));
+            let reduced = service("/a", json!({name: reduced}));
+            assert_eq!(bypassed_protections(&full, &reduced).len(), 1, "{name}");
+            assert!(bypassed_protections(&reduced, &full).is_empty(), "{name}");
         }
     }
 

@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 
-use crate::protection::{compare, is_set, paired_backends};
+use crate::protection::{compare, filters_fields, is_set, paired_backends};
 use crate::view::member;
-use crate::{NamespaceEffect, RESTRICTING_OPTIONS, namespaces_of};
+use crate::{NamespaceEffect, RESTRICTING_OPTIONS, backends, namespace, namespaces_of};
 
 /// Options that affect only performance and logging.
 const UNRELATED_OPTIONS: [&str; 5] = ["cache", "cache_size", "debug", "max_age", "operation_debug"];
@@ -16,6 +16,19 @@ const LIMIT_OPTIONS: [&str; 5] = [
     "client_capacity",
     "max_payload",
 ];
+
+/// The keys that decide which fields of a response a filter or a rule sees, and under which names.
+const RESPONSE_KEYS: [&str; 7] = [
+    "encoding",
+    "flatmap_filter",
+    "group",
+    "is_collection",
+    "mapping",
+    "output_encoding",
+    "target",
+];
+/// The keys that decide which parts of a request a rule or a script sees.
+const REQUEST_KEYS: [&str; 2] = ["input_headers", "input_query_strings"];
 
 /// Each entry names a protection and its place, such as `"roles" in "auth/validator" of endpoint GET /a`. None quotes an option's
 /// value, which may be a secret.
@@ -32,6 +45,14 @@ impl ProtectionChanges {
         self.add_level(location, old, new);
         for (number, old, new) in paired_backends(old, new) {
             self.add_level(&format!("backend {number} of {location}"), old, new);
+        }
+        let kept = inspected_keys(new);
+        for key in inspected_keys(old) {
+            if kept.contains(&key) && values_of(old, key) != values_of(new, key) {
+                self.changed.push(format!(
+                    "{key:?} of {location}, on which its filters, rules or scripts depend"
+                ));
+            }
         }
     }
 
@@ -77,6 +98,36 @@ impl ProtectionChanges {
             }
         }
     }
+}
+
+/// An endpoint or a service, followed by its backends.
+fn levels(owner: &Value) -> impl Iterator<Item = &Value> {
+    std::iter::once(owner).chain(backends(owner))
+}
+
+/// The keys on which the protections of an endpoint and its backends depend.
+fn inspected_keys(owner: &Value) -> Vec<&'static str> {
+    let mut namespaces = levels(owner).flat_map(namespaces_of);
+    let has_rules = namespaces.any(|(name, _)| {
+        matches!(
+            NamespaceEffect::of(name),
+            NamespaceEffect::Rule | NamespaceEffect::Guard
+        )
+    });
+    let mut keys = Vec::new();
+    if has_rules || levels(owner).any(filters_fields) {
+        keys.extend(RESPONSE_KEYS);
+    }
+    if has_rules {
+        keys.extend(REQUEST_KEYS);
+    }
+    keys
+}
+
+/// The values of `key` in an endpoint and its backends, or in their `proxy` namespaces.
+fn values_of<'v>(owner: &'v Value, key: &str) -> Vec<&'v Value> {
+    let value = |level| member(level, key).or_else(|| namespace(level, "proxy")?.get(key));
+    levels(owner).filter_map(value).collect()
 }
 
 /// Whether an option's change needs a review. A restricting option that is added needs none, and one that is removed is listed as lost.

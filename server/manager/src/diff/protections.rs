@@ -148,6 +148,17 @@ mod tests {
                 json!({}),
                 (0, 1),
             ),
+            (
+                backend(json!({"deny": ["user.pw"]})),
+                backend(json!({"deny": ["user.pw"], "target": "user"})),
+                (0, 1),
+            ),
+            (
+                backend(json!({"input_headers": ["A"], "extra_config": {"validation/cel": ["a"]}})),
+                backend(json!({"extra_config": {"validation/cel": ["a"]}})),
+                (0, 1),
+            ),
+            (backend(json!({})), backend(json!({"target": "a"})), (0, 0)),
             (limit(5), limit(50), (0, 1)),
             (limit(50), limit(5), (0, 0)),
             (limit(5), limit(-1), (0, 1)),

@@ -7,7 +7,7 @@ use crate::EndpointKey;
 
 /// Bounds the search for routes that overlap in part. Each `/a/{id}` overlaps each `/{tenant}/b`, so
 /// their number can be the square of that of the endpoints.
-const MAX_OVERLAP_STEPS: usize = 100_000;
+const MAX_OVERLAP_STEPS: usize = 10_000;
 
 /// Some requests that the old document routes to `from` go to `to` in the new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

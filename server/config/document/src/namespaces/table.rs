@@ -9,6 +9,7 @@ use super::{ConfigLevel, Edition, NamespaceEffect, NamespaceSpec};
 
 /// The options that name files in `tls` and `client_tls`.
 pub const TLS_FILE_OPTIONS: &[&str] = &["ca_certs", "certificate", "private_key", "public_key"];
+const LUA_RULE_OPTIONS: &[&str] = &["pre", "post", "sources"];
 const JWK_FILE_OPTIONS: &[&str] = &["jwk_local_path", "jwk_local_ca"];
 
 /// Every namespace that a gateway reads.
@@ -27,7 +28,8 @@ pub static NAMESPACES: &[NamespaceSpec] = &[
         .long_name("github.com/devopsfaith/krakend/proxy"),
     community("router", Traffic)
         .at(&[Service])
-        .long_name("github_com/luraproject/lura/router/gin"),
+        .long_name("github_com/luraproject/lura/router/gin")
+        .rules(&["max_payload"]),
     community("qos/http-cache", Cache)
         .at(&[Backend])
         .long_name("github.com/devopsfaith/krakend-httpcache"),
@@ -52,7 +54,8 @@ pub static NAMESPACES: &[NamespaceSpec] = &[
         .long_name("github_com/devopsfaith/bloomfilter"),
     community("security/bot-detector", Access)
         .at(&[Service, Endpoint])
-        .long_name("github_com/devopsfaith/krakend-botdetector"),
+        .long_name("github_com/devopsfaith/krakend-botdetector")
+        .rules(&["deny", "patterns", "empty_user_agent_is_bot"]),
     community("security/http", HostPolicy)
         .at(&[Service])
         .long_name("github_com/devopsfaith/krakend-httpsecure"),
@@ -100,14 +103,17 @@ pub static NAMESPACES: &[NamespaceSpec] = &[
     community("modifier/lua-endpoint", Guard)
         .at(&[Service, Endpoint])
         .long_name("github.com/devopsfaith/krakend-lua/router")
+        .rules(LUA_RULE_OPTIONS)
         .files(&["sources"]),
     community("modifier/lua-proxy", Guard)
         .at(&[Endpoint])
         .long_name("github.com/devopsfaith/krakend-lua/proxy")
+        .rules(LUA_RULE_OPTIONS)
         .files(&["sources"]),
     community("modifier/lua-backend", Guard)
         .at(&[Backend])
         .long_name("github.com/devopsfaith/krakend-lua/proxy/backend")
+        .rules(LUA_RULE_OPTIONS)
         .files(&["sources"]),
     community("modifier/martian", Traffic)
         .at(&[Backend])
@@ -191,6 +197,7 @@ const fn community(name: &'static str, effect: NamespaceEffect) -> NamespaceSpec
         effect,
         is_fleet_wide: false,
         inherits_options: false,
+        rule_options: &[],
         public_url_options: &[],
         file_options: &[],
         secret_options: &[],
@@ -224,6 +231,11 @@ impl NamespaceSpec {
 
     const fn files(mut self, options: &'static [&'static str]) -> Self {
         self.file_options = options;
+        self
+    }
+
+    const fn rules(mut self, options: &'static [&'static str]) -> Self {
+        self.rule_options = options;
         self
     }
 
