@@ -381,6 +381,8 @@ fn capabilities(chromium: &Path, profile: &Path, downloads: &Path) -> Value {
         "--disable-gpu",
         // Without a GPU, a spinner makes the browser paint every frame on the CPU.
         "--force-prefers-reduced-motion",
+        // The address bar's pop-ups are web pages, which take two thirds of the CPU time of a start.
+        "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,PreloadTopChromeWebUI",
         "--disable-quic",
         "--disable-dev-shm-usage",
         "--no-first-run",
