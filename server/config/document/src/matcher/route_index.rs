@@ -1,7 +1,7 @@
 //! A model of the router that works on patterns: which route gets the requests that match a pattern.
 //!
 //! It omits the cases in which the router redirects or rejects a request that a route matches, so it
-//! may name a route too many, but never misses one. A test of the gateway compares the two.
+//! may name a route too many. A test of the gateway checks that it misses none.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
