@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
-use krakend_web_build::run_build;
+use krakend_web_build::{bindgen_build_command, cache_dir, run_build};
 
 use crate::debian::{ALERTMANAGER, PROMETHEUS};
 use crate::run::{self, TempDir};
@@ -81,8 +81,8 @@ fn run_full(skips_file: &Path) -> Result<()> {
     };
     stage("tools, chart, scripts, dashboard and node", || {
         let tools = || setup::ensure(run::is_ci()).and_then(|()| deploy_lint::run());
-        let dashboard = || web::run(&web::WebArgs::default());
-        let node = || compile(&["--test=gateway", "--test=rollouts"]).map(drop);
+        let dashboard = || web::run(&web::WebArgs::default()).and_then(|()| lint_bindgen());
+        let node = || compile(&["--test=gateway", "--test=runtime"]).map(drop);
         run::concurrently(tools, || run::concurrently(dashboard, node))
     })?;
     let artifacts = stage("programs and tests, with the linter", || {
@@ -92,6 +92,11 @@ fn run_full(skips_file: &Path) -> Result<()> {
     // A failure in the first tier does not hide those in the second.
     let quick = stage("quick tests", || quick::run(&artifacts, &environment));
     stage("other tests", || run_other_tests(environment)).and(quick)
+}
+
+fn lint_bindgen() -> Result<()> {
+    let mut cargo = bindgen_build_command(&run::repo_root(), &cache_dir()?)?;
+    run_build(with_clippy(&mut cargo), None).map(drop)
 }
 
 fn stage<T>(name: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {

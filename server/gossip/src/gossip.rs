@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::net::UdpSocket;
 use tokio::sync::{broadcast, watch};
 use tokio::task::JoinHandle;
@@ -116,7 +116,7 @@ impl GossipHandle {
     /// Returns up to 64 members that went down, newest first, to be passed to [`GossipHandle::restore_down_members`] after a
     /// restart.
     pub fn down_members(&self) -> Vec<DownMember> {
-        self.driver().lock().down_members()
+        self.driver().engine.lock().down_members()
     }
 
     /// Restores the members that went down in an earlier run, and resumes contacting them. After a partition they are the way to
@@ -133,7 +133,7 @@ impl GossipHandle {
 
     /// Returns all known members (at most 20,000) except the local one, in no particular order.
     pub fn members(&self) -> Vec<GossipMember> {
-        self.driver().lock().members()
+        self.driver().engine.lock().members()
     }
 
     /// Subscribes to membership changes. A receiver that lags should resynchronise with [`GossipHandle::members`].
@@ -173,11 +173,11 @@ impl GossipHandle {
         let driver = self.driver();
         let deadline = Instant::now() + timeout;
         driver.step(begin);
-        while !driver.lock().has_left() && Instant::now() < deadline {
+        while !driver.engine.lock().has_left() && Instant::now() < deadline {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         self.inner.task.abort();
-        let engine = driver.lock();
+        let engine = driver.engine.lock();
         engine.has_left() || engine.leave_acks().is_some_and(|acks| acks > 0)
     }
 
@@ -192,28 +192,28 @@ impl GossipHandle {
     /// `check_liveness` within the last minute.
     pub fn confirmed_alive_at(&self, id: Uuid) -> Option<std::time::Instant> {
         let driver = self.driver();
-        let confirmed_ms = driver.lock().confirmed_alive_ms(id)?;
+        let confirmed_ms = driver.engine.lock().confirmed_alive_ms(id)?;
         Some(driver.instant(confirmed_ms).into_std())
     }
 
     /// Whether this member has left and announced that it will not return.
     pub fn has_left_permanently(&self, id: Uuid) -> bool {
-        self.driver().lock().has_left_permanently(id)
+        self.driver().engine.lock().has_left_permanently(id)
     }
 
     /// Returns the ids that two running processes were seen to share in the last 30 seconds.
     pub fn duplicates(&self) -> Vec<DuplicateMemberId> {
-        self.driver().lock().duplicates()
+        self.driver().engine.lock().duplicates()
     }
 
     /// Returns a member's state, incarnation and latest round-trip time, if the member is known.
     pub fn member_details(&self, id: Uuid) -> Option<MemberDetails> {
-        self.driver().lock().member_details(id)
+        self.driver().engine.lock().member_details(id)
     }
 
     /// Returns the round-trip times of the latest probes whose first ping was acked: at most 1,024, oldest first.
     pub fn round_trips(&self) -> Vec<Duration> {
-        let round_trips_us = self.driver().lock().round_trips_us();
+        let round_trips_us = self.driver().engine.lock().round_trips_us();
         round_trips_us
             .into_iter()
             .map(Duration::from_micros)
@@ -222,7 +222,7 @@ impl GossipHandle {
 
     /// Replaces the key ring, from the next packet on.
     pub fn set_keys(&self, keys: KeyRing) {
-        self.driver().lock().set_keys(keys);
+        self.driver().engine.lock().set_keys(keys);
     }
 
     /// Changes the advertised address and announces it to the pool.
@@ -233,12 +233,12 @@ impl GossipHandle {
 
     /// Returns the counts of packets sent, received and rejected since startup.
     pub fn counters(&self) -> GossipCounters {
-        self.driver().lock().counters()
+        self.driver().engine.lock().counters()
     }
 
     /// Returns the local member's identity with its current incarnation.
     pub fn identity(&self) -> MemberIdentity {
-        self.driver().lock().identity()
+        self.driver().engine.lock().identity()
     }
 
     fn driver(&self) -> &GossipDriver {
@@ -247,10 +247,6 @@ impl GossipHandle {
 }
 
 impl GossipDriver {
-    fn lock(&self) -> MutexGuard<'_, GossipEngine> {
-        self.engine.lock()
-    }
-
     /// Returns the current time on the engine's clock.
     fn now(&self) -> Duration {
         CLOCK_OFFSET + self.origin.elapsed()
@@ -263,7 +259,7 @@ impl GossipDriver {
 
     /// Runs `action` on the engine and delivers the output. Events are sent under the lock so that they arrive in order.
     fn step(&self, action: impl FnOnce(&mut GossipEngine, u64)) {
-        let mut engine = self.lock();
+        let mut engine = self.engine.lock();
         let now = self.now();
         engine.set_clock_us(u64::try_from(now.as_micros()).unwrap_or(u64::MAX));
         action(&mut engine, to_millis(now));
@@ -287,7 +283,8 @@ impl GossipDriver {
     /// Publishes the current hint. Must be called without the engine's lock: this waits for readers that borrow the hint, and
     /// they may call into the engine. Hints stay in order, because the newest one is read under the channel's write lock.
     fn publish_hint(&self) {
-        self.hint.send_modify(|hint| *hint = self.lock().hint());
+        self.hint
+            .send_modify(|hint| *hint = self.engine.lock().hint());
     }
 
     fn handle_datagram(&self, buffer: &[u8], received: Option<(usize, SocketAddr)>) {
@@ -297,7 +294,7 @@ impl GossipDriver {
     }
 
     fn next_deadline(&self) -> Instant {
-        let at = self.instant(self.lock().next_deadline_ms());
+        let at = self.instant(self.engine.lock().next_deadline_ms());
         at.min(Instant::now() + MAX_SLEEP)
     }
 }

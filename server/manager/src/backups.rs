@@ -11,7 +11,7 @@ use anyhow::Context;
 use krakend_api as api;
 use krakend_domain::{BackupReport, BackupStatus, ClusterState, Command, Millis, plural};
 use krakend_raft::{BackupDirectory, BackupMeta, GroupHandle, StoredBackup, backup_file_name};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -39,11 +39,11 @@ pub struct FullVolume {
 
 impl BackupVolumeStatus {
     pub fn full_volume(&self) -> Option<FullVolume> {
-        self.lock().clone()
+        self.0.lock().clone()
     }
 
     fn record(&self, stored: &StoredBackup, settings: &BackupSettings) {
-        let mut status = self.lock();
+        let mut status = self.0.lock();
         let previous = status.take();
         if !stored.is_volume_full {
             return;
@@ -57,10 +57,6 @@ impl BackupVolumeStatus {
                 settings.retain_count
             ),
         });
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<FullVolume>> {
-        self.0.lock()
     }
 }
 
@@ -81,7 +77,7 @@ pub async fn run(
             () = stop.cancelled() => return Ok(()),
         }
         if !group.leadership().borrow().is_me {
-            *volume.lock() = None;
+            *volume.0.lock() = None;
             continue;
         }
         let state = group.stale().state;

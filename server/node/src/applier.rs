@@ -15,7 +15,7 @@ use krakend_domain::Digest;
 use krakend_proto::node::Acknowledgement;
 use krakend_proto::node::ApplyStep;
 use krakend_proto::node::node_service_client::NodeServiceClient;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
@@ -122,7 +122,7 @@ impl OrderApplier {
     /// Serves the last good version from disk, before any manager is contacted. Returns false if there is none or it fails to
     /// start.
     pub async fn serve_last_good(&self) -> bool {
-        let Some(good) = self.state().last_good else {
+        let Some(good) = self.state.lock().last_good else {
             return false;
         };
         let number = good.number;
@@ -141,8 +141,8 @@ impl OrderApplier {
         };
         match serving.await {
             Ok((applied, resolved)) => {
-                let mut state = self.state();
-                *self.served() = Some(ServedVersion {
+                let mut state = self.state.lock();
+                *self.served.lock() = Some(ServedVersion {
                     published,
                     resolved,
                 });
@@ -164,7 +164,7 @@ impl OrderApplier {
 
     /// Returns the version being served, or `None` if the gateway serves no fleet version.
     pub fn applied(&self) -> Option<LastGoodVersion> {
-        let state = self.state();
+        let state = self.state.lock();
         let mut good = state.last_good.filter(|_| state.serving)?;
         // The digest changes when a crashed gateway is restarted on other ports.
         if let Some(rendered) = self.runtime.rendered_digest() {
@@ -176,7 +176,7 @@ impl OrderApplier {
 
     /// Returns `None` while no version is served, or an order is being applied.
     pub fn stable_generation(&self) -> Option<StablePeriodId> {
-        let state = self.state();
+        let state = self.state.lock();
         let work_seq = self.work_seq.load(Ordering::SeqCst);
         let is_stable = state.serving && work_seq.is_multiple_of(2);
         let generation = state.last_good.filter(|_| is_stable)?.generation;
@@ -206,7 +206,7 @@ impl OrderApplier {
 
     /// Returns the epoch and generation of the newest accepted order.
     pub fn desired(&self) -> crate::store::OrderId {
-        self.state().newest
+        self.state.lock().newest
     }
 
     /// Subscribes to the results of orders.
@@ -244,11 +244,11 @@ impl OrderApplier {
 
     async fn execute(&self, task: &PendingOrder) -> Result<(), OrderError> {
         let order = &self.without_unavailable_engine(&task.order).await;
-        let decision = decide(order, &self.state());
-        if decision != OrderAction::Ignore && order.id > self.state().newest {
+        let decision = decide(order, &self.state.lock());
+        if decision != OrderAction::Ignore && order.id > self.state.lock().newest {
             // Persist the order's id first, so that no older order is accepted after a crash.
             self.store.set_newest_order(order.id)?;
-            self.state().newest = order.id;
+            self.state.lock().newest = order.id;
         }
         let Some(version) = &order.version else {
             self.fleet_is_empty.send_replace(true);
@@ -256,7 +256,7 @@ impl OrderApplier {
         };
         match decision {
             OrderAction::Ignore => {
-                let newest_order = self.state().newest;
+                let newest_order = self.state.lock().newest;
                 tracing::warn!(
                     "ignoring an order of {}: already accepted one of {newest_order}",
                     order.id
@@ -267,7 +267,7 @@ impl OrderApplier {
             OrderAction::Acknowledge => self.acknowledge(),
             OrderAction::Renumber => {
                 let _guard = ApplyInProgressGuard::begin(&self.work_seq);
-                let rendered = self.state().last_good.map(|good| good.rendered);
+                let rendered = self.state.lock().last_good.map(|good| good.rendered);
                 self.save_last_good(order, version, rendered.unwrap_or(Digest([0; 32])))?;
             }
             OrderAction::Restart => self.restart_for(order, version).await?,
@@ -327,7 +327,7 @@ impl OrderApplier {
         let refusal = match self.check_and_serve(number, &document, new_engine).await {
             Ok(applied) => {
                 if let Some(engine) = new_engine {
-                    let mut state = self.state();
+                    let mut state = self.state.lock();
                     state.engine = engine;
                     state.restarted = Some(order.restart_id());
                 }
@@ -377,7 +377,7 @@ impl OrderApplier {
         };
         self.runtime.sampler().set_version(number);
         let published = document.clone();
-        let previous = self.served().replace(ServedVersion {
+        let previous = self.served.lock().replace(ServedVersion {
             published,
             resolved,
         });
@@ -388,14 +388,10 @@ impl OrderApplier {
         Ok(applied)
     }
 
-    fn served(&self) -> MutexGuard<'_, Option<ServedVersion>> {
-        self.served.lock()
-    }
-
     /// Returns the served version in the form that was passed to the gateway.
     pub fn served_document(&self) -> Option<ResolvedVersion> {
         self.applied()?;
-        self.served().as_ref().map(|it| it.resolved.clone())
+        self.served.lock().as_ref().map(|it| it.resolved.clone())
     }
 
     fn save_last_good(
@@ -404,7 +400,7 @@ impl OrderApplier {
         version: &DesiredVersion,
         rendered: Digest,
     ) -> Result<(), StoreError> {
-        let chosen = self.state().last_good.and_then(|good| good.engine);
+        let chosen = self.state.lock().last_good.and_then(|good| good.engine);
         let good = LastGoodVersion {
             epoch: order.id.epoch,
             generation: order.id.generation,
@@ -416,7 +412,7 @@ impl OrderApplier {
         };
         self.store.set_last_good(&good)?;
         {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             state.last_good = Some(good);
             state.serving = true;
         }
@@ -436,7 +432,7 @@ impl OrderApplier {
             "the gateway refuses version {}: {text}",
             version.number
         );
-        self.state().refused = Some(order.id);
+        self.state.lock().refused = Some(order.id);
         self.acknowledgements.send_replace(Some(Acknowledgement {
             epoch: order.id.epoch,
             generation: order.id.generation,
@@ -445,10 +441,6 @@ impl OrderApplier {
             rendered_digest: Default::default(),
             refusal: krakend_log::redact(&text).into_owned(),
         }));
-    }
-
-    fn state(&self) -> MutexGuard<'_, ApplierState> {
-        self.state.lock()
     }
 }
 

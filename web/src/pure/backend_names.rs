@@ -127,11 +127,11 @@ fn suffix_start(text: &str, all: &[String]) -> usize {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use krakend_api::Latency;
 
-    fn backend(host: &str, url_pattern: &str) -> BackendTotals {
+    pub fn backend(host: &str, url_pattern: &str) -> BackendTotals {
         BackendTotals {
             host: host.to_owned(),
             url_pattern: url_pattern.to_owned(),

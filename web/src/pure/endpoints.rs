@@ -104,7 +104,7 @@ impl ConfiguredEndpoint {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use krakend_api::Latency;
+    use crate::pure::backend_names::tests::backend;
     use serde_json::json;
 
     fn document() -> Value {
@@ -112,18 +112,6 @@ mod tests {
             {"endpoint": "/orders/{id}/lines", "backend": [{"url_pattern": "/lines"}]},
             {"endpoint": "/orders/{id}", "method": "POST", "backend": [{"url_pattern": "/o/{id}", "host": ["orders:80/"]}]},
         ]})
-    }
-
-    fn backend(host: &str, url_pattern: &str) -> BackendTotals {
-        BackendTotals {
-            host: host.to_owned(),
-            url_pattern: url_pattern.to_owned(),
-            calls: 1,
-            errors: 0,
-            timeouts: None,
-            latency: Latency::default(),
-            points: Vec::new(),
-        }
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::client_wait::{ClientWait, SharedClientWait};
 
@@ -53,15 +53,11 @@ pub fn body_channel(length: Option<u64>, buffered_bytes: usize) -> (BodySender, 
     (BodySender(channel.clone()), BodyReceiver(channel))
 }
 
-impl BodyChannel {
-    fn lock(&self) -> MutexGuard<'_, BodyChannelState> {
-        self.state.lock()
-    }
-}
+impl BodyChannel {}
 
 impl SharedClientWait for BodyChannel {
     fn snapshot(&self) -> ClientWait {
-        self.lock().wait.unwrap_or_default()
+        self.state.lock().wait.unwrap_or_default()
     }
 }
 
@@ -76,7 +72,7 @@ impl BodyChannelState {
 impl BodySender {
     /// Whether the reader is waiting for more data. If not, the task is woken once it is.
     pub fn wants_data(&self, cx: &Context<'_>) -> bool {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         if !state.wants_data {
             let connection_waker = &mut state.connection_waker;
             if !connection_waker
@@ -104,7 +100,7 @@ impl BodySender {
     }
 
     fn update_and_wake(&self, update: impl FnOnce(&mut BodyChannelState)) {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         update(&mut state);
         state.wants_data = false;
         if let Some(reader_waker) = state.reader_waker.take() {
@@ -116,7 +112,7 @@ impl BodySender {
 
 impl Drop for BodySender {
     fn drop(&mut self) {
-        let has_ended = self.0.lock().end.is_some();
+        let has_ended = self.0.state.lock().end.is_some();
         if !has_ended {
             let error = io::Error::new(io::ErrorKind::ConnectionAborted, "the client disconnected");
             self.end(Err(error));
@@ -132,7 +128,7 @@ impl BodyReceiver {
 
     /// Times the reader's waits from now on.
     pub(crate) fn time_waits(&self) -> Arc<dyn SharedClientWait> {
-        self.0.lock().wait = Some(ClientWait::default());
+        self.0.state.lock().wait = Some(ClientWait::default());
         self.0.clone()
     }
 }
@@ -140,7 +136,7 @@ impl BodyReceiver {
 impl Drop for BodyReceiver {
     fn drop(&mut self) {
         self.0.is_receiver_dropped.store(true, Ordering::Release);
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         state.end_wait();
         let connection_waker = state.connection_waker.take();
         drop(state);
@@ -156,7 +152,7 @@ impl Body for BodyReceiver {
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         if let Some(chunk) = state.chunk.take() {
             state.end_wait();
             state.bytes_read += chunk.len() as u64;
@@ -182,7 +178,7 @@ impl Body for BodyReceiver {
     }
 
     fn is_end_stream(&self) -> bool {
-        let state = self.0.lock();
+        let state = self.0.state.lock();
         state.chunk.is_none() && matches!(state.end, Some(Ok(())))
     }
 
@@ -190,7 +186,7 @@ impl Body for BodyReceiver {
         let remaining = self
             .0
             .length
-            .map(|length| length - self.0.lock().bytes_read);
+            .map(|length| length - self.0.state.lock().bytes_read);
         remaining.map_or_else(SizeHint::default, SizeHint::with_exact)
     }
 }

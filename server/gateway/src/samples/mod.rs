@@ -28,7 +28,7 @@ use std::time::{Duration, SystemTime};
 
 use buffer::SampleBuffer;
 use log_matcher::{LogMatcher, MatchedSample};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 /// Samples and failure counts are deleted after a day.
 const RETENTION_MS: u64 = 24 * 3_600_000;
@@ -97,7 +97,7 @@ impl RequestSampler {
     /// Counts the sample's failed calls or its rejection, and keeps the sample if the request failed or was slow.
     fn record(&self, mut sample: RequestSample, waits_for_log: bool) {
         let now_ms = sample.time_ms;
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         for call in &sample.backends {
             state.count_failure(&sample.endpoint, call, now_ms);
         }
@@ -129,7 +129,7 @@ impl RequestSampler {
         for text in [&mut call.host, &mut call.url_pattern, &mut call.error] {
             *text = printable(text, MAX_ERROR_BYTES);
         }
-        let (now_ms, mut state) = (wall_clock_ms(), self.lock());
+        let (now_ms, mut state) = (wall_clock_ms(), self.state.lock());
         state.store_matched(now_ms);
         if !failure.is_ambiguous {
             state.count_failure(endpoint, &failure.call, now_ms);
@@ -139,7 +139,7 @@ impl RequestSampler {
 
     /// Deletes what is older than the retention time. Must be called periodically.
     pub fn expire(&self) {
-        let (now_ms, mut state) = (wall_clock_ms(), self.lock());
+        let (now_ms, mut state) = (wall_clock_ms(), self.state.lock());
         state.store_matched(now_ms);
         state.matcher.expire(now_ms);
         state.buffer.expire(now_ms);
@@ -147,7 +147,7 @@ impl RequestSampler {
 
     /// Returns the matching samples and failure counts.
     pub fn search(&self, query: &SampleQuery) -> SampleSearchResult {
-        let (now_ms, mut state) = (wall_clock_ms(), self.lock());
+        let (now_ms, mut state) = (wall_clock_ms(), self.state.lock());
         state.store_matched(now_ms);
         SampleSearchResult {
             is_off: self.is_off(),
@@ -157,18 +157,14 @@ impl RequestSampler {
 
     /// Returns as much as fits into one message, for a node that is stopping.
     pub fn archive(&self) -> SampleArchive {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.store_matched(u64::MAX);
         state.buffer.archive()
     }
 
     /// Returns the number of failed backend calls of each kind since the start.
     pub fn failure_totals(&self) -> impl Iterator<Item = (FailureKind, u64)> + use<> {
-        FailureKind::ALL.into_iter().zip(self.lock().totals)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, SamplerState> {
-        self.state.lock()
+        FailureKind::ALL.into_iter().zip(self.state.lock().totals)
     }
 }
 

@@ -316,7 +316,11 @@ fn an_ambiguous_error_counts_only_with_a_failed_request_even_if_samples_are_off(
             is_ambiguous: true,
             ..logged("h", FailureKind::Undecodable)
         };
-        sampler.lock().matcher.add_error(endpoint, failure, NOW_MS);
+        sampler
+            .state
+            .lock()
+            .matcher
+            .add_error(endpoint, failure, NOW_MS);
     }
     sampler.record(sample("/rejected", 400, NOW_MS), false);
     sampler.record(sample("/failed", 500, NOW_MS), true);

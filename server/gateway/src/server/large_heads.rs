@@ -39,7 +39,7 @@ mod tests {
     async fn connections_alternate_and_sockets_are_polled_between_their_heads() {
         let (sender, receiver) = UnixStream::pair().unwrap();
         sender.writable().await.unwrap();
-        let shared = Arc::new((sender, receiver, std::sync::Mutex::new(Vec::new())));
+        let shared = Arc::new((sender, receiver, parking_lot::Mutex::new(Vec::new())));
         let queues = [(); 2].map(|()| Arc::new(LargeHeadQueue::default()));
         let tasks = [0, 0, 1].map(|connection| {
             let (queue, shared) = (queues[connection].clone(), shared.clone());
@@ -50,15 +50,12 @@ mod tests {
                 let was_polled = receiver.try_read(&mut [0; 8]).is_ok();
                 assert!(receiver.try_read(&mut [0; 8]).is_err());
                 sender.try_write(b"x").unwrap();
-                turns.lock().unwrap().push((connection, was_polled));
+                turns.lock().push((connection, was_polled));
             })
         });
         for task in tasks {
             task.await.unwrap();
         }
-        assert_eq!(
-            *shared.2.lock().unwrap(),
-            [(0, false), (1, true), (0, true)]
-        );
+        assert_eq!(*shared.2.lock(), [(0, false), (1, true), (0, true)]);
     }
 }

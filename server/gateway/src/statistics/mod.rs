@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use crate::engine::RouteTable;
 use crate::samples::{RequestSampler, RequestTrace};
-use parking_lot::{Mutex, MutexGuard, RwLock};
+use parking_lot::{Mutex, RwLock};
 use table::SeriesTable;
 
 /// The endpoint label for requests that match no endpoint.
@@ -143,7 +143,7 @@ impl GatewayStatistics {
 
     /// Returns the same data as [`GatewayStatistics::take_interval`], without resetting it.
     pub fn snapshot(&self) -> StatisticsSnapshot {
-        let taken = self.lock_taken();
+        let taken = self.taken_connections.lock();
         let total = self.connections.load(Ordering::Relaxed);
         self.build_snapshot(self.endpoints.peek(), self.backends.peek(), total - *taken)
     }
@@ -151,15 +151,11 @@ impl GatewayStatistics {
     /// Returns and resets the statistics since the previous call (or the start), sorted by endpoint and by host. Series without
     /// new data are omitted. Because of the reset, there should be only one caller.
     pub fn take_interval(&self) -> StatisticsSnapshot {
-        let mut taken = self.lock_taken();
+        let mut taken = self.taken_connections.lock();
         let (endpoints, backends) = (self.endpoints.take(), self.backends.take());
         let total = self.connections.load(Ordering::Relaxed);
         let connections = total - std::mem::replace(&mut *taken, total);
         self.build_snapshot(endpoints, backends, connections)
-    }
-
-    fn lock_taken(&self) -> MutexGuard<'_, u64> {
-        self.taken_connections.lock()
     }
 
     fn build_snapshot(

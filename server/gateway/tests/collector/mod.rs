@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
@@ -24,6 +24,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
 };
 use opentelemetry_proto::tonic::common::v1::{KeyValue, any_value::Value};
 use opentelemetry_proto::tonic::metrics::v1::metric::Data;
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::net::TcpListener;
 use tonic::transport::server::TcpIncoming;
@@ -98,11 +99,11 @@ impl OtlpCollector {
     }
 
     pub fn spans(&self) -> Vec<CollectedSpan> {
-        self.spans.lock().unwrap().clone()
+        self.spans.lock().clone()
     }
 
     pub fn metrics(&self) -> Vec<MetricSeries> {
-        self.metrics.lock().unwrap().clone()
+        self.metrics.lock().clone()
     }
 
     async fn handle_http(
@@ -120,7 +121,7 @@ impl OtlpCollector {
     }
 
     fn record_spans(&self, request: ExportTraceServiceRequest) {
-        let mut spans = self.spans.lock().unwrap();
+        let mut spans = self.spans.lock();
         for resource_spans in request.resource_spans {
             let resource = resource_spans.resource.map(|it| attributes(&it.attributes));
             let resource = resource.unwrap_or_default();
@@ -172,7 +173,7 @@ impl OtlpCollector {
                     }),
             );
         }
-        *self.metrics.lock().unwrap() = series;
+        *self.metrics.lock() = series;
     }
 }
 

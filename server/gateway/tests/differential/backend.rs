@@ -2,14 +2,15 @@
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 use http::Request;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 
 use crate::responses::{MockResponse, ResponseGenerator};
@@ -37,11 +38,11 @@ pub struct BackendListener {
 impl BackendListener {
     /// Returns the requests that were received since the last call.
     pub fn take(&self) -> Vec<RecordedRequest> {
-        std::mem::take(&mut *self.requests.lock().unwrap())
+        std::mem::take(&mut *self.requests.lock())
     }
 
     pub fn len(&self) -> usize {
-        self.requests.lock().unwrap().len()
+        self.requests.lock().len()
     }
 }
 
@@ -101,7 +102,7 @@ async fn start_listener(round: Arc<AtomicU64>, responder: Arc<ResponderFn>) -> B
                     request.response = response.to_string();
                     // Do not record JWKS requests: how long each gateway caches keys is not visible to clients.
                     if request.target != tokens::JWKS_PATH {
-                        requests.lock().unwrap().push(request);
+                        requests.lock().push(request);
                     }
                     tokio::time::sleep(response.delay).await;
                     Ok::<_, Infallible>(response.response())

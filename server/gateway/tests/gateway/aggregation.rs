@@ -192,8 +192,8 @@ async fn a_shadow_gets_a_copy_and_nobody_waits_for_it() {
         (200, &"Ada".into())
     );
     assert_eq!(response.header("x-krakend-completed"), Some("true"));
-    eventually("the shadow is asked", || backend.request_count() == 2).await;
-    let received = backend.requests.lock().unwrap().clone();
+    wait_until("the shadow is asked", || backend.request_count() == 2).await;
+    let received = backend.requests.lock().clone();
     assert!(
         received
             .iter()
@@ -208,7 +208,7 @@ async fn the_first_successful_concurrent_call_wins() {
     let endpoint = r#"{"endpoint": "/a", "timeout": "10s", "concurrent_calls": 3, "backend": [{"url_pattern": "/held"}]}"#;
     let gateway = TestGateway::start(&backend, endpoint);
     let (response, ()) = tokio::join!(gateway.get("/a"), async {
-        eventually("all are asked", || backend.request_count() == 3).await;
+        wait_until("all are asked", || backend.request_count() == 3).await;
         backend.release.notify_one();
     });
     assert_eq!(

@@ -112,7 +112,7 @@ async fn a_half_closed_client_gets_its_responses_and_one_that_left_frees_the_bac
     let mut client = gateway.write(&GET.repeat(2)).await;
     client.shutdown().await.unwrap();
     for request in 1..=2 {
-        eventually("the backend has the request", || {
+        wait_until("the backend has the request", || {
             backend.request_count() == request
         })
         .await;
@@ -123,13 +123,13 @@ async fn a_half_closed_client_gets_its_responses_and_one_that_left_frees_the_bac
     assert!(responses.contains("}HTTP/1.1 200 OK\r\n"), "{responses}");
 
     let leaving = gateway.write(GET).await;
-    eventually("the backend has the request", || {
+    wait_until("the backend has the request", || {
         backend.request_count() == 3
     })
     .await;
     drop(leaving);
     let open_connections = || gateway.statistics.snapshot().open_connections;
-    eventually("the request is abandoned", || open_connections() == 0).await;
+    wait_until("the request is abandoned", || open_connections() == 0).await;
 }
 
 #[tokio::test]
@@ -162,7 +162,7 @@ async fn beyond_the_connection_limit_health_is_served_and_requests_are_rejected(
         slow_threshold: Duration::MAX,
     });
     let mut held = vec![gateway.write(GET).await, gateway.write(GET).await];
-    eventually("both are served", || backend.request_count() == 2).await;
+    wait_until("both are served", || backend.request_count() == 2).await;
     for _ in 0..2 * limits.max_excess_connections() {
         held.push(gateway.write("G").await);
     }
@@ -182,7 +182,7 @@ async fn beyond_the_connection_limit_health_is_served_and_requests_are_rejected(
 
     held.clear();
     let open_connections = || gateway.statistics.snapshot().open_connections;
-    eventually("all have gone", || open_connections() == 0).await;
+    wait_until("all have gone", || open_connections() == 0).await;
     let served = gateway.exchange("GET /none", "").await;
     assert!(served.starts_with("HTTP/1.1 404"), "{served}");
 }
@@ -225,7 +225,7 @@ async fn an_idle_http2_client_that_ignores_the_goaway_frees_its_slot() {
     let _silent = gateway
         .write("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0")
         .await;
-    eventually("it has the slot", || {
+    wait_until("it has the slot", || {
         gateway.statistics.snapshot().open_connections == 1
     })
     .await;

@@ -34,7 +34,7 @@ async fn a_swap_under_traffic_loses_no_request() {
         .collect();
     for number in 1..=20 {
         let before = sent.load(Ordering::Relaxed);
-        eventually("traffic", || sent.load(Ordering::Relaxed) > before + 20).await;
+        wait_until("traffic", || sent.load(Ordering::Relaxed) > before + 20).await;
         gateway.apply(&backend, &version(&format!("v{number}")));
         let response = gateway.get("/x").await;
         assert!(
@@ -55,7 +55,7 @@ async fn a_request_in_flight_ends_on_the_configuration_it_began_with() {
     let gateway = Arc::new(TestGateway::start(&backend, endpoint));
     let task_gateway = gateway.clone();
     let response = tokio::spawn(async move { task_gateway.get("/held").await });
-    eventually("the request is in flight", || backend.request_count() == 1).await;
+    wait_until("the request is in flight", || backend.request_count() == 1).await;
     gateway.apply(&backend, &version("new"));
     assert_eq!(gateway.get("/held").await.status, 404);
     backend.release.notify_one();

@@ -6,12 +6,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use hyper::Request;
+use krakend_test_tools::wait_until;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpSocket;
 
 use crate::raw::{self, read_head};
-use crate::support::{MockBackend, TestGateway, client, eventually, send_body};
+use crate::support::{MockBackend, TestGateway, client, send_body};
 
 /// Builds a configuration with GET and POST `/a` and a no-op GET `/raw`, which all proxy to `/user`.
 fn document(hosts: &[SocketAddr], options: &Value) -> String {
@@ -185,7 +186,7 @@ async fn health_checks_eject_a_host_without_any_request_and_bring_it_back() {
         &[unhealthy.address, good.address],
         &json!({"health_path": "/health", "health_interval": "100ms", "health_timeout": "60s"}),
     );
-    eventually("an ejection", || !ejected(&gateway).is_empty()).await;
+    wait_until("an ejection", || !ejected(&gateway).is_empty()).await;
     for _ in 0..4 {
         assert_eq!(post(&gateway, "").await, 200);
     }
@@ -193,12 +194,11 @@ async fn health_checks_eject_a_host_without_any_request_and_bring_it_back() {
         unhealthy
             .requests
             .lock()
-            .unwrap()
             .iter()
             .all(|it| it.uri == "/health")
     );
     unhealthy.stub("/health", 204, "text/plain", "");
-    eventually("a recovery", || ejected(&gateway).is_empty()).await;
+    wait_until("a recovery", || ejected(&gateway).is_empty()).await;
 }
 
 #[tokio::test]
@@ -326,7 +326,7 @@ async fn a_host_that_hangs_is_ejected_although_its_clients_give_up_first() {
     let _accepted = silent.accept().await.unwrap();
     tokio::time::sleep(overdue).await;
     drop(client);
-    eventually("an ejection", || !ejected(&gateway).is_empty()).await;
+    wait_until("an ejection", || !ejected(&gateway).is_empty()).await;
     assert_eq!(ejected(&gateway), [format!("http://{hanging}")]);
 }
 

@@ -127,7 +127,7 @@ async fn the_fields_of_a_rejected_head_stay_in_the_compression_table() {
         connection.send(&with_its_name_and_the_valid_entry).await,
         responded(200)
     );
-    let requests = backend.requests.lock().unwrap().clone();
+    let requests = backend.requests.lock().clone();
     let mut headers = requests.iter().map(|it| &it.headers);
     let headers = headers.find(|it| it.contains_key("x-a")).unwrap();
     assert_eq!([&headers["x-a"], &headers["x-b"]], ["1", "2"]);
@@ -158,7 +158,7 @@ async fn a_target_is_escaped_as_over_http1() {
     let mut connection = SharedConnection::open(&gateway).await;
     let head = head_with_target(b"/a?q=\"caf\xe9\"");
     assert_eq!(connection.send(&head).await, responded(200));
-    let requests = backend.requests.lock().unwrap().clone();
+    let requests = backend.requests.lock().clone();
     assert!(requests.iter().any(|it| it.uri == "/user?q=%22caf%E9%22"));
     let too_long = head_with_target(&[b'/'; 70_000]);
     assert_eq!(connection.send(&too_long).await, responded(414));

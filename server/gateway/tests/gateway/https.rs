@@ -326,7 +326,7 @@ async fn health_checks_trust_an_authority_file_that_was_replaced_in_place() {
     for (trusted, untrusted_host) in cas.iter().zip(hosts.iter().rev()) {
         std::fs::write(&ca_file, trusted.pem()).unwrap();
         gateway.apply_document(&document.to_string());
-        eventually("the ejection of the untrusted host alone", || {
+        wait_until("the ejection of the untrusted host alone", || {
             let ejected = gateway.engine.ejected_hosts();
             ejected.iter().map(|it| &it.host).eq([untrusted_host])
         })

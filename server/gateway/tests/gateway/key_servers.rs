@@ -1,8 +1,8 @@
 //! Tests fetching JWKS keys and OAuth client-credentials tokens from other servers.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE;
@@ -11,6 +11,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use rcgen::PublicKeyData as _;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -91,7 +92,7 @@ impl KeyServer {
                 let (stream, _) = listener.accept().await.unwrap();
                 let (keys, requests, fails) = (keys.clone(), requests.clone(), fails.clone());
                 let service = service_fn(move |request: Request<Incoming>| {
-                    let (keys, requests) = (keys.lock().unwrap().clone(), requests.clone());
+                    let (keys, requests) = (keys.lock().clone(), requests.clone());
                     let fails = fails.load(Ordering::SeqCst);
                     async move { Ok::<_, Infallible>(respond(request, keys, &requests, fails).await) }
                 });
@@ -103,7 +104,7 @@ impl KeyServer {
     }
 
     fn requests(&self) -> Vec<String> {
-        self.requests.lock().unwrap().clone()
+        self.requests.lock().clone()
     }
 
     fn fetches(&self) -> usize {
@@ -126,7 +127,7 @@ async fn respond(
     let (path, secret) = (parts.uri.path(), secret.unwrap_or_default());
     let line = format!("{path} {secret} {}", String::from_utf8_lossy(&body));
     let number = {
-        let mut requests = requests.lock().unwrap();
+        let mut requests = requests.lock();
         requests.push(line.trim_end().to_owned());
         requests.len()
     };
@@ -162,7 +163,7 @@ async fn a_key_set_is_fetched_once_and_again_for_an_unknown_key_id() {
     assert_eq!(futures::future::join_all(responses).await, [200; 20]);
     assert_eq!(server.fetches(), 1);
 
-    *server.keys.lock().unwrap() = keys(&["old", "new"]);
+    *server.keys.lock() = keys(&["old", "new"]);
     let responses = ["new", "unknown", "new", "old"].map(|kid| status_of("/true", kid));
     assert_eq!(
         futures::future::join_all(responses).await,

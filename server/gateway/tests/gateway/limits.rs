@@ -144,15 +144,8 @@ async fn slow_bodies_and_slow_responses_end_at_the_configured_timeouts() {
     let mut late = TcpStream::connect(address).await.unwrap();
     let head = b"GET /held HTTP/1.1\r\nhost: x\r\n\r\n";
     late.write_all(head).await.unwrap();
-    let has_request = || {
-        backend
-            .requests
-            .lock()
-            .unwrap()
-            .iter()
-            .any(|it| it.uri == "/held")
-    };
-    eventually("the backend is asked", has_request).await;
+    let has_request = || backend.requests.lock().iter().any(|it| it.uri == "/held");
+    wait_until("the backend is asked", has_request).await;
     tokio::time::sleep(TIMEOUT * 2).await;
     backend.release.notify_one();
     let mut response = Vec::new();

@@ -345,7 +345,7 @@ async fn observe_request(backend: &MockBackend, base: &str, path: &str) -> Strin
     let headers = ["content-type", "x-krakend-completed", "x-set"];
     let headers = headers.map(|name| response.header(name).unwrap_or("-").to_owned());
     let mut transcript = format!("{} {headers:?} {:?}", response.status, response.body);
-    for received in &backend.requests.lock().unwrap()[before..] {
+    for received in &backend.requests.lock()[before..] {
         let mut headers: Vec<_> = received.headers.iter().collect();
         headers.retain(|(name, _)| name.as_str().starts_with("x-") && *name != "x-forwarded-host");
         headers.sort_by_key(|(name, _)| name.as_str());

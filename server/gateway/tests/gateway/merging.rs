@@ -66,7 +66,6 @@ async fn every_backend_gets_the_client_s_body() {
     let mut received: Vec<_> = backend
         .requests
         .lock()
-        .unwrap()
         .iter()
         .map(|s| (s.method.clone(), s.body.clone()))
         .collect();

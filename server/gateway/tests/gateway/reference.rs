@@ -180,7 +180,7 @@ async fn probe(
         accept => request.header("accept", accept),
     };
     let response = send_body(client, request, probe.body).await;
-    let received = backend.requests.lock().unwrap()[before..].to_vec();
+    let received = backend.requests.lock()[before..].to_vec();
     let mut backend_requests: Vec<String> = received
         .iter()
         .map(|received| {
@@ -292,7 +292,7 @@ impl KrakendProcess {
             process,
             _directory: directory,
         };
-        eventually("KrakenD listens", || {
+        wait_until("KrakenD listens", || {
             std::net::TcpStream::connect(("127.0.0.1", port)).is_ok()
         })
         .await;

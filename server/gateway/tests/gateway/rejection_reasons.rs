@@ -26,7 +26,7 @@ async fn assert_rejection(gateway: &TestGateway, status: u16, reason: RejectionR
             .search(&SampleQuery::default())
             .rejections
     };
-    eventually("a rejection is counted", || !counts().is_empty()).await;
+    wait_until("a rejection is counted", || !counts().is_empty()).await;
     let found: Vec<_> = counts()
         .iter()
         .map(|it| (it.cause.status, it.cause.reason))

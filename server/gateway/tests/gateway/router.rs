@@ -192,7 +192,7 @@ async fn observe_request(base: &str, backend: &MockBackend, request: &str) -> St
     headers.sort();
     let body = if is_health { "health" } else { body };
     let mut transcript = format!("{status}\n{}\n{body}", headers.join("\n"));
-    for received in backend.requests.lock().unwrap().iter().skip(before) {
+    for received in backend.requests.lock().iter().skip(before) {
         let header = |name: &str| received.headers.get(name).cloned();
         let client_headers = [
             header("x-forwarded-for"),

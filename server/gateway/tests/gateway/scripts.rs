@@ -291,7 +291,7 @@ async fn scripts_that_wait_for_a_server_hold_up_no_other_run() {
     let mut clients = Vec::new();
     for started in 1..=100 {
         clients.push(gateway.write("GET /a HTTP/1.0\r\n\r\n").await);
-        eventually("the script's request", || {
+        wait_until("the script's request", || {
             backend.request_count() == started
         })
         .await;

@@ -31,7 +31,7 @@ async fn requests_in_flight_finish_and_idle_connections_close() {
     busy.write_all(b"GET /held HTTP/1.1\r\nhost: x\r\n\r\n")
         .await
         .unwrap();
-    eventually("the request is in flight", || backend.request_count() == 1).await;
+    wait_until("the request is in flight", || backend.request_count() == 1).await;
     let shutdown = tokio::spawn(gateway.server.shutdown(GRACE_PERIOD));
     assert_eq!(read_all(idle).await, "");
     assert!(
@@ -85,11 +85,11 @@ async fn a_request_that_outlasts_the_grace_period_is_aborted_and_counted() {
     busy.write_all(b"GET /held HTTP/1.1\r\nhost: x\r\n\r\n")
         .await
         .unwrap();
-    eventually("the request is in flight", || backend.request_count() == 1).await;
+    wait_until("the request is in flight", || backend.request_count() == 1).await;
     let drained = gateway.server.shutdown(Duration::from_millis(100)).await;
     assert_eq!(drained.unfinished, 1);
     assert_eq!(read_all(busy).await, "");
-    eventually("the abandoned request is counted", || {
+    wait_until("the abandoned request is counted", || {
         let snapshot = statistics.snapshot();
         snapshot
             .endpoints
@@ -126,7 +126,7 @@ async fn keep_alive_connections_lose_no_request_during_a_shutdown() {
     let clients: Vec<_> = (0..8)
         .map(|_| tokio::spawn(send_until_connection_close(address, response_count.clone())))
         .collect();
-    eventually("traffic", || response_count.load(Ordering::Relaxed) > 200).await;
+    wait_until("traffic", || response_count.load(Ordering::Relaxed) > 200).await;
     assert_eq!(gateway.server.shutdown(GRACE_PERIOD).await.unfinished, 0);
     for client in clients {
         client.await.unwrap();

@@ -3,8 +3,7 @@
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
@@ -15,6 +14,8 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use krakend_gateway::{CheckStrictness, Engine, GatewayStatistics, Server, parse};
+pub use krakend_test_tools::wait_until;
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
 
@@ -56,7 +57,7 @@ impl MockBackend {
                 let (stream, _) = listener.accept().await.unwrap();
                 let (requests, release, stubs) = (requests.clone(), release.clone(), stubs.clone());
                 let service = service_fn(move |request: Request<Incoming>| {
-                    let stubs = stubs.lock().unwrap().get(request.uri().path()).cloned();
+                    let stubs = stubs.lock().get(request.uri().path()).cloned();
                     respond(request, requests.clone(), release.clone(), stubs)
                 });
                 tokio::spawn(
@@ -71,7 +72,7 @@ impl MockBackend {
     /// Sets the response for a path.
     pub fn stub(&self, path: &str, status: u16, content_type: &'static str, body: &str) {
         let stub = (status, content_type, body.to_owned());
-        self.stubs.lock().unwrap().insert(path.to_owned(), stub);
+        self.stubs.lock().insert(path.to_owned(), stub);
     }
 
     /// Builds a configuration with these endpoints, and this backend as the default host.
@@ -90,14 +91,13 @@ impl MockBackend {
     pub fn last_request(&self) -> RecordedRequest {
         self.requests
             .lock()
-            .unwrap()
             .last()
             .expect("the backend was asked")
             .clone()
     }
 
     pub fn request_count(&self) -> usize {
-        self.requests.lock().unwrap().len()
+        self.requests.lock().len()
     }
 }
 
@@ -114,7 +114,7 @@ async fn respond(
         .map(|b| b.to_bytes())
         .unwrap_or_default();
     let path = parts.uri.path().to_owned();
-    requests.lock().unwrap().push(RecordedRequest {
+    requests.lock().push(RecordedRequest {
         method: parts.method.to_string(),
         uri: parts.uri.to_string(),
         headers: parts.headers,
@@ -258,14 +258,5 @@ pub async fn send_body(
         status: parts.status.as_u16(),
         headers: parts.headers,
         body,
-    }
-}
-
-/// Polls until the condition is true, and panics after 20 seconds.
-pub async fn eventually(description: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while !condition() {
-        assert!(Instant::now() < deadline, "never happened: {description}");
-        tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }

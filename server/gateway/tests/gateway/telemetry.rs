@@ -1,10 +1,12 @@
 //! Tests the gateway's telemetry: KrakenD's counters, Prometheus metrics and logs.
 
 use std::net::TcpListener;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use hyper::Request;
 use krakend_gateway::{CheckStrictness, Engine, GatewayStatistics, parse};
+use krakend_test_tools::wait_until;
+use parking_lot::Mutex;
 
 use crate::support::{MockBackend, TestGateway, client, send};
 
@@ -63,7 +65,7 @@ async fn the_counters_of_krakend_are_read_under_its_names_and_the_port_outlives_
     assert!(text.contains("\"krakend.router.connected\": 0"), "{text}");
     gateway.apply(&backend, ENDPOINTS);
     let is_free = || TcpListener::bind(("127.0.0.1", port)).is_ok();
-    crate::support::eventually("the port is free again", is_free).await;
+    wait_until("the port is free again", is_free).await;
 }
 
 #[tokio::test]
@@ -116,7 +118,7 @@ struct LogCapture(Arc<Mutex<Vec<u8>>>);
 
 impl std::io::Write for LogCapture {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.lock().expect("the lines").extend_from_slice(bytes);
+        self.0.lock().extend_from_slice(bytes);
         Ok(bytes.len())
     }
 
@@ -128,7 +130,7 @@ impl std::io::Write for LogCapture {
 impl LogCapture {
     /// Returns the lines that contain `marker`, with every digit replaced by zero.
     fn lines_containing(&self, marker: &str) -> Vec<String> {
-        let bytes = self.0.lock().expect("the lines").clone();
+        let bytes = self.0.lock().clone();
         let text = String::from_utf8(bytes).expect("text");
         let matching = text.lines().filter(|line| line.contains(marker));
         let mask_digit = |character: char| {

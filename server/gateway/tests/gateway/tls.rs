@@ -259,7 +259,7 @@ async fn a_rejected_handshake_is_counted_and_a_probe_is_not() {
         .set_port_settings(port(json!({ "keys": keys })));
     drop(gateway.write("").await);
     assert!(client(&unknown).connect(&gateway, "a.test").await.is_err());
-    eventually("both connections have ended", || {
+    wait_until("both connections have ended", || {
         let counted = gateway.statistics.snapshot();
         counted.open_connections == 0 && !counted.endpoints.is_empty()
     })

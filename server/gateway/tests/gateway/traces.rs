@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use hyper::Request;
+use krakend_test_tools::wait_until;
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 
 use crate::collector::{CollectedSpan, OtlpCollector};
-use crate::support::{MockBackend, TestGateway, TestResponse, client, eventually, send};
+use crate::support::{MockBackend, TestGateway, TestResponse, client, send};
 
 const ENDPOINTS: &str = r#"
     {"endpoint": "/users/{id}", "backend": [{"url_pattern": "/user?id={id}"}]},
@@ -60,7 +62,7 @@ async fn a_request_is_one_trace_from_its_client_to_its_backend() {
 
         // Replacing the configuration flushes the pending spans and metrics.
         gateway.apply(&backend, ENDPOINTS);
-        eventually("the spans are there", || collector.spans().len() == 5).await;
+        wait_until("the spans are there", || collector.spans().len() == 5).await;
         let spans = collector.spans();
         assert!(
             spans.iter().all(|span| span.trace == TRACE_ID),
@@ -88,7 +90,7 @@ async fn a_request_is_one_trace_from_its_client_to_its_backend() {
         assert_eq!(global.resource["service.version"], "2.13.8");
         assert_eq!(global.resource["deployment.environment"], "test");
 
-        eventually("the metrics are there", || !collector.metrics().is_empty()).await;
+        wait_until("the metrics are there", || !collector.metrics().is_empty()).await;
         let metrics = collector.metrics();
         let names: BTreeSet<_> = metrics.iter().map(|it| it.metric.as_str()).collect();
         for name in [
@@ -129,7 +131,7 @@ async fn an_api_key_appears_in_no_span() {
         assert!(response.starts_with("HTTP/1.1 200"), "{response}");
     }
     gateway.apply(&backend, ENDPOINTS);
-    eventually("the spans are there", || collector.spans().len() >= 8).await;
+    wait_until("the spans are there", || collector.spans().len() >= 8).await;
     let spans = format!("{:#?}", collector.spans());
     assert!(
         spans.contains("shown-text") && !spans.contains("hidden-text"),
@@ -153,8 +155,8 @@ async fn a_client_s_sampling_decision_overrides_the_sample_rate() {
         assert_eq!(is_sent, is_sampled);
         gateway.apply_service(&backend, &extra, ENDPOINTS);
         // Metrics are exported regardless of sampling, so their arrival shows that the old configuration has shut down.
-        eventually("a delivery", || !collector.metrics().is_empty()).await;
-        eventually("the spans", || collector.spans().len() >= spans).await;
+        wait_until("a delivery", || !collector.metrics().is_empty()).await;
+        wait_until("the spans", || collector.spans().len() >= spans).await;
         assert_eq!(collector.spans().len(), spans);
     }
 }
@@ -173,7 +175,7 @@ async fn without_a_trace_exporter_backends_get_no_trace_context() {
     assert_eq!(send_traced(&gateway, "/users/7", true).await.status, 200);
     assert!(!backend.last_request().headers.contains_key("traceparent"));
     gateway.apply(&backend, ENDPOINTS);
-    eventually("a delivery", || !collector.metrics().is_empty()).await;
+    wait_until("a delivery", || !collector.metrics().is_empty()).await;
     assert_eq!(collector.spans().len(), 0);
 }
 
@@ -183,7 +185,7 @@ struct LogCapture(Arc<Mutex<Vec<u8>>>);
 
 impl std::io::Write for LogCapture {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.lock().unwrap().extend_from_slice(bytes);
+        self.0.lock().extend_from_slice(bytes);
         Ok(bytes.len())
     }
 
@@ -201,7 +203,7 @@ async fn an_unreachable_collector_is_logged_once_and_fails_no_request() {
         .finish();
     let _guard = tracing::subscriber::set_default(subscriber);
     let warning_count = || {
-        let text = String::from_utf8(capture.0.lock().unwrap().clone()).unwrap();
+        let text = String::from_utf8(capture.0.lock().clone()).unwrap();
         text.matches("is not accepting all data").count()
     };
     // This listener never accepts or responds, so exports to it hang.
@@ -216,7 +218,7 @@ async fn an_unreachable_collector_is_logged_once_and_fails_no_request() {
         assert_eq!(gateway.get("/users/7").await.status, 200);
     }
     drop(silent);
-    eventually("a line", || warning_count() > 0).await;
+    wait_until("a line", || warning_count() > 0).await;
     for _ in 0..20 {
         assert_eq!(gateway.get("/users/7").await.status, 200);
     }
@@ -262,8 +264,8 @@ async fn an_export_outlasts_a_busy_collector_and_a_partial_rejection_is_logged()
             .unwrap();
         connections.push(stream);
     }
-    let log = || String::from_utf8(capture.0.lock().unwrap().clone()).unwrap();
-    eventually("a line", || {
+    let log = || String::from_utf8(capture.0.lock().clone()).unwrap();
+    wait_until("a line", || {
         log().contains(r#"rejected 2 items: "over quota""#)
     })
     .await;

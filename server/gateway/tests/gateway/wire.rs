@@ -3,9 +3,10 @@
 
 use std::fmt::Debug;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use hyper::Request;
+use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -155,7 +156,7 @@ async fn start_backend() -> (SocketAddr, RequestLog) {
                 while let Ok(request) = read_request(&mut stream).await {
                     let path = request[0].split([' ', '?']).nth(1).unwrap().to_owned();
                     let is_conditional = request.iter().any(|it| it.starts_with("If-None-Match"));
-                    received.lock().unwrap().push(request);
+                    received.lock().push(request);
                     if stream
                         .write_all(&raw_response(&path, is_conditional))
                         .await
@@ -210,7 +211,7 @@ async fn observe_request(
         request = request.header(*name, *value);
     }
     let response = send_body(&client(), request, body.to_owned()).await;
-    let mut backend_requests = std::mem::take(&mut *log.lock().unwrap());
+    let mut backend_requests = std::mem::take(&mut *log.lock());
     backend_requests.sort();
     for line in backend_requests.iter_mut().flatten() {
         // Strip the version number, which may differ between the gateways.
@@ -314,7 +315,7 @@ async fn responses_are_cached_as_their_headers_allow() {
                     "{path}"
                 );
             }
-            let received = std::mem::take(&mut *log.lock().unwrap());
+            let received = std::mem::take(&mut *log.lock());
             assert_eq!(
                 received.len(),
                 expected_count,

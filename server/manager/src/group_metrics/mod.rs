@@ -16,7 +16,7 @@ use std::{
 
 use krakend_gossip::GossipHandle;
 use krakend_raft::GroupHandle;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 
@@ -69,10 +69,6 @@ impl MetricsCollector {
             cache: tokio::sync::Mutex::default(),
         }
     }
-
-    fn aggregator(&self) -> MutexGuard<'_, MetricsAggregator> {
-        self.aggregator.lock()
-    }
 }
 
 /// Collects and reports metrics until the manager stops.
@@ -94,7 +90,8 @@ async fn record_departures(collector: &MetricsCollector) {
         match events.recv().await {
             Ok(member) if has_departed(&member) && started.elapsed() >= STARTUP_GRACE => {
                 collector
-                    .aggregator()
+                    .aggregator
+                    .lock()
                     .departures
                     .record(member.id, Instant::now());
             }
@@ -132,7 +129,7 @@ pub async fn current_metrics(collector: &MetricsCollector) -> Arc<GroupMetrics> 
 
 /// Returns each manager's recently reported alarms. This manager's own are computed now.
 pub fn alarms(collector: &MetricsCollector) -> alarm::AlarmsByManager {
-    let mut alarms = collector.aggregator().alarms(Instant::now());
+    let mut alarms = collector.aggregator.lock().alarms(Instant::now());
     alarms.insert(
         collector.group.identity().manager_id,
         alarm::local_alarms(collector),
@@ -147,7 +144,8 @@ pub async fn handle_report(collector: &MetricsCollector, report: &[u8]) -> Vec<u
         return Vec::new();
     };
     collector
-        .aggregator()
+        .aggregator
+        .lock()
         .record_report(report.clone(), Instant::now());
     serde_json::to_vec(&collect_as_leader(collector).await.trim_for(&report)).unwrap_or_default()
 }
@@ -155,13 +153,14 @@ pub async fn handle_report(collector: &MetricsCollector, report: &[u8]) -> Vec<u
 async fn collect_as_leader(collector: &MetricsCollector) -> GroupMetrics {
     let lags = collector.group.replication_lags().await;
     let metrics = collector
-        .aggregator()
+        .aggregator
+        .lock()
         .leader_view(&read_local(collector), &lags);
     with_local_metrics(collector, metrics)
 }
 
 async fn collect_as_follower(collector: &MetricsCollector) -> GroupMetrics {
-    let report = collector.aggregator().report(&read_local(collector));
+    let report = collector.aggregator.lock().report(&read_local(collector));
     let request = serde_json::to_vec(&report).unwrap_or_default();
     let response = relay::call_leader(
         &collector.group,
@@ -171,7 +170,7 @@ async fn collect_as_follower(collector: &MetricsCollector) -> GroupMetrics {
     )
     .await;
     let metrics = response.and_then(|it| serde_json::from_slice::<GroupMetrics>(&it).ok());
-    let mut aggregator = collector.aggregator();
+    let mut aggregator = collector.aggregator.lock();
     match metrics {
         Some(metrics) => aggregator.apply_leader_response(metrics, &report, Instant::now()),
         None => with_local_metrics(collector, aggregator.leaderless_view()),

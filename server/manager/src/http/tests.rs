@@ -11,6 +11,7 @@ use axum::{
 };
 use http_body_util::BodyExt;
 use krakend_domain::{Command, Digest, TokenRecord, TokenRole};
+use krakend_test_tools::wait_until;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 use tower::ServiceExt;
@@ -41,15 +42,6 @@ pub struct TestManager {
 async fn with_timeout<T>(description: &str, future: impl Future<Output = T>) -> T {
     let result = tokio::time::timeout(TEST_TIMEOUT, future).await;
     result.unwrap_or_else(|_| panic!("{description} takes too long"))
-}
-
-pub async fn wait_until(description: &str, condition: impl Fn() -> bool) {
-    let polling = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    with_timeout(description, polling).await;
 }
 
 impl TestManager {

@@ -1,10 +1,11 @@
 //! Tests of the statistics export against a mock InfluxDB server.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::{Router, extract::State, http::HeaderMap, http::StatusCode, http::Uri, routing::post};
 use krakend_domain::GatewayKind;
+use parking_lot::Mutex;
 
 use super::*;
 use crate::{
@@ -43,7 +44,7 @@ async fn handle_write(
     uri: Uri,
     body: String,
 ) -> Result<StatusCode, (StatusCode, String)> {
-    let mut stored = server.0.lock().expect("not poisoned");
+    let mut stored = server.0.lock();
     let authorization = headers.get("authorization").and_then(|it| it.to_str().ok());
     stored
         .1
@@ -145,7 +146,7 @@ async fn completed_minutes_are_exported_once_and_changed_ones_again() {
     let all: Vec<_> = (0..25).map(|minute| first + minute * MINUTE_MS).collect();
     assert_eq!(exported, all, "each minute once, in order");
     let total = |server: &MockInfluxServer, measurement: &str, field: &str| -> f64 {
-        let stored = server.0.lock().expect("not poisoned");
+        let stored = server.0.lock();
         let points = stored
             .0
             .iter()
@@ -172,7 +173,7 @@ async fn completed_minutes_are_exported_once_and_changed_ones_again() {
         280.0,
         "nothing is doubled"
     );
-    let stored = server.0.lock().expect("not poisoned");
+    let stored = server.0.lock();
     assert!(
         stored
             .1
@@ -223,12 +224,12 @@ async fn a_request_that_is_too_large_is_halved_until_it_is_taken() {
     assert!(lines.len() > 5 * MAX_BODY_BYTES);
     client.send(&lines).await.expect("taken");
     let request_count = {
-        let stored = server.0.lock().expect("not poisoned");
+        let stored = server.0.lock();
         assert_eq!(stored.0.len(), 100, "every point");
         stored.1.len()
     };
     client.send(&lines).await.expect("taken");
-    let stored = server.0.lock().expect("not poisoned");
+    let stored = server.0.lock();
     assert_eq!(
         stored.1.len(),
         2 * request_count,
@@ -309,9 +310,9 @@ async fn statistics_go_over_https_only_to_a_server_signed_by_the_configured_ca()
     let error = client_without_ca.send(line).await;
     let text = format!("{:#}", error.expect_err("not trusted"));
     assert!(text.contains("influx_ca_file"), "{text}");
-    assert!(server.0.lock().expect("not poisoned").1.is_empty());
+    assert!(server.0.lock().1.is_empty());
     settings.ca_file = Some(ca_file);
     let mut client = InfluxClient::new(settings).expect("a client");
     client.send(line).await.expect("taken");
-    assert_eq!(server.0.lock().expect("not poisoned").0.len(), 1);
+    assert_eq!(server.0.lock().0.len(), 1);
 }

@@ -1,10 +1,11 @@
 //! Tests how a manager verifies the installed licence.
 
 use krakend_domain::LicenseClaims;
+use krakend_test_tools::wait_until;
 
 use super::*;
 use crate::{
-    http::tests::{TestManager, wait_until},
+    http::tests::TestManager,
     license::{IssuerKey, SignedLicense},
 };
 

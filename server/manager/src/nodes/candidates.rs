@@ -12,7 +12,7 @@ use krakend_document::SyntaxVersion;
 use krakend_domain::{Digest, FleetName, GatewayKind, NodeId};
 use krakend_gateway::KrakendCheckResult;
 use krakend_proto::node::{CheckDocument, question::Question as RequestKind};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sha2::Digest as _;
 
@@ -42,7 +42,7 @@ struct CandidateGuard<'a> {
 impl CandidateDocuments {
     /// Makes a document available for download. `None` if `MAX_CANDIDATES` are already registered.
     fn register(&self, fleet: &FleetName, body: Bytes) -> Option<CandidateGuard<'_>> {
-        let mut documents = self.lock();
+        let mut documents = self.0.lock();
         if documents.len() >= MAX_CANDIDATES {
             return None;
         }
@@ -56,19 +56,15 @@ impl CandidateDocuments {
     }
 
     fn get(&self, fleet: &FleetName, digest: &Digest) -> Option<Bytes> {
-        let documents = self.lock();
+        let documents = self.0.lock();
         let (owner, body) = documents.get(digest)?;
         (owner == fleet).then(|| body.clone())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<Digest, (FleetName, Bytes)>> {
-        self.0.lock()
     }
 }
 
 impl Drop for CandidateGuard<'_> {
     fn drop(&mut self) {
-        self.candidates.lock().remove(&self.digest);
+        self.candidates.0.lock().remove(&self.digest);
     }
 }
 

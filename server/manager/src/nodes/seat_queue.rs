@@ -11,7 +11,7 @@ use krakend_proto::{
     node as wire,
     node::{manager_message::Message as OutgoingMessage, node_message::Message as IncomingMessage},
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tonic::{Status, Streaming};
 
 use super::{
@@ -54,14 +54,14 @@ pub struct SeatQueueTicket<'a> {
 
 impl SeatQueue {
     pub fn next_position(&self) -> u64 {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.next_position += 1;
         inner.next_position
     }
 
     /// Joins the queue. `None` if it is full or this node is already parked.
     fn enter(&self, position: u64) -> Option<SeatQueueTicket<'_>> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let fits = inner.parked.len() < MAX_PARKED && inner.parked.insert(position);
         // Construct the ticket lazily, because dropping an unused one would take the lock again.
         fits.then(|| SeatQueueTicket {
@@ -69,16 +69,12 @@ impl SeatQueue {
             position,
         })
     }
-
-    fn lock(&self) -> MutexGuard<'_, SeatQueueState> {
-        self.inner.lock()
-    }
 }
 
 impl SeatQueueTicket<'_> {
     /// Claims one of the `free` seats if this node is far enough ahead in the queue. Offers never outnumber the free seats.
     fn try_claim_seat(&self, free: u32, now: Instant) -> bool {
-        let mut inner = self.queue.lock();
+        let mut inner = self.queue.inner.lock();
         inner
             .offers
             .retain(|at| now.saturating_duration_since(*at) < SEAT_OFFER_TTL);
@@ -95,7 +91,7 @@ impl SeatQueueTicket<'_> {
 
 impl Drop for SeatQueueTicket<'_> {
     fn drop(&mut self) {
-        self.queue.lock().parked.remove(&self.position);
+        self.queue.inner.lock().parked.remove(&self.position);
     }
 }
 

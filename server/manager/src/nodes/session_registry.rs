@@ -9,7 +9,7 @@ use std::{
 
 use krakend_domain::NodeCapability;
 use krakend_domain::NodeId;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -249,7 +249,7 @@ impl SessionRegistry {
         cancel: CancellationToken,
     ) -> (SessionGuard<'_>, NodeRequestQueue) {
         self.seatless().remove(&node_id);
-        let mut live = self.lock();
+        let mut live = self.live.lock();
         if let Some(old) = live.get(&node_id) {
             old.cancel.cancel();
         }
@@ -275,7 +275,7 @@ impl SessionRegistry {
 
     /// The channel for sending requests to the node; `None` without a live session.
     pub fn request_sender(&self, node_id: NodeId) -> Option<mpsc::Sender<QueuedNodeRequest>> {
-        let live = self.lock();
+        let live = self.live.lock();
         live.get(&node_id)
             .filter(|entry| entry.last_message_at.elapsed() < SILENCE_TIMEOUT)
             .map(|entry| entry.request_sender.clone())
@@ -283,33 +283,29 @@ impl SessionRegistry {
 
     /// Milliseconds since the node's last message, if it has a session with this manager.
     pub fn last_message_age_ms(&self, node_id: NodeId) -> Option<u64> {
-        let live = self.lock();
+        let live = self.live.lock();
         let last_message_at = live.get(&node_id)?.last_message_at;
         Some(last_message_at.elapsed().as_millis() as u64)
     }
 
     pub fn is_live(&self, node_id: NodeId) -> bool {
-        let live = self.lock();
+        let live = self.live.lock();
         live.get(&node_id)
             .is_some_and(|entry| entry.last_message_at.elapsed() < SILENCE_TIMEOUT)
     }
 
     pub fn info(&self, node_id: NodeId) -> Option<ReportedNodeStatus> {
-        let live = self.lock();
+        let live = self.live.lock();
         live.get(&node_id)
             .filter(|entry| entry.last_message_at.elapsed() < SILENCE_TIMEOUT)
             .map(|entry| entry.info)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<NodeId, SessionEntry>> {
-        self.live.lock()
     }
 }
 
 impl SessionGuard<'_> {
     /// Stores the node's latest boot clock reading. Each lease echoes it, so that the node can deduct the time elapsed since.
     pub fn set_node_clock(&self, boot_ms: u64) {
-        if let Some(entry) = self.sessions.lock().get_mut(&self.node_id)
+        if let Some(entry) = self.sessions.live.lock().get_mut(&self.node_id)
             && entry.number == self.number
         {
             entry.node_clock_ms = boot_ms;
@@ -317,14 +313,14 @@ impl SessionGuard<'_> {
     }
 
     pub fn node_clock_ms(&self) -> u64 {
-        let live = self.sessions.lock();
+        let live = self.sessions.live.lock();
         live.get(&self.node_id)
             .map_or(0, |entry| entry.node_clock_ms)
     }
 
     /// Records that a message arrived from the node, and its readiness if given.
     pub fn record_activity(&self, ready: Option<bool>) {
-        if let Some(entry) = self.sessions.lock().get_mut(&self.node_id)
+        if let Some(entry) = self.sessions.live.lock().get_mut(&self.node_id)
             && entry.number == self.number
         {
             entry.last_message_at = Instant::now();
@@ -337,7 +333,7 @@ impl SessionGuard<'_> {
 
 impl Drop for SessionGuard<'_> {
     fn drop(&mut self) {
-        let mut live = self.sessions.lock();
+        let mut live = self.sessions.live.lock();
         if live
             .get(&self.node_id)
             .is_some_and(|entry| entry.number == self.number)

@@ -11,7 +11,7 @@ impl OrderApplier {
     /// Whether the local configuration file may be served. In a fleet it must not replace a stored version that lacks a secret or
     /// a file, because the local file has none of the protections that were published since.
     pub fn may_serve_local(&self, has_managers: bool) -> bool {
-        let last_good = self.state().last_good;
+        let last_good = self.state.lock().last_good;
         let is_stored = || {
             last_good.is_some_and(|it| self.store.document(&it.digest, &it.body_sha256).is_some())
         };
@@ -50,7 +50,7 @@ impl OrderApplier {
         let mut is_empty = self.fleet_is_empty.subscribe();
         let _ = tokio::time::timeout(timeout, is_empty.wait_for(|it| *it)).await;
         let _guard = self.change_lock.lock().await;
-        if self.served().is_none() {
+        if self.served.lock().is_none() {
             self.serve_local_in_fleet(document).await?;
             tracing::info!("the fleet has no version yet: serving the local configuration");
         }

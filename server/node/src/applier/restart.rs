@@ -16,7 +16,7 @@ impl OrderApplier {
         match self.restart().await {
             Ok(applied) => {
                 tracing::info!("a rollout restarted the gateway");
-                self.state().restarted = Some(order.restart_id());
+                self.state.lock().restarted = Some(order.restart_id());
                 self.save_last_good(order, version, Digest(applied.rendered_digest))?;
             }
             Err(error @ ApplyError::Stopping) => return Err(OrderError::Gateway(error)),
@@ -31,7 +31,7 @@ impl OrderApplier {
     /// If the restart fails, the previous gateway keeps serving.
     pub async fn restart(&self) -> Result<AppliedConfig, ApplyError> {
         let _guard = self.change_lock.lock().await;
-        let served = self.served().clone();
+        let served = self.served.lock().clone();
         let Some((
             good,
             ServedVersion {
@@ -51,7 +51,7 @@ impl OrderApplier {
             return self.runtime.restart().await;
         }
         let applied = self.runtime.apply(resolved.document()).await?;
-        *self.served() = Some(ServedVersion {
+        *self.served.lock() = Some(ServedVersion {
             published,
             resolved,
         });

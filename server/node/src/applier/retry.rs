@@ -23,7 +23,7 @@ impl OrderApplier {
     /// Records that a version failed to start, so that it is retried if it only lacks an input. A node that serves another
     /// version does not retry, because the publisher has already received its refusal.
     pub(super) fn record_failure(&self, number: u64, document: &Arc<Vec<u8>>) {
-        let is_serving = self.state().serving;
+        let is_serving = self.state.lock().serving;
         let error = (!is_serving).then(|| self.input_error(document)).flatten();
         if error.is_some() {
             tracing::info!(
@@ -46,7 +46,7 @@ impl OrderApplier {
             tokio::time::sleep(RETRY_INTERVAL).await;
             // Another error is progress too, and may be about a file that the gateway can do without.
             if self.input_error(&incomplete.document) != Some(incomplete.error) {
-                self.state().refused = None;
+                self.state.lock().refused = None;
                 return self.set_incomplete(None);
             }
         }
@@ -66,7 +66,7 @@ impl OrderApplier {
 
     fn incomplete(&self) -> Option<IncompleteVersion> {
         let incomplete = self.incomplete.lock().clone();
-        incomplete.filter(|_| !self.state().serving)
+        incomplete.filter(|_| !self.state.lock().serving)
     }
 
     fn set_incomplete(&self, incomplete: Option<IncompleteVersion>) {

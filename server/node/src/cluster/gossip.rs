@@ -211,9 +211,9 @@ async fn resolve(names: &[String]) -> Vec<SocketAddr> {
 mod tests {
     use krakend_gossip::{KeyRing, MemberState, PacketKey};
 
-    use super::*;
+    use krakend_test_tools::wait_until;
 
-    const TEST_TIMEOUT: Duration = Duration::from_secs(30);
+    use super::*;
 
     async fn start_member(id: u128) -> GossipHandle {
         let socket = UdpSocket::bind("127.0.0.1:0").await.expect("bound");
@@ -233,17 +233,6 @@ mod tests {
         gossip.expect("started")
     }
 
-    async fn wait_until(done: impl Fn() -> bool) {
-        let poll = async {
-            while !done() {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        };
-        tokio::time::timeout(TEST_TIMEOUT, poll)
-            .await
-            .expect("in time");
-    }
-
     #[tokio::test]
     async fn a_member_that_went_down_is_known_to_the_next_run_and_forgotten_when_it_is_back() {
         let dir = tempfile::tempdir().expect("a directory");
@@ -251,9 +240,15 @@ mod tests {
         let view = |gossip: &GossipHandle| gossip.members().first().map(|it| it.state);
         let (ours, other) = (start_member(1).await, start_member(2).await);
         ours.join(&[other.identity().addr]);
-        wait_until(|| view(&ours) == Some(MemberState::Alive)).await;
+        wait_until("gossip has spread", || {
+            view(&ours) == Some(MemberState::Alive)
+        })
+        .await;
         drop(other);
-        wait_until(|| view(&ours) == Some(MemberState::Down)).await;
+        wait_until("gossip has spread", || {
+            view(&ours) == Some(MemberState::Down)
+        })
+        .await;
         let mut persisted = PersistedMembers::load(&store);
         persisted.write(&ours, &store).expect("written");
         drop(ours);
@@ -263,7 +258,10 @@ mod tests {
         assert_eq!(view(&ours), Some(MemberState::Down));
         let back = start_member(2).await;
         back.join(&[ours.identity().addr]);
-        wait_until(|| view(&ours) == Some(MemberState::Alive)).await;
+        wait_until("gossip has spread", || {
+            view(&ours) == Some(MemberState::Alive)
+        })
+        .await;
         persisted.write(&ours, &store).expect("written");
         assert_eq!(store.down_members(clock::wall_ms()), []);
     }

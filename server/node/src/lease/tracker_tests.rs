@@ -3,11 +3,12 @@
 use std::cell::Cell;
 use std::fmt::Debug;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use ed25519_dalek::{Signer, SigningKey};
 use krakend_domain::Millis;
 use krakend_proto::{LeaseClaims, node};
+use parking_lot::Mutex;
 use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Metadata, Subscriber};
@@ -341,7 +342,7 @@ impl Subscriber for LogCapture {
     fn record_follows_from(&self, _: &Id, _: &Id) {}
 
     fn event(&self, event: &Event<'_>) {
-        let mut log = self.0.lock().expect("whole");
+        let mut log = self.0.lock();
         event.record(&mut |_: &Field, value: &dyn Debug| log.push_str(&format!("{value:?}\n")));
     }
 
@@ -364,7 +365,7 @@ fn a_manager_that_is_back_tells_a_clock_set_forward_from_a_machine_that_was_off(
     let log_for = |group_ms: Millis| {
         let log = LogCapture::default();
         tracing::subscriber::with_default(log.clone(), || tracker.check_clock(group_ms));
-        log.0.lock().expect("whole").clone()
+        log.0.lock().clone()
     };
     let wrong = log_for(off_ms);
     let ahead = "the lease had not run out: this machine's clock was 30 d 0 h ahead";

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use ed25519_dalek::{Signer, SigningKey};
 use krakend_domain::Digest;
 use krakend_proto::{LeaseClaims, node as wire};
+use krakend_test_tools::block_until;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 use tokio::runtime::{Builder, Runtime as TokioRuntime};
@@ -173,24 +174,16 @@ fn get(address: SocketAddr, path: &str) -> std::io::Result<(u16, String)> {
     code.zip(body).ok_or_else(unreadable)
 }
 
-fn wait_until(description: &str, done: impl Fn() -> bool) {
-    let started = Instant::now();
-    while !done() {
-        assert!(started.elapsed() < TEST_TIMEOUT, "{description}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
 #[test]
 fn while_the_disk_hangs_requests_health_answers_and_the_watchdog_do_not_wait_for_it() {
     let dir = tempfile::tempdir().expect("a directory");
     prepare_data_dir(dir.path());
     let node = TestNode::start(dir.path());
     node.wait_for_notification("READY=1");
-    wait_until("licensed", || node.status()["mode"] == "cluster");
-    wait_until("sampling has begun", || dir.path().join("running").exists());
+    block_until("licensed", || node.status()["mode"] == "cluster");
+    block_until("sampling has begun", || dir.path().join("running").exists());
     let disk = hang(dir.path());
-    wait_until("a sample and the lease wait for the disk", || {
+    block_until("a sample and the lease wait for the disk", || {
         let waiting = disk.blocked_files();
         let ends = |end: &str| waiting.iter().any(|it| it.to_string_lossy().ends_with(end));
         ends(".sample") && ends("lease.json")
@@ -200,7 +193,7 @@ fn while_the_disk_hangs_requests_health_answers_and_the_watchdog_do_not_wait_for
     assert_eq!(node.status()["mode"], "cluster");
     let spooled = node.status()["samples_waiting"].as_u64();
     drop(disk);
-    wait_until("samples are kept again", || {
+    block_until("samples are kept again", || {
         node.status()["samples_waiting"].as_u64() > spooled
     });
 }
@@ -218,7 +211,7 @@ fn a_start_on_a_hanging_disk_serves_the_last_version_and_is_licensed_once_it_is_
     assert_eq!(status["applied"]["number"], 7);
     assert_eq!(status["mode"], "free", "the start is not charged yet");
     drop(disk);
-    wait_until("licensed", || node.status()["mode"] == "cluster");
+    block_until("licensed", || node.status()["mode"] == "cluster");
 }
 
 #[test]
@@ -228,7 +221,7 @@ fn samples_include_response_bytes_before_a_manager_is_reached() {
     let node = TestNode::start(dir.path());
     node.wait_for_notification("READY=1");
     let spool = SampleSpool::new(&dir.path().join("statistics"));
-    wait_until("bytes are in a sample", || {
+    block_until("bytes are in a sample", || {
         get(node.gateway, "/nothing").expect("an answer");
         spool.load().expect("read");
         let batch = spool.next_batch();

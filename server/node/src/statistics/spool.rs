@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use krakend_domain::StatisticsSample;
 use krakend_proto::encode_served_sample;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -140,7 +140,7 @@ impl SampleSpool {
         body: Vec<u8>,
         error: DiskError,
     ) -> Result<u64, DiskError> {
-        let mut unwritten = self.unwritten();
+        let mut unwritten = self.unwritten.lock();
         if unwritten.values().map(Vec::len).sum::<usize>() >= MAX_UNWRITTEN_BYTES {
             self.dropped.fetch_add(1, Ordering::Relaxed);
             return Err(error);
@@ -152,10 +152,6 @@ impl SampleSpool {
         let bytes = body.len() as u64;
         unwritten.insert(key, body);
         Ok(bytes)
-    }
-
-    fn unwritten(&self) -> MutexGuard<'_, BTreeMap<(Uuid, u64), Vec<u8>>> {
-        self.unwritten.lock()
     }
 
     /// Returns the oldest pending samples. Unreadable files are logged and removed.
@@ -198,7 +194,7 @@ impl SampleSpool {
         let (mut through_seq, mut bytes) = (0, 0);
         for seq in seqs.keys().copied().collect::<Vec<_>>() {
             let path = self.path(stream, seq);
-            let in_memory = self.unwritten().get(&(stream, seq)).cloned();
+            let in_memory = self.unwritten.lock().get(&(stream, seq)).cloned();
             let sample = match in_memory.map_or_else(|| file::read(&path), Ok) {
                 Ok(sample) => sample,
                 Err(reason) => {
@@ -260,7 +256,7 @@ impl SampleSpool {
     }
 
     fn remove(&self, stream: Uuid, seq: u64) {
-        self.unwritten().remove(&(stream, seq));
+        self.unwritten.lock().remove(&(stream, seq));
         // A leftover file is harmless: it is sent again, and the manager deduplicates by sequence number.
         if let Err(error) = disk::remove(&self.path(stream, seq)) {
             tracing::debug!("a sample is not removed: {error}");

@@ -19,7 +19,7 @@ use std::{
 
 use krakend_proto::manager::{Envelope, Reply, manager_peer_client::ManagerPeerClient};
 use openraft::{ServerState, async_runtime::WatchReceiver};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
@@ -185,7 +185,7 @@ impl GroupInner {
             .flatten()
             .filter(|it| **it != me)
             .collect();
-        let mut connections = self.voter_connections.lock();
+        let mut connections = self.voter_connections.connections.lock();
         connections.retain(|(_, id), _| voters.contains(id));
         self.voter_connections
             .unsupported
@@ -286,10 +286,6 @@ async fn dispatch_replies(
 }
 
 impl VoterConnections {
-    fn lock(&self) -> MutexGuard<'_, HashMap<(rt::RuntimeId, MemberId), VoterConnection>> {
-        self.connections.lock()
-    }
-
     /// Whether a voter lacks the `Confirm` RPC, in which case reads may have to rely on heartbeats.
     pub(super) fn has_unsupported_voter(&self) -> bool {
         !self.unsupported.lock().is_empty()

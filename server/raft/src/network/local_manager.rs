@@ -11,7 +11,7 @@ use std::{
 
 use krakend_proto::manager::{Handshake, Reply};
 use krakend_storage::{IdentityError, ManagerIdentity};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tonic::Status;
 use uuid::Uuid;
 
@@ -106,16 +106,12 @@ impl LocalManager {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, ManagerIdentity> {
-        self.identity.lock()
-    }
-
     pub(crate) fn identity(&self) -> ManagerIdentity {
-        self.lock().clone()
+        self.identity.lock().clone()
     }
 
     pub(crate) fn id(&self) -> MemberId {
-        MemberId(self.lock().manager_id)
+        MemberId(self.identity.lock().manager_id)
     }
 
     pub(crate) fn data_dir(&self) -> &Path {
@@ -129,7 +125,7 @@ impl LocalManager {
     pub(crate) fn member(&self) -> GroupMember {
         GroupMember {
             node: self.node.clone(),
-            store_id: self.lock().store_id,
+            store_id: self.identity.lock().store_id,
         }
     }
 
@@ -138,7 +134,7 @@ impl LocalManager {
         &self,
         update_identity: impl FnOnce(&mut ManagerIdentity),
     ) -> Result<(), IdentityError> {
-        let mut identity = self.lock();
+        let mut identity = self.identity.lock();
         let mut changed = identity.clone();
         update_identity(&mut changed);
         if changed != *identity {
@@ -219,7 +215,7 @@ impl LocalManager {
 
     /// Builds the handshake that identifies this manager. `to` is the recipient, if known.
     pub(crate) fn handshake(&self, to: Option<(MemberId, Uuid)>) -> Handshake {
-        let identity = self.lock();
+        let identity = self.identity.lock();
         let bytes = |id: Uuid| bytes::Bytes::copy_from_slice(id.as_bytes());
         Handshake {
             protocol: PROTOCOL_VERSION,
@@ -340,7 +336,7 @@ impl LocalManager {
 
     fn verify_target(&self, handshake: &Handshake) -> Result<(), Status> {
         let (id, store) = {
-            let identity = self.lock();
+            let identity = self.identity.lock();
             (identity.manager_id, identity.store_id)
         };
         if let Some(expected) = parse_id("target", &handshake.to_id)?

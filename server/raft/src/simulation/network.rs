@@ -16,7 +16,7 @@ use futures::{Stream, stream};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use krakend_proto::manager::manager_peer_server::ManagerPeerServer;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{Status, body::Body, transport::Channel};
@@ -65,17 +65,13 @@ impl Default for SimulatedNetwork {
 }
 
 impl SimulatedNetwork {
-    fn lock(&self) -> MutexGuard<'_, NetworkState> {
-        self.state.lock()
-    }
-
     fn change(&self, change: impl FnOnce(&mut NetworkState)) {
-        change(&mut self.lock());
+        change(&mut self.state.lock());
         self.changed.send_modify(|count| *count += 1);
     }
 
     pub(super) fn register_process(&self, process: ProcessId, machine: MachineId) {
-        self.lock().machines.insert(process, machine);
+        self.state.lock().machines.insert(process, machine);
     }
 
     pub(super) fn listen(
@@ -85,6 +81,7 @@ impl SimulatedNetwork {
         server: Option<(ProcessId, PeerServer)>,
     ) {
         let old = self
+            .state
             .lock()
             .listeners
             .insert(address.into(), (machine, server));
@@ -144,7 +141,7 @@ impl NetworkLink {
 
     fn latency(self, world: &SimulatedWorld) -> Duration {
         let (slow, base_latency) = {
-            let state = world.net().lock();
+            let state = world.net().state.lock();
             (
                 state.slow.contains(&(self.from, self.to)),
                 state.base_latency,
@@ -163,7 +160,7 @@ impl NetworkLink {
         world.sleep_until(at).await;
         let mut changed = world.net().changed.subscribe();
         let mut was_delayed = false;
-        while self.is_cut(&world.net().lock()) {
+        while self.is_cut(&world.net().state.lock()) {
             was_delayed = true;
             if changed.changed().await.is_err() {
                 break;
@@ -177,11 +174,11 @@ impl NetworkLink {
         let key = (self.from, self.to);
         let mut changed = world.net().changed.subscribe();
         let resets = |state: &NetworkState| state.resets.get(&key).copied().unwrap_or(0);
-        let initial_resets = resets(&world.net().lock());
+        let initial_resets = resets(&world.net().state.lock());
         let mut cut_since = None;
         loop {
             {
-                let state = world.net().lock();
+                let state = world.net().state.lock();
                 if resets(&state) != initial_resets {
                     return;
                 }
@@ -263,7 +260,7 @@ async fn find_listener(
     is_new_connection: bool,
 ) -> io::Result<(NetworkLink, ProcessId, PeerServer)> {
     let (link, server) = {
-        let state = world.net().lock();
+        let state = world.net().state.lock();
         let from = state
             .machines
             .get(&world.current_process())
@@ -276,7 +273,7 @@ async fn find_listener(
         (NetworkLink { from, to }, server)
     };
     let is_cut = {
-        let state = world.net().lock();
+        let state = world.net().state.lock();
         link.is_cut(&state) || link.reverse().is_cut(&state)
     };
     if is_cut && is_new_connection {

@@ -3,10 +3,7 @@
 mod timer_guarantees;
 
 use std::{
-    sync::{
-        Mutex,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
     time::{Duration, Instant},
 };
 
@@ -19,6 +16,7 @@ use super::{
     },
 };
 use crate::planted_bugs::{PlantedBug, SIMULATED_BUG};
+use parking_lot::Mutex;
 
 /// The number of seeds during development. A full test run uses five times as many for each scenario (`KRAKEND_SIM_TIMES`).
 const SEEDS: u64 = 100;
@@ -58,7 +56,7 @@ fn first_failure(
                 return;
             }
             let outcome = scenario(seed);
-            let mut summary = summary.lock().expect("no panic");
+            let mut summary = summary.lock();
             summary.events += outcome.trace.events;
             summary.elapsed += outcome.elapsed;
             let is_first = summary.failure.as_ref().is_none_or(|(it, _)| seed < *it);
@@ -73,7 +71,7 @@ fn first_failure(
             scope.spawn(worker);
         }
     });
-    summary.into_inner().expect("no panic")
+    summary.into_inner()
 }
 
 #[test]

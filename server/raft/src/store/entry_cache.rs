@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use openraft::EntryPayload;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::types::{LogId, RaftEntry};
 
@@ -62,12 +62,8 @@ impl CachedEntries {
 }
 
 impl LogEntryCache {
-    fn entries(&self) -> MutexGuard<'_, CachedEntries> {
-        self.entries.lock()
-    }
-
     pub(crate) fn append(&self, appended: &[RaftEntry]) {
-        let mut entries = self.entries();
+        let mut entries = self.entries.lock();
         for entry in appended {
             entries.push(entry.clone());
         }
@@ -75,7 +71,7 @@ impl LogEntryCache {
 
     /// Removes the entries after `keep`, to mirror a truncation of the log.
     pub(crate) fn truncate_after(&self, keep: Option<&LogId>) {
-        let mut entries = self.entries();
+        let mut entries = self.entries.lock();
         while let Some(last) = entries.queue.back()
             && keep.is_none_or(|keep| last.log_id.index > keep.index)
         {
@@ -84,7 +80,7 @@ impl LogEntryCache {
     }
 
     pub(crate) fn purge(&self, upto: &LogId) {
-        let mut entries = self.entries();
+        let mut entries = self.entries.lock();
         while let Some(first) = entries.queue.front()
             && first.log_id.index <= upto.index
         {
@@ -94,7 +90,7 @@ impl LogEntryCache {
 
     /// Returns the entries `from..to`, limited to `max_bytes` but at least one. Returns `None` unless the whole range is cached.
     pub(crate) fn read(&self, from: u64, to: u64, max_bytes: usize) -> Option<Vec<RaftEntry>> {
-        let entries = self.entries();
+        let entries = self.entries.lock();
         let first = entries.queue.front()?.log_id.index;
         let end = entries.queue.back()?.log_id.index + 1;
         if from < first || to > end || from >= to {
@@ -176,6 +172,6 @@ mod tests {
             indexes(cache.read(14, 20, 3 * 1024 * 1024)),
             Some(vec![14, 15])
         );
-        assert!(cache.entries().bytes <= MAX_BYTES);
+        assert!(cache.entries.lock().bytes <= MAX_BYTES);
     }
 }

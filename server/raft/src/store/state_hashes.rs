@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use krakend_domain::ClusterState;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 
 use crate::rt;
@@ -32,7 +32,7 @@ impl StateHashCache {
     /// applied.
     pub(crate) fn start_hashing(self: &Arc<Self>, index: u64, state: ClusterState) {
         {
-            let mut cache = self.lock();
+            let mut cache = self.cache.lock();
             if cache.busy {
                 return;
             }
@@ -41,7 +41,7 @@ impl StateHashCache {
         let this = self.clone();
         let spawned = rt::spawn_thread("state-hash", move || {
             let hash = hash(&state);
-            let mut cache = this.lock();
+            let mut cache = this.cache.lock();
             cache.busy = false;
             cache.hashes.push_back((index, hash));
             while cache.hashes.len() > MAX_HASHES {
@@ -49,19 +49,15 @@ impl StateHashCache {
             }
         });
         if let Err(error) = spawned {
-            self.lock().busy = false;
+            self.cache.lock().busy = false;
             tracing::warn!(%error, "the state is not compared this time");
         }
     }
 
     pub(crate) fn at(&self, index: u64) -> Option<StateHash> {
-        let cache = self.lock();
+        let cache = self.cache.lock();
         let found = cache.hashes.iter().find(|(at, _)| *at == index);
         found.map(|(_, hash)| *hash)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashCacheState> {
-        self.cache.lock()
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex};
 
 /// Changes are collected into one batch for at least this long, or for [`BATCH_DELAY_FACTOR`] times the last batch's write time
 /// if that is longer. Under load, most records then change several times per write, and writing takes a fixed share of the
@@ -70,12 +70,8 @@ struct PacerState {
 }
 
 impl WritePacer {
-    fn state(&self) -> MutexGuard<'_, PacerState> {
-        self.state.lock()
-    }
-
     pub(super) fn record_applied(&self, bytes: u64) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.applied_bytes += bytes;
         let has_become_urgent = !state.is_urgent && state.applied_bytes >= MAX_REPLAY_BYTES;
         if has_become_urgent || !state.is_dirty {
@@ -86,20 +82,20 @@ impl WritePacer {
     }
 
     pub(super) fn write_soon(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.is_dirty = true;
         state.is_urgent = true;
         self.condvar.notify_one();
     }
 
     pub(super) fn close(&self) {
-        self.state().is_closed = true;
+        self.state.lock().is_closed = true;
         self.condvar.notify_one();
     }
 
     /// Waits for a change, and then for `delay` so that more can accumulate. Returns `true` if the pacer was closed.
     pub(super) fn wait(&self, delay: BatchDelay) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let is_idle = |state: &mut PacerState| !state.is_dirty && !state.is_closed;
         self.condvar.wait_while(&mut state, is_idle);
         let is_open = |state: &mut PacerState| !state.is_closed;
@@ -140,10 +136,10 @@ mod tests {
         };
         let pacer = WritePacer::default();
         pacer.record_applied(MAX_REPLAY_BYTES / 2);
-        assert!(!pacer.state().is_urgent);
+        assert!(!pacer.state.lock().is_urgent);
         pacer.record_applied(MAX_REPLAY_BYTES / 2);
         assert!(!pacer.wait(endless));
-        assert!(!pacer.state().is_urgent);
+        assert!(!pacer.state.lock().is_urgent);
         pacer.write_soon();
         assert!(!pacer.wait(endless));
     }

@@ -1,5 +1,6 @@
 //! Tests that a leader with a wrong clock never timestamps an entry.
 
+use crate::support::raise_level;
 use std::{
     sync::atomic::Ordering,
     time::{Duration, Instant},
@@ -103,10 +104,7 @@ async fn a_group_of_one_has_nobody_to_compare_with_and_holds_the_jump() {
         matches!(early, ProposeError::FeatureLevel { needs: 10, is: 1 }),
         "{early}"
     );
-    let raise = |level| Command::RaiseFeatureLevel {
-        level,
-        by: "admin".into(),
-    };
+    let raise = |level| raise_level(level);
     let too_high = handle
         .propose(raise(99), test_deadline())
         .await
@@ -137,10 +135,7 @@ async fn a_feature_level_after_the_first_release_is_raised_when_every_voter_is_k
     let leader = wait_for_leader(&managers).await;
     let handle = managers[leader].handle();
     propose(&handle, bootstrap(handle.group_id().unwrap())).await;
-    let raise = |level| Command::RaiseFeatureLevel {
-        level,
-        by: "admin".into(),
-    };
+    let raise = |level| raise_level(level);
     let stopped = (leader + 1) % 3;
     // A leader does not know a voter's feature level if it has had no contact with the voter since startup.
     managers[stopped].crash().await;

@@ -5,11 +5,13 @@ use std::{
     io::Write,
     path::Path,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::{Duration, Instant},
 };
+
+use parking_lot::Mutex;
 
 use crate::support::wait_until;
 use crate::support::{small_disk::SmallDisk, *};
@@ -163,10 +165,10 @@ async fn one_follower_without_room_stops_nobody_and_a_majority_without_room_does
     let managers = start_group_with(3, |manager| {
         let available = Arc::new(AtomicU64::new(500 * MIB));
         manager.disk = fake_disk(&available);
-        disks.lock().unwrap().push(available);
+        disks.lock().push(available);
     })
     .await;
-    let disks = std::mem::take(&mut *disks.lock().unwrap());
+    let disks = std::mem::take(&mut *disks.lock());
     let leader = wait_for_leader(&managers).await;
     let handle = managers[leader].handle();
     propose(&handle, bootstrap(handle.group_id().unwrap())).await;

@@ -6,6 +6,7 @@
 //! node reporting for a few seconds. Each format change gets a new directory, and existing ones are never removed or regenerated.
 //! `cargo test -p krakend-raft-tests --test all formats -- --ignored` writes the next one.
 
+use crate::support::raise_level;
 use std::{
     collections::BTreeSet,
     fs,
@@ -256,13 +257,6 @@ async fn a_group_that_is_held_at_its_level_stores_nothing_that_came_later() {
             assert!(known.contains(&kind), "a record of the kind {kind}");
         }
         manager.shutdown().await;
-    }
-}
-
-fn raise_level(level: u32) -> Command {
-    Command::RaiseFeatureLevel {
-        level,
-        by: "admin".into(),
     }
 }
 

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use crate::support::raise_level;
 use krakend_domain::{
     Bottleneck, Command, Digest, FEATURE_LEVEL, FleetName, ManagerResource, RolloutAction,
     StateBudget, UploadChunk, VersionPublication,
@@ -35,10 +36,7 @@ async fn fill_log(handle: &GroupHandle, mebibytes: u64) {
 
 async fn initialise(handle: &GroupHandle) {
     propose(handle, bootstrap(handle.group_id().unwrap())).await;
-    let raise = Command::RaiseFeatureLevel {
-        level: FEATURE_LEVEL,
-        by: "admin".into(),
-    };
+    let raise = raise_level(FEATURE_LEVEL);
     // The leader rejects the level until every voter has responded.
     while handle
         .propose(raise.clone(), test_deadline())

@@ -1,9 +1,10 @@
 //! Tests membership changes, with all managers in one process.
 
+use crate::support::raise_level;
 use std::time::{Duration, Instant};
 
 use crate::support::*;
-use krakend_domain::{Command, FEATURE_LEVEL};
+use krakend_domain::FEATURE_LEVEL;
 use krakend_raft::{FormGroupError, GroupHandle, MembershipError, SnapshotSettings};
 
 fn is_voter(handle: &GroupHandle, id: uuid::Uuid) -> Option<bool> {
@@ -45,10 +46,7 @@ async fn a_newcomer_is_a_learner_until_it_is_promoted() {
 async fn a_delayed_join_request_does_not_readmit_a_removed_manager() {
     let (mut first, mut second) = leader_and_learner().await;
     let (leader, joined) = (first.handle(), second.handle());
-    let raise = Command::RaiseFeatureLevel {
-        level: FEATURE_LEVEL,
-        by: "admin".into(),
-    };
+    let raise = raise_level(FEATURE_LEVEL);
     propose(&leader, raise).await;
     let identity = joined.identity();
     let node = |handle: &GroupHandle| {
@@ -85,10 +83,7 @@ async fn a_newcomer_that_was_removed_before_it_heard_of_its_admission_stops() {
     let handle = first.start().await;
     handle.form(&[], 1).await.unwrap();
     propose(&handle, bootstrap(handle.group_id().unwrap())).await;
-    let raise = Command::RaiseFeatureLevel {
-        level: FEATURE_LEVEL,
-        by: "admin".into(),
-    };
+    let raise = raise_level(FEATURE_LEVEL);
     propose(&handle, raise).await;
     let mut second = TestManager::new().await;
     let joining = second.start().await;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::support::raise_level;
 use krakend_domain::{
     Command, EndpointSample, HOUR_MS, LatencySketch, PackedWindow, SampleStreamId,
     StatisticsSample, WindowTier,
@@ -17,13 +18,6 @@ use crate::support::{small_disk::SmallDisk, *};
 const MIB: u64 = 1024 * 1024;
 const HOURS: u64 = 60;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-fn raise_level(level: u32) -> Command {
-    Command::RaiseFeatureLevel {
-        level,
-        by: "admin".into(),
-    }
-}
 
 /// A sample whose window takes 90 kB, and a third of that once it is closed.
 fn large_sample(hours_ago: u64) -> StatisticsSample {

@@ -1,5 +1,6 @@
 //! Tests backup, restore and recovery from a lost quorum, on real data directories.
 
+use crate::support::raise_level;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
@@ -7,7 +8,7 @@ use std::{
 };
 
 use crate::{formats, support::*};
-use krakend_domain::{ClusterState, Command, EventKind, FEATURE_LEVEL, RecordKey};
+use krakend_domain::{ClusterState, EventKind, FEATURE_LEVEL, RecordKey};
 use krakend_raft::{
     BackupContents, FormGroupError, GroupHandle, ManagerNode, OfflineError, RestoreOptions,
     SnapshotSettings, StatisticsChoice, inspect_data_dir, read_backup, recover, restore,
@@ -49,15 +50,6 @@ fn restore_options(manager: &TestManager, epoch: Option<u64>) -> RestoreOptions 
     }
 }
 
-/// Raises the feature level, which enables the audit trail.
-async fn raise_level(handle: &GroupHandle) {
-    let raise_level = Command::RaiseFeatureLevel {
-        level: FEATURE_LEVEL,
-        by: "admin".into(),
-    };
-    propose(handle, raise_level).await;
-}
-
 /// Returns the actor of the latest audit record for `action`.
 fn last_actor<'a>(state: &'a ClusterState, action: &str) -> &'a str {
     let mut newest = state.audit().rev();
@@ -74,7 +66,7 @@ fn preserved_data(state: &ClusterState) -> (Vec<Uuid>, u64, usize) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_becomes_a_group_of_one_that_another_manager_can_join() {
     let managers = bootstrapped_group(1, 20).await;
-    raise_level(&managers[0].handle()).await;
+    propose(&managers[0].handle(), raise_level(FEATURE_LEVEL)).await;
     let old = managers[0].handle().group_id();
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("one.backup");
@@ -335,7 +327,7 @@ async fn a_directory_without_a_group_has_nothing_to_recover() {
 async fn a_group_recovers_from_its_snapshot_and_the_log_behind_it_more_than_once() {
     let mut managers = bootstrapped_group(1, 10).await;
     let handle = managers[0].handle();
-    raise_level(&handle).await;
+    propose(&handle, raise_level(FEATURE_LEVEL)).await;
     handle.snapshot().await.unwrap();
     let deadline = test_deadline();
     while handle.status().snapshot.is_none() {

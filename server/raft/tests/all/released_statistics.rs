@@ -1,5 +1,6 @@
 //! Tests that statistics at feature level 12 give the records that release 0.2.0 gives, which a mixed group compares.
 
+use crate::support::raise_level;
 use krakend_domain::{
     BackendSample, ClusterState, Command, EndpointSample, FleetName, GatewayKind, HOUR_MS,
     LatencySketch, LogEntry, MINUTE_MS, NodeId, NodeRegistration, RecordKey, SampleStreamId,
@@ -127,10 +128,7 @@ fn late_samples_and_evictions_give_the_records_of_the_release() {
         ..Scenario::default()
     };
     scenario.apply(bootstrap(Uuid::nil()));
-    scenario.apply(Command::RaiseFeatureLevel {
-        level: 12,
-        by: "admin".into(),
-    });
+    scenario.apply(raise_level(12));
     for node in 1..=NODES {
         scenario.apply(register_node(node));
     }

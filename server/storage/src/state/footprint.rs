@@ -17,7 +17,7 @@ fn opening_a_store_takes_less_memory_than_its_records() {
     let numbers = 0..(STORE_BYTES / RECORD_BYTES) as u32;
     let records = numbers.map(|n| (n.to_be_bytes().to_vec(), vec![n as u8; RECORD_BYTES]));
     store.replace(b"1", records, |_| None).unwrap();
-    store.lock().engine.close().unwrap();
+    store.inner.lock().engine.close().unwrap();
     let output = Command::new(env::current_exe().unwrap())
         .args(["--exact", "state::footprint::the_process_that_opens"])
         .args(["--ignored", "--nocapture"])

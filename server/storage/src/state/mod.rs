@@ -29,7 +29,7 @@ use crate::{DiskSpace, FileError, StateStoreError, directory_bytes, failpoint, r
 use batch_builder::StateBatchBuilder;
 use bulk_write::write_chunks;
 use engine::{LOG_HEADROOM_BYTES, SledEngine};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use parts::{MAX_WHOLE_BYTES, RecordSplitter};
 use record_index::RecordIndex;
 
@@ -126,12 +126,12 @@ impl StateStore {
 
     /// Enables storing large records in parts. Reading that format needs feature level 13.
     pub fn split_large_records(&self) {
-        self.lock().splitter.is_enabled = true;
+        self.inner.lock().splitter.is_enabled = true;
     }
 
     /// Whether records that belong in parts are still stored whole, until the next [`Self::replace`].
     pub fn has_unsplit_records(&self) -> bool {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let mut sizes = inner.index.standalone_sizes.values();
         inner.splitter.is_enabled && sizes.any(|bytes| *bytes > MAX_WHOLE_BYTES)
     }
@@ -150,7 +150,7 @@ impl StateStore {
             engine,
             index,
             splitter,
-        } = &mut *self.lock();
+        } = &mut *self.inner.lock();
         catch_engine_panic(&self.dir, || {
             engine
                 .resume()
@@ -201,7 +201,7 @@ impl StateStore {
     /// Frees the memory that sled has cached. The next write has to open sled again, so this is for long pauses.
     pub fn release_cache(&self) -> Result<(), StateStoreError> {
         catch_engine_panic(&self.dir, || {
-            let suspended = self.lock().engine.suspend();
+            let suspended = self.inner.lock().engine.suspend();
             suspended.map_err(|error| self.write_error(&error))
         })
     }
@@ -228,7 +228,7 @@ impl StateStore {
             engine,
             index,
             splitter,
-        } = &mut *self.lock();
+        } = &mut *self.inner.lock();
         *index = RecordIndex::default();
         splitter.clear();
         match write_chunks(engine, index, splitter, records, fetch_value) {
@@ -271,12 +271,8 @@ impl StateStore {
 
     /// Flushes all buffered writes to the operating system, for a clean shutdown.
     pub fn flush(&self) -> Result<(), StateStoreError> {
-        let flushed = self.lock().engine.flush();
+        let flushed = self.inner.lock().engine.flush();
         flushed.map_err(|error| self.write_error(&error))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, StoreInner> {
-        self.inner.lock()
     }
 
     fn apply(

@@ -30,7 +30,7 @@ fn open(dir: &Path) -> Result<(StateStore, LoadedState), StateStoreError> {
 }
 
 fn db(store: &StateStore) -> sled::Db {
-    store.lock().engine.db().unwrap().clone()
+    store.inner.lock().engine.db().unwrap().clone()
 }
 
 #[test]
@@ -191,7 +191,7 @@ fn whatever_was_written_last_comes_back_and_what_is_dead_is_bounded() {
             .sum();
         assert_eq!(store.bytes().load(Ordering::Relaxed), bytes);
         if round % 7 == 6 {
-            let (dead, live) = store.lock().index.packs.dead_and_live_bytes();
+            let (dead, live) = store.inner.lock().index.packs.dead_and_live_bytes();
             assert!(
                 dead <= 2 * live.max(1024 * 1024),
                 "{dead} dead, {live} live"
@@ -269,7 +269,7 @@ fn a_damaged_record_never_reaches_the_caller() {
 #[test]
 fn a_loaded_value_counts_towards_reopening_once_it_is_dropped_or_its_leaf_changes() {
     const VALUE_BYTES: usize = 100_000;
-    let counted_values = |store: &StateStore| store.lock().engine.io_bytes / VALUE_BYTES;
+    let counted_values = |store: &StateStore| store.inner.lock().engine.io_bytes / VALUE_BYTES;
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = open(dir.path()).unwrap();
     let changes = (0..20).map(|key| (vec![key], Some(vec![key; VALUE_BYTES])));
@@ -303,11 +303,11 @@ fn count_reopens(store: &StateStore, cooldown_until: impl Fn() -> Instant) -> us
     // Each batch writes this value, and loads the previous one.
     let value = vec![1; REOPEN_AFTER_BYTES / 16];
     let batches = (0..17_u8).filter(|n| {
-        store.lock().engine.cooldown_until = cooldown_until();
-        let before = store.lock().engine.io_bytes;
+        store.inner.lock().engine.cooldown_until = cooldown_until();
+        let before = store.inner.lock().engine.io_bytes;
         let change = (vec![0], Some(value.clone()));
         store.write(&[*n], [change]).unwrap();
-        store.lock().engine.io_bytes < before
+        store.inner.lock().engine.io_bytes < before
     });
     batches.count()
 }
@@ -335,10 +335,14 @@ fn a_long_burst_of_batches_reopens_the_engine_during_the_cooldown() {
         (FORCE_REOPEN_AFTER_BYTES / 2, false),
         (FORCE_REOPEN_AFTER_BYTES, true),
     ] {
-        store.lock().engine.cooldown_until = later;
-        store.lock().engine.io_bytes = before;
+        store.inner.lock().engine.cooldown_until = later;
+        store.inner.lock().engine.io_bytes = before;
         store.write(b"1", [(vec![1], Some(vec![1]))]).unwrap();
-        assert_eq!(store.lock().engine.io_bytes < before, reopens, "{before}");
+        assert_eq!(
+            store.inner.lock().engine.io_bytes < before,
+            reopens,
+            "{before}"
+        );
     }
 }
 
@@ -356,7 +360,7 @@ fn the_engine_opens_again_while_others_start_processes() {
             });
         }
         let opened = (0..300).try_for_each(|_| {
-            store.lock().engine.io_bytes = FORCE_REOPEN_AFTER_BYTES;
+            store.inner.lock().engine.io_bytes = FORCE_REOPEN_AFTER_BYTES;
             store.write(b"1", [(vec![1], Some(vec![1]))])
         });
         ended.store(true, Ordering::Relaxed);
@@ -388,7 +392,7 @@ fn a_store_that_released_its_cache_takes_further_writes() {
     for key in 1..=3 {
         store.write(&[key], [(vec![key], Some(vec![key]))]).unwrap();
         store.release_cache().unwrap();
-        assert!(store.lock().engine.db().is_err());
+        assert!(store.inner.lock().engine.db().is_err());
     }
     store.flush().unwrap();
     drop(store);
@@ -427,5 +431,5 @@ fn a_large_record_is_stored_in_parts_and_leaves_none_behind() {
         store = opened;
     }
     store.write(b"3", [(neighbour.0, None)]).unwrap();
-    assert_eq!(store.lock().index.record_count(), 1);
+    assert_eq!(store.inner.lock().index.record_count(), 1);
 }

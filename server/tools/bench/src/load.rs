@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use futures::{StreamExt, TryStreamExt};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use crate::args::{MeasurementPlan, TargetMember};
@@ -33,11 +33,7 @@ struct LoadMeasurement {
     recorder: Mutex<LatencyRecorder>,
 }
 
-impl LoadMeasurement {
-    fn recorder(&self) -> MutexGuard<'_, LatencyRecorder> {
-        self.recorder.lock()
-    }
-}
+impl LoadMeasurement {}
 
 /// Applies load and summarises the responses that arrive between the end of the warm-up and the end of the window.
 ///
@@ -64,7 +60,7 @@ pub async fn run<P: SystemUnderTest>(
     while let Some(result) = tasks.join_next().await {
         result.context("a client")?;
     }
-    let recorder = measurement.recorder();
+    let recorder = measurement.recorder.lock();
     if let Some(error) = recorder.first_error() {
         eprintln!("{}: the first error: {error}", P::NAME);
     }
@@ -110,7 +106,7 @@ async fn run_client<C: BenchClient>(mut client: C, measurement: Arc<LoadMeasurem
         let end = Instant::now();
         let failed = result.is_err();
         if end >= measurement.from && end < measurement.until {
-            measurement.recorder().record(end - start, result);
+            measurement.recorder.lock().record(end - start, result);
         }
         if failed {
             tokio::time::sleep(ERROR_BACKOFF).await;

@@ -118,20 +118,12 @@ impl MemberProcesses {
     /// # Errors
     /// The value cannot be read from `/proc`.
     pub fn memory_mb(&self) -> Result<Vec<f64>> {
-        let running = self.list.iter().filter_map(|(_, child)| child.as_ref());
+        let running = (0..self.list.len()).filter(|member| self.list[*member].1.is_some());
         running
-            .map(|child| {
-                let pid = pid(child).context("a member ended by itself")?;
-                let file = format!("/proc/{pid}/status");
-                let text =
-                    std::fs::read_to_string(&file).with_context(|| format!("read {file}"))?;
-                parse_resident_mb(&text).with_context(|| format!("{file} has no VmRSS"))
-            })
+            .map(|member| Ok(self.proc_field(member, "status", "VmRSS:")? as f64 / 1024.0))
             .collect()
     }
-}
 
-impl MemberProcesses {
     /// Returns the CPU time of each running member so far, in seconds.
     ///
     /// # Errors
@@ -148,9 +140,7 @@ impl MemberProcesses {
             })
             .collect()
     }
-}
 
-impl MemberProcesses {
     /// Returns the `/proc` directory of a running member.
     pub fn proc_dir(&self, member: usize) -> Option<PathBuf> {
         let pid = pid(self.list.get(member)?.1.as_ref()?)?;
@@ -175,10 +165,7 @@ impl MemberProcesses {
 
     fn proc_field(&self, member: usize, file: &str, label: &str) -> Result<u64> {
         let dir = self.proc_dir(member).context("a member does not run")?;
-        let text = std::fs::read_to_string(dir.join(file))?;
-        let rest = text.lines().find_map(|line| line.strip_prefix(label));
-        let number = rest.and_then(|rest| rest.split_whitespace().next()?.parse().ok());
-        number.with_context(|| format!("{}/{file} has no {label}", dir.display()))
+        read_proc_field(&dir.join(file), label)
     }
 }
 
@@ -203,16 +190,18 @@ fn pid(child: &Child) -> Option<Pid> {
 /// # Errors
 /// The value cannot be read from `/proc`.
 pub fn own_memory_mb() -> Result<f64> {
-    let text = std::fs::read_to_string("/proc/self/status")?;
-    parse_resident_mb(&text).context("/proc/self/status has no VmRSS")
+    Ok(read_proc_field(Path::new("/proc/self/status"), "VmRSS:")? as f64 / 1024.0)
 }
 
-fn parse_resident_mb(status: &str) -> Option<f64> {
-    let line = status
-        .lines()
-        .find_map(|line| line.strip_prefix("VmRSS:"))?;
-    let kib: f64 = line.split_whitespace().next()?.parse().ok()?;
-    Some(kib / 1024.0)
+/// Reads the number after `label` in a file of `/proc`.
+///
+/// # Errors
+/// The process has ended.
+pub fn read_proc_field(file: &Path, label: &str) -> Result<u64> {
+    let text = std::fs::read_to_string(file).with_context(|| format!("read {}", file.display()))?;
+    let rest = text.lines().find_map(|line| line.strip_prefix(label));
+    let number = rest.and_then(|rest| rest.split_whitespace().next()?.parse().ok());
+    number.with_context(|| format!("{} has no {label}", file.display()))
 }
 
 /// Runs a command to its end.
@@ -310,10 +299,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn resident_memory_is_read_in_mebibytes() {
-        let text = "Name:\tx\nVmHWM:\t  9999 kB\nVmRSS:\t   2048 kB\nThreads:\t3\n";
-        assert_eq!(parse_resident_mb(text), Some(2.0));
-        assert_eq!(parse_resident_mb("Name:\tx\n"), None);
+    fn a_field_is_read_by_its_label() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "Name:\tx\nVmHWM:\t  9999 kB\nVmRSS:\t   2048 kB\n").unwrap();
+        assert_eq!(read_proc_field(file.path(), "VmRSS:").unwrap(), 2048);
+        assert!(read_proc_field(file.path(), "VmSwap:").is_err());
     }
 
     #[test]

@@ -1,8 +1,31 @@
-//! Finds the outside programs that tests use, and reports the tests that are skipped without them.
+//! Helpers for the tests of several crates: outside programs, skipped tests, and waiting for a condition.
 
 use std::io::Write;
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 use std::{env, fs::File};
+
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Polls until `condition` holds, and panics after a minute.
+pub async fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out: {description}");
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Like [`wait_until`], for tests without a runtime.
+pub fn block_until(description: &str, condition: impl FnMut() -> bool) {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build();
+    runtime
+        .expect("a runtime")
+        .block_on(wait_until(description, condition));
+}
 
 /// Searches the `PATH`.
 pub fn find_on_path(name: &str) -> Option<PathBuf> {

@@ -6,7 +6,7 @@ type Rows = &'static [(&'static str, u64, u64)];
 const WORKS: Rows = &[("/a", 10, 0), ("/public", 100, 0)];
 const A_UNSERVED: Rows = &[("/a", 0, 10), ("/public", 100, 0)];
 
-fn on_nodes(first: Rows, second_node: Rows, status: u16) -> Traffic {
+pub(super) fn on_nodes(first: Rows, second_node: Rows, status: u16) -> Traffic {
     Traffic {
         second_node,
         status: Some(status),

@@ -1,19 +1,12 @@
 //! Tests of outages in which requests reach no endpoint.
 
+use super::refusing_nodes::on_nodes;
 use super::*;
 use crate::series::NO_ROUTE;
 
 type Rows = &'static [(&'static str, u64, u64)];
 const WORKS: Rows = &[("/a", 20, 0)];
 const UNROUTED: Rows = &[(NO_ROUTE, 0, 20)];
-
-fn on_nodes(first: Rows, second_node: Rows, status: u16) -> Traffic {
-    Traffic {
-        second_node,
-        status: Some(status),
-        ..traffic(first)
-    }
-}
 
 fn kinds(leader: &SimulatedLeader) -> Vec<(&str, bool)> {
     let all = leader.group.state.incidents();

@@ -40,7 +40,9 @@ async fn check_all(pool: &HostPool) {
     };
     // Deduplicate the hosts, because DNS discovery repeats each in proportion to its weight.
     let distinct: BTreeMap<_, _> = hosts.iter().map(|it| (it.address.as_str(), it)).collect();
-    pool.state().retain(&distinct.keys().copied().collect());
+    pool.state
+        .lock()
+        .retain(&distinct.keys().copied().collect());
     let checks = distinct.into_values().map(|host| async {
         let shortages = open_files::shortage_count();
         if !is_healthy(pool, host).await {
@@ -48,7 +50,7 @@ async fn check_all(pool: &HostPool) {
             if open_files::shortage_count() == shortages {
                 pool.record_failure(host, HostFailure::HealthCheck, &hosts);
             }
-        } else if pool.state().record_passed_check(&host.address) {
+        } else if pool.state.lock().record_passed_check(&host.address) {
             log_recovery(host);
         }
     });

@@ -10,7 +10,7 @@ mod retry;
 use std::sync::{Arc, Once};
 use std::time::SystemTime;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 pub use response_time::PeakResponseTime;
@@ -71,10 +71,6 @@ impl HostPool {
         }))
     }
 
-    fn state(&self) -> MutexGuard<'_, PoolState> {
-        self.state.lock()
-    }
-
     /// Starts the active health checks, if they are configured. Has no effect the second time, or outside a runtime.
     pub fn start_health_checks(self: &Arc<Self>) {
         if let (Some(_), Ok(runtime)) = (
@@ -95,7 +91,7 @@ impl HostPool {
         tried: &[Arc<BackendHost>],
         cursor: usize,
     ) -> Option<Arc<BackendHost>> {
-        let (state, now) = (self.state(), Instant::now());
+        let (state, now) = (self.state.lock(), Instant::now());
         let untried = hosts
             .iter()
             .filter(|it| !tried.iter().any(|other| other.address == it.address));
@@ -110,17 +106,18 @@ impl HostPool {
 
     /// Adds one request's share to the retry budget, and returns whether that allows a retry.
     fn deposit(&self) -> bool {
-        self.state().deposit()
+        self.state.lock().deposit()
     }
 
     /// Charges a retry after this failure to the retry budget, and returns whether the budget allowed it.
     fn withdraw(&self, host: &BackendHost, failure: HostFailure) -> bool {
-        self.state()
+        self.state
+            .lock()
             .withdraw(&host.address, failure, Instant::now())
     }
 
     fn record_success(&self, host: &BackendHost, sent_at: Instant) {
-        if self.state().record_success(&host.address, sent_at) {
+        if self.state.lock().record_success(&host.address, sent_at) {
             log_recovery(host);
         }
     }
@@ -128,7 +125,8 @@ impl HostPool {
     fn record_failure(&self, host: &BackendHost, failure: HostFailure, hosts: &[Arc<BackendHost>]) {
         let addresses = hosts.iter().map(|it| it.address.as_str()).collect();
         if self
-            .state()
+            .state
+            .lock()
             .record_failure(&host.address, failure, &addresses, Instant::now())
         {
             tracing::warn!(
@@ -139,7 +137,7 @@ impl HostPool {
     }
 
     pub fn ejected_hosts(&self) -> Vec<EjectedHost> {
-        let state = self.state();
+        let state = self.state.lock();
         let ejected = state
             .ejections(Instant::now())
             .map(|(address, ejection)| EjectedHost {

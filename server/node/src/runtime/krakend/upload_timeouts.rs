@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use krakend_gateway::{OverdueUploadListener, url_pattern_label};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::document::KrakendDocument;
 
@@ -49,7 +49,7 @@ pub(super) struct UploadListener {
 
 impl OverdueUploadListener for UploadListener {
     fn on_overdue(&mut self) {
-        let (now, mut state) = (Instant::now(), self.timeouts.lock());
+        let (now, mut state) = (Instant::now(), self.timeouts.state.lock());
         state.last_seen.insert(self.endpoint.clone(), now);
         if std::mem::replace(&mut self.is_counted, true) {
             return;
@@ -90,13 +90,13 @@ impl UploadTimeouts {
 
     /// Whether an overdue upload explains a timeout that was just logged for this endpoint.
     pub(super) fn explains_logged_timeout(&self, endpoint: &str) -> bool {
-        let last_seen = self.lock().last_seen.get(endpoint).copied();
+        let last_seen = self.state.lock().last_seen.get(endpoint).copied();
         last_seen.is_some_and(|it| it.elapsed() <= LOG_DELAY)
     }
 
     /// Returns how many of a backend's newly scraped errors are those of overdue uploads. Each upload explains one.
     pub(super) fn take_expected_errors(&self, url_pattern: &str, errors: u64) -> u64 {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let expected = state.expected_errors.get_mut(url_pattern);
         let Some(expected) = expected.filter(|it| it.until > Instant::now()) else {
             return 0;
@@ -104,9 +104,5 @@ impl UploadTimeouts {
         let taken = expected.count.min(errors);
         expected.count -= taken;
         taken
-    }
-
-    fn lock(&self) -> MutexGuard<'_, RecentUploads> {
-        self.state.lock()
     }
 }

@@ -168,5 +168,8 @@ fn samples_that_cannot_be_written_are_sent_from_memory() {
     put(&spool, 9, 2, 2_000);
     assert_eq!(summary(spool.next_batch()), Some((9, 2, 2)));
     spool.acknowledge(stream, 2);
-    assert_eq!((spool.next_batch(), spool.unwritten().len()), (None, 0));
+    assert_eq!(
+        (spool.next_batch(), spool.unwritten.lock().len()),
+        (None, 0)
+    );
 }

@@ -2,11 +2,10 @@
 
 use krakend_domain::LogEntry;
 use krakend_storage::{DiskSpace, LogPosition};
+use krakend_test_tools::block_until;
 
 use super::*;
 use crate::store::{footprint, small_disk, state_hash};
-
-const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Each entry after the first adds a document of 256 KiB.
 fn apply(shared: &SharedAppliedState, write_behind: &WriteBehind, index: u64) {
@@ -28,14 +27,6 @@ fn apply(shared: &SharedAppliedState, write_behind: &WriteBehind, index: u64) {
     write_behind.record_applied(0);
 }
 
-fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TEST_TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "{description}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
-}
-
 #[test]
 fn the_state_is_written_again_once_its_disk_has_room() {
     let Some(disk) = small_disk::SmallDisk::mount(32) else {
@@ -47,10 +38,10 @@ fn the_state_is_written_again_once_its_disk_has_room() {
     let shared = SharedAppliedState::new(current);
     let write_behind = WriteBehind::start(store, shared.clone()).expect("started");
     (1..=9).for_each(|index| apply(&shared, &write_behind, index));
-    wait_until("it is written", || write_behind.bytes() > 8 * 256 * 1024);
+    block_until("it is written", || write_behind.bytes() > 8 * 256 * 1024);
     disk.fill();
     (10..=20).for_each(|index| apply(&shared, &write_behind, index));
-    wait_until("the writer says that it cannot", || {
+    block_until("the writer says that it cannot", || {
         shared.state_error.reason().is_some()
     });
     let available_bytes = DiskSpace::of(disk.path()).unwrap().available;
@@ -59,7 +50,7 @@ fn the_state_is_written_again_once_its_disk_has_room() {
     let dirty_keys = shared.read().unwritten.keys.clone().into_sorted();
     assert!(dirty_keys.is_empty(), "all is written anew: {dirty_keys:?}");
     disk.free_space();
-    wait_until("it is written again", || {
+    block_until("it is written again", || {
         shared.state_error.reason().is_none()
     });
     apply(&shared, &write_behind, 31);
@@ -82,10 +73,10 @@ fn a_start_on_a_disk_without_any_space_leaves_sled_closed() {
     let shared = SharedAppliedState::new(current);
     let write_behind = WriteBehind::start(store, shared.clone()).expect("started");
     apply(&shared, &write_behind, 1);
-    wait_until("the write fails", || shared.state_error.reason().is_some());
+    block_until("the write fails", || shared.state_error.reason().is_some());
     assert!(!dir.join("db").exists());
     disk.free_space();
-    wait_until("it is written", || shared.state_error.reason().is_none());
+    block_until("it is written", || shared.state_error.reason().is_none());
     write_behind.close();
     let (_, written) = WriteBehind::load(&dir).expect("opened again");
     assert_eq!(written.last_applied, shared.read().last_applied);
@@ -113,7 +104,7 @@ fn a_start_ends_even_if_reading_sled_fills_the_disk() {
         std::fs::remove_file(spare).unwrap();
 
         let starting = std::thread::spawn(move || WriteBehind::load(&dir).map(drop));
-        wait_until("the start ends", || starting.is_finished());
+        block_until("the start ends", || starting.is_finished());
         starting.join().unwrap().expect("opened");
         disk.free_space();
     }
@@ -131,10 +122,10 @@ fn a_state_that_outgrew_its_disk_is_written_again_once_it_has_shrunk() {
     (1..=2).for_each(|index| apply(&shared, &write_behind, index));
     let small = shared.read().state.clone();
     (3..=70).for_each(|index| apply(&shared, &write_behind, index));
-    wait_until("its size is known", || write_behind.bytes() > 16 << 20);
+    block_until("its size is known", || write_behind.bytes() > 16 << 20);
     assert!(shared.state_error.reason().is_some());
     shared.write().state = small;
-    wait_until("it is written", || shared.state_error.reason().is_none());
+    block_until("it is written", || shared.state_error.reason().is_none());
     assert!(write_behind.bytes() < 1 << 20);
     write_behind.close();
 }

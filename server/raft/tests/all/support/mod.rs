@@ -2,6 +2,7 @@
 
 pub mod small_disk;
 
+pub use krakend_test_tools::wait_until;
 use std::{
     path::{Path, PathBuf},
     sync::{
@@ -22,6 +23,13 @@ use uuid::Uuid;
 
 /// Longer than any operation takes, even on a busy machine.
 pub const TEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub fn raise_level(level: u32) -> Command {
+    Command::RaiseFeatureLevel {
+        level,
+        by: "admin".into(),
+    }
+}
 
 pub fn now_ms() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
@@ -273,14 +281,6 @@ pub async fn wait_applied(handle: &GroupHandle, index: u64) {
 pub async fn stop_all(mut managers: Vec<TestManager>) {
     for manager in &mut managers {
         manager.crash().await;
-    }
-}
-
-pub async fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + 2 * TEST_TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "{description}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 

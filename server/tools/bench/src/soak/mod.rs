@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use crate::process::read_proc_field;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use serde::Serialize;
@@ -53,16 +54,10 @@ struct ResourceUsage {
 
 impl ResourceUsage {
     fn read(proc_dir: &Path) -> Result<Self> {
-        let status = std::fs::read_to_string(proc_dir.join("status"))?;
-        let mib = |name: &str| {
-            let value = status
-                .lines()
-                .find_map(|it| it.strip_prefix(name)?.split_whitespace().next());
-            anyhow::Ok(value.context("the gateway has ended")?.parse::<u64>()? / 1_024)
-        };
+        let status = proc_dir.join("status");
         Ok(Self {
-            memory_mib: mib("VmRSS:")?,
-            peak_memory_mib: mib("VmHWM:")?,
+            memory_mib: read_proc_field(&status, "VmRSS:")? / 1_024,
+            peak_memory_mib: read_proc_field(&status, "VmHWM:")? / 1_024,
             open_files: std::fs::read_dir(proc_dir.join("fd"))?.count(),
         })
     }

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use crate::layers::auth::fnv1_128;
 use http::{HeaderName, HeaderValue};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
 use serde_json::Value;
@@ -68,13 +69,6 @@ impl KeyHash {
             .ok()
             .filter(|digest| digest.len() == own.len())
     }
-}
-
-fn fnv1_128(bytes: &[u8]) -> u128 {
-    const OFFSET_BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
-    const PRIME: u128 = 0x0100_0000_0000_0000_0000_013b;
-    let step = |hash: u128, byte: &u8| hash.wrapping_mul(PRIME) ^ u128::from(*byte);
-    bytes.iter().fold(OFFSET_BASIS, step)
 }
 
 fn strings(value: &Value) -> Option<Vec<String>> {

@@ -1,6 +1,7 @@
 //! Maps a claim to its bit positions in the Bloom filter. The hashing matches KrakenD's, so that KrakenD's filters can be merged
 //! and both have the same false positives.
 
+use crate::layers::auth::fnv1_128;
 use md5::{Digest as _, Md5};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
@@ -65,11 +66,7 @@ fn words(hash: &[u8]) -> Vec<u64> {
 
 /// The 128-bit FNV-1 hash.
 fn fnv128(claim: &[u8]) -> [u64; 2] {
-    const BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
-    const PRIME: u128 = 0x0100_0000_0000_0000_0000_013b;
-    let hash = claim.iter().fold(BASIS, |hash, byte| {
-        hash.wrapping_mul(PRIME) ^ u128::from(*byte)
-    });
+    let hash = fnv1_128(claim);
     [
         ((hash >> 64) as u64).swap_bytes(),
         (hash as u64).swap_bytes(),

@@ -6,7 +6,7 @@ use http::StatusCode;
 use krakend_node::runtime::EngineSelection;
 use serde_json::{Value, json};
 
-use crate::runtime_support::{MockBackend, client, find_krakend};
+use crate::support::{MockBackend, client, find_krakend};
 use crate::{occupied_port, start_rebindable};
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,8 +1,6 @@
 //! Tests that replayed packets from a member's earlier run are distinguished from a duplicate process.
 
-mod common;
-
-use common::{GossipSimulation, addr_of, id_of, key_ring};
+use crate::simulation::{GossipSimulation, addr_of, id_of, key_ring};
 use krakend_gossip::{GossipConfig, GossipEngine, GossipEngineOptions, MemberIdentity, MemberRole};
 
 const SUBJECT: usize = 3;

@@ -1,16 +1,12 @@
 //! Tests of the behaviour that both gateway engines share.
 
-mod counted_statuses;
-#[path = "../runtime_support/mod.rs"]
-mod runtime_support;
-
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::support::{LoadGenerator, MockBackend, TestRuntime, client, eventually, find_krakend};
 use http::{Request, StatusCode};
 use http_body_util::{BodyExt, Full};
 use krakend_node::runtime::{ApplyError, EngineSelection, RebindPolicy};
-use runtime_support::{LoadGenerator, MockBackend, TestRuntime, client, eventually, find_krakend};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -18,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 const PATHS: &[&str] = &["/pass", "/send", "/one", "/two", "/item/7"];
 
 /// Returns both engines, or only the embedded one if KrakenD is not installed.
-fn gateways() -> Vec<EngineSelection> {
+pub fn gateways() -> Vec<EngineSelection> {
     let krakend = find_krakend().map(EngineSelection::Krakend);
     [EngineSelection::Embedded]
         .into_iter()
@@ -44,20 +40,12 @@ async fn three_switches_under_load_lose_no_request_and_all_are_counted() {
     for gateway in gateways() {
         let backend = MockBackend::start().await;
         let running = TestRuntime::start(gateway.clone()).await;
-        running
-            .runtime
-            .apply(&backend.document("v0"))
-            .await
-            .expect("applied");
+        running.apply(&backend.document("v0")).await;
         assert!(running.runtime.is_ready());
 
         let load = LoadGenerator::start(8, running.url(""), PATHS);
         for version in ["v1", "v2", "v3"] {
-            running
-                .runtime
-                .apply(&backend.document(version))
-                .await
-                .expect("applied");
+            running.apply(&backend.document(version)).await;
             let path = format!("/one/{version}.json");
             eventually("the new version serves", async || backend.calls(&path) > 20).await;
         }
@@ -103,11 +91,7 @@ async fn a_refused_configuration_leaves_the_old_one_serving() {
     for gateway in gateways() {
         let backend = MockBackend::start().await;
         let running = TestRuntime::start(gateway.clone()).await;
-        let applied = running
-            .runtime
-            .apply(&backend.document("v0"))
-            .await
-            .expect("applied");
+        let applied = running.apply(&backend.document("v0")).await;
         let refused = running.runtime.apply(br#"{"version": 2}"#).await;
         let Err(ApplyError::Refused(refusal)) = refused else {
             panic!("{refused:?}")
@@ -139,16 +123,12 @@ async fn a_shutdown_answers_what_is_in_flight_and_closes_kept_connections() {
     for gateway in gateways() {
         let backend = MockBackend::start().await;
         let running = TestRuntime::start(gateway.clone()).await;
-        running
-            .runtime
-            .apply(&backend.document("v0"))
-            .await
-            .expect("applied");
+        running.apply(&backend.document("v0")).await;
         let keep_alive = client();
         assert_eq!(running.get(&keep_alive, "/pass").await.0, StatusCode::OK);
         let in_flight = tokio::spawn({
             let url = running.url("/held");
-            async move { runtime_support::get(&client(), &url).await }
+            async move { crate::support::get(&client(), &url).await }
         });
         eventually("the held request is in flight", async || {
             backend.calls("/held") == 1
@@ -188,11 +168,7 @@ async fn backends_see_the_client_s_address_and_host() {
     for gateway in gateways() {
         let backend = MockBackend::start().await;
         let running = TestRuntime::start(gateway.clone()).await;
-        running
-            .runtime
-            .apply(&backend.document("v0"))
-            .await
-            .expect("applied");
+        running.apply(&backend.document("v0")).await;
         let client = client();
         running.get(&client, "/one").await;
         assert_eq!(
@@ -207,7 +183,7 @@ async fn backends_see_the_client_s_address_and_host() {
         );
         let request = Request::get(running.url("/one")).header("x-forwarded-for", "192.0.2.9");
         let request = request.body(Full::default()).expect("a request");
-        runtime_support::request(&client, request)
+        crate::support::request(&client, request)
             .await
             .expect("an answer");
         if gateway != EngineSelection::Embedded {
@@ -234,12 +210,12 @@ async fn a_new_port_is_served_before_the_old_one_closes_and_a_taken_one_is_refus
         let on = |port: u16| json!({"port": port, "listen_ip": "127.0.0.1"});
         let (first, _) = free().await;
         let document = backend.document_with("v0", on(first));
-        running.runtime.apply(&document).await.expect("applied");
+        running.apply(&document).await;
         assert_eq!(running.runtime.local_addr().port(), first, "{gateway:?}");
         let old = running.url("");
         let in_flight = tokio::spawn({
             let url = running.url("/held");
-            async move { runtime_support::get(&client(), &url).await }
+            async move { crate::support::get(&client(), &url).await }
         });
         eventually("a request is open", async || backend.calls("/held") == 1).await;
 
@@ -262,7 +238,7 @@ async fn a_new_port_is_served_before_the_old_one_closes_and_a_taken_one_is_refus
         let load = LoadGenerator::start(2, old.clone(), PATHS);
         let (second, _) = free().await;
         let document = backend.document_with("v2", on(second));
-        running.runtime.apply(&document).await.expect("applied");
+        running.apply(&document).await;
         assert_eq!(running.runtime.local_addr().port(), second);
         assert_eq!(running.get(&client(), "/one").await.0, StatusCode::OK);
         let (successes, failures) = load.stop().await;
@@ -281,10 +257,10 @@ async fn a_new_port_is_served_before_the_old_one_closes_and_a_taken_one_is_refus
 
         // Widening the same port to all addresses must not fail as a port conflict.
         let document = backend.document_with("v3", json!({"port": second, "listen_ip": "0.0.0.0"}));
-        running.runtime.apply(&document).await.expect("applied");
+        running.apply(&document).await;
         assert!(running.runtime.local_addr().ip().is_unspecified());
         let url = format!("http://127.0.0.2:{second}/one");
-        let (status, _) = runtime_support::get(&client(), &url)
+        let (status, _) = crate::support::get(&client(), &url)
             .await
             .expect("answered");
         assert_eq!(status, StatusCode::OK);
@@ -298,7 +274,7 @@ async fn a_configuration_with_tls_is_served_over_tls_and_one_without_its_files_i
         let backend = MockBackend::start().await;
         let running = TestRuntime::start(gateway.clone()).await;
         let plain = backend.document("v0");
-        running.runtime.apply(&plain).await.expect("applied");
+        running.apply(&plain).await;
         let file = |name: &str| running.directory.path().join(name);
         let keys = json!([{"public_key": file("a.pem"), "private_key": file("a.key")}]);
         // KrakenD redirects requests that it does not recognize as HTTPS.
@@ -321,7 +297,7 @@ async fn a_configuration_with_tls_is_served_over_tls_and_one_without_its_files_i
         let generated = rcgen::generate_simple_self_signed(vec!["a.test".into()]).expect("made");
         std::fs::write(file("a.pem"), generated.cert.pem()).expect("written");
         std::fs::write(file("a.key"), generated.signing_key.serialize_pem()).expect("written");
-        running.runtime.apply(&document).await.expect("applied");
+        running.apply(&document).await;
         let mut roots = rustls::RootCertStore::empty();
         roots.add(generated.cert.der().clone()).expect("a root");
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -357,7 +333,7 @@ async fn options_is_served_for_the_whole_server_and_counted_under_its_path_s_end
         let cors = json!({"extra_config": {"security/cors": {}}});
         for (root_keys, status) in [(cors, 204), (json!({}), 405)] {
             let document = backend.document_with("v0", root_keys);
-            running.runtime.apply(&document).await.expect("applied");
+            running.apply(&document).await;
             for (target, status) in [("*", 200), ("/item/7", status)] {
                 let address = running.runtime.local_addr();
                 let mut stream = TcpStream::connect(address).await.expect("connected");
@@ -395,7 +371,7 @@ async fn a_long_request_outlasts_the_drain_timeout_and_two_versions() {
         };
         apply("v0").await;
         let url = running.url("/held");
-        let in_flight = tokio::spawn(async move { runtime_support::get(&client(), &url).await });
+        let in_flight = tokio::spawn(async move { crate::support::get(&client(), &url).await });
         eventually("the request is in flight", async || {
             backend.calls("/held") == 1
         })
@@ -422,7 +398,7 @@ async fn a_client_that_stalls_in_its_body_gets_408_and_loses_its_connection() {
         })
         .await;
         let document = backend.document_with("v0", json!({"timeout": "1h"}));
-        running.runtime.apply(&document).await.expect("applied");
+        running.apply(&document).await;
         let connecting = TcpStream::connect(running.runtime.local_addr());
         let mut stream = connecting.await.expect("connected");
         let request = b"POST /send HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\nab";
@@ -442,17 +418,17 @@ async fn a_get_that_outlasts_the_write_timeout_reaches_its_backend_once() {
         let backend = MockBackend::start().await;
         let running = TestRuntime::start(kind).await;
         let document = backend.document_with("v0", json!({"write_timeout": "2s"}));
-        running.runtime.apply(&document).await.expect("applied");
+        running.apply(&document).await;
         // The slow request must find a pooled connection.
         let client = client();
-        let _ = runtime_support::get(&client, &running.url("/pass")).await;
+        let _ = crate::support::get(&client, &running.url("/pass")).await;
         let release_late = async {
             eventually("the backend is called", async || backend.calls("/held") > 0).await;
             tokio::time::sleep(Duration::from_millis(2_200)).await;
             backend.release();
         };
         let url = running.url("/held");
-        let _ = tokio::join!(runtime_support::get(&client, &url), release_late);
+        let _ = tokio::join!(crate::support::get(&client, &url), release_late);
         assert_eq!(backend.calls("/held"), 1);
         running.runtime.shutdown(Duration::from_secs(2)).await;
     }

@@ -9,7 +9,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
 
-use crate::runtime_support::{
+use crate::support::{
     LoadGenerator, MockBackend, TestRuntime, client, eventually, find_krakend, get,
 };
 use crate::{occupied_port, start_auto};
@@ -75,7 +75,7 @@ async fn telemetry_answers_right_after_a_change_while_the_old_engine_ends_its_re
             "telemetry/metrics": {"listen_address": format!("127.0.0.1:{metrics}")},
         }});
         let document = backend.document_with("v0", extra);
-        running.runtime.apply(&document).await.expect("applied");
+        running.apply(&document).await;
         let url = running.url("/held");
         let in_flight = tokio::spawn(async move { get(&client(), &url).await });
         eventually("a request runs", async || backend.calls("/held") == 1).await;

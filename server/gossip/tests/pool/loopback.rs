@@ -1,11 +1,10 @@
 //! Tests gossip over real UDP sockets on loopback.
 
-mod common;
-
+use krakend_test_tools::wait_until;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::{id_of, key_ring};
+use crate::simulation::{id_of, key_ring};
 use krakend_gossip::{
     ClusterHint, GossipConfig, GossipCounters, GossipError, GossipHandle, KeyRing, LeaderHint,
     MAX_PACKET_BYTES, MemberRole, MemberState, query_hint,
@@ -76,17 +75,6 @@ fn all_see(pool: &[(GossipHandle, SocketAddr)], index: usize, state: MemberState
 
 fn all_see_all(pool: &[(GossipHandle, SocketAddr)]) -> bool {
     (0..pool.len()).all(|index| all_see(pool, index, MemberState::Alive))
-}
-
-async fn wait_until(description: &str, done: impl Fn() -> bool) {
-    let poll = async {
-        while !done() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    let started = std::time::Instant::now();
-    assert!(timeout(TIMEOUT, poll).await.is_ok(), "never: {description}");
-    println!("{description}: {:?}", started.elapsed());
 }
 
 fn rejection_counts(counters: GossipCounters) -> [u64; 4] {

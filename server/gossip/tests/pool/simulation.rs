@@ -1,6 +1,5 @@
 //! Simulates gossip engines on a network with delay, loss and partitions. Runs in virtual time, and is deterministic for a given
 //! seed.
-#![allow(dead_code, reason = "each test file uses its own part")]
 
 use std::collections::{BTreeMap, HashSet};
 use std::net::SocketAddr;

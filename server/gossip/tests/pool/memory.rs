@@ -1,8 +1,6 @@
 //! Tests how a member catches up on changes that happened while it was stopped or partitioned.
 
-mod common;
-
-use common::{GossipSimulation, id_of};
+use crate::simulation::{GossipSimulation, id_of};
 use krakend_gossip::{GossipConfig, GossipEngine, MemberState};
 
 #[test]

@@ -1,8 +1,6 @@
 //! Tests the probe rounds: their traffic in an idle pool, and how quickly they detect a failure.
 
-mod common;
-
-use common::{GossipSimulation, id_of};
+use crate::simulation::{GossipSimulation, id_of};
 use krakend_gossip::{ClusterHint, GossipConfig, LeaderHint, MemberState};
 
 const MEMBERS: usize = 30;

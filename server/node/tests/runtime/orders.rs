@@ -18,8 +18,8 @@ use serde_json::json;
 use tonic::transport::Channel;
 
 use crate::manager::MockManager;
-use crate::runtime_support::{MockBackend, TestRuntime, client, eventually, find_krakend};
 use crate::start_auto;
+use crate::support::{MockBackend, TestRuntime, client, eventually, find_krakend};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(40);
 const INVALID_DOCUMENT: &[u8] = br#"{"version": 2}"#;

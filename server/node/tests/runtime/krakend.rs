@@ -1,9 +1,8 @@
 //! Tests of the behaviour that is specific to a supervised KrakenD.
 
-mod runtime_support;
-
 use std::time::Duration;
 
+use crate::support::{MockBackend, TestRuntime, client, eventually, find_krakend};
 use http::{Request, StatusCode};
 use http_body_util::Full;
 use krakend_node::runtime::{
@@ -11,20 +10,18 @@ use krakend_node::runtime::{
 };
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use runtime_support::{MockBackend, TestRuntime, client, eventually, find_krakend};
+
+async fn start_krakend() -> Option<(MockBackend, TestRuntime)> {
+    let running = TestRuntime::start(EngineSelection::Krakend(find_krakend()?)).await;
+    Some((MockBackend::start().await, running))
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_gateway_is_started_again_and_counts_on() {
-    let Some(binary) = find_krakend() else {
+    let Some((backend, running)) = start_krakend().await else {
         return;
     };
-    let backend = MockBackend::start().await;
-    let running = TestRuntime::start(EngineSelection::Krakend(binary)).await;
-    running
-        .runtime
-        .apply(&backend.document("v0"))
-        .await
-        .expect("applied");
+    running.apply(&backend.document("v0")).await;
     let client = client();
     assert_eq!(running.get(&client, "/one").await.0, StatusCode::OK);
     let before = running.runtime.take_statistics().await;
@@ -53,13 +50,11 @@ async fn a_killed_gateway_is_started_again_and_counts_on() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gateway_that_hangs_is_replaced() {
-    let Some(binary) = find_krakend() else {
+    let Some((backend, running)) = start_krakend().await else {
         return;
     };
-    let backend = MockBackend::start().await;
-    let running = TestRuntime::start(EngineSelection::Krakend(binary)).await;
     let document = backend.document("v0");
-    running.runtime.apply(&document).await.expect("applied");
+    running.apply(&document).await;
     kill(Pid::from_raw(running.gateway_pids()[0]), Signal::SIGSTOP).expect("stopped");
     let client = client();
     // A request may still be served before the signal has stopped every thread.
@@ -78,16 +73,10 @@ async fn a_gateway_that_hangs_is_replaced() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gateway_that_does_not_start_is_reported_with_its_last_lines() {
-    let Some(binary) = find_krakend() else {
+    let Some((backend, running)) = start_krakend().await else {
         return;
     };
-    let backend = MockBackend::start().await;
-    let running = TestRuntime::start(EngineSelection::Krakend(binary)).await;
-    running
-        .runtime
-        .apply(&backend.document("v0"))
-        .await
-        .expect("applied");
+    running.apply(&backend.document("v0")).await;
     // A duplicate endpoint passes KrakenD's check, but makes its router panic.
     let duplicate = format!(
         r#"{{"version":3,"host":["http://{}"],"endpoints":[
@@ -140,27 +129,17 @@ async fn the_version_is_the_program_s_own_and_a_wrong_program_is_named() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_ends_under_the_configuration_it_began_with() {
-    let Some(binary) = find_krakend() else {
+    let Some((backend, running)) = start_krakend().await else {
         return;
     };
-    let backend = MockBackend::start().await;
-    let running = TestRuntime::start(EngineSelection::Krakend(binary)).await;
-    running
-        .runtime
-        .apply(&backend.document("v0"))
-        .await
-        .expect("applied");
+    running.apply(&backend.document("v0")).await;
     let url = running.url("/held");
-    let in_flight = tokio::spawn(async move { runtime_support::get(&client(), &url).await });
+    let in_flight = tokio::spawn(async move { crate::support::get(&client(), &url).await });
     eventually("the held request is in flight", async || {
         backend.calls("/held") == 1
     })
     .await;
-    running
-        .runtime
-        .apply(&backend.document("v1"))
-        .await
-        .expect("applied");
+    running.apply(&backend.document("v1")).await;
     assert_eq!(running.get(&client(), "/one").await.0, StatusCode::OK);
     assert_eq!(backend.calls("/one/v1.json"), 1);
     assert_eq!(running.gateway_pids().len(), 2, "the old gateway drains");
@@ -178,16 +157,10 @@ async fn a_request_ends_under_the_configuration_it_began_with() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_goes_away_is_counted_and_holds_nothing_up() {
-    let Some(binary) = find_krakend() else {
+    let Some((backend, running)) = start_krakend().await else {
         return;
     };
-    let backend = MockBackend::start().await;
-    let running = TestRuntime::start(EngineSelection::Krakend(binary)).await;
-    running
-        .runtime
-        .apply(&backend.document("v0"))
-        .await
-        .expect("applied");
+    running.apply(&backend.document("v0")).await;
     let request = Request::get(running.url("/held"))
         .body(Full::default())
         .expect("a request");
@@ -214,16 +187,10 @@ async fn a_client_that_goes_away_is_counted_and_holds_nothing_up() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_apply_that_is_given_up_leaves_no_process() {
-    let Some(binary) = find_krakend() else {
+    let Some((backend, running)) = start_krakend().await else {
         return;
     };
-    let backend = MockBackend::start().await;
-    let running = TestRuntime::start(EngineSelection::Krakend(binary)).await;
-    running
-        .runtime
-        .apply(&backend.document("v0"))
-        .await
-        .expect("applied");
+    running.apply(&backend.document("v0")).await;
     let (runtime, document) = (running.runtime.clone(), backend.document("v1"));
     let applying = tokio::spawn(async move { runtime.apply(&document).await.map(|_| ()) });
     eventually("the second gateway starts", async || {
@@ -242,11 +209,9 @@ async fn an_apply_that_is_given_up_leaves_no_process() {
 /// At this size, KrakenD's `/__stats` page would take half a minute for its first response.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thousand_endpoints_serve_at_once_and_again_soon_after_a_kill() {
-    let Some(binary) = find_krakend() else {
+    let Some((backend, running)) = start_krakend().await else {
         return;
     };
-    let backend = MockBackend::start().await;
-    let running = TestRuntime::start(EngineSelection::Krakend(binary)).await;
     let endpoint = |n: u32| {
         let pattern = format!("/b/{n}/{{id}}");
         serde_json::json!({"endpoint": format!("/e/{n}/{{id}}"), "backend": [{"url_pattern": pattern}]})
@@ -256,7 +221,7 @@ async fn a_thousand_endpoints_serve_at_once_and_again_soon_after_a_kill() {
         "endpoints": (0..1000).map(endpoint).collect::<Vec<_>>(),
     });
     let document = serde_json::to_vec(&document).expect("JSON");
-    running.runtime.apply(&document).await.expect("applied");
+    running.apply(&document).await;
     let client = client();
     assert_eq!(running.get(&client, "/e/999/7").await.0, StatusCode::OK);
 
@@ -294,11 +259,9 @@ fn with_listeners(backend: &MockBackend, version: &str, extra: &serde_json::Valu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_user_s_own_exporters_answer_at_their_ports_across_switches_and_deaths() {
-    let Some(binary) = find_krakend() else {
+    let Some((backend, running)) = start_krakend().await else {
         return;
     };
-    let backend = MockBackend::start().await;
-    let running = TestRuntime::start(EngineSelection::Krakend(binary)).await;
     let ports = [
         krakend_test_ports::reserve(),
         krakend_test_ports::reserve(),
@@ -318,15 +281,15 @@ async fn the_user_s_own_exporters_answer_at_their_ports_across_switches_and_deat
     let scraper = client();
     for version in ["one", "two", "three"] {
         let document = with_listeners(&backend, version, &extra);
-        running.runtime.apply(&document).await.expect("applied");
+        running.apply(&document).await;
         let path = format!("/{version}");
         assert_eq!(running.get(&client(), &path).await.0, StatusCode::OK);
         for page in &pages {
-            let (status, _) = runtime_support::get(&client(), page).await.expect(page);
+            let (status, _) = crate::support::get(&client(), page).await.expect(page);
             assert_eq!(status, StatusCode::OK, "{page} with version {version}");
         }
         eventually("a kept connection leads to the new gateway", async || {
-            let text = match runtime_support::get(&scraper, &pages[0]).await {
+            let text = match crate::support::get(&scraper, &pages[0]).await {
                 Ok((_, text)) => text,
                 // The connection may close between requests, but never within a response.
                 Err(error) if !error.contains("IncompleteBody") => return false,
@@ -343,7 +306,7 @@ async fn the_user_s_own_exporters_answer_at_their_ports_across_switches_and_deat
     kill(Pid::from_raw(running.gateway_pids()[0]), Signal::SIGKILL).expect("killed");
     eventually("all answer again", async || {
         let pending = pages.iter().map(|page| async move {
-            let response = runtime_support::get(&client(), page).await;
+            let response = crate::support::get(&client(), page).await;
             response.is_ok_and(|(status, _)| status == StatusCode::OK)
         });
         futures::future::join_all(pending)
@@ -353,7 +316,7 @@ async fn the_user_s_own_exporters_answer_at_their_ports_across_switches_and_deat
     })
     .await;
     let without = with_listeners(&backend, "four", &serde_json::json!({}));
-    running.runtime.apply(&without).await.expect("applied");
+    running.apply(&without).await;
     eventually("a port that is not wanted closes", async || {
         std::net::TcpListener::bind(("127.0.0.1", ports[0])).is_ok()
     })
@@ -394,11 +357,9 @@ async fn call_revoker(port: u16, method: &str, input: &[u8]) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_token_stays_revoked_with_the_next_version_and_after_a_death() {
-    let Some(binary) = find_krakend() else {
+    let Some((backend, running)) = start_krakend().await else {
         return;
     };
-    let backend = MockBackend::start().await;
-    let running = TestRuntime::start(EngineSelection::Krakend(binary)).await;
     let port = krakend_test_ports::reserve();
     let extra = serde_json::json!({
         "auth/revoker": {"N": 1000, "P": 0.0001, "hash_name": "optimal", "TTL": 60, "port": port, "token_keys": ["jti"]},
@@ -422,7 +383,7 @@ async fn a_revoked_token_stays_revoked_with_the_next_version_and_after_a_death()
     };
     let apply = async |version: &str| {
         let document = with_listeners(&backend, version, &extra);
-        running.runtime.apply(&document).await.expect("applied");
+        running.apply(&document).await;
     };
     apply("one").await;
     assert!(!is_revoked("jti-a").await);
@@ -446,11 +407,9 @@ async fn a_revoked_token_stays_revoked_with_the_next_version_and_after_a_death()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_version_whose_plugin_does_not_load_is_refused_with_krakend_s_reason() {
-    let Some(binary) = find_krakend() else {
+    let Some((backend, running)) = start_krakend().await else {
         return;
     };
-    let backend = MockBackend::start().await;
-    let running = TestRuntime::start(EngineSelection::Krakend(binary)).await;
     let plugins = running.directory.path().join("plugins");
     std::fs::create_dir(&plugins).expect("a directory");
     std::fs::write(plugins.join("gate.so"), "no program").expect("written");
@@ -485,11 +444,7 @@ async fn a_krakend_that_a_script_starts_ends_with_its_node() {
     let executable = std::os::unix::fs::PermissionsExt::from_mode(0o755);
     std::fs::set_permissions(&script, executable).expect("set");
     let running = TestRuntime::start(EngineSelection::Krakend(script)).await;
-    running
-        .runtime
-        .apply(&backend.document("v0"))
-        .await
-        .expect("applied");
+    running.apply(&backend.document("v0")).await;
     assert_eq!(running.get(&client(), "/one").await.0, StatusCode::OK);
     let group = Pid::from_raw(running.gateway_pids()[0]);
     running.runtime.shutdown(Duration::from_secs(2)).await;

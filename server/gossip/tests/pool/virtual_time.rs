@@ -1,8 +1,6 @@
 //! Tests the gossip engine in virtual time. The random seeds are fixed and printed.
 
-mod common;
-
-use common::{GossipSimulation, addr_of, id_of};
+use crate::simulation::{GossipSimulation, addr_of, id_of};
 use krakend_gossip::{
     ClusterHint, GossipConfig, LeaderHint, MemberIdentity, MemberRole, MemberState,
 };

@@ -1,8 +1,6 @@
 //! Tests members whose address changes while they run.
 
-mod common;
-
-use common::{GossipSimulation, addr_of, id_of};
+use crate::simulation::{GossipSimulation, addr_of, id_of};
 use krakend_gossip::MemberState;
 
 const MEMBERS: usize = 12;

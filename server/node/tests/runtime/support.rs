@@ -1,12 +1,10 @@
 //! Test helpers: a mock backend that counts calls, keep-alive clients, and a runtime in a temporary directory.
 
-#![allow(dead_code, reason = "each test file uses its part")]
-
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -19,6 +17,7 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use krakend_node::runtime::{self, EngineSelection, GatewayRuntime, RebindPolicy, RuntimeOptions};
 pub use krakend_test_tools::find_krakend;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -73,20 +72,15 @@ impl MockBackend {
     }
 
     pub fn calls(&self, path: &str) -> u64 {
-        self.counts
-            .lock()
-            .expect("counts")
-            .get(path)
-            .copied()
-            .unwrap_or(0)
+        self.counts.lock().get(path).copied().unwrap_or(0)
     }
 
     pub fn total(&self) -> u64 {
-        self.counts.lock().expect("counts").values().sum()
+        self.counts.lock().values().sum()
     }
 
     pub fn last_header(&self, name: &str) -> Option<String> {
-        let headers = self.last_headers.lock().expect("headers");
+        let headers = self.last_headers.lock();
         headers.get(name).and_then(Value::as_str).map(str::to_owned)
     }
 
@@ -129,18 +123,14 @@ async fn respond(
     let headers: BTreeMap<_, _> = headers
         .map(|(n, v)| (n.as_str(), v.to_str().unwrap_or("")))
         .collect();
-    *last_headers.lock().expect("headers") = json!(headers);
+    *last_headers.lock() = json!(headers);
     let received = request
         .into_body()
         .collect()
         .await
         .map(|b| b.to_bytes().len())
         .unwrap_or(0);
-    *counts
-        .lock()
-        .expect("counts")
-        .entry(path.clone())
-        .or_default() += 1;
+    *counts.lock().entry(path.clone()).or_default() += 1;
     if path == "/held" && is_blocked.wait_for(|h| !h).await.is_err() {
         return Ok(Response::new(Full::default()));
     }
@@ -175,6 +165,10 @@ impl TestRuntime {
         configure(&mut options);
         let runtime = runtime::start(options).await.expect("the runtime starts");
         Self { runtime, directory }
+    }
+
+    pub async fn apply(&self, document: &[u8]) -> runtime::AppliedConfig {
+        self.runtime.apply(document).await.expect("applied")
     }
 
     pub fn url(&self, path: &str) -> String {

@@ -1,12 +1,13 @@
 //! A mock manager that only serves document downloads, and counts them.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 
 use krakend_proto::node::node_service_client::NodeServiceClient;
 use krakend_proto::node::node_service_server::{NodeService, NodeServiceServer};
 use krakend_proto::node::{self as wire, Desired};
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::{Channel, Server};
@@ -35,7 +36,7 @@ impl MockManager {
     /// Offers a document for download, and returns the order for it. The version number equals the generation.
     pub fn publish(&self, generation: u64, document: &[u8]) -> Desired {
         let digest = Sha256::digest(document).to_vec();
-        let mut documents = self.documents.lock().expect("documents");
+        let mut documents = self.documents.lock();
         documents.insert(digest.clone(), document.to_vec());
         Desired {
             epoch: 1,
@@ -63,7 +64,7 @@ impl NodeService for MockManager {
         request: Request<wire::DownloadRequest>,
     ) -> GrpcResult<Self::DownloadStream> {
         self.downloads.fetch_add(1, Ordering::SeqCst);
-        let documents = self.documents.lock().expect("documents");
+        let documents = self.documents.lock();
         let document = documents.get(&request.get_ref().digest[..]).cloned();
         let data = document.ok_or_else(|| Status::not_found("no such version"))?;
         let chunk = wire::DocumentChunk { data: data.into() };

@@ -1,17 +1,19 @@
-//! Tests a node's part in staged rollouts: preparation, restarts, engine changes, and samples that carry the served generation.
+//! Tests the gateway runtime of a node, and its part in staged rollouts.
 
+mod both_gateways;
+mod counted_statuses;
 mod dry_runs;
 mod engines;
+mod krakend;
 mod manager;
 mod orders;
-#[path = "../runtime_support/mod.rs"]
-mod runtime_support;
+mod support;
 
 use std::net::TcpListener;
 use std::path::Path;
 
+use crate::support::TestRuntime;
 use krakend_node::runtime::{EngineKind, EngineSelection, RebindPolicy};
-use runtime_support::TestRuntime;
 
 /// Starts a runtime on `engine`, with `gateway: auto` and KrakenD installed.
 async fn start_auto(binary: &Path, engine: EngineKind) -> TestRuntime {

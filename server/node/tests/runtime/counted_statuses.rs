@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::gateways;
-use crate::runtime_support::{TestRuntime, eventually};
+use crate::both_gateways::gateways;
+use crate::support::{TestRuntime, eventually};
 
 const GET: &str = "GET /a HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
 const POST: &str = "POST /a HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
