@@ -111,11 +111,10 @@ impl Browser {
                 .send(driver, WEBDRIVER_TIMEOUT)
                 .await?
                 .json()?;
-            Ok(if status["value"]["ready"] == true {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(status.to_string())
-            })
+            Ok(PollResult::ready_if(
+                status["value"]["ready"] == true,
+                &status,
+            ))
         })
         .await?;
         let downloads = dir.join("downloads");

@@ -237,11 +237,10 @@ impl ScenarioCluster {
                         )
                     })
                 };
-                Ok(if acknowledged.len() >= self.nodes.len() {
-                    PollResult::Ready(())
-                } else {
-                    PollResult::Pending(describe().collect::<Vec<_>>().join(", "))
-                })
+                Ok(PollResult::ready_if(
+                    acknowledged.len() >= self.nodes.len(),
+                    describe().collect::<Vec<_>>().join(", "),
+                ))
             },
         )
         .await?;
@@ -267,11 +266,10 @@ impl ScenarioCluster {
             timeout,
             || async {
                 let served = crate::traffic::served_version(target, &self.ledger).await?;
-                Ok(if served == Some(version) {
-                    PollResult::Ready(())
-                } else {
-                    PollResult::Pending(format!("{served:?}"))
-                })
+                Ok(PollResult::ready_if(
+                    served == Some(version),
+                    format!("{served:?}"),
+                ))
             },
         )
         .await

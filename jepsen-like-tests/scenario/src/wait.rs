@@ -1,5 +1,6 @@
 //! Polls for conditions, so that tests need no fixed sleeps.
 
+use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
@@ -13,6 +14,16 @@ pub enum PollResult<T> {
     Ready(T),
     /// The condition does not hold yet. The text describes the observed state.
     Pending(String),
+}
+
+impl PollResult<()> {
+    /// Ready if `condition` holds, and otherwise pending with the `observed` state.
+    pub fn ready_if(condition: bool, observed: impl Display) -> Self {
+        if condition {
+            return Self::Ready(());
+        }
+        Self::Pending(observed.to_string())
+    }
 }
 
 /// Polls until the condition holds. An error from `poll` counts as pending, because the processes under test are killed and

@@ -13,10 +13,7 @@ const ROLES: [&str; 3] = ["viewer", "operator", "admin"];
 
 async fn create_token(group: &ManagerGroup, role: &str) -> Result<String> {
     let body = json!({"name": role, "role": role});
-    let created = group
-        .request(0, HttpRequest::json("POST", "/v1/tokens", &body))
-        .await?;
-    let created = created.ok()?.json()?;
+    let created = group.post(0, "/v1/tokens", &body).await?;
     Ok(created["token"].as_str().context("a token")?.to_owned())
 }
 
@@ -27,10 +24,6 @@ async fn send_with_token(
 ) -> Result<HttpResponse> {
     let request = request.header("authorization", format!("Bearer {token}"));
     request.send(group.http(0), TIMEOUT).await
-}
-
-async fn get(group: &ManagerGroup, path: &str) -> Result<Value> {
-    group.request(0, HttpRequest::get(path)).await?.ok()?.json()
 }
 
 /// Builds a request that is rejected as invalid once it has passed authorisation, so that it changes nothing.
@@ -55,12 +48,12 @@ fn harmless_request(method: &str, path: &str) -> Result<HttpRequest> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_operation_lets_in_the_role_that_it_names_and_none_below() -> Result<()> {
     let group = ManagerGroup::start(1).await?;
-    let document = get(&group, "/v1/openapi.json").await?;
+    let document = group.get(0, "/v1/openapi.json").await?;
     let mut tokens = Vec::new();
     for role in ROLES {
         tokens.push(create_token(&group, role).await?);
     }
-    let before = get(&group, "/v1/audit?limit=1").await?;
+    let before = group.get(0, "/v1/audit?limit=1").await?;
     let mut operations_per_role = [0; ROLES.len()];
     for (path, operations) in document["paths"].as_object().context("paths")? {
         for (method, operation) in operations.as_object().context("operations")? {
@@ -101,7 +94,7 @@ async fn every_operation_lets_in_the_role_that_it_names_and_none_below() -> Resu
             .all(|operations_per_role| *operations_per_role > 10),
         "asked: {operations_per_role:?}"
     );
-    let after = get(&group, "/v1/audit?limit=1").await?;
+    let after = group.get(0, "/v1/audit?limit=1").await?;
     ensure!(after == before, "something was done: {after}");
     Ok(())
 }
@@ -172,12 +165,11 @@ async fn behind_a_trusted_proxy_the_client_s_address_counts() -> Result<()> {
     let group = ManagerGroup::start_with_settings(1, "trusted_proxies: [127.0.0.0/8]\n").await?;
     // The admin token may exist shortly before the group reaches the feature level that enables the audit trail.
     until("the newest level", TIMEOUT, || async {
-        let level = get(&group, "/v1/feature-level").await?;
-        Ok(if level["level"] == level["supported"] {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(level.to_string())
-        })
+        let level = group.get(0, "/v1/feature-level").await?;
+        Ok(PollResult::ready_if(
+            level["level"] == level["supported"],
+            &level,
+        ))
     })
     .await?;
     // The first address stands for a value that the client itself put into `X-Forwarded-For`.
@@ -185,7 +177,7 @@ async fn behind_a_trusted_proxy_the_client_s_address_counts() -> Result<()> {
     let fleet = HttpRequest::get("/v1/fleets/shop").with_body("PUT", Bytes::new());
     let fleet = fleet.header("x-forwarded-for", from(7));
     group.request(0, fleet).await?.ok()?;
-    let newest = get(&group, "/v1/audit?limit=1").await?;
+    let newest = group.get(0, "/v1/audit?limit=1").await?;
     let address = &newest["records"][0]["actor"]["address"];
     ensure!(address == "198.51.100.7", "{newest}");
 

@@ -157,11 +157,7 @@ impl NamespaceCluster {
                 .map(|it| format!("{} {}", field(it, "role"), field(it, "address")))
                 .collect();
             alive.sort();
-            Ok(if alive == expected {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(response.to_string())
-            })
+            Ok(PollResult::ready_if(alive == expected, &response))
         })
         .await
     }
@@ -257,11 +253,10 @@ async fn a_node_that_has_ipv6_alone_gossips_and_serves_by_its_default_settings()
             .request(HttpRequest::get(format!("/v1/nodes/{id}")))
             .await?;
         let is_probed = node["gossip"]["round_trip_ms"].is_u64();
-        Ok(if is_probed && node["gossip_address"] == "[fd00::2]:7000" {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(node.to_string())
-        })
+        Ok(PollResult::ready_if(
+            is_probed && node["gossip_address"] == "[fd00::2]:7000",
+            &node,
+        ))
     })
     .await?;
     let log = std::fs::read_to_string(hosts.host_dir(1).join("log"))?;

@@ -29,10 +29,6 @@ async fn publish(
     group.request(0, request).await
 }
 
-async fn get(group: &ManagerGroup, path: &str) -> Result<Value> {
-    group.request(0, HttpRequest::get(path)).await?.ok()?.json()
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn versions_are_compared_rolled_back_and_exported_and_a_conflict_is_readable() -> Result<()> {
     let group = ManagerGroup::start(1).await?;
@@ -56,13 +52,14 @@ async fn versions_are_compared_rolled_back_and_exported_and_a_conflict_is_readab
         .await?
         .ok()?;
 
-    let diff = get(&group, "/v1/fleets/default/diff?from=2&to=3").await?;
+    let diff = group.get(0, "/v1/fleets/default/diff?from=2&to=3").await?;
     assert_eq!(diff["changes"][0]["subject"], "endpoint GET /a");
     assert_eq!(diff["changes"][0]["details"], json!(["timeout 2s → 3s"]));
     let unified = diff["unified"].as_str().context("text")?;
     ensure!(unified.contains("+      \"timeout\": \"3s\""), "{unified}");
-    let request = HttpRequest::json("POST", "/v1/fleets/default/diff", &document("9s"));
-    let diff = group.request(0, request).await?.ok()?.json()?;
+    let diff = group
+        .post(0, "/v1/fleets/default/diff", &document("9s"))
+        .await?;
     assert_eq!(diff["changes"][0]["details"], json!(["timeout 3s → 9s"]));
 
     let stale = publish(&group, &document("4s"), Some(&second)).await?;
@@ -95,7 +92,7 @@ async fn versions_are_compared_rolled_back_and_exported_and_a_conflict_is_readab
     let stale = rollback(2).header("if-match", format!("\"{second}\""));
     assert_problem(&group.request(0, stale).await?, 409, "stale-parent")?;
     assert_problem(&group.request(0, rollback(77)).await?, 404, "not-found")?;
-    let list = get(&group, "/v1/fleets/default/versions").await?;
+    let list = group.get(0, "/v1/fleets/default/versions").await?;
     assert_eq!(list["versions"][0]["message"], "Roll back to v1");
 
     let export = HttpRequest::get("/v1/fleets/default/versions/4/document");
@@ -107,7 +104,7 @@ async fn versions_are_compared_rolled_back_and_exported_and_a_conflict_is_readab
         .await?;
     assert_eq!(same.status.as_u16(), 304);
 
-    let rollout = get(&group, "/v1/fleets/default/rollout?wait=5s").await?;
+    let rollout = group.get(0, "/v1/fleets/default/rollout?wait=5s").await?;
     assert_eq!(
         (&rollout["version"], &rollout["state"]),
         (&json!(4), &json!("complete"))
@@ -192,10 +189,10 @@ async fn every_write_is_in_the_audit_trail_once_and_an_outsider_can_verify_the_c
         empty("POST", "/v1/clock/reset".into()),
         empty("DELETE", format!("/v1/keyring/{key}")),
     ] {
-        let before = get(&group, "/v1/audit").await?["total"].clone();
+        let before = group.get(0, "/v1/audit").await?["total"].clone();
         let line = format!("{} {}", request.method, request.path);
         group.request(0, request).await?.ok()?;
-        let list = get(&group, "/v1/audit?limit=1").await?;
+        let list = group.get(0, "/v1/audit?limit=1").await?;
         let newest = &list["records"][0];
         assert_eq!(newest["request"], line.as_str());
         assert_eq!(
@@ -208,15 +205,17 @@ async fn every_write_is_in_the_audit_trail_once_and_an_outsider_can_verify_the_c
         assert_eq!(newest["actor"]["via"], "api");
     }
     // A rejected write changes nothing, so it adds no audit record.
-    let before = get(&group, "/v1/audit").await?["total"].clone();
+    let before = group.get(0, "/v1/audit").await?["total"].clone();
     assert_problem(
         &publish(&group, &document("3s"), None).await?,
         409,
         "stale-parent",
     )?;
-    assert_eq!(get(&group, "/v1/audit").await?["total"], before);
+    assert_eq!(group.get(0, "/v1/audit").await?["total"], before);
 
-    let list = get(&group, "/v1/audit?action=rollback&fleet=default").await?;
+    let list = group
+        .get(0, "/v1/audit?action=rollback&fleet=default")
+        .await?;
     assert_eq!(list["records"].as_array().map(Vec::len), Some(1));
     let text = |key: &str| {
         list["records"][0][key]
@@ -255,7 +254,7 @@ async fn every_write_is_in_the_audit_trail_once_and_an_outsider_can_verify_the_c
         );
         previous = record["hash"].as_str().context("a hash")?.to_owned();
     }
-    let verified = get(&group, "/v1/audit/verify").await?;
+    let verified = group.get(0, "/v1/audit/verify").await?;
     assert_eq!(
         (&verified["ok"], &verified["head"]),
         (&json!(true), &json!(previous))
@@ -264,7 +263,7 @@ async fn every_write_is_in_the_audit_trail_once_and_an_outsider_can_verify_the_c
     let mut pages = Vec::new();
     let mut cursor = String::new();
     loop {
-        let page = get(&group, &format!("/v1/audit?limit=3{cursor}")).await?;
+        let page = group.get(0, format!("/v1/audit?limit=3{cursor}")).await?;
         pages.extend(page["records"].as_array().cloned().unwrap_or_default());
         match page["next_cursor"].as_str() {
             Some(next) => cursor = format!("&cursor={next}"),
@@ -277,8 +276,7 @@ async fn every_write_is_in_the_audit_trail_once_and_an_outsider_can_verify_the_c
 }
 
 async fn create_token(group: &ManagerGroup, body: Value) -> Result<String> {
-    let request = HttpRequest::json("POST", "/v1/tokens", &body);
-    let created = group.request(0, request).await?.ok()?.json()?;
+    let created = group.post(0, "/v1/tokens", &body).await?;
     Ok(created["token"].as_str().context("a token")?.to_owned())
 }
 
@@ -394,7 +392,7 @@ async fn token_guessing_is_throttled_and_the_browser_session_is_protected() -> R
     assert_problem(&forged, 403, "cross-site")?;
     let own = write("own").header("x-requested-with", "krakend");
     own.send(server, TIMEOUT).await?.ok()?;
-    let newest = get(&group, "/v1/audit?limit=1").await?;
+    let newest = group.get(0, "/v1/audit?limit=1").await?;
     assert_eq!(newest["records"][0]["actor"]["via"], "web");
 
     let mut responses = Vec::new();

@@ -135,11 +135,7 @@ async fn wait_for_versions(cluster: &ScenarioCluster, index: usize, expected: us
         let path = "/v1/fleets/default/versions?consistency=stale";
         let list = api.get_from(server, path).await?;
         let count = list["versions"].as_array().map_or(0, Vec::len);
-        Ok(if count == expected {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(list.to_string())
-        })
+        Ok(PollResult::ready_if(count == expected, &list))
     })
     .await
 }
@@ -150,11 +146,7 @@ async fn wait_for_same_admin_token(manager: &ManagerProcess, token: &str) -> Res
         TIMEOUT,
         || async {
             let found = std::fs::read_to_string(manager.admin_token_path())?;
-            Ok(if found.trim() == token {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending("another one".into())
-            })
+            Ok(PollResult::ready_if(found.trim() == token, "another one"))
         },
     )
     .await
@@ -339,11 +331,7 @@ async fn a_reused_epoch_raises_an_alarm(
             let found = all.find(|alarm| alarm["kind"] == "epoch-behind");
             let advice =
                 found.is_some_and(|alarm| alarm["message"].to_string().contains("--epoch 3"));
-            Ok(if advice {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(alarms.to_string())
-            })
+            Ok(PollResult::ready_if(advice, &alarms))
         },
     )
     .await?;

@@ -377,11 +377,10 @@ async fn a_data_directory_of_another_group_is_named_and_the_manager_stops() -> R
     second.configure(&[second.peer_address], &secret, 5)?;
     second.start()?;
     until("a second group", TIMEOUT, || async {
-        Ok(if second.admin_token_path().exists() {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending("no admin token".into())
-        })
+        Ok(PollResult::ready_if(
+            second.admin_token_path().exists(),
+            "no admin token",
+        ))
     })
     .await?;
     let process = second.process.as_mut().context("started")?;

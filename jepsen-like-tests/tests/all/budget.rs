@@ -21,11 +21,7 @@ async fn wait_for(
     condition: impl Fn(&Value) -> bool,
 ) -> Result<Value> {
     until(path, TIMEOUT, || async {
-        let response = group
-            .request(0, HttpRequest::get(path))
-            .await?
-            .ok()?
-            .json()?;
+        let response = group.get(0, path).await?;
         if condition(&response) {
             return Ok(PollResult::Ready(response));
         }

@@ -151,11 +151,7 @@ async fn files_variables_secrets_and_specs_reach_both_gateways_and_no_secret_rea
             ensure!(!backends.contains(SECRET), "{backends}");
             let is_listed =
                 |index| backends.contains(&format!("region-{index}-${{secret:api-key}}"));
-            Ok(if (0..NODES).all(is_listed) {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(backends)
-            })
+            Ok(PollResult::ready_if((0..NODES).all(is_listed), backends))
         },
     )
     .await?;
@@ -200,11 +196,10 @@ async fn files_variables_secrets_and_specs_reach_both_gateways_and_no_secret_rea
             let is_right = |(index, it): (usize, &Value)| {
                 it["name"] == format!("region-{index}-rotated") && it["script"] == "one"
             };
-            Ok(if all.iter().enumerate().all(is_right) {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(format!("{all:?}"))
-            })
+            Ok(PollResult::ready_if(
+                all.iter().enumerate().all(is_right),
+                format!("{all:?}"),
+            ))
         },
     )
     .await

@@ -49,11 +49,7 @@ impl FollowProcess {
 
 /// Fetches a list that the API returns newest first, and reverses it.
 async fn list(group: &ManagerGroup, path: &str, key: &str) -> Result<Vec<Value>> {
-    let response = group
-        .request(1, HttpRequest::get(path))
-        .await?
-        .ok()?
-        .json()?;
+    let response = group.get(1, path).await?;
     let mut list = response[key].as_array().context("a list")?.clone();
     list.reverse();
     Ok(list)
@@ -77,11 +73,10 @@ async fn wait_for_same_list(
             follower.records()?,
             list(group, source.path, source.key).await?,
         );
-        Ok(if printed == all && all.len() > more_than {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(format!("{} of {}: {printed:?}", printed.len(), all.len()))
-        })
+        Ok(PollResult::ready_if(
+            printed == all && all.len() > more_than,
+            format!("{} of {}: {printed:?}", printed.len(), all.len()),
+        ))
     })
     .await
 }
@@ -167,8 +162,7 @@ async fn a_stream_without_live_statistics_begins_with_its_resume_id() -> Result<
 }
 
 async fn log(group: &ManagerGroup, path: &str) -> Result<Vec<Value>> {
-    let request = HttpRequest::get(format!("{path}?lines=2000"));
-    let log = group.request(0, request).await?.ok()?.json()?;
+    let log = group.get(0, format!("{path}?lines=2000")).await?;
     Ok(log["lines"].as_array().context("lines")?.clone())
 }
 
@@ -199,11 +193,10 @@ async fn wait_for_log_tail(
 async fn wait_until_node_responds(group: &ManagerGroup) -> Result<()> {
     until("the node answers", TIMEOUT, || async {
         let output = cli(group, &["log-level", "--node", "node-1"])?;
-        Ok(if output.status.success() {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(String::from_utf8_lossy(&output.stderr).into_owned())
-        })
+        Ok(PollResult::ready_if(
+            output.status.success(),
+            String::from_utf8_lossy(&output.stderr).into_owned(),
+        ))
     })
     .await
 }

@@ -1,7 +1,6 @@
 //! Tests that two processes with the same node identity are distinguished from a node that has only moved.
 
 use anyhow::{Context, Result, ensure};
-use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::wait::{PollResult, until};
 use serde_json::json;
 
@@ -18,21 +17,13 @@ async fn a_cloned_node_is_named_with_both_addresses_by_alarm_api_and_command_lin
     pool.wait_until_joined(TIMEOUT).await?;
     let id = pool.id(0).to_owned();
     let path = format!("/v1/nodes/{id}");
-    let alone = group
-        .request(0, HttpRequest::get(&path))
-        .await?
-        .ok()?
-        .json()?;
+    let alone = group.get(0, &path).await?;
     ensure!(alone["duplicate_since"].is_null(), "{alone}");
     ensure!(alone["duplicate_addresses"] == json!([]), "{alone}");
     pool.clone_data(0, 1)?;
     pool.restart(1).await?;
     let duplicate = until("the node tells of its twin", TIMEOUT, || async {
-        let node = group
-            .request(0, HttpRequest::get(&path))
-            .await?
-            .ok()?
-            .json()?;
+        let node = group.get(0, &path).await?;
         // Wait for the gateway addresses, which come from the sessions. Gossip may detect the duplicate first, but knows only the
         // gossip addresses.
         let output = node["duplicate_addresses"].to_string();
@@ -73,11 +64,7 @@ async fn a_moved_node_is_reported_with_both_addresses_and_is_no_duplicate() -> R
     let after = pool.public(0).to_string();
     let path = format!("/v1/nodes/{}", pool.id(0));
     let node = until("the move is shown", TIMEOUT, || async {
-        let node = group
-            .request(0, HttpRequest::get(&path))
-            .await?
-            .ok()?
-            .json()?;
+        let node = group.get(0, &path).await?;
         Ok(if node["moved"].is_object() {
             PollResult::Ready(node)
         } else {
@@ -91,8 +78,7 @@ async fn a_moved_node_is_reported_with_both_addresses_and_is_no_duplicate() -> R
         "{node}"
     );
     ensure!(node["moved"]["returns"] == 0, "{node}");
-    let list = HttpRequest::get("/v1/events?history=true&limit=200");
-    let list = group.request(0, list).await?.ok()?.json()?;
+    let list = group.get(0, "/v1/events?history=true&limit=200").await?;
     let events = list["events"].as_array().context("events")?;
     let moved: Vec<_> = events
         .iter()
@@ -143,21 +129,16 @@ async fn a_directory_copied_to_another_machine_becomes_a_node_of_its_own() -> Re
     });
     let new_id = new_id.await?;
     until("both are members", TIMEOUT, || async {
-        let list = group
-            .request(0, HttpRequest::get("/v1/nodes"))
-            .await?
-            .ok()?
-            .json()?;
+        let list = group.get(0, "/v1/nodes").await?;
         let nodes = list["nodes"].as_array().context("nodes")?;
         let active = |id: &str| {
             let mut found = nodes.iter().filter(|it| it["id"] == id);
             found.any(|it| it["state"] == "active")
         };
-        Ok(if active(&original) && active(&new_id) {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(list.to_string())
-        })
+        Ok(PollResult::ready_if(
+            active(&original) && active(&new_id),
+            &list,
+        ))
     })
     .await?;
     ensure!(pool.status(0).await?["node_id"] == original.as_str());

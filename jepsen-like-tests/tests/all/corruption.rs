@@ -62,13 +62,10 @@ async fn wait_until_formed(managers: &[ManagerProcess]) -> Result<()> {
         until("three voters with a leader", TIMEOUT, || async {
             let status = status(manager).await?;
             let is_formed = status["voters"] == 3 && status["leader_id"].is_string();
-            Ok(
-                if is_formed && manager.data_dir().join("known-managers.json").exists() {
-                    PollResult::Ready(())
-                } else {
-                    PollResult::Pending(status.to_string())
-                },
-            )
+            Ok(PollResult::ready_if(
+                is_formed && manager.data_dir().join("known-managers.json").exists(),
+                &status,
+            ))
         })
         .await?;
     }
@@ -129,13 +126,10 @@ async fn a_manager_with_a_flipped_bit_in_its_log_takes_its_place_under_a_new_id(
             let alarms = status["alarms"].as_array().cloned().unwrap_or_default();
             let has_alarm = alarms.iter().any(|it| it["kind"] == "damaged-files");
             let is_only_alarm = alarms.len() == 1;
-            Ok(
-                if status["answered_by"] == *new && has_alarm && is_only_alarm {
-                    PollResult::Ready(())
-                } else {
-                    PollResult::Pending(status.to_string())
-                },
-            )
+            Ok(PollResult::ready_if(
+                status["answered_by"] == *new && has_alarm && is_only_alarm,
+                &status,
+            ))
         },
     )
     .await?;
@@ -158,11 +152,10 @@ async fn a_manager_alone_with_a_damaged_log_ends_with_74_and_says_what_to_do() -
     let mut managers = start_managers(dir.path(), 1)?;
     let manager = &mut managers[0];
     until("the admin token", TIMEOUT, || async {
-        Ok(if manager.admin_token_path().exists() {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending("no file".into())
-        })
+        Ok(PollResult::ready_if(
+            manager.admin_token_path().exists(),
+            "no file",
+        ))
     })
     .await?;
     manager.kill().await?;

@@ -5,7 +5,6 @@
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::backend::SampleBackend;
 use jepsen_like_tests::browser::Browser;
-use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::ports;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -157,10 +156,7 @@ async fn apply_steps_and_seat_history_are_displayed(
 /// A viewer sees the required role before the node's file is requested, even when a link bypasses the disabled button.
 async fn viewers_cannot_adopt(page: &DashboardPage<'_>) -> Result<()> {
     let body = json!({"name": "looks", "role": "viewer"});
-    let created = page
-        .group
-        .request(0, HttpRequest::json("POST", "/v1/tokens", &body));
-    let created = created.await?.ok()?.json()?;
+    let created = page.group.post(0, "/v1/tokens", &body).await?;
     let node = page.api("/v1/nodes").await?["nodes"][0]["id"].clone();
     page.sign_out().await?;
     page.sign_in_with(created["token"].as_str().context("a token")?)

@@ -1,6 +1,7 @@
 //! Tests the dashboard's actions in a real browser, against three managers and two nodes. Each effect is verified through the API
 //! or from outside, never by the page alone. Configuration changes are tested in `dashboard.rs`.
 
+use crate::operator::issue_license;
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::browser::Browser;
 use jepsen_like_tests::http::HttpRequest;
@@ -248,11 +249,7 @@ async fn manager_lifecycle(page: &DashboardPage<'_>) -> Result<()> {
 }
 
 async fn install_and_remove_a_license(page: &DashboardPage<'_>) -> Result<()> {
-    let secret = page.group.dir.path().join("group-secret");
-    let secret = secret.to_str().context("a path")?;
-    let issue = ["license", "issue", "--subscriber", "From the page"];
-    let limits = ["--max-nodes", "25", "--secret-file", secret];
-    let license = cli_stdout(page.group, &[issue, limits].concat())?;
+    let license = issue_license(page.group, &["--max-nodes", "25"])?;
     page.open("/licence", "Licence").await?;
     page.click("install-licence").await?;
     page.wait_for_element("licence-text").await?;
@@ -263,7 +260,7 @@ async fn install_and_remove_a_license(page: &DashboardPage<'_>) -> Result<()> {
     page.wait_for_text("signed-with", "HS256").await?;
     let body = page.api("/v1/license").await?;
     ensure!(
-        body["subscriber"] == "From the page" && body["max_nodes"] == 25,
+        body["subscriber"] == "Acme" && body["max_nodes"] == 25,
         "{body}"
     );
     page.click("remove-licence").await?;

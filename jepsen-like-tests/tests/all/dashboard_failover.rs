@@ -20,11 +20,7 @@ async fn wait_for_connection_state(browser: &Browser, expected: &str) -> Result<
     let script = "return document.querySelector('[data-testid=\"live\"]')?.dataset.state ?? 'none'";
     until(&format!("the page is {expected}"), TIMEOUT, || async {
         let state = browser.run_script(script).await?;
-        Ok(if state == expected {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(state.to_string())
-        })
+        Ok(PollResult::ready_if(state == expected, &state))
     })
     .await
 }

@@ -1,8 +1,8 @@
 //! Tests the dashboard with more than a thousand nodes, which really register and then stay silent.
 
+use crate::operator::install_license;
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::browser::Browser;
-use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::options::sibling_bin_dir;
 use serde_json::json;
 use std::time::{Duration, Instant};
@@ -38,23 +38,9 @@ async fn run(command: &mut Command, timeout: Duration) -> Result<String> {
 /// retried and can create a duplicate.
 async fn register_nodes(group: &ManagerGroup) -> Result<usize> {
     let bin_dir = sibling_bin_dir()?;
-    let mut issue = Command::new(bin_dir.join("krakend-cluster-manager"));
-    issue
-        .args(["license", "issue", "--subscriber", "Many", "--secret-file"])
-        .arg(group.dir.path().join("group-secret"))
-        .args(["--max-nodes", &(2 * NODES).to_string()]);
-    let license = run(&mut issue, TIMEOUT).await?;
-    let body = json!({ "token": license });
-    group
-        .request(0, HttpRequest::json("PUT", "/v1/license", &body))
-        .await?
-        .ok()?;
+    install_license(group, 2 * NODES)?;
     let body = json!({ "fleet": "default", "ttl_s": 3_600, "max_uses": 2 * NODES });
-    let created = group
-        .request(0, HttpRequest::json("POST", "/v1/join-tokens", &body))
-        .await?
-        .ok()?
-        .json()?;
+    let created = group.post(0, "/v1/join-tokens", &body).await?;
     let file = group.dir.path().join("join-token");
     std::fs::write(&file, created["token"].as_str().context("a token")?)?;
     let leader = group.leader().await?;
@@ -69,11 +55,7 @@ async fn register_nodes(group: &ManagerGroup) -> Result<usize> {
     let (mut count, mut cursor) = (0, String::new());
     loop {
         let path = format!("/v1/nodes?limit=1000{cursor}");
-        let page = group
-            .request(leader, HttpRequest::get(path))
-            .await?
-            .ok()?
-            .json()?;
+        let page = group.get(leader, path).await?;
         count += page["nodes"].as_array().context("nodes")?.len();
         match page["next_cursor"].as_str() {
             Some(next) => cursor = format!("&cursor={next}"),

@@ -24,8 +24,10 @@ const INJECT_INCIDENTS_SCRIPT: &str = "const listen = EventSource.prototype.addE
     }) }";
 
 async fn create_token(page: &DashboardPage<'_>, role: &str) -> Result<String> {
-    let request = HttpRequest::json("POST", "/v1/tokens", &json!({"name": role, "role": role}));
-    let created = page.group.request(0, request).await?.ok()?.json()?;
+    let created = page
+        .group
+        .post(0, "/v1/tokens", &json!({"name": role, "role": role}))
+        .await?;
     Ok(created["token"].as_str().context("a token")?.to_owned())
 }
 

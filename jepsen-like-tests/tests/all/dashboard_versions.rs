@@ -322,10 +322,7 @@ async fn old_versions_and_records_are_found(page: &DashboardPage<'_>) -> Result<
 
 async fn run_all_checks(page: &DashboardPage<'_>, dir: &Path, pool: &NodePool) -> Result<()> {
     let body = json!({"name": "maria", "role": "operator"});
-    let created = page
-        .group
-        .request(0, HttpRequest::json("POST", "/v1/tokens", &body));
-    let created = created.await?.ok()?.json()?;
+    let created = page.group.post(0, "/v1/tokens", &body).await?;
     let maria = created["token"].as_str().context("a token")?;
     publish_as(page, &page.group.token, document("3s")).await?;
     page.sign_in().await?;

@@ -346,11 +346,10 @@ async fn a_reload_refuses_what_a_publication_refuses_and_a_start_only_warns() ->
             kill(Pid::from_raw(process.pid()), Signal::SIGHUP)?;
             until(outcome, TIMEOUT, || async {
                 let log = project.log();
-                Ok(if log.matches(outcome).count() == count {
-                    PollResult::Ready(())
-                } else {
-                    PollResult::Pending(log)
-                })
+                Ok(PollResult::ready_if(
+                    log.matches(outcome).count() == count,
+                    log,
+                ))
             })
             .await?;
         }
@@ -427,11 +426,7 @@ async fn a_reload_refuses_a_template_that_no_longer_renders() -> Result<()> {
     kill(Pid::from_raw(process.pid()), Signal::SIGHUP)?;
     until("the reload is refused", TIMEOUT, || async {
         let log = project.log();
-        Ok(if log.contains("cannot reload") {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(log)
-        })
+        Ok(PollResult::ready_if(log.contains("cannot reload"), log))
     })
     .await?;
     stop(process).await

@@ -141,11 +141,10 @@ async fn assert_counted_once(rounds: Range<usize>, krakend: Option<&Path>) -> Re
     }
     until("the last leader knows ten seconds", TIMEOUT, || async {
         let (_, steps) = ten_second_buckets(&group, 0, &format!("&node={}", pool.id(0))).await?;
-        Ok(if steps.values().any(|requests| *requests > 0) {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(format!("{steps:?}"))
-        })
+        Ok(PollResult::ready_if(
+            steps.values().any(|requests| *requests > 0),
+            format!("{steps:?}"),
+        ))
     })
     .await?;
     stop.store(true, Ordering::Relaxed);
@@ -160,10 +159,7 @@ async fn assert_counted_once(rounds: Range<usize>, krakend: Option<&Path>) -> Re
         let responses = lock_log(&logs, 0).response_times_ms.len() as f64;
         assert_krakend_metrics(&pool.metrics(0).await?, responses)?;
     }
-    let statistics = group
-        .request(0, HttpRequest::get("/v1/statistics?fleet=default"))
-        .await?;
-    let statistics = statistics.ok()?.json()?;
+    let statistics = group.get(0, "/v1/statistics?fleet=default").await?;
     for index in 0..NODES {
         assert_totals_match(pool.id(index), &lock_log(&logs, index), &statistics)?;
     }
@@ -189,11 +185,7 @@ async fn ten_second_buckets(
     filter: &str,
 ) -> Result<(String, BTreeMap<String, u64>)> {
     let path = format!("/v1/statistics?step=10s&range_s=600{filter}");
-    let body = group
-        .request(manager, HttpRequest::get(path))
-        .await?
-        .ok()?
-        .json()?;
+    let body = group.get(manager, path).await?;
     ensure!(body["step_ms"] == 10_000, "{body}");
     let points = body["points"].as_array().context("points")?;
     let step = |it: &Value| Some((it["start"].as_str()?.to_owned(), it["requests"].as_u64()?));
@@ -268,11 +260,7 @@ async fn wait_until_reported(group: &ManagerGroup, pool: &NodePool) -> Result<()
                     return Ok(PollResult::Pending(status.to_string()));
                 }
             }
-            let statistics = group
-                .request(0, HttpRequest::get("/v1/statistics"))
-                .await?
-                .ok()?
-                .json()?;
+            let statistics = group.get(0, "/v1/statistics").await?;
             let nodes = statistics["nodes"].as_array().context("nodes")?;
             let until_ms = |node: &Value| -> Option<i64> {
                 let time: jiff::Timestamp = node["reported_until"].as_str()?.parse().ok()?;
@@ -281,11 +269,10 @@ async fn wait_until_reported(group: &ManagerGroup, pool: &NodePool) -> Result<()
             let late = nodes
                 .iter()
                 .any(|node| until_ms(node).is_none_or(|it| it < end as i64));
-            Ok(if nodes.len() == NODES && !late {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(statistics["nodes"].to_string())
-            })
+            Ok(PollResult::ready_if(
+                nodes.len() == NODES && !late,
+                &statistics["nodes"],
+            ))
         },
     )
     .await

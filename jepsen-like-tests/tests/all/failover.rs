@@ -14,11 +14,7 @@ async fn wait_for_ejecting_nodes(fleet: &TestFleet, count: usize) -> Result<()> 
     until("the API lists the ejected hosts", TIMEOUT, || async {
         let nodes = fleet.get("/v1/nodes").await?["nodes"].take();
         let ejecting = (0..NODES).filter(|it| nodes[it]["ejected_hosts"][0].is_object());
-        Ok(if ejecting.count() == count {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(nodes.to_string())
-        })
+        Ok(PollResult::ready_if(ejecting.count() == count, &nodes))
     })
     .await
 }

@@ -67,11 +67,7 @@ async fn wait_for_spooled_samples(pool: &NodePool, predicate: impl Fn(u64) -> bo
     until("the samples that wait", TIMEOUT, || async {
         let status = pool.status(0).await?;
         let waiting = status["samples_waiting"].as_u64().context("a number")?;
-        Ok(if predicate(waiting) {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(status.to_string())
-        })
+        Ok(PollResult::ready_if(predicate(waiting), &status))
     })
     .await
 }
@@ -80,11 +76,10 @@ async fn wait_for_disk_alarm(group: &ManagerGroup, low: bool) -> Result<()> {
     until("the alarm", TIMEOUT, || async {
         let status = group.status(0).await?;
         let alarms = status["alarms"].as_array().context("alarms")?;
-        Ok(if alarms.iter().any(|it| it["kind"] == "disk-low") == low {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(status["alarms"].to_string())
-        })
+        Ok(PollResult::ready_if(
+            alarms.iter().any(|it| it["kind"] == "disk-low") == low,
+            &status["alarms"],
+        ))
     })
     .await
 }
@@ -99,21 +94,21 @@ fn session_count(pool: &NodePool) -> Result<usize> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn on_a_nearly_full_disk_a_node_registers_keeps_its_session_and_loses_no_statistics()
 -> Result<()> {
-    let disk = std::sync::Mutex::new(None);
+    let disk = parking_lot::Mutex::new(None);
     let started = ManagerGroup::start_wrapped(1, |home, binary| {
         let mounted = SmallDisk::mount(home.join("data"))?;
-        *disk.lock().expect("not poisoned") = Some(mounted);
+        *disk.lock() = Some(mounted);
         Ok(binary.to_owned())
     });
     let group = match started.await {
         Ok(group) => group,
-        Err(reason) if disk.lock().expect("not poisoned").is_none() => {
+        Err(reason) if disk.lock().is_none() => {
             common::report_skipped(&format!("a small disk: {reason}"));
             return Ok(());
         }
         Err(error) => return Err(error),
     };
-    let disk = disk.into_inner()?.context("mounted")?;
+    let disk = disk.into_inner().context("mounted")?;
     let mut pool = NodePool::start(&group, 1).await?;
     pool.wait_until_joined(TIMEOUT).await?;
 
@@ -128,11 +123,7 @@ async fn on_a_nearly_full_disk_a_node_registers_keeps_its_session_and_loses_no_s
     let before = session_count(&pool)?;
     wait_for_spooled_samples(&pool, |waiting| waiting > 5).await?;
     ensure!(session_count(&pool)? == before, "the session ended");
-    let nodes = group
-        .request(0, HttpRequest::get("/v1/nodes"))
-        .await?
-        .ok()?
-        .json()?;
+    let nodes = group.get(0, "/v1/nodes").await?;
     ensure!(nodes["nodes"][0]["state"] == "active", "{nodes}");
 
     disk.make_room()?;
@@ -199,11 +190,10 @@ async fn every_manager_tells_whose_disks_are_nearly_full() -> Result<()> {
                 let Ok(alarms) = disk_alarms(&group, queried).await else {
                     return Ok(PollResult::Pending(format!("manager {queried} is silent")));
                 };
-                Ok(if alarms == (low.clone(), low.len() == 2) {
-                    PollResult::Ready(())
-                } else {
-                    PollResult::Pending(format!("manager {queried}: {alarms:?}"))
-                })
+                Ok(PollResult::ready_if(
+                    alarms == (low.clone(), low.len() == 2),
+                    format!("manager {queried}: {alarms:?}"),
+                ))
             })
             .await?;
         }

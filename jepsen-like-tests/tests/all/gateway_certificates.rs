@@ -18,11 +18,10 @@ async fn wait_for_incident(
         let incidents = fleet.get("/v1/incidents").await?["incidents"].take();
         let mut all = incidents.as_array().into_iter().flatten();
         let found = all.find(|it| it["kind"] == kind);
-        Ok(if found.is_some_and(&matches) {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(incidents.to_string())
-        })
+        Ok(PollResult::ready_if(
+            found.is_some_and(&matches),
+            &incidents,
+        ))
     })
     .await
 }

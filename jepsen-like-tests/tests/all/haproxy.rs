@@ -115,11 +115,7 @@ impl HaproxyProcess {
         until(&format!("{count} nodes are up"), TIMEOUT, || async {
             let nodes = self.nodes().await?;
             let up = nodes.values().filter(|it| it.0.starts_with("UP")).count();
-            Ok(if up == count {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(format!("{nodes:?}"))
-            })
+            Ok(PollResult::ready_if(up == count, format!("{nodes:?}")))
         })
         .await
     }

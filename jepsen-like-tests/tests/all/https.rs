@@ -47,11 +47,7 @@ async fn start_https_manager(settings: &str) -> Result<(tempfile::TempDir, Manag
     manager.start()?;
     let token = manager.admin_token_path();
     until("the admin token", TIMEOUT, || async {
-        Ok(if token.exists() {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending("it is not there yet".into())
-        })
+        Ok(PollResult::ready_if(token.exists(), "it is not there yet"))
     })
     .await?;
     Ok((dir, manager))

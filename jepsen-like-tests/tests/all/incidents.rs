@@ -66,11 +66,7 @@ async fn an_incident_is_notified_through_a_failover_and_ends_with_its_remedy() -
     let refused = webhook.wait_for("incident.opened", KIND, 503).await?;
     until("the failed delivery is stored", TIMEOUT, || async {
         let listed = fleet.run("notifications", 0).await?;
-        Ok(if listed.contains("status 503") {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(listed)
-        })
+        Ok(PollResult::ready_if(listed.contains("status 503"), listed))
     })
     .await?;
     let leader = fleet.group.leader().await?;
@@ -254,12 +250,13 @@ async fn only_an_admin_without_a_fleet_restriction_sets_or_tests_destinations() 
         ("operator", json!([]), "forbidden"),
         ("admin", json!(["default"]), "outside-scope"),
     ] {
-        let create = HttpRequest::json(
-            "POST",
-            "/v1/tokens",
-            &json!({"name": "other", "role": role, "fleets": fleets}),
-        );
-        let created = group.request(0, create).await?.ok()?.json()?;
+        let created = group
+            .post(
+                0,
+                "/v1/tokens",
+                &json!({"name": "other", "role": role, "fleets": fleets}),
+            )
+            .await?;
         let authorization = format!("Bearer {}", created["token"].as_str().context("a token")?);
         for (method, path) in [("PUT", "hook"), ("DELETE", "hook"), ("POST", "hook/test")] {
             let request = HttpRequest::json(

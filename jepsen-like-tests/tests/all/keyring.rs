@@ -54,11 +54,10 @@ async fn wait_for_gossip_nodes(cluster: &ScenarioCluster, nodes: usize) -> Resul
             .ok()?;
         let text = String::from_utf8_lossy(&response.body).into_owned();
         let mut lines = text.lines().filter(|line| line.contains("gossip_members"));
-        Ok(if lines.any(|line| line.ends_with(&expected)) {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(lines.collect::<Vec<_>>().join("; "))
-        })
+        Ok(PollResult::ready_if(
+            lines.any(|line| line.ends_with(&expected)),
+            lines.collect::<Vec<_>>().join("; "),
+        ))
     })
     .await
 }

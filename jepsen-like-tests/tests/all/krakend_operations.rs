@@ -40,21 +40,19 @@ fn gateway_file(pool: &NodePool) -> Result<PathBuf> {
 
 async fn wait_for_event(group: &ManagerGroup, kind: &str) -> Result<()> {
     until(&format!("an event {kind}"), TIMEOUT, || async {
-        let list = group.request(0, HttpRequest::get("/v1/events?history=true&limit=200"));
-        let list = list.await?.ok()?.json()?;
+        let list = group.get(0, "/v1/events?history=true&limit=200").await?;
         let mut events = list["events"].as_array().into_iter().flatten();
-        Ok(if events.any(|event| event["kind"] == kind) {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(list.to_string().chars().take(200).collect())
-        })
+        Ok(PollResult::ready_if(
+            events.any(|event| event["kind"] == kind),
+            list.to_string().chars().take(200).collect::<String>(),
+        ))
     })
     .await
 }
 
 async fn version(group: &ManagerGroup, number: u64) -> Result<Value> {
     let path = format!("/v1/fleets/default/versions/{number}");
-    group.request(0, HttpRequest::get(path)).await?.ok()?.json()
+    group.get(0, path).await
 }
 
 /// Sends requests back to back until `stop` is set, and returns their number. Any failed request is an error.
@@ -90,11 +88,7 @@ async fn a_real_krakend_is_drained_restarted_read_and_its_edited_file_adopted() 
     });
     pool.publish_document(&group, &document).await?;
     wait_for_status(pool.public(0), "/users/7", 200).await?;
-    let node = group
-        .request(0, HttpRequest::get("/v1/nodes"))
-        .await?
-        .ok()?
-        .json()?;
+    let node = group.get(0, "/v1/nodes").await?;
     ensure!(node["nodes"][0]["gateway"] == "krakend", "{node}");
 
     // A drained node fails the load balancers' health check, but still serves requests.
@@ -119,11 +113,7 @@ async fn a_real_krakend_is_drained_restarted_read_and_its_edited_file_adopted() 
 
     // The log has the newest lines of both the node and KrakenD.
     let path = format!("/v1/nodes/{}/log?lines=200", pool.id(0));
-    let log = group
-        .request(0, HttpRequest::get(path))
-        .await?
-        .ok()?
-        .json()?;
+    let log = group.get(0, path).await?;
     let lines = log["lines"].as_array().context("lines")?;
     for source in ["krakend-node", "KRAKEND"] {
         let has_line = lines.iter().any(|line| line["source"] == source);
@@ -140,11 +130,7 @@ async fn a_real_krakend_is_drained_restarted_read_and_its_edited_file_adopted() 
         let output = cli_stdout(&group, &["stats", "--node", "node-1", "--order", "bytes"])?;
         let row = output.lines().find(|line| line.contains("/users/{id}"));
         let counted = row.is_some_and(|row| !row.contains(" 0 bytes") && output.contains(" sent;"));
-        Ok(if counted {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(output)
-        })
+        Ok(PollResult::ready_if(counted, output))
     })
     .await?;
     let output = cli_stdout(&group, &["stats", "--backend", "/users/{id}"])?;

@@ -94,11 +94,7 @@ async fn assert_runs_release(fleet: &TestFleet, node: usize, release: &str) -> R
     until("`nodes` shows the release", TIMEOUT, || async {
         let table = fleet.run(&format!("nodes -q node-{}", node + 1), 0).await?;
         let is_listed = table.contains(&format!("krakend {release}")) && table.contains("active");
-        Ok(if is_listed {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(table)
-        })
+        Ok(PollResult::ready_if(is_listed, table))
     })
     .await?;
     let response = HttpRequest::get("/sequence")
@@ -180,11 +176,7 @@ async fn a_fleet_moves_to_krakend_3_and_back_without_a_failed_request_or_an_open
                 let before = counted_requests(&fleet, 0).await?;
                 until("requests are counted by endpoint", TIMEOUT, || async {
                     let now = counted_requests(&fleet, 0).await?;
-                    Ok(if now > before + 200 {
-                        PollResult::Ready(())
-                    } else {
-                        PollResult::Pending(format!("{now}"))
-                    })
+                    Ok(PollResult::ready_if(now > before + 200, format!("{now}")))
                 })
                 .await?;
             }
@@ -221,11 +213,10 @@ async fn a_crash_onto_a_replaced_binary_recovers_and_checks_ask_both_releases() 
             .send(fleet.pool.public(2), TIMEOUT)
             .await?
             .status;
-        Ok(if nodes.contains(NEW_RELEASE) && status == 401 {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(format!("{status} {nodes}"))
-        })
+        Ok(PollResult::ready_if(
+            nodes.contains(NEW_RELEASE) && status == 401,
+            format!("{status} {nodes}"),
+        ))
     })
     .await?;
 

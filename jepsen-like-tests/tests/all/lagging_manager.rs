@@ -40,8 +40,7 @@ async fn a_token_that_was_just_made_is_good_at_a_manager_that_is_behind() -> Res
         let behind = (leader + 1 + round % 2) % 3;
         let paused = PausedProcess::new(&group, behind)?;
         let body = json!({ "name": "robot", "role": "viewer" });
-        let created = group.request(leader, HttpRequest::json("POST", "/v1/tokens", &body));
-        let created = created.await?.ok()?.json()?;
+        let created = group.post(leader, "/v1/tokens", &body).await?;
         let token = created["token"].as_str().context("a token")?;
         // The kernel accepts the connection and buffers the request while the process is paused.
         let mut stream = TcpStream::connect(group.http(behind)).await?;

@@ -143,11 +143,10 @@ async fn the_death_and_the_return_of_a_leader_are_one_event_each() -> Result<()>
             .request(dead, HttpRequest::get("/v1/feature-level"))
             .await?
             .json()?;
-        Ok(if level["level"].as_u64() > Some(10) {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(level.to_string())
-        })
+        Ok(PollResult::ready_if(
+            level["level"].as_u64() > Some(10),
+            &level,
+        ))
     })
     .await?;
     let (name, other) = (format!("manager-{}", dead + 1), (dead + 1) % 3);

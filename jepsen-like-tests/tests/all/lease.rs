@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::ports;
 use jepsen_like_tests::wait::{PollResult, until};
 
@@ -84,11 +83,7 @@ async fn nodes_without_managers_stay_a_cluster_then_degrade_and_come_back_by_the
     })
     .await?;
     until("the managers see them as active", TIMEOUT, || async {
-        let nodes = group
-            .request(0, HttpRequest::get("/v1/nodes"))
-            .await?
-            .ok()?
-            .json()?;
+        let nodes = group.get(0, "/v1/nodes").await?;
         let nodes = nodes["nodes"].as_array().cloned().context("nodes")?;
         let active = nodes
             .iter()
@@ -168,11 +163,7 @@ async fn leaving_frees_the_seat_and_a_stop_without_managers_is_bounded() -> Resu
     pool.wait_until_joined(TIMEOUT).await?;
     let output = pool.leave(0).await?;
     ensure!(output.contains("the seat is free"), "{output}");
-    let seats = group
-        .request(0, HttpRequest::get("/v1/license"))
-        .await?
-        .ok()?
-        .json()?;
+    let seats = group.get(0, "/v1/license").await?;
     ensure!(seats["seats_used"] == 2, "{seats}");
     let second_error = pool.leave(0).await.err().map(|error| error.to_string());
     ensure!(
@@ -196,25 +187,19 @@ async fn leaving_frees_the_seat_and_a_stop_without_managers_is_bounded() -> Resu
         let members = pool.members(2).await?;
         let member = members.iter().find(|member| member["id"] == left.as_str());
         let state = member.map_or("unknown".to_owned(), |it| it["state"].to_string());
-        Ok(if state.contains("left") {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(state)
-        })
+        Ok(PollResult::ready_if(state.contains("left"), state))
     })
     .await?;
     // The manager, which was down at the time, learns of the departure from the remaining node.
     group.restart(0)?;
     until("the next leader writes it", TIMEOUT, || async {
-        let request = HttpRequest::get("/v1/nodes?consistency=stale");
-        let nodes = group.request(0, request).await?.ok()?.json()?;
+        let nodes = group.get(0, "/v1/nodes?consistency=stale").await?;
         let nodes = nodes["nodes"].as_array().cloned().unwrap_or_default();
         let node = nodes.iter().find(|node| node["id"] == left.as_str());
-        Ok(if node.is_some_and(|node| node["state"] == "removed") {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(format!("{node:?}"))
-        })
+        Ok(PollResult::ready_if(
+            node.is_some_and(|node| node["state"] == "removed"),
+            format!("{node:?}"),
+        ))
     })
     .await
 }
@@ -232,16 +217,8 @@ async fn a_leave_without_a_leader_frees_the_seat_once_a_leader_is_elected() -> R
     group.restart(0)?;
     // If the leave were treated as a plain stop, the seat would stay reserved for five minutes.
     until("its seat is free", TIMEOUT, || async {
-        let license = group
-            .request(0, HttpRequest::get("/v1/license"))
-            .await?
-            .ok()?
-            .json()?;
-        Ok(if license["seats_used"] == 1 {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(license.to_string())
-        })
+        let license = group.get(0, "/v1/license").await?;
+        Ok(PollResult::ready_if(license["seats_used"] == 1, &license))
     })
     .await
 }

@@ -102,22 +102,18 @@ async fn transfer_leadership(group: &ManagerGroup, to: usize) -> Result<()> {
     until("it leads", TIMEOUT, || async {
         let request = HttpRequest::json("POST", "/v1/leadership", &json!({ "to": name }));
         let response = group.request(group.leader().await?, request).await?;
-        Ok(if response.status.is_success() {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(response.excerpt())
-        })
+        Ok(PollResult::ready_if(
+            response.status.is_success(),
+            response.excerpt(),
+        ))
     })
     .await
 }
 
 async fn events(group: &ManagerGroup, kind: &str) -> Result<Vec<Value>> {
-    let request = HttpRequest::get("/v1/events?history=true&limit=1000");
     let list = group
-        .request(group.leader().await?, request)
-        .await?
-        .ok()?
-        .json()?;
+        .get(group.leader().await?, "/v1/events?history=true&limit=1000")
+        .await?;
     let events = list["events"].as_array().cloned().unwrap_or_default();
     Ok(events.into_iter().filter(|it| it["kind"] == kind).collect())
 }
@@ -181,17 +177,14 @@ async fn an_invalid_licence_is_rejected_with_its_reason_and_changes_nothing() ->
             ensure!(issuer.verify(token)?.is_err(), "{kind} offline");
         }
     }
-    let license = group
-        .request(0, HttpRequest::get("/v1/license"))
-        .await?
-        .ok()?
-        .json()?;
+    let license = group.get(0, "/v1/license").await?;
     ensure!(
         license["state"] == "free" && license["max_nodes"] == 3,
         "{license}"
     );
-    let request = HttpRequest::json("POST", "/v1/license/verify", &json!({ "token": valid }));
-    let verified = group.request(0, request).await?.ok()?.json()?;
+    let verified = group
+        .post(0, "/v1/license/verify", &json!({ "token": valid }))
+        .await?;
     ensure!(verified["max_nodes"] == 12, "{verified}");
     let installed = install_license(&group, 0, &valid).await?.ok()?.json()?;
     ensure!(
@@ -216,11 +209,10 @@ async fn an_invalid_licence_is_rejected_with_its_reason_and_changes_nothing() ->
         std::fs::write(&issuer.public_key_file, key)?;
         until("the alarm follows the key file", TIMEOUT, || async {
             let found = unverified_alarms(&group.status(0).await?);
-            Ok(if found.len() == expected {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(format!("{found:?}"))
-            })
+            Ok(PollResult::ready_if(
+                found.len() == expected,
+                format!("{found:?}"),
+            ))
         })
         .await?;
     }
@@ -233,11 +225,7 @@ async fn an_invalid_licence_is_rejected_with_its_reason_and_changes_nothing() ->
     ensure!(removed.contains("the free limits apply"), "{removed}");
     let output = cli_stdout(&group, &["license", "show"])?;
     ensure!(output.contains("no licence is installed"), "{output}");
-    let license = group
-        .request(0, HttpRequest::get("/v1/license"))
-        .await?
-        .ok()?
-        .json()?;
+    let license = group.get(0, "/v1/license").await?;
     ensure!(license["state"] == "free", "{license}");
     Ok(())
 }
@@ -349,11 +337,7 @@ async fn expiry_notices_come_once_and_a_manager_that_cannot_verify_alarms_and_st
                     .as_str()
                     .is_some_and(|it| it.starts_with(&name))
             });
-            Ok(if named {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(format!("{found:?}"))
-            })
+            Ok(PollResult::ready_if(named, format!("{found:?}")))
         },
     )
     .await?;
@@ -363,18 +347,13 @@ async fn expiry_notices_come_once_and_a_manager_that_cannot_verify_alarms_and_st
         let log = std::fs::read_to_string(group.managers[leader].log_path())?;
         let transferred = log.contains("cannot verify the licence and hands the leadership to");
         let leads = group.leader().await? == leader;
-        Ok(if transferred && !leads {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(format!("handed: {transferred}, leads: {leads}"))
-        })
+        Ok(PollResult::ready_if(
+            transferred && !leads,
+            format!("handed: {transferred}, leads: {leads}"),
+        ))
     });
     transferred.await?;
-    let license = group
-        .request(leader, HttpRequest::get("/v1/license"))
-        .await?
-        .ok()?
-        .json()?;
+    let license = group.get(leader, "/v1/license").await?;
     ensure!(
         license["max_nodes"] == 12,
         "its key changes nothing for the group: {license}"

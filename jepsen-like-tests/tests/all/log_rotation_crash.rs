@@ -107,11 +107,7 @@ async fn token_ids(group: &mut ManagerGroup, index: usize) -> Result<BTreeSet<St
 
 /// Returns the managers' ids. They reveal corruption, because a manager with a corrupt log rejoins under a new id.
 async fn member_ids(group: &ManagerGroup) -> Result<BTreeSet<String>> {
-    let list = group
-        .request(0, HttpRequest::get("/v1/managers"))
-        .await?
-        .ok()?
-        .json()?;
+    let list = group.get(0, "/v1/managers").await?;
     let managers = list["managers"].as_array().context("managers")?;
     Ok(managers.iter().map(|it| it["id"].to_string()).collect())
 }

@@ -10,8 +10,7 @@ use serde_json::Value;
 use crate::group::{ManagerGroup, TIMEOUT};
 
 async fn get(group: &ManagerGroup, index: usize, path: &str) -> Result<Value> {
-    let request = HttpRequest::get(format!("{path}?consistency=stale"));
-    group.request(index, request).await?.ok()?.json()
+    group.get(index, format!("{path}?consistency=stale")).await
 }
 
 /// Polls the manager list at the manager `index` until every entry satisfies `predicate`, and returns the list.

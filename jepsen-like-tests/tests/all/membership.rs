@@ -246,13 +246,10 @@ async fn a_fourth_manager_joins_by_token_leads_and_is_removed() -> Result<()> {
     until("it says who leads without it", TIMEOUT, || async {
         let ready = HttpRequest::get("/readyz").send(removed, TIMEOUT).await?;
         let text = String::from_utf8_lossy(&ready.body).into_owned();
-        Ok(
-            if text.contains("leads the group according to gossip, but") {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(text)
-            },
-        )
+        Ok(PollResult::ready_if(
+            text.contains("leads the group according to gossip, but"),
+            text,
+        ))
     })
     .await?;
     // The join token was valid for a single use.
@@ -338,11 +335,10 @@ async fn all_managers_move_to_other_addresses_and_heal_through_a_node() -> Resul
         let file = manager.dir.join("data/gossip-members");
         until("the gossip members are remembered", TIMEOUT, || async {
             let text = std::fs::read_to_string(&file).unwrap_or_default();
-            Ok(if text.contains(&node.gossip.to_string()) {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(text)
-            })
+            Ok(PollResult::ready_if(
+                text.contains(&node.gossip.to_string()),
+                text,
+            ))
         })
         .await?;
     }
@@ -374,11 +370,10 @@ async fn all_managers_move_to_other_addresses_and_heal_through_a_node() -> Resul
     let api = group.api();
     until("the node follows", TIMEOUT, || async {
         let nodes = api.nodes().await?;
-        Ok(if nodes.iter().any(|it| it["state"] == "active") {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(json!(nodes).to_string())
-        })
+        Ok(PollResult::ready_if(
+            nodes.iter().any(|it| it["state"] == "active"),
+            json!(nodes),
+        ))
     })
     .await?;
     Ok(())
@@ -444,11 +439,10 @@ async fn start_node(group: &LoopbackManagerGroup, fleet: &str) -> Result<Running
     let client = group.api();
     let active = until("the node is active", TIMEOUT, || async {
         let nodes = client.nodes().await?;
-        Ok(if nodes.iter().any(|it| it["state"] == "active") {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(json!(nodes).to_string())
-        })
+        Ok(PollResult::ready_if(
+            nodes.iter().any(|it| it["state"] == "active"),
+            json!(nodes),
+        ))
     });
     if let Err(error) = active.await {
         let log = std::fs::read_to_string(dir.join("log")).unwrap_or_default();

@@ -5,7 +5,6 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::backend::SampleBackend;
-use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::managers::write_private;
 use jepsen_like_tests::options::sibling_bin_dir;
 use jepsen_like_tests::ports::{loopback, reserve_many};
@@ -70,19 +69,14 @@ async fn a_live_machine_moves_from_krakend_to_a_node_and_back() -> Result<()> {
     wait_for_status(loopback(ports[0]), "/users/7", 200).await?;
     until("the node has joined", TIMEOUT, || async {
         let nodes = cli_stdout(&group, &["nodes"])?;
-        Ok(if nodes.contains("gateway-1") {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(nodes)
-        })
+        Ok(PollResult::ready_if(nodes.contains("gateway-1"), nodes))
     })
     .await?;
     cli_stdout(
         &group,
         &["config", "adopt", "gateway-1", "-m", "As it was", "--wait"],
     )?;
-    let version = group.request(0, HttpRequest::get("/v1/fleets/default/versions/1"));
-    let version = version.await?.ok()?.json()?;
+    let version = group.get(0, "/v1/fleets/default/versions/1").await?;
     ensure!(version["document"] == document, "{version}");
     document["endpoints"] = json!([endpoint("/users/{id}"), endpoint("/people/{id}")]);
     let next = dir.path().join("next.json");

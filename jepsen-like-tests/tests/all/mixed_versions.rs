@@ -86,26 +86,17 @@ async fn assert_reads_and_writes(group: &ManagerGroup, description: &str) -> Res
         created.await?;
         let paths = ["/v1/tokens", "/v1/fleets/default/versions/1"];
         for request in paths {
-            let response = group
-                .request(index, HttpRequest::get(request))
-                .await?
-                .ok()?
-                .json()?;
+            let response = group.get(index, request).await?;
             ensure!(response.is_object(), "{response}");
         }
-        let tokens = group
-            .request(index, HttpRequest::get("/v1/tokens"))
-            .await?
-            .ok()?
-            .json()?;
+        let tokens = group.get(index, "/v1/tokens").await?;
         ensure!(tokens.to_string().contains(&name), "{tokens}");
     }
     Ok(())
 }
 
 async fn level(group: &ManagerGroup) -> Result<Value> {
-    let request = HttpRequest::get("/v1/feature-level");
-    group.request(0, request).await?.ok()?.json()
+    group.get(0, "/v1/feature-level").await
 }
 
 /// Raises the feature level with the CLI through a follower, although only the leader receives each manager's supported level.

@@ -1,5 +1,6 @@
 //! Tests operator actions on single nodes with real processes, through any manager's API and through the CLI.
 
+use crate::operator::install_license;
 use anyhow::{Context, Result, bail, ensure};
 use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::wait::{PollResult, until};
@@ -26,8 +27,7 @@ fn cli_error(group: &ManagerGroup, arguments: &[&str], code: i32) -> Result<Stri
 }
 
 async fn get_node(group: &ManagerGroup, index: usize, id: &str) -> Result<Value> {
-    let request = HttpRequest::get(format!("/v1/nodes/{id}"));
-    group.request(index, request).await?.ok()?.json()
+    group.get(index, format!("/v1/nodes/{id}")).await
 }
 
 async fn health(address: std::net::SocketAddr) -> Result<u16> {
@@ -37,8 +37,9 @@ async fn health(address: std::net::SocketAddr) -> Result<u16> {
 
 async fn wait_for_event(group: &ManagerGroup, index: usize, kind: &str) -> Result<Value> {
     until(&format!("an event {kind}"), TIMEOUT, || async {
-        let request = HttpRequest::get("/v1/events?history=true&limit=200");
-        let list = group.request(index, request).await?.ok()?.json()?;
+        let list = group
+            .get(index, "/v1/events?history=true&limit=200")
+            .await?;
         let events = list["events"].as_array().context("events")?;
         Ok(match events.iter().find(|event| event["kind"] == kind) {
             Some(event) => PollResult::Ready(event.clone()),
@@ -118,8 +119,9 @@ async fn a_node_is_drained_and_restarted_through_any_manager_and_stays_drained_o
     let stop = Arc::new(AtomicBool::new(false));
     let traffic = start_traffic(public, stop.clone());
     for _ in 0..5 {
-        let request = HttpRequest::json("POST", format!("/v1/nodes/{id}/restart"), &json!({}));
-        let result = group.request(follower, request).await?.ok()?.json()?;
+        let result = group
+            .post(follower, format!("/v1/nodes/{id}/restart"), &json!({}))
+            .await?;
         ensure!(result["node_id"] == id, "{result}");
     }
     stop.store(true, Ordering::SeqCst);
@@ -154,8 +156,9 @@ async fn a_node_is_drained_and_restarted_through_any_manager_and_stays_drained_o
     ensure!(event["subject_name"] == "node-1", "{event}");
 
     // Read the node's log through a follower.
-    let request = HttpRequest::get(format!("/v1/nodes/{id}/log?lines=50"));
-    let log = group.request(follower, request).await?.ok()?.json()?;
+    let log = group
+        .get(follower, format!("/v1/nodes/{id}/log?lines=50"))
+        .await?;
     let lines = log["lines"].as_array().context("lines")?;
     let restarted = lines.iter().any(|line| {
         let text = line["message"].as_str().unwrap_or_default();
@@ -252,18 +255,13 @@ async fn a_file_that_was_edited_by_hand_is_adopted_as_the_next_version() -> Resu
     ensure!(response.status == 403, "{}", response.excerpt());
     // A follower can fetch the file too.
     let follower = group.follower().await?;
-    let document = group
-        .request(follower, HttpRequest::get(&path))
-        .await?
-        .ok()?
-        .json()?;
+    let document = group.get(follower, &path).await?;
     ensure!(document == edited, "{document}");
     cli_stdout(
         &group,
         &["config", "adopt", "node-1", "--message", "kept", "--wait"],
     )?;
-    let version = group.request(0, HttpRequest::get("/v1/fleets/default/versions/2"));
-    let version = version.await?.ok()?.json()?;
+    let version = group.get(0, "/v1/fleets/default/versions/2").await?;
     ensure!(
         version["document"] == edited && version["message"] == "kept",
         "{version}"
@@ -362,7 +360,7 @@ async fn a_debug_archive_has_everything_but_secrets() -> Result<()> {
         .request(0, request.header("if-none-match", "*"))
         .await?;
     let created = cli_stdout(&group, &["token", "create", "somebody", "--role", "viewer"])?;
-    let license = install_license(&group)?;
+    let license = install_license(&group, 9)?;
     let settings = group.dir.path().join("leaky.yml");
     std::fs::write(
         &settings,
@@ -437,11 +435,7 @@ async fn documents_of_old_versions_are_dropped_and_that_is_said() -> Result<()> 
     let event = wait_for_event(&group, 1, "versions_pruned").await?;
     ensure!(event["fleet"] == "default", "{event}");
     let retained = until("two documents are left", TIMEOUT, || async {
-        let list = group
-            .request(2, HttpRequest::get(versions))
-            .await?
-            .ok()?
-            .json()?;
+        let list = group.get(2, versions).await?;
         let list = list["versions"].as_array().context("versions")?.clone();
         let retained = list.iter().filter(|it| it["pruned"] == false);
         let retained: Vec<_> = retained.filter_map(|it| it["number"].as_u64()).collect();
@@ -462,24 +456,4 @@ async fn documents_of_old_versions_are_dropped_and_that_is_said() -> Result<()> 
     let listed = cli_stdout(&group, &["config", "list"])?;
     ensure!(listed.contains("(dropped)"), "{listed}");
     Ok(())
-}
-
-/// Issues and installs a licence with the CLI, and returns its text.
-fn install_license(group: &ManagerGroup) -> Result<String> {
-    let secret = group.dir.path().join("group-secret").display().to_string();
-    let arguments = [
-        "license",
-        "issue",
-        "--subscriber",
-        "Acme",
-        "--max-nodes",
-        "9",
-        "--secret-file",
-        &secret,
-    ];
-    let license = cli_stdout(group, &arguments)?.trim().to_owned();
-    let file = group.dir.path().join("acme.licence");
-    std::fs::write(&file, &license)?;
-    cli_stdout(group, &["license", "install", &file.display().to_string()])?;
-    Ok(license)
 }

@@ -73,11 +73,7 @@ async fn a_refusal_is_not_attributed_to_the_next_version() -> Result<()> {
     let output = cli_error(&group, &["config", "publish", &first, "--wait"], 3)?;
     ensure!(output.contains("called-first is refused"), "{output}");
     let path = format!("/v1/nodes/{}", pool.id(0));
-    let node = group
-        .request(0, HttpRequest::get(&path))
-        .await?
-        .ok()?
-        .json()?;
+    let node = group.get(0, &path).await?;
     ensure!(node["refusal"] == "called-first is refused", "{node}");
     ensure!(cli_stdout(&group, &["rollout"])?.contains("called-first"));
 
@@ -98,11 +94,7 @@ async fn a_refusal_is_not_attributed_to_the_next_version() -> Result<()> {
     document["name"] = json!("called-third");
     let third = write_document(&group, "third.json", &document)?;
     cli_stdout(&group, &["config", "publish", &third])?;
-    let node = group
-        .request(0, HttpRequest::get(&path))
-        .await?
-        .ok()?
-        .json()?;
+    let node = group.get(0, &path).await?;
     ensure!(
         node["desired_version"] == 3 && node["refusal"].is_null(),
         "{node}"
@@ -166,8 +158,7 @@ async fn a_stale_edit_is_rejected_with_a_parent_and_shows_what_it_undoes_without
 }
 
 async fn join_tokens(group: &ManagerGroup, query: &str) -> Result<Value> {
-    let request = HttpRequest::get(format!("/v1/join-tokens{query}"));
-    group.request(0, request).await?.ok()?.json()
+    group.get(0, format!("/v1/join-tokens{query}")).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -111,11 +111,10 @@ impl PrometheusServer {
             let data = self.get("/api/v1/targets?state=active").await?;
             let targets = data["activeTargets"].as_array().context("targets")?;
             let up = targets.iter().filter(|it| it["health"] == "up").count();
-            Ok(if up == count && targets.len() == count {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(data.to_string())
-            })
+            Ok(PollResult::ready_if(
+                up == count && targets.len() == count,
+                &data,
+            ))
         })
         .await
     }
@@ -225,10 +224,7 @@ async fn prometheus_finds_everything_counts_what_was_sent_and_fills_the_board() 
     });
     pool.publish_document(&group, &document).await?;
     let token = json!({ "name": "prometheus", "role": "viewer" });
-    let token = group
-        .request(0, HttpRequest::json("POST", "/v1/tokens", &token))
-        .await?;
-    let token = token.ok()?.json()?;
+    let token = group.post(0, "/v1/tokens", &token).await?;
     let token = token["token"].as_str().context("a token")?.to_owned();
     let prometheus = PrometheusServer::start(&bin_dir, &group, &token)?;
     let (stop, sent) = (
@@ -245,11 +241,10 @@ async fn prometheus_finds_everything_counts_what_was_sent_and_fills_the_board() 
             || async {
                 let found = prometheus.query(&query).await?;
                 let is_number = |it: &Value| it["value"][1].as_str().is_some_and(|v| v != "NaN");
-                Ok(if !found.is_empty() && found.iter().all(is_number) {
-                    PollResult::Ready(())
-                } else {
-                    PollResult::Pending(format!("{found:?}"))
-                })
+                Ok(PollResult::ready_if(
+                    !found.is_empty() && found.iter().all(is_number),
+                    format!("{found:?}"),
+                ))
             },
         )
         .await?;
@@ -267,11 +262,10 @@ async fn prometheus_finds_everything_counts_what_was_sent_and_fills_the_board() 
         || async {
             let found = prometheus.query(query).await?;
             let exact = found.iter().filter(|it| it["value"][1] == sent.as_str());
-            Ok(if found.len() == 3 && exact.count() == 3 {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(format!("{found:?}"))
-            })
+            Ok(PollResult::ready_if(
+                found.len() == 3 && exact.count() == 3,
+                format!("{found:?}"),
+            ))
         },
     )
     .await?;
@@ -334,11 +328,10 @@ async fn wait_for_rule_evaluation(prometheus: &PrometheusServer) -> Result<()> {
         let rules = groups.iter().filter_map(|it| it["rules"].as_array());
         let rules: Vec<&Value> = rules.flatten().collect();
         let healthy = rules.iter().filter(|it| it["health"] == "ok").count();
-        Ok(if rules.len() >= 15 && healthy == rules.len() {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(data.to_string())
-        })
+        Ok(PollResult::ready_if(
+            rules.len() >= 15 && healthy == rules.len(),
+            &data,
+        ))
     })
     .await
 }
@@ -353,11 +346,7 @@ async fn the_discovery_needs_a_token_and_takes_known_roles_only() -> Result<()> 
         .request(0, HttpRequest::get(format!("{path}?role=gateway")))
         .await?;
     group::assert_problem(&wrong, 400, "bad-role")?;
-    let targets = group
-        .request(0, HttpRequest::get(path))
-        .await?
-        .ok()?
-        .json()?;
+    let targets = group.get(0, path).await?;
     let http = group.http(0).to_string();
     ensure!(targets[0]["targets"] == json!([http]), "{targets}");
     ensure!(targets[0]["labels"]["role"] == "manager", "{targets}");

@@ -28,11 +28,10 @@ async fn killed_manager(dir: &Path) -> Result<ManagerProcess> {
     manager.configure(&[manager.peer_address], &secret, 5)?;
     manager.start()?;
     until("the admin's token", TIMEOUT, || async {
-        Ok(if manager.admin_token_path().exists() {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending("none".into())
-        })
+        Ok(PollResult::ready_if(
+            manager.admin_token_path().exists(),
+            "none",
+        ))
     })
     .await?;
     manager.kill().await?;

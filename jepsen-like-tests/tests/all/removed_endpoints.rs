@@ -75,13 +75,11 @@ async fn requests_for_removed_endpoints_raise_an_alarm_that_names_the_rollback()
     cli_stdout(&group, &["config", "publish", &good, "--wait"])?;
     send_requests(&pool, "/orders/7", 20, 200).await?;
     until("the requests are counted", TIMEOUT, || async {
-        let request = HttpRequest::get("/v1/statistics?range_s=600");
-        let statistics = group.request(0, request).await?.ok()?.json()?;
-        Ok(if statistics["totals"]["requests"] == 20 {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(statistics["totals"].to_string())
-        })
+        let statistics = group.get(0, "/v1/statistics?range_s=600").await?;
+        Ok(PollResult::ready_if(
+            statistics["totals"]["requests"] == 20,
+            &statistics["totals"],
+        ))
     })
     .await?;
 
@@ -148,11 +146,10 @@ async fn a_node_that_has_crashed_reports_that_and_still_counts_removed_endpoints
     until("the requests are attributed", TIMEOUT, || async {
         send_requests(&pool, "/orders/8", 1, 404).await?;
         let alarms = group.status(0).await?["alarms"].to_string();
-        Ok(if alarms.contains("endpoints-gone") {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(alarms)
-        })
+        Ok(PollResult::ready_if(
+            alarms.contains("endpoints-gone"),
+            alarms,
+        ))
     })
     .await
 }
@@ -215,11 +212,10 @@ async fn removing_endpoints_needs_confirmation_in_a_terminal() -> Result<()> {
     until("it goes back", TIMEOUT, || async {
         let (code, output) = run_in_terminal(&group, &["config", "rollback"], "")?;
         // Retry, because the manager refreshes its view of the versions only once per second.
-        Ok(if code == Some(0) && output.contains(" again") {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(output)
-        })
+        Ok(PollResult::ready_if(
+            code == Some(0) && output.contains(" again"),
+            output,
+        ))
     })
     .await
 }

@@ -280,11 +280,7 @@ async fn assert_settings_reduce_the_samples(fleet: &TestFleet) -> Result<()> {
     until("all nodes count the failure", TIMEOUT, || async {
         let list = fleet.get("/v1/failures?endpoint=/refused/%7Bid%7D").await?;
         let is_complete = list["failures"][0]["count"] == 3 && list["failures"][0]["nodes"] == 3;
-        Ok(if is_complete {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(list.to_string())
-        })
+        Ok(PollResult::ready_if(is_complete, &list))
     })
     .await
 }
@@ -295,12 +291,14 @@ async fn assert_only_the_fleets_operators_see_samples(fleet: &TestFleet) -> Resu
         ("viewer", json!([]), "forbidden"),
         ("operator", json!(["other"]), "outside-scope"),
     ] {
-        let create = HttpRequest::json(
-            "POST",
-            "/v1/tokens",
-            &json!({"name": role, "role": role, "fleets": fleets}),
-        );
-        let created = fleet.group.request(0, create).await?.ok()?.json()?;
+        let created = fleet
+            .group
+            .post(
+                0,
+                "/v1/tokens",
+                &json!({"name": role, "role": role, "fleets": fleets}),
+            )
+            .await?;
         let authorization = format!("Bearer {}", created["token"].as_str().context("a token")?);
         let get = |path: &str| HttpRequest::get(path).header("authorization", &*authorization);
         assert_problem(

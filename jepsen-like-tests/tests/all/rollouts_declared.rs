@@ -202,11 +202,10 @@ async fn a_node_serves_once_its_late_secret_arrives() -> Result<()> {
     let path = format!("/v1/nodes/{}", fleet.pool.id(0));
     until("the node names its missing secret", TIMEOUT, || async {
         let node = fleet.get(&path).await?.to_string();
-        Ok(if node.contains("${secret:KEY} is missing") {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(node)
-        })
+        Ok(PollResult::ready_if(
+            node.contains("${secret:KEY} is missing"),
+            node,
+        ))
     })
     .await?;
     let response = HttpRequest::get("/users/1")
@@ -219,11 +218,7 @@ async fn a_node_serves_once_its_late_secret_arrives() -> Result<()> {
             .send(fleet.pool.public(0), TIMEOUT)
             .await?
             .status;
-        Ok(if status == 200 {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(status.to_string())
-        })
+        Ok(PollResult::ready_if(status == 200, status))
     })
     .await
 }

@@ -91,11 +91,10 @@ async fn the_leader_writes_backups_keeps_the_newest_and_says_when_it_cannot() ->
     until("the alarm names the directory", TIMEOUT, || async {
         let failing = wait_for_backup_alarm(&cluster, Some("backup-failing")).await?;
         let message = failing["message"].as_str().unwrap_or_default();
-        Ok(if message.contains("backups is not a directory") {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(message.to_owned())
-        })
+        Ok(PollResult::ready_if(
+            message.contains("backups is not a directory"),
+            message.to_owned(),
+        ))
     })
     .await?;
     let logs = cluster.managers.iter().map(|it| it.log_path());
@@ -141,11 +140,10 @@ async fn assert_newest_is_readable(cluster: &ScenarioCluster, dir: &Path) -> Res
         let output = command.output().await?;
         let text = [output.stdout, output.stderr].concat();
         let text = String::from_utf8_lossy(&text).into_owned();
-        Ok(if output.status.success() && text.contains("verified") {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(text)
-        })
+        Ok(PollResult::ready_if(
+            output.status.success() && text.contains("verified"),
+            text,
+        ))
     })
     .await
 }

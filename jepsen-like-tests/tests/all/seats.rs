@@ -1,5 +1,6 @@
 //! Tests seats and the node life cycle with real processes: fifty nodes compete for ten seats while the leader is killed.
 
+use crate::operator::{install_license, issue_license};
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::managers::write_private;
@@ -65,24 +66,6 @@ fn run(binary: &Path, name: &str, home: &Path) -> Result<ChildProcess> {
     ChildProcess::start(name, binary, &["--settings", settings], &home.join("log"))
 }
 
-/// Issues a licence with the CLI, as an operator does.
-fn issue_license(group: &ManagerGroup, flags: &[&str]) -> Result<String> {
-    let output = Command::new(sibling_bin_dir()?.join("krakend-cluster-manager"))
-        .args(["license", "issue", "--subscriber", "Acme", "--secret-file"])
-        .arg(group.dir.path().join("group-secret"))
-        .args(flags)
-        .output()?;
-    let error = String::from_utf8_lossy(&output.stderr).into_owned();
-    ensure!(output.status.success(), "license issue: {error}");
-    Ok(String::from_utf8(output.stdout)?.trim().to_owned())
-}
-
-async fn install_license(group: &ManagerGroup, max_nodes: &str) -> Result<Value> {
-    let token = issue_license(group, &["--max-nodes", max_nodes])?;
-    let request = HttpRequest::json("PUT", "/v1/license", &json!({ "token": token }));
-    group.request(0, request).await?.ok()?.json()
-}
-
 async fn nodes(group: &ManagerGroup, manager: usize) -> Result<(u64, Vec<Value>)> {
     let request = HttpRequest::get("/v1/nodes?consistency=stale");
     let response = group.request(manager, request).await?.ok()?;
@@ -100,12 +83,9 @@ fn seat_holders(nodes: &[Value]) -> BTreeSet<String> {
 
 /// Returns all node events, oldest first.
 async fn node_events(group: &ManagerGroup) -> Result<Vec<NodeEvent>> {
-    let request = HttpRequest::get("/v1/events?history=true&limit=1000");
     let list = group
-        .request(group.leader().await?, request)
-        .await?
-        .ok()?
-        .json()?;
+        .get(group.leader().await?, "/v1/events?history=true&limit=1000")
+        .await?;
     let events = list["events"].as_array().context("events")?;
     let mut parsed: Vec<_> = events.iter().filter_map(NodeEvent::from_json).collect();
     parsed.reverse();
@@ -161,12 +141,9 @@ async fn fifty_nodes_at_once_never_take_an_eleventh_seat_and_come_in_when_the_li
 -> Result<()> {
     const NODES: usize = 50;
     let group = ManagerGroup::start_with_settings(3, "lease_s: 30\n").await?;
-    install_license(&group, "10").await?;
+    install_license(&group, 10)?;
     let body = json!({"fleet": "default", "ttl_s": 86_400, "max_uses": 200});
-    let token = group
-        .request(0, HttpRequest::json("POST", "/v1/join-tokens", &body))
-        .await?;
-    let token = token.ok()?.json()?;
+    let token = group.post(0, "/v1/join-tokens", &body).await?;
     let dir = tempfile::tempdir()?;
     let text = token["token"].as_str().context("a token")?;
     write_private(&dir.path().join("join-token"), text)?;
@@ -198,11 +175,10 @@ async fn fifty_nodes_at_once_never_take_an_eleventh_seat_and_come_in_when_the_li
             .iter()
             .filter(|it| it.log().contains(NO_SEAT_MESSAGE))
             .count();
-        Ok(if reported >= NODES - 10 {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(format!("{reported} were told"))
-        })
+        Ok(PollResult::ready_if(
+            reported >= NODES - 10,
+            format!("{reported} were told"),
+        ))
     })
     .await?;
     let logs = group
@@ -249,11 +225,7 @@ async fn fifty_nodes_at_once_never_take_an_eleventh_seat_and_come_in_when_the_li
     let first = lease(&nodes(&group, other).await?.1).context("a lease")?;
     until("the lease is renewed", TIMEOUT, || async {
         let current = lease(&nodes(&group, other).await?.1).context("a lease")?;
-        Ok(if current > first {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(current)
-        })
+        Ok(PollResult::ready_if(current > first, current))
     })
     .await?;
     // A licence upgrade admits all nodes without a restart.
@@ -296,11 +268,10 @@ async fn fifty_nodes_at_once_never_take_an_eleventh_seat_and_come_in_when_the_li
                 .iter()
                 .find(|it| it["name"] == name)
                 .context("still shown")?;
-            Ok(if node["state"] == "removed" {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(node["state"].to_string())
-            })
+            Ok(PollResult::ready_if(
+                node["state"] == "removed",
+                &node["state"],
+            ))
         },
     )
     .await?;

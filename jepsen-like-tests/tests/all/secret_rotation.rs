@@ -127,11 +127,10 @@ async fn wait_for_log(log: &Path, expected: &str, times: usize) -> Result<()> {
         TIMEOUT,
         || async {
             let found = read_log(log).matches(expected).count();
-            Ok(if found >= times {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(format!("{found} times"))
-            })
+            Ok(PollResult::ready_if(
+                found >= times,
+                format!("{found} times"),
+            ))
         },
     )
     .await
@@ -283,11 +282,10 @@ async fn certificates_renew_themselves_and_a_node_that_was_off_for_longer_comes_
     // Wait longer than the lifetime: the certificate may have been renewed just before the kill, and the group's time may lag
     // slightly.
     until("the node's certificate has run out", TIMEOUT, || async {
-        Ok(if killed_at.elapsed() > CERTIFICATE_LIFETIME * 3 / 2 {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(format!("{:?}", killed_at.elapsed()))
-        })
+        Ok(PollResult::ready_if(
+            killed_at.elapsed() > CERTIFICATE_LIFETIME * 3 / 2,
+            format!("{:?}", killed_at.elapsed()),
+        ))
     })
     .await?;
     cluster.nodes[0].start()?;

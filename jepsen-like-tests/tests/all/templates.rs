@@ -38,11 +38,7 @@ async fn served_names(fleet: &TestFleet) -> Result<Vec<String>> {
 async fn wait_until_serving(fleet: &TestFleet, expected: [&str; NODES]) -> Result<()> {
     until("the nodes serve their own rendering", TIMEOUT, || async {
         let all = served_names(fleet).await?;
-        Ok(if all == expected {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(format!("{all:?}"))
-        })
+        Ok(PollResult::ready_if(all == expected, format!("{all:?}")))
     })
     .await
 }
@@ -261,11 +257,10 @@ async fn a_nodes_own_variables_fill_and_override_plain_versions_with_both_gatewa
     fleet.pool.terminate(2).await?;
     until("the nodes' variables are recorded", TIMEOUT, || async {
         let nodes = fleet.get("/v1/nodes").await?.to_string();
-        Ok(if nodes.matches("FC_ENABLE").count() == 2 {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(nodes)
-        })
+        Ok(PollResult::ready_if(
+            nodes.matches("FC_ENABLE").count() == 2,
+            nodes,
+        ))
     })
     .await?;
     fleet

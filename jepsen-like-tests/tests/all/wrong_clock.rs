@@ -5,6 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use crate::operator::install_license;
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::{
     http::HttpRequest,
@@ -13,7 +14,7 @@ use jepsen_like_tests::{
 use serde_json::{Value, json};
 
 use crate::group::{ManagerGroup, TIMEOUT};
-use crate::operator::{cli_stdout, cli_stdout_via};
+use crate::operator::cli_stdout_via;
 use crate::pool::{NodePool, faketime_library};
 use crate::{common, group};
 
@@ -53,11 +54,7 @@ async fn wait_for_alarm(group: &ManagerGroup, index: usize, kind: &str, name: &s
                     .as_str()
                     .is_some_and(|it| it.contains(name))
         });
-        Ok(if is_raised {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(status["alarms"].to_string())
-        })
+        Ok(PollResult::ready_if(is_raised, &status["alarms"]))
     })
     .await
 }
@@ -79,11 +76,7 @@ async fn skew_leader_clock(group: &ManagerGroup, offset: &str) -> Result<usize> 
     .await?;
     for index in 0..3 {
         wait_for_alarm(group, index, "clock-off", &name).await?;
-        let clock = group
-            .request(index, HttpRequest::get("/v1/clock"))
-            .await?
-            .ok()?
-            .json()?;
+        let clock = group.get(index, "/v1/clock").await?;
         ensure!(clock["hold"].is_null(), "{clock}");
         let managers = clock["managers"].as_array().context("managers")?;
         let off: Vec<_> = managers.iter().filter(|it| it["off"] == true).collect();
@@ -118,8 +111,7 @@ async fn restore_clock(group: &ManagerGroup, skewed: usize) -> Result<()> {
 /// Creates a viewer token that expires after ten minutes.
 async fn create_short_lived_token(group: &ManagerGroup, index: usize) -> Result<String> {
     let body = json!({ "name": "robot", "role": "viewer", "ttl_s": 600 });
-    let request = HttpRequest::json("POST", "/v1/tokens", &body);
-    let created = group.request(index, request).await?.ok()?.json()?;
+    let created = group.post(index, "/v1/tokens", &body).await?;
     Ok(created["token"].as_str().context("a token")?.to_owned())
 }
 
@@ -160,8 +152,7 @@ async fn clock_commands_work_through_a_follower(group: &ManagerGroup) -> Result<
 }
 
 async fn get_node(group: &ManagerGroup, index: usize, id: &str) -> Result<Value> {
-    let request = HttpRequest::get(format!("/v1/nodes/{id}"));
-    group.request(index, request).await?.ok()?.json()
+    group.get(index, format!("/v1/nodes/{id}")).await
 }
 
 /// Nothing may expire when the clock is corrected either, although that is a jump of a year forward.
@@ -174,13 +165,7 @@ async fn a_leader_a_year_behind_expires_nothing_steps_down_and_raises_an_alarm()
     let group =
         ManagerGroup::start_wrapped(3, |home, binary| with_fake_clock(library, home, binary))
             .await?;
-    let secret = group.dir.path().join("group-secret");
-    let secret = secret.to_str().context("a path in UTF-8")?;
-    let issue = ["license", "issue", "--subscriber", "Acme"];
-    let issue = [&issue[..], &["--max-nodes", "5", "--secret-file", secret]].concat();
-    let license = json!({ "token": cli_stdout(&group, &issue)?.trim() });
-    let install = HttpRequest::json("PUT", "/v1/license", &license);
-    group.request(0, install).await?.ok()?;
+    install_license(&group, 5)?;
     let token = create_short_lived_token(&group, 0).await?;
     let mut pool = NodePool::start(&group, 2).await?;
     pool.wait_until_joined(TIMEOUT).await?;
@@ -188,11 +173,10 @@ async fn a_leader_a_year_behind_expires_nothing_steps_down_and_raises_an_alarm()
     let dead = pool.id(0).to_owned();
     until("the node is down", TIMEOUT, || async {
         let node = get_node(&group, 0, &dead).await?;
-        Ok(if node["state"] == "down" {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(node["state"].to_string())
-        })
+        Ok(PollResult::ready_if(
+            node["state"] == "down",
+            &node["state"],
+        ))
     })
     .await?;
 
@@ -203,21 +187,14 @@ async fn a_leader_a_year_behind_expires_nothing_steps_down_and_raises_an_alarm()
     create_short_lived_token(&group, skewed).await?;
     assert_token_valid_everywhere(&group, &token).await?;
     for index in 0..3 {
-        let license = group
-            .request(index, HttpRequest::get("/v1/license"))
-            .await?
-            .ok()?
-            .json()?;
+        let license = group.get(index, "/v1/license").await?;
         ensure!(license["state"] == "valid", "{license}");
         ensure!(get_node(&group, index, &dead).await?["state"] == "down");
         ensure!(get_node(&group, index, pool.id(1)).await?["state"] == "active");
     }
-    let request = HttpRequest::get("/v1/events?history=true&limit=1000");
     let events = group
-        .request(skewed, request)
+        .get(skewed, "/v1/events?history=true&limit=1000")
         .await?
-        .ok()?
-        .json()?
         .to_string();
     for kind in [
         "node_removed",
@@ -246,20 +223,12 @@ async fn a_single_manager_holds_a_clock_jump_until_an_operator_resolves_it() -> 
         .await?
         .ok()?;
     wait_for_alarm(&group, 0, "clock-held", "manager-1").await?;
-    let clock = group
-        .request(0, HttpRequest::get("/v1/clock"))
-        .await?
-        .ok()?
-        .json()?;
+    let clock = group.get(0, "/v1/clock").await?;
     ensure!(clock["hold"]["manager_name"] == "manager-1", "{clock}");
     set_clock(&group, 0, "+0")?;
     let post = |path: &str| HttpRequest::json("POST", path, &json!({}));
     group.request(0, post("/v1/clock/reset")).await?.ok()?;
-    let clock = group
-        .request(0, HttpRequest::get("/v1/clock"))
-        .await?
-        .ok()?
-        .json()?;
+    let clock = group.get(0, "/v1/clock").await?;
     ensure!(clock["hold"].is_null(), "{clock}");
     let confirmation = group.request(0, post("/v1/clock/confirm")).await?;
     group::assert_problem(&confirmation, 409, "clock-not-held")?;

@@ -87,11 +87,7 @@ async fn log_in(cluster: &ScenarioCluster, browser: &Browser) -> Result<()> {
         let is_present = browser
             .run_script("return !!document.querySelector('[data-testid=\"login-token\"]')")
             .await?;
-        Ok(if is_present == true {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending("no login-token".into())
-        })
+        Ok(PollResult::ready_if(is_present == true, "no login-token"))
     })
     .await?;
     browser

@@ -107,11 +107,10 @@ async fn expect_limits_logged_once(cluster: &ScenarioCluster) -> Result<()> {
                     .filter(|line| log_lines::limits_sent_to(line) == Some(node.id.as_str()))
                     .count();
             }
-            Ok(if count == 1 {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(format!("{count} such lines"))
-            })
+            Ok(PollResult::ready_if(
+                count == 1,
+                format!("{count} such lines"),
+            ))
         })
         .await?;
     }

@@ -70,11 +70,10 @@ async fn wait_until_caught_up(cluster: &ScenarioCluster, index: usize) -> Result
                 .get_from(manager.http, "/v1/status?consistency=stale")
                 .await?;
             let applied = status["applied_index"].as_u64().unwrap_or_default();
-            Ok(if applied >= target_index {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(format!("index {applied}"))
-            })
+            Ok(PollResult::ready_if(
+                applied >= target_index,
+                format!("index {applied}"),
+            ))
         },
     )
     .await

@@ -84,11 +84,10 @@ async fn stop_gracefully(cluster: &mut ScenarioCluster, index: usize) -> Result<
         Duration::from_secs(10),
         || async {
             let in_flight = cluster.backend.slow_in_flight();
-            Ok(if in_flight >= IN_FLIGHT_REQUESTS {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(format!("{in_flight} of {IN_FLIGHT_REQUESTS}"))
-            })
+            Ok(PollResult::ready_if(
+                in_flight >= IN_FLIGHT_REQUESTS,
+                format!("{in_flight} of {IN_FLIGHT_REQUESTS}"),
+            ))
         },
     )
     .await?;

@@ -11,7 +11,7 @@ use fuser::{
     ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow,
     WriteFlags,
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::image::{DiskError, DiskImage, InodeMetadata};
 
@@ -32,10 +32,6 @@ pub struct FuseAdapter {
 impl FuseAdapter {
     pub fn new(image: Arc<Mutex<DiskImage>>) -> Self {
         Self { image }
-    }
-
-    fn image(&self) -> MutexGuard<'_, DiskImage> {
-        self.image.lock()
     }
 }
 
@@ -95,11 +91,11 @@ fn reply_empty(result: Result<(), DiskError>, reply: ReplyEmpty) {
 
 impl Filesystem for FuseAdapter {
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        reply_entry(self.image().lookup(parent.0, name), reply);
+        reply_entry(self.image.lock().lookup(parent.0, name), reply);
     }
 
     fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
-        match self.image().metadata(ino.0) {
+        match self.image.lock().metadata(ino.0) {
             Ok(metadata) => reply.attr(&NO_CACHE, &attributes(metadata)),
             Err(error) => reply.error(to_errno(error)),
         }
@@ -123,7 +119,7 @@ impl Filesystem for FuseAdapter {
         _flags: Option<BsdFileFlags>,
         reply: ReplyAttr,
     ) {
-        let mut image = self.image();
+        let mut image = self.image.lock();
         let sized = size.map_or(Ok(()), |size| image.set_size(ino.0, size));
         let result = sized.and_then(|()| mode.map_or(Ok(()), |mode| image.set_mode(ino.0, mode)));
         match result.and_then(|()| image.metadata(ino.0)) {
@@ -142,17 +138,19 @@ impl Filesystem for FuseAdapter {
         reply: ReplyEntry,
     ) {
         reply_entry(
-            self.image().create(parent.0, name, mode & !umask, true),
+            self.image
+                .lock()
+                .create(parent.0, name, mode & !umask, true),
             reply,
         );
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        reply_empty(self.image().remove(parent.0, name, false), reply);
+        reply_empty(self.image.lock().remove(parent.0, name, false), reply);
     }
 
     fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        reply_empty(self.image().remove(parent.0, name, true), reply);
+        reply_empty(self.image.lock().remove(parent.0, name, true), reply);
     }
 
     fn rename(
@@ -170,13 +168,14 @@ impl Filesystem for FuseAdapter {
             return reply.error(Errno::EINVAL);
         }
         let result = self
-            .image()
+            .image
+            .lock()
             .rename((parent.0, name), (newparent.0, newname));
         reply_empty(result, reply);
     }
 
     fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        match self.image().metadata(ino.0) {
+        match self.image.lock().metadata(ino.0) {
             Ok(_) => reply.opened(FileHandle(0), FopenFlags::FOPEN_DIRECT_IO),
             Err(error) => reply.error(to_errno(error)),
         }
@@ -192,7 +191,11 @@ impl Filesystem for FuseAdapter {
         _flags: i32,
         reply: ReplyCreate,
     ) {
-        match self.image().create(parent.0, name, mode & !umask, false) {
+        match self
+            .image
+            .lock()
+            .create(parent.0, name, mode & !umask, false)
+        {
             Ok(metadata) => reply.created(
                 &NO_CACHE,
                 &attributes(metadata),
@@ -215,7 +218,7 @@ impl Filesystem for FuseAdapter {
         _lock_owner: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        match self.image().read(ino.0, offset, size) {
+        match self.image.lock().read(ino.0, offset, size) {
             Ok(data) => reply.data(data),
             Err(error) => reply.error(to_errno(error)),
         }
@@ -233,7 +236,7 @@ impl Filesystem for FuseAdapter {
         _lock_owner: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        match self.image().write(ino.0, offset, data) {
+        match self.image.lock().write(ino.0, offset, data) {
             // The length fits, because the kernel never writes more than a few megabytes at once.
             Ok(()) => reply.written(u32::try_from(data.len()).unwrap_or(0)),
             Err(error) => reply.error(to_errno(error)),
@@ -245,7 +248,7 @@ impl Filesystem for FuseAdapter {
     }
 
     fn fsync(&self, _: &Request, ino: INodeNo, _: FileHandle, _datasync: bool, reply: ReplyEmpty) {
-        match self.image().begin_sync(ino.0) {
+        match self.image.lock().begin_sync(ino.0) {
             Ok(Some(sync)) => {
                 let image = self.image.clone();
                 // Use a separate thread, so that a slow fsync does not block other requests.
@@ -271,7 +274,7 @@ impl Filesystem for FuseAdapter {
         _datasync: bool,
         reply: ReplyEmpty,
     ) {
-        let result = self.image().sync_directory(ino.0);
+        let result = self.image.lock().sync_directory(ino.0);
         if result.is_ok() {
             return reply.ok();
         }
@@ -289,7 +292,7 @@ impl Filesystem for FuseAdapter {
         offset: u64,
         mut reply: ReplyDirectory,
     ) {
-        let entries = match self.image().list(ino.0) {
+        let entries = match self.image.lock().list(ino.0) {
             Ok(entries) => entries,
             Err(error) => return reply.error(to_errno(error)),
         };

@@ -37,7 +37,7 @@ impl TestFleet {
             let status: Option<Value> = status.and_then(|response| response.ok()?.json()).ok();
             if let Some(status) = status {
                 let lease = &status["lease"];
-                self.leases().samples.push(NodeLeaseSample {
+                self.leases.lock().samples.push(NodeLeaseSample {
                     node,
                     run,
                     asked_ms,

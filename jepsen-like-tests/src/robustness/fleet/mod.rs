@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::FaultRunOptions;
@@ -395,7 +395,7 @@ impl TestFleet {
             let request = HttpRequest::get("/v1/nodes?consistency=stale");
             let reply = self.clients.send(manager, request, REQUEST_TIMEOUT).await;
             if let Some(list) = reply.json().filter(|_| self.short_leases) {
-                self.leases().record_committed(&list, leases::now_ms());
+                self.leases.lock().record_committed(&list, leases::now_ms());
             }
             if let Some(sample) = parse_seat_sample(manager, &reply) {
                 let mut all = self.seat_samples.lock();
@@ -422,11 +422,7 @@ impl TestFleet {
 
     /// Returns the collected lease data, or `None` if leases do not expire in this run.
     pub fn lease_observations(&self) -> Option<LeaseObservations> {
-        self.short_leases.then(|| self.leases().clone())
-    }
-
-    fn leases(&self) -> MutexGuard<'_, LeaseObservations> {
-        self.leases.lock()
+        self.short_leases.then(|| self.leases.lock().clone())
     }
 
     /// Writes the injected node faults and the lease observations to files in `dir`.

@@ -107,11 +107,10 @@ async fn wait_until_ready(machine: &ManagerMachine, timeout: Duration) -> Result
         let response = HttpRequest::get("/readyz")
             .send(server, Duration::from_secs(2))
             .await?;
-        Ok(if response.status.is_success() {
-            wait::PollResult::Ready(())
-        } else {
-            wait::PollResult::Pending(response.excerpt())
-        })
+        Ok(wait::PollResult::ready_if(
+            response.status.is_success(),
+            response.excerpt(),
+        ))
     })
     .await
     .with_context(|| format!("see {}", machine.log_path().display()))

@@ -93,11 +93,10 @@ async fn read_all(
                 .iter()
                 .filter(|reader| reader.last_index() < until)
                 .count();
-            Ok(if behind == 0 {
-                wait::PollResult::Ready(())
-            } else {
-                wait::PollResult::Pending(format!("{behind} do not"))
-            })
+            Ok(wait::PollResult::ready_if(
+                behind == 0,
+                format!("{behind} do not"),
+            ))
         },
     )
     .await;

@@ -1,7 +1,5 @@
 //! Helpers that run the end-to-end scenario and the fault injection tests, and that report skipped tests.
 
-#![allow(dead_code, reason = "each test binary uses a part of it")]
-
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -55,11 +55,7 @@ async fn wait_for_unready_cause(group: &ManagerGroup, index: usize, cause: &str)
             .send(group.http(index), TIMEOUT)
             .await?;
         let reason = response.excerpt();
-        Ok(if reason.contains(cause) {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(reason)
-        })
+        Ok(PollResult::ready_if(reason.contains(cause), reason))
     })
     .await
 }
@@ -72,11 +68,10 @@ async fn wait_for_text(
 ) -> Result<()> {
     until(text, TIMEOUT, || async {
         let body = cluster.get(path).await?.to_string();
-        Ok(if body.contains(text) == should_contain {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(body)
-        })
+        Ok(PollResult::ready_if(
+            body.contains(text) == should_contain,
+            body,
+        ))
     })
     .await
 }

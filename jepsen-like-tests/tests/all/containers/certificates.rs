@@ -40,13 +40,10 @@ async fn pods_with_and_without_a_seat_download_with_their_renewed_certificates()
     replace(&new)?;
     until("the old secret is gone", TIMEOUT, || async {
         let status = cluster.get("/v1/secret").await?;
-        Ok(
-            if status["secrets"].as_array().is_some_and(|it| it.len() == 1) {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(status.to_string())
-            },
-        )
+        Ok(PollResult::ready_if(
+            status["secrets"].as_array().is_some_and(|it| it.len() == 1),
+            &status,
+        ))
     })
     .await?;
     cluster.run("config rollback 1", 0).await?;

@@ -62,11 +62,7 @@ impl ContainerCluster {
         (0..managers).try_for_each(|index| cluster.group.restart(index))?;
         until("the fleet's token exists", TIMEOUT, || async {
             let tokens = cluster.get("/v1/tokens").await?.to_string();
-            Ok(if tokens.contains("fleet-edge") {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(tokens)
-            })
+            Ok(PollResult::ready_if(tokens.contains("fleet-edge"), tokens))
         })
         .await?;
         Ok(cluster)
@@ -89,11 +85,7 @@ impl ContainerCluster {
     }
 
     pub async fn get(&self, path: &str) -> Result<Value> {
-        self.group
-            .request(0, HttpRequest::get(path))
-            .await?
-            .ok()?
-            .json()
+        self.group.get(0, path).await
     }
 
     /// A configuration whose endpoint `/name` responds with this name.
@@ -244,11 +236,10 @@ impl SimulatedPod {
     pub async fn wait_until_serving(&self, name: &str) -> Result<()> {
         let serving = until("the pod is ready and serves", TIMEOUT, || async {
             let served = self.served_name().await?;
-            Ok(if served == name && self.is_ready().await? {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(served)
-            })
+            Ok(PollResult::ready_if(
+                served == name && self.is_ready().await?,
+                served,
+            ))
         });
         serving
             .await
@@ -258,11 +249,7 @@ impl SimulatedPod {
     pub async fn wait_for_log(&self, text: &str) -> Result<()> {
         until(text, TIMEOUT, || async {
             let log = std::fs::read_to_string(self.process.log())?;
-            Ok(if log.contains(text) {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(log)
-            })
+            Ok(PollResult::ready_if(log.contains(text), log))
         })
         .await
     }

@@ -105,11 +105,10 @@ async fn an_unusable_licence_file_is_an_alarm_until_it_is_corrected() -> Result<
         cluster.write_secret("license", &text)?;
         until("the alarm follows the file", TIMEOUT, || async {
             let status = cluster.get("/v1/status").await?.to_string();
-            Ok(if status.contains("setting-unusable") == has_alarm {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(status)
-            })
+            Ok(PollResult::ready_if(
+                status.contains("setting-unusable") == has_alarm,
+                status,
+            ))
         })
         .await?;
     }
@@ -141,11 +140,10 @@ async fn nodes_of_a_group_that_lost_its_data_are_an_alarm() -> Result<()> {
     cluster.group.restart(0)?;
     until("the alarm names the pod", TIMEOUT, || async {
         let status = cluster.get("/v1/status").await?.to_string();
-        Ok(if status.contains("foreign-nodes") {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(status)
-        })
+        Ok(PollResult::ready_if(
+            status.contains("foreign-nodes"),
+            status,
+        ))
     })
     .await
 }

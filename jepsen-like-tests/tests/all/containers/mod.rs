@@ -76,11 +76,10 @@ async fn a_stopping_pod_serves_on_without_being_ready_and_a_killed_one_is_remove
     killed.process.kill().await?;
     until("the killed pod is removed", TIMEOUT, || async {
         let nodes = cluster.get("/v1/nodes?q=killed").await?;
-        Ok(if nodes["nodes"][0]["state"] == "removed" {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(nodes.to_string())
-        })
+        Ok(PollResult::ready_if(
+            nodes["nodes"][0]["state"] == "removed",
+            &nodes,
+        ))
     })
     .await?;
     let license = cluster.get("/v1/license").await?;
@@ -223,11 +222,7 @@ async fn a_wrong_secret_is_an_event_and_a_new_one_needs_no_restart() -> Result<(
     cluster.write_secret("license", &license)?;
     until("the licence is installed", TIMEOUT, || async {
         let license = cluster.get("/v1/license").await?;
-        Ok(if license["max_nodes"] == 25 {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(license.to_string())
-        })
+        Ok(PollResult::ready_if(license["max_nodes"] == 25, &license))
     })
     .await?;
     let log = std::fs::read_to_string(cluster.group.managers[0].log_path())?;
@@ -240,11 +235,7 @@ impl ContainerCluster {
         until("the pods have joined", TIMEOUT, || async {
             let nodes = self.get("/v1/nodes").await?;
             let listed = nodes["nodes"].as_array().context("nodes")?.len();
-            Ok(if listed == count {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(nodes.to_string())
-            })
+            Ok(PollResult::ready_if(listed == count, &nodes))
         })
         .await
     }
@@ -262,13 +253,10 @@ impl ContainerCluster {
             let first = rollout["batches"][0]["nodes"]
                 .as_array()
                 .context("a batch")?;
-            Ok(
-                if rollout["phase"] == "awaiting_approval" && first.iter().any(is_canary) {
-                    PollResult::Ready(())
-                } else {
-                    PollResult::Pending(rollout.to_string())
-                },
-            )
+            Ok(PollResult::ready_if(
+                rollout["phase"] == "awaiting_approval" && first.iter().any(is_canary),
+                &rollout,
+            ))
         })
         .await
     }

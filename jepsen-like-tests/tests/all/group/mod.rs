@@ -1,5 +1,4 @@
 //! Starts a group of real manager processes and sends API requests to them.
-#![allow(dead_code)]
 
 use std::{
     fs::OpenOptions,
@@ -183,9 +182,20 @@ impl ManagerGroup {
         tokio::spawn(async move { request.send(server, TIMEOUT).await })
     }
 
-    pub async fn status(&self, index: usize) -> Result<Value> {
-        let request = HttpRequest::get("/v1/status?consistency=stale");
+    /// Returns the JSON body of a successful `GET`.
+    pub async fn get(&self, index: usize, path: impl Into<String>) -> Result<Value> {
+        let response = self.request(index, HttpRequest::get(path)).await?;
+        response.ok()?.json()
+    }
+
+    /// Returns the JSON body of a successful `POST`.
+    pub async fn post(&self, index: usize, path: impl Into<String>, body: &Value) -> Result<Value> {
+        let request = HttpRequest::json("POST", path, body);
         self.request(index, request).await?.ok()?.json()
+    }
+
+    pub async fn status(&self, index: usize) -> Result<Value> {
+        self.get(index, "/v1/status?consistency=stale").await
     }
 
     /// Waits for a leader and returns its index.

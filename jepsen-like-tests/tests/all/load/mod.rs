@@ -1,5 +1,4 @@
 //! Generates realistic traffic for the dashboard tests: several endpoints, some slow and some failing.
-#![allow(dead_code, reason = "each test binary uses a part of it")]
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -92,11 +91,10 @@ impl LoadGenerator {
         let started = std::time::Instant::now();
         until("there were answers", 4 * TIMEOUT, || async {
             let (received, elapsed) = (self.responses.load(Ordering::Relaxed), started.elapsed());
-            Ok(if received >= count && elapsed > Duration::from_secs(75) {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(format!("{received} answers after {elapsed:?}"))
-            })
+            Ok(PollResult::ready_if(
+                received >= count && elapsed > Duration::from_secs(75),
+                format!("{received} answers after {elapsed:?}"),
+            ))
         })
         .await
     }

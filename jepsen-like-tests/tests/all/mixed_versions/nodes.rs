@@ -31,11 +31,7 @@ async fn a_node_of_level_11_takes_templates_that_need_nothing_new_and_is_named_o
             .get(&format!("/v1/nodes/{}", fleet.pool.id(2)))
             .await?;
         let is_old = node["capabilities"] == serde_json::json!([]) && node["state"] == "active";
-        Ok(if is_old {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(node.to_string())
-        })
+        Ok(PollResult::ready_if(is_old, &node))
     })
     .await?;
     let dir = fleet.group.dir.path().join("gateway");
@@ -64,11 +60,10 @@ async fn a_node_of_level_11_takes_templates_that_need_nothing_new_and_is_named_o
     fleet.pool.restart_with_binary(2, earlier).await?;
     until("it counts as refusing", TIMEOUT, || async {
         let nodes = fleet.get("/v1/nodes").await?.to_string();
-        Ok(if nodes.contains("the version uses syntax version 4") {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(nodes)
-        })
+        Ok(PollResult::ready_if(
+            nodes.contains("the version uses syntax version 4"),
+            nodes,
+        ))
     })
     .await?;
     ensure!(fleet.serving_versions().await? == [2, 3, 3]);
@@ -106,11 +101,10 @@ async fn an_earlier_node_takes_part_in_rollouts_and_is_never_given_a_bundle() ->
     fleet.pool.wait_until_joined(TIMEOUT).await?;
     let node = until("it counts as refusing", TIMEOUT, || async {
         let nodes = fleet.get("/v1/nodes").await?.to_string();
-        Ok(if nodes.contains("the version is a bundle") {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(nodes)
-        })
+        Ok(PollResult::ready_if(
+            nodes.contains("the version is a bundle"),
+            nodes,
+        ))
     });
     node.await?;
     ensure!(fleet.serving_versions().await? == [3, 5, 5]);

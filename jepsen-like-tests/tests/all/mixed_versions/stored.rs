@@ -70,11 +70,10 @@ async fn populate_state(cluster: &mut ScenarioCluster) -> Result<()> {
             let reported = cluster.api.get("/v1/statistics").await?;
             let keyring = cluster.api.get("/v1/keyring").await?;
             let reported = reported["nodes"].as_array().map_or(0, Vec::len);
-            Ok(if reported == 2 && keyring["waiting_for"] == json!([]) {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(format!("{reported} have reported; {keyring}"))
-            })
+            Ok(PollResult::ready_if(
+                reported == 2 && keyring["waiting_for"] == json!([]),
+                format!("{reported} have reported; {keyring}"),
+            ))
         },
     )
     .await?;
@@ -128,11 +127,10 @@ async fn wait_for_equal_states(cluster: &ScenarioCluster, description: &str) -> 
             same &= records(other)? == first;
         }
         let lengths: Vec<_> = all.iter().map(Bytes::len).collect();
-        Ok(if same {
-            PollResult::Ready(())
-        } else {
-            PollResult::Pending(format!("backups of {lengths:?} bytes"))
-        })
+        Ok(PollResult::ready_if(
+            same,
+            format!("backups of {lengths:?} bytes"),
+        ))
     })
     .await
 }

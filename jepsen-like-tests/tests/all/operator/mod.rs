@@ -1,5 +1,4 @@
 //! Helpers that run the CLI against a manager group, as an operator does.
-#![allow(dead_code)]
 
 use std::process::{Command, Output};
 
@@ -54,4 +53,28 @@ pub fn cli_stdout(group: &ManagerGroup, arguments: &[&str]) -> Result<String> {
 pub fn cli_stdout_via(group: &ManagerGroup, index: usize, arguments: &[&str]) -> Result<String> {
     let server = format!("{}://{}", group.scheme, group.http(index));
     cli_stdout(group, &[arguments, &["--server", &server]].concat())
+}
+
+/// Issues a licence for "Acme" that is signed with the group's secret.
+pub fn issue_license(group: &ManagerGroup, flags: &[&str]) -> Result<String> {
+    let secret = group.dir.path().join("group-secret").display().to_string();
+    let issue = [
+        "license",
+        "issue",
+        "--subscriber",
+        "Acme",
+        "--secret-file",
+        &secret,
+    ];
+    let license = cli_stdout(group, &[&issue, flags].concat())?;
+    Ok(license.trim().to_owned())
+}
+
+/// Issues and installs a licence with the CLI, and returns its text.
+pub fn install_license(group: &ManagerGroup, max_nodes: usize) -> Result<String> {
+    let license = issue_license(group, &["--max-nodes", &max_nodes.to_string()])?;
+    let file = group.dir.path().join("acme.licence");
+    std::fs::write(&file, &license)?;
+    cli_stdout(group, &["license", "install", &file.display().to_string()])?;
+    Ok(license)
 }

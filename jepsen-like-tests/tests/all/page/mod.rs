@@ -1,12 +1,10 @@
 //! A page object that drives the dashboard in a real browser.
-#![allow(dead_code, reason = "each test binary uses a part of it")]
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::browser::{Browser, BrowserBinaries};
-use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::wait::{PollResult, until};
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -83,11 +81,7 @@ impl DashboardPage<'_> {
             TIMEOUT,
             || async {
                 let text = self.browser.text(test_id, Duration::from_secs(20)).await?;
-                Ok(if text.contains(expected) {
-                    PollResult::Ready(())
-                } else {
-                    PollResult::Pending(text)
-                })
+                Ok(PollResult::ready_if(text.contains(expected), text))
             },
         )
         .await
@@ -97,11 +91,7 @@ impl DashboardPage<'_> {
     pub async fn wait_until(&self, description: &str, script: &str) -> Result<()> {
         until(description, TIMEOUT, || async {
             let result = self.browser.run_script(script).await?;
-            Ok(if result == true {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(result.to_string())
-            })
+            Ok(PollResult::ready_if(result == true, &result))
         })
         .await
     }
@@ -176,11 +166,7 @@ impl DashboardPage<'_> {
     }
 
     pub async fn api(&self, path: &str) -> Result<Value> {
-        self.group
-            .request(0, HttpRequest::get(path))
-            .await?
-            .ok()?
-            .json()
+        self.group.get(0, path).await
     }
 
     /// Opens the nodes page and signs in with the admin token.

@@ -1,5 +1,4 @@
 //! Starts and controls real node processes that join a manager group, each with its own directory.
-#![allow(dead_code)]
 
 pub mod data_dir;
 mod per_node;
@@ -176,8 +175,7 @@ impl NodePool {
     ) -> Result<Self> {
         let body = json!({ "fleet": "default", "ttl_s": 3_600, "max_uses": 1_000 });
         let token = until("a join token", TIMEOUT, || async {
-            let request = HttpRequest::json("POST", "/v1/join-tokens", &body);
-            let response = group.request(0, request).await?.ok()?.json()?;
+            let response = group.post(0, "/v1/join-tokens", &body).await?;
             let token = response["token"].as_str().context("a token")?;
             Ok(PollResult::Ready(token.to_owned()))
         })
@@ -464,11 +462,10 @@ impl NodePool {
             TIMEOUT,
             || async {
                 let content = std::fs::read_to_string(&log)?;
-                Ok(if content.contains(text) {
-                    PollResult::Ready(())
-                } else {
-                    PollResult::Pending(content.lines().last().unwrap_or_default().to_owned())
-                })
+                Ok(PollResult::ready_if(
+                    content.contains(text),
+                    content.lines().last().unwrap_or_default().to_owned(),
+                ))
             },
         )
         .await

@@ -1,12 +1,13 @@
 //! Background clients that send requests to every node until they are dropped.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::wait::{PollResult, until};
+use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -56,7 +57,7 @@ impl LoadClients {
     }
 
     pub fn failures(&self) -> Vec<String> {
-        self.counters.failures.lock().expect("no panic").clone()
+        self.counters.failures.lock().clone()
     }
 
     /// Waits for `additional` more responses, and returns the total so far.
@@ -82,7 +83,7 @@ async fn run_client(node: SocketAddr, behaviour: ClientBehaviour, counters: Arc<
         match result.context("no answer").and_then(|it| it) {
             Ok(()) => drop(counters.responses.fetch_add(1, Ordering::Relaxed)),
             Err(error) => {
-                let mut failures = counters.failures.lock().expect("no panic");
+                let mut failures = counters.failures.lock();
                 failures.truncate(9);
                 failures.push(format!("{behaviour:?} at {node}: {error:#}"));
             }

@@ -7,7 +7,6 @@ use std::process::Output;
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::{
     backend::SampleBackend,
-    http::HttpRequest,
     ports, tokens,
     wait::{PollResult, until},
 };
@@ -102,11 +101,7 @@ impl TestFleet {
     }
 
     pub async fn get(&self, path: &str) -> Result<Value> {
-        self.group
-            .request(self.queried_manager, HttpRequest::get(path))
-            .await?
-            .ok()?
-            .json()
+        self.group.get(self.queried_manager, path).await
     }
 
     /// Returns the summary of the fleet's latest rollout.
@@ -133,11 +128,10 @@ impl TestFleet {
             let endpoints = statistics["endpoints"].as_array().context("endpoints")?;
             let counts = endpoints.iter().filter_map(|it| it["requests"].as_u64());
             let counted: u64 = counts.sum();
-            Ok(if counted >= requests {
-                PollResult::Ready(())
-            } else {
-                PollResult::Pending(format!("{counted} of {requests}"))
-            })
+            Ok(PollResult::ready_if(
+                counted >= requests,
+                format!("{counted} of {requests}"),
+            ))
         })
         .await
     }
