@@ -7,6 +7,8 @@ use anyhow::{Context, Result};
 
 use crate::{BuildObserver, inputs, run_build};
 
+const SOURCES: &str = "web/build/bindgen";
+
 /// The compiled wrapper binary around wasm-bindgen.
 #[derive(Clone, Debug)]
 pub struct BindgenTool {
@@ -31,19 +33,29 @@ impl BindgenTool {
 /// # Errors
 /// The build failed.
 pub fn ensure_built(root: &Path, cache: &Path, observer: BuildObserver<'_>) -> Result<BindgenTool> {
-    let sources = root.join("web/build/bindgen");
-    let target_dir = cache.join(format!("bindgen-{:.12}", inputs::digest_folder(&sources)?));
-    let program = target_dir.join("release/bindgen");
-    if program.is_file() {
-        return Ok(BindgenTool { program });
+    let program = target_dir(root, cache)?.join("release/bindgen");
+    if !program.is_file() {
+        run_build(&mut build_command(root, cache)?, observer).context("build wasm-bindgen")?;
     }
+    Ok(BindgenTool { program })
+}
+
+/// Returns the `cargo build` of the wrapper binary, which is outside the workspace.
+///
+/// # Errors
+/// Its sources cannot be read.
+pub fn build_command(root: &Path, cache: &Path) -> Result<Command> {
     let mut cargo = crate::cargo("cargo");
     cargo
-        .current_dir(&sources)
+        .current_dir(root.join(SOURCES))
         .args(["build", "--release", "--target-dir"])
-        .arg(target_dir);
-    run_build(&mut cargo, observer).context("build wasm-bindgen")?;
-    Ok(BindgenTool { program })
+        .arg(target_dir(root, cache)?);
+    Ok(cargo)
+}
+
+fn target_dir(root: &Path, cache: &Path) -> Result<PathBuf> {
+    let digest = inputs::digest_folder(&root.join(SOURCES))?;
+    Ok(cache.join(format!("bindgen-{digest:.12}")))
 }
 
 #[cfg(test)]

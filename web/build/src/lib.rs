@@ -21,6 +21,7 @@ use anyhow::{Context, Result, bail};
 
 pub use artifacts::{Artifact, BuildObserver, run_build};
 pub use assets::read_manifest;
+pub use bindgen::build_command as bindgen_build_command;
 
 /// The oldest wasm-opt release that is used. Release 108 exports the wrong table if a module has two, which leaves the page
 /// blank.
