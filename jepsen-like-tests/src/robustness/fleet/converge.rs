@@ -2,6 +2,7 @@
 //! report the actual states.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -10,7 +11,7 @@ use rand::seq::SliceRandom;
 use super::{NODE_COUNT, TestFleet, node_rng};
 use crate::http::HttpRequest;
 use crate::robustness::checker::CheckResult;
-use crate::wait;
+use crate::wait::{self, PollResult};
 
 const CHECK: &str = "converged";
 /// Allows for the grace period, a new leader's initial wait, the longest delay applied to a flapping node, and debug builds on a
@@ -53,6 +54,7 @@ impl TestFleet {
         if self.may_stop {
             let mut nodes = self.nodes.lock().await;
             for number in stopped {
+                wait_until_joined(nodes[*number].api).await?;
                 nodes[*number].terminate()?;
                 nodes[*number].wait_for_exit().await?;
                 actual[*number] = ActualNodeState::Stopped;
@@ -81,7 +83,7 @@ impl TestFleet {
                     let request = HttpRequest::get("/v1/nodes?consistency=stale");
                     let reply = self.clients.send(manager, request, REQUEST_TIMEOUT).await;
                     let Some(list) = reply.json() else {
-                        return Ok(wait::PollResult::Pending(format!(
+                        return Ok(PollResult::Pending(format!(
                             "manager-{} is silent",
                             manager + 1
                         )));
@@ -101,17 +103,28 @@ impl TestFleet {
                     let held = held.filter(|it| it["holds_seat"] == true).count() as u64;
                     let free = self.seat_limit.saturating_sub(held);
                     if let Some(mismatch) = find_mismatch(&states, actual, free) {
-                        return Ok(wait::PollResult::Pending(format!(
+                        return Ok(PollResult::Pending(format!(
                             "manager-{}: {mismatch}: {states:?}",
                             manager + 1
                         )));
                     }
                 }
-                Ok(wait::PollResult::Ready(()))
+                Ok(PollResult::Ready(()))
             },
         )
         .await
     }
+}
+
+/// A node can report its stop only to a leader or a member. After an outage of all managers it is
+/// still listed as active, although it may have neither.
+async fn wait_until_joined(api: SocketAddr) -> Result<()> {
+    wait::until("the node has joined", CONVERGENCE_TIMEOUT, async || {
+        let request = HttpRequest::get("/v1/status");
+        let status = request.send(api, REQUEST_TIMEOUT).await?.ok()?.json()?;
+        Ok(PollResult::ready_if(status["state"] == "joined", status))
+    })
+    .await
 }
 
 /// Describes the first difference between the reported and the actual states. A running node without a seat is either unlisted,
