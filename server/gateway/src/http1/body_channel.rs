@@ -53,8 +53,6 @@ pub fn body_channel(length: Option<u64>, buffered_bytes: usize) -> (BodySender, 
     (BodySender(channel.clone()), BodyReceiver(channel))
 }
 
-impl BodyChannel {}
-
 impl SharedClientWait for BodyChannel {
     fn snapshot(&self) -> ClientWait {
         self.state.lock().wait.unwrap_or_default()

@@ -33,8 +33,6 @@ struct LoadMeasurement {
     recorder: Mutex<LatencyRecorder>,
 }
 
-impl LoadMeasurement {}
-
 /// Applies load and summarises the responses that arrive between the end of the warm-up and the end of the window.
 ///
 /// # Errors
