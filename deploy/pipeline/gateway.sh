@@ -1,5 +1,5 @@
 #!/bin/sh
-# A configuration from Git to a fleet. Works in any CI; github.yml beside it shows one.
+# A configuration from Git to a fleet. Works in any CI; github.yml and gitlab.yml beside it show two.
 #
 #   gateway.sh check DIR [FLAG...]      on a pull request: fails if DIR is invalid, and prints what would change
 #   gateway.sh publish DIR [FLAG...]    after the merge: publishes, waits, and leaves no node on a version that failed
@@ -7,7 +7,8 @@
 # The flags go to `config check` or `config publish`, for example --variables. Removed endpoints and other intended changes are
 # declared in DIR/expect, where the review sees them; `check` prints the lines.
 #
-# KRAKEND_CM_SERVER and KRAKEND_CM_TOKEN name the managers and an operator's token; FLEET the fleet.
+# KRAKEND_CM_SERVER names the managers, and FLEET the fleet. The job signs in with its own identity; where the CI has none, set
+# KRAKEND_CM_TOKEN to a token with the grant check or publish.
 set -eu
 what=${1:?check or publish} dir=${2:?the directory with the configuration}
 shift 2

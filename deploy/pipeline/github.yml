@@ -1,4 +1,5 @@
 # For .github/workflows. The runner must reach the managers and have krakend-cluster-manager; copy gateway.sh into the repository.
+# It stores no secret: the rules in installation.yml let a pull request check, and only the branch main publish.
 name: gateway
 on:
   pull_request:
@@ -11,9 +12,12 @@ on:
 concurrency:
   group: gateway-${{ github.ref }}
 
+permissions:
+  contents: read
+  id-token: write
+
 env:
   KRAKEND_CM_SERVER: ${{ vars.KRAKEND_CM_SERVER }}
-  KRAKEND_CM_TOKEN: ${{ secrets.KRAKEND_CM_TOKEN }}
 
 jobs:
   gateway:

@@ -106,6 +106,9 @@ fn PageRouter(store: AppStore) -> impl IntoView {
         PageRoute::Licence => view! { <pages::license::LicensePage store /> }.into_any(),
         PageRoute::Events => view! { <pages::events::EventsPage store /> }.into_any(),
         PageRoute::Tokens => view! { <pages::tokens::TokensPage store /> }.into_any(),
+        PageRoute::ConfirmLogin(key) => {
+            view! { <pages::confirm_login::ConfirmLoginPage store key /> }.into_any()
+        }
         PageRoute::Unknown => view! { <pages::NotFoundPage store /> }.into_any(),
     }
 }

@@ -1,6 +1,5 @@
 //! The tool behind `cargo xtask`.
 
-mod axe;
 mod bench;
 mod build;
 mod conda;
@@ -15,6 +14,7 @@ mod image;
 mod jepsen;
 mod krakend;
 mod nextest;
+mod npm;
 mod openapi;
 mod package;
 mod prerequisites;

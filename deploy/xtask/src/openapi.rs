@@ -1,4 +1,4 @@
-//! `cargo xtask openapi`: regenerates the OpenAPI document from the types and the handlers.
+//! `cargo xtask openapi`: regenerates the OpenAPI document and the handbook's table of permissions.
 
 use anyhow::Result;
 
@@ -15,6 +15,6 @@ pub fn run() -> Result<()> {
     let mut cargo = run::cargo_command();
     cargo.env("OPENAPI_FILE", run::repo_root().join(OPENAPI_PATH));
     cargo.args(["test", "--locked", "--workspace"]);
-    cargo.args(["--lib", "the_description_is_what_the_code_says"]);
+    cargo.args(["--lib", "is_what_the_code_says"]);
     run::run(&mut cargo)
 }

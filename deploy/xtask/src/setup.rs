@@ -3,9 +3,9 @@
 use anyhow::{Result, bail};
 
 use crate::{
-    axe, contract,
+    contract,
     debian::{ALERTMANAGER, HAPROXY, PROMETHEUS},
-    krakend, nextest, prerequisites, run,
+    krakend, nextest, npm, prerequisites, run,
 };
 
 /// Installs all missing dependencies.
@@ -36,7 +36,7 @@ pub fn ensure(require_all: bool) -> Result<()> {
     }
     nextest::ensure()?;
     contract::ensure()?;
-    axe::ensure()?;
+    npm::ensure()?;
     match HAPROXY.ensure()? {
         Some(path) => eprintln!("setup: HAProxy {}", path.display()),
         None => eprintln!("setup: no haproxy on the PATH and no apt-get; its test is left out"),

@@ -353,6 +353,12 @@ async fn a_token_is_held_to_its_fleets_and_its_rate() -> Result<()> {
     }
     // The rate limit allows a burst of two, plus two for each second that the twelve requests took.
     ensure!(rejected > 0, "no request was too many");
+    let mut status = crate::operator::command(&group, &["status"])?;
+    let waited = status.env("KRAKEND_CM_TOKEN", &slow).output()?;
+    ensure!(
+        waited.status.code() != Some(1),
+        "the command line does not wait: {waited:?}"
+    );
     group
         .request(0, HttpRequest::get("/v1/session"))
         .await?

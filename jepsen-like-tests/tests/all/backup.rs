@@ -94,7 +94,11 @@ fn path_str(path: &Path) -> Result<&str> {
 /// Returns the state that must survive a restore or recovery: the versions with digest and author, the tokens and the licence.
 async fn durable_state(cluster: &ScenarioCluster) -> Result<Value> {
     let versions = cluster.api.get("/v1/fleets/default/versions").await?;
-    let tokens = cluster.api.get("/v1/tokens").await?;
+    let mut tokens = cluster.api.get("/v1/tokens").await?;
+    // The test itself uses a token.
+    for token in tokens["tokens"].as_array_mut().into_iter().flatten() {
+        token["last_used_at"].take();
+    }
     let license = cluster.api.get("/v1/license").await?;
     Ok(json!({
         "versions": versions["versions"],

@@ -228,8 +228,14 @@ async fn run_pipeline(
         std::env::join_paths(path.iter().chain(&default_path))?,
     );
     let mut arguments = command_line.split(' ');
+    let step = arguments.next();
+    // A step needs only the grant of its name, unless a node must render for lack of a KrakenD.
+    if !path.is_empty() {
+        let rights = json!({"grant": step, "fleets": ["default"]});
+        pipeline.env("KRAKEND_CM_TOKEN", fleet.group.create_token(rights).await?);
+    }
     let output = pipeline
-        .args(arguments.next())
+        .args(step)
         .arg(dir)
         .args(arguments)
         .env("TIMEOUT", "60s")
@@ -292,6 +298,8 @@ async fn the_example_pipeline_checks_and_publishes_a_template_and_takes_a_bad_on
     );
     std::fs::create_dir(&tools)?;
     std::os::unix::fs::symlink(krakend, tools.join("krakend"))?;
+    let output = run_pipeline(&fleet, "check", &dir, &[&tools], 0).await?;
+    ensure!(output.contains("~ endpoint GET /users/{id}"), "{output}");
     run_pipeline(&fleet, "publish", &dir, &[&tools], 0).await?;
     ensure!(get_from_all_nodes(&fleet, "/users/1").await?[2]["name"] == "region-2");
     ensure!(fleet.run("config list", 0).await?.contains("Regions"));

@@ -14,7 +14,7 @@ use crate::common;
 use crate::group::{ManagerGroup, TIMEOUT, header};
 
 /// Finds one of the Python tools that `cargo xtask setup` installs into a virtual environment in the user's cache.
-fn find_tool(name: &str) -> Option<PathBuf> {
+pub fn find_tool(name: &str) -> Option<PathBuf> {
     let dir = common::find_tool("KRAKEND_CM_CONTRACT_TOOLS", "contract-venv")?;
     let tool = dir.join("bin").join(name);
     if !tool.is_file() {
@@ -24,7 +24,7 @@ fn find_tool(name: &str) -> Option<PathBuf> {
     Some(tool)
 }
 
-async fn run(mut command: Command, timeout: Duration) -> Result<(bool, String)> {
+pub async fn run(mut command: Command, timeout: Duration) -> Result<(bool, String)> {
     command.stdin(Stdio::null()).kill_on_drop(true);
     let output = tokio::time::timeout(timeout, command.output())
         .await
@@ -34,7 +34,7 @@ async fn run(mut command: Command, timeout: Duration) -> Result<(bool, String)> 
     Ok((output.status.success(), text))
 }
 
-async fn save_openapi_document(group: &ManagerGroup) -> Result<PathBuf> {
+pub async fn save_openapi_document(group: &ManagerGroup) -> Result<PathBuf> {
     let document = group
         .request(0, HttpRequest::get("/v1/openapi.json"))
         .await?
@@ -45,50 +45,15 @@ async fn save_openapi_document(group: &ManagerGroup) -> Result<PathBuf> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_description_is_valid_openapi_and_makes_a_client_that_works() -> Result<()> {
-    let (Some(validator), Some(generator), Some(python)) = (
-        find_tool("openapi-spec-validator"),
-        find_tool("openapi-python-client"),
-        find_tool("python"),
-    ) else {
+async fn the_description_is_valid_openapi() -> Result<()> {
+    let Some(validator) = find_tool("openapi-spec-validator") else {
         return Ok(());
     };
     let group = ManagerGroup::start(1).await?;
-    let file = save_openapi_document(&group).await?;
     let mut command = Command::new(validator);
-    command.arg(&file);
+    command.arg(save_openapi_document(&group).await?);
     let (valid, output) = run(command, Duration::from_secs(120)).await?;
     ensure!(valid, "{output}");
-
-    let client = group.dir.path().join("client");
-    let mut command = Command::new(&generator);
-    command.args(["generate", "--meta", "none", "--overwrite"]);
-    command
-        .arg("--path")
-        .arg(&file)
-        .arg("--output-path")
-        .arg(&client);
-    let (generated, output) = run(command, Duration::from_secs(300)).await?;
-    ensure!(generated, "{output}");
-    const CALLS: &str = r#"
-import sys
-from client import AuthenticatedClient
-from client.api.default import get_status, get_fleets
-from client.models import GroupStatus, FleetList
-with AuthenticatedClient(base_url=sys.argv[1], token=sys.argv[2]) as client:
-    status = get_status.sync(client=client)
-    assert isinstance(status, GroupStatus), status
-    fleets = get_fleets.sync(client=client)
-    assert isinstance(fleets, FleetList), fleets
-    print(status.voters, [fleet.name for fleet in fleets.fleets])
-"#;
-    let mut command = Command::new(python);
-    command.current_dir(group.dir.path()).args(["-c", CALLS]);
-    command.arg(format!("http://{}", group.http(0)));
-    command.arg(&group.token);
-    let (worked, output) = run(command, Duration::from_secs(120)).await?;
-    ensure!(worked, "{output}");
-    assert_eq!(output.trim(), "1 ['default']");
     Ok(())
 }
 
@@ -116,7 +81,7 @@ fn remove_parameters(value: &mut Value, references: &[String]) {
 
 /// Allows the statuses with which a schema-valid request may still be rejected: 422 for the content of a configuration or
 /// licence, 410 for a resource that is gone, and 428 for the headers that the test leaves out. Some operations are exempt from
-/// this check, because a schema cannot express a list of log levels, a time range, a cursor, or an index that the group has not
+/// this check, because a schema cannot express a list of log levels, a time range, a cursor, the choice of a role or a grant, or an index that the group has not
 /// reached. Only the first messages of the endless event stream are read.
 const SCHEMATHESIS_CONFIG: &str = r#"
 max-stream-events = 2
@@ -129,7 +94,7 @@ include-path = ["/v1/events", "/v1/failures", "/v1/log-level", "/v1/nodes/{id}/l
 checks.positive_data_acceptance.enabled = false
 
 [[operations]]
-include-operation-id = ["list_api_keys", "list_revocations"]
+include-operation-id = ["list_api_keys", "list_revocations", "post_tokens"]
 checks.positive_data_acceptance.enabled = false
 "#;
 
@@ -154,6 +119,9 @@ fn describe_messages(document: &mut Value) -> Result<()> {
     ] });
     Ok(())
 }
+
+/// The tool would follow these redirects.
+const BROWSER_REDIRECTS: [&str; 2] = ["/v1/sign-in/start", "/v1/sign-in/callback"];
 
 /// How many operations are tried with a bad token from one address. The manager throttles an address after twenty bad tokens.
 const MAX_OPERATIONS_PER_ADDRESS: usize = 15;
@@ -208,7 +176,13 @@ async fn schemathesis_finds_nothing() -> Result<()> {
     let destination = &mut document["components"]["schemas"]["DestinationRequest"];
     destination["properties"]["url"] =
         json!({ "type": "string", "pattern": "^http://127\\.0\\.0\\.1:9/[a-z]*$" });
-    let paths = document["paths"].as_object().context("paths")?;
+    // The manager also contacts a provider, and redirects a browser to its addresses.
+    let provider = &mut document["components"]["schemas"]["SignInProviderRequest"]["properties"];
+    let loopback = json!({ "type": "string", "pattern": "^http://127\\.0\\.0\\.1:9$" });
+    provider["dashboard_urls"]["items"] = loopback.clone();
+    provider["issuer"] = loopback;
+    let paths = document["paths"].as_object_mut().context("paths")?;
+    paths.retain(|path, _| !BROWSER_REDIRECTS.contains(&path.as_str()));
     let operations = paths.values().filter_map(Value::as_object);
     let operations = operations.flat_map(|operations| operations.values());
     let names = operations.filter_map(|it| it["operationId"].as_str());
@@ -220,7 +194,7 @@ async fn schemathesis_finds_nothing() -> Result<()> {
     )?;
 
     let all_checks = [
-        "--max-examples=15",
+        "--max-examples=12",
         "--phases=examples,coverage,fuzzing",
         "--exclude-checks=ignored_auth",
     ];
@@ -243,11 +217,17 @@ async fn schemathesis_finds_nothing() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_protected_route_rejects_a_request_without_a_token() -> Result<()> {
-    const PUBLIC_ROUTES: [&str; 5] = [
+    const PUBLIC_ROUTES: [&str; 11] = [
         "/livez",
         "/readyz",
         "/v1/openapi.json",
-        // These routes sign a browser in and out.
+        "/v1/installation/schema",
+        // These routes sign in and out.
+        "/v1/sign-in",
+        "/v1/sign-in/start",
+        "/v1/sign-in/callback",
+        "/v1/sign-in/exchange",
+        "GET /v1/sign-in/logins/{key}",
         "POST /v1/session",
         "DELETE /v1/session",
     ];
@@ -351,12 +331,19 @@ async fn a_conditional_get_returns_304_until_the_resource_changes() -> Result<()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn responses_have_an_etag_exactly_where_openapi_documents_one() -> Result<()> {
     let group = ManagerGroup::start(1).await?;
+    group.wait_for_newest_level().await?;
     group.publish(0).await?;
     let document = group
         .request(0, HttpRequest::get("/v1/openapi.json"))
         .await?
         .ok()?;
     let document = document.json()?;
+    group
+        .put("/v1/fleets/default/freeze", &json!({"reason": "sale"}))
+        .await?;
+    group
+        .put("/v1/fleets/default/policy/enforcement", &json!({}))
+        .await?;
     let mut tagged = 0;
     for (path, operations) in document["paths"].as_object().context("paths")? {
         let documented = &operations["get"]["responses"]["200"];

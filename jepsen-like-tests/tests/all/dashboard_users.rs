@@ -1,7 +1,7 @@
 //! Tests load errors and the per-user behaviour of the dashboard in a real browser: roles, fleets, themes, time zones and
 //! sign-out.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use jepsen_like_tests::browser::Browser;
 use jepsen_like_tests::http::HttpRequest;
 use serde_json::json;
@@ -22,14 +22,6 @@ const INJECT_INCIDENTS_SCRIPT: &str = "const listen = EventSource.prototype.addE
             severity: 'warning', status: 'active', title: `number ${n}`, description: '', started_at: told.now, remedies: []}));
         hear(new MessageEvent(kind, {data: JSON.stringify(told)}));
     }) }";
-
-async fn create_token(page: &DashboardPage<'_>, role: &str) -> Result<String> {
-    let created = page
-        .group
-        .post(0, "/v1/tokens", &json!({"name": role, "role": role}))
-        .await?;
-    Ok(created["token"].as_str().context("a token")?.to_owned())
-}
 
 /// When data cannot be loaded, no page claims that all is well, and each failed panel shows its next retry time.
 async fn load_errors_are_displayed(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
@@ -125,7 +117,7 @@ async fn pages_name_the_required_role(page: &DashboardPage<'_>, dir: &Path) -> R
             "the role operator",
         ),
     ] {
-        let token = create_token(page, role).await?;
+        let token = page.group.create_token(json!({"role": role})).await?;
         page.sign_out().await?;
         page.sign_in_with(&token).await?;
         page.open(path, title).await?;

@@ -287,7 +287,7 @@ async fn a_blocking_read_wakes_for_what_it_reads_on_any_manager() -> Result<()> 
     let now = cluster_index(&retry)?;
     let quiet = HttpRequest::get(format!("/v1/tokens?index={now}&wait=200ms"));
     let quiet = group.request(2, quiet).await?.ok()?;
-    ensure!(quiet.body == retry.body);
+    ensure!(token_names(&quiet.json()?) == token_names(&retry.json()?));
     let future = HttpRequest::get(format!("/v1/tokens?index={}", now + 1_000_000));
     assert_problem(&group.request(1, future).await?, 400, "index-ahead")
 }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Role;
 
-/// One write, as the append-only audit trail keeps it. Refused requests are not in it.
+/// One record of an append-only audit trail.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct AuditRecord {
@@ -27,6 +27,10 @@ pub struct AuditRecord {
     pub previous_hash: String,
     /// SHA-256 of `previous_hash` and this record's content.
     pub hash: String,
+    /// `access` or `refusals`; absent for a write. Each trail is a chain of its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub trail: Option<String>,
 }
 
 /// Who did it, and from where.

@@ -16,6 +16,7 @@ mod fleet;
 mod format;
 mod health;
 mod incident;
+mod installation;
 mod join_token;
 mod judge;
 mod keyring;
@@ -30,6 +31,7 @@ mod request_sample;
 mod rollout;
 mod secret;
 mod session;
+mod sign_in;
 mod staged;
 mod statistics;
 mod template;
@@ -61,6 +63,9 @@ pub use incident::{
     Incident, IncidentList, IncidentRemedy, IncidentRequestFilter, IncidentStatus, IncidentSubject,
     IncidentValue, Severity, SilenceRequest,
 };
+pub use installation::{
+    FleetDefinition, Installation, InstallationChanges, ResourceChange, SecretField,
+};
 pub use join_token::{JoinRole, JoinToken, JoinTokenList, NewJoinToken};
 pub use judge::{
     DeclarableChange, ExternalCheck, ExternalCheckRequest, FileDiff, JudgeSettings, RolloutNote,
@@ -81,8 +86,8 @@ pub use notification::{
     StoredDestination,
 };
 pub use policy::{
-    FleetPolicy, Freeze, FreezeRequest, OnFailure, RolloutPolicy, RolloutPreview, RolloutRules,
-    WhenQuiet,
+    Enforcement, FleetPolicy, Freeze, FreezeRequest, OnFailure, RolloutPolicy, RolloutPreview,
+    RolloutRules, WhenQuiet,
 };
 pub use problem::{PROBLEM_CONTENT_TYPE, Problem};
 pub use request_sample::{
@@ -91,7 +96,11 @@ pub use request_sample::{
 };
 pub use rollout::{NodeRollout, NodeRolloutState, Rollout, RolloutState};
 pub use secret::{ManagerSecrets, Secret, SecretInUse, SecretStatus};
-pub use session::{LoginRequest, Role, Session};
+pub use session::{Grant, LoginRequest, Role, Session};
+pub use sign_in::{
+    LoginConfirmation, SignInOptions, SignInProvider, SignInProviderList, SignInProviderRequest,
+    SignInRule, SignInRuleList, SignInRuleRequest, TokenExchangeRequest,
+};
 pub use staged::{
     ComparedEndpoint, ComparedSide, Comparison, RolloutAction, RolloutBatch, RolloutChange,
     RolloutList, RolloutNode, RolloutPhase, RolloutReason, RolloutRequest, RolloutStep,
@@ -103,4 +112,4 @@ pub use statistics::{
 };
 pub use template::{Rendered, Template};
 pub use timeline::{Timeline, TimelineEntry};
-pub use token::{Token, TokenList};
+pub use token::{AccessSettings, Token, TokenList};

@@ -75,6 +75,18 @@ pub struct FleetPolicy {
     pub judge: Option<crate::JudgeSettings>,
     #[serde(default)]
     pub checks: Vec<crate::ExternalCheck>,
+    /// Set if only an admin can change or override the policy.
+    #[serde(default)]
+    pub enforcement: Option<Enforcement>,
+}
+
+/// Enforces a fleet's policy: only an admin can change it, or override it with a reason.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct Enforcement {
+    /// Whether another person must approve a version or an engine before any node prepares it.
+    pub second_person: bool,
 }
 
 /// A policy applied to the nodes that are active.

@@ -12,6 +12,17 @@ pub enum Role {
     Admin,
 }
 
+/// Narrows a token to what a pipeline needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum Grant {
+    /// Reads, checks and compares, without seeing secrets and without running anything on a node.
+    Check,
+    /// Also publishes, rolls back and aborts, under the fleet's policy.
+    Publish,
+}
+
 /// Body of `POST /v1/session`: exchanges a token for a cookie (HttpOnly, SameSite=Strict).
 #[derive(Clone, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -29,8 +40,22 @@ pub struct LoginRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Session {
-    /// Name of the token.
+    /// Name of the token or the person.
     pub name: String,
     pub role: Role,
     pub expires_at: Option<String>,
+    #[serde(default)]
+    pub grant: Option<Grant>,
+    /// The fleets that the token is bound to; empty means all.
+    #[serde(default)]
+    pub fleets: Vec<String>,
+    /// Whether it sees nothing of other fleets.
+    #[serde(default)]
+    pub isolated: bool,
+    /// The issuer and the subject of the account that has signed in, separated by a space.
+    #[serde(default)]
+    pub account: Option<String>,
+    /// The sign-in rules that have admitted it.
+    #[serde(default)]
+    pub sign_in_rules: Vec<String>,
 }

@@ -44,6 +44,12 @@ pub struct RolloutSummary {
     /// Of the latest comparison.
     #[serde(default)]
     pub notes: Vec<crate::RolloutNote>,
+    /// Whether a second person must approve the content before any node prepares it.
+    #[serde(default)]
+    pub awaits_review: bool,
+    /// Who has approved the content.
+    #[serde(default)]
+    pub reviewed_by: Option<String>,
 }
 
 /// A staged rollout with its batches.

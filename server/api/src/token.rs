@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::Role;
+use crate::{Grant, Role};
 
 /// An API token. Its text is shown once, by the request that made it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +20,24 @@ pub struct Token {
     pub requests_per_s: Option<u32>,
     #[cfg_attr(feature = "openapi", schema(minimum = 1))]
     pub concurrent: Option<u32>,
+    /// Whether it sees nothing of other fleets.
+    #[serde(default)]
+    pub isolated: bool,
+    /// If set, the token can do less than its role says.
+    #[serde(default)]
+    pub grant: Option<Grant>,
+    /// Unknown for a token from before feature level 13.
+    #[serde(default)]
+    pub created_at: Option<String>,
+    /// Exact to five minutes.
+    #[serde(default)]
+    pub last_used_at: Option<String>,
+    /// Whether a person or a workload got it by signing in.
+    #[serde(default)]
+    pub exchanged: bool,
+    /// What a token that is bound to fleets, but not isolated, can read of the others.
+    #[serde(default)]
+    pub warning: Option<String>,
     /// Only in the answer that made it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
@@ -33,4 +51,13 @@ pub struct TokenList {
     pub tokens: Vec<Token>,
     /// Pass as `cursor` for the next page; absent on the last.
     pub next_cursor: Option<String>,
+}
+
+/// Group-wide settings for tokens.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct AccessSettings {
+    /// Whether every token that is bound to fleets is isolated, however it was created.
+    pub isolate_fleet_tokens: bool,
 }

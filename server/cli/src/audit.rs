@@ -38,6 +38,10 @@ pub struct AuditFilter {
     /// Only show records that contain this text, ignoring case
     #[arg(short, long, value_name = "TEXT")]
     query: Option<String>,
+    /// Only show this trail: access has reads of secrets, backups and sign-ins [default: all; for an export without --fleet,
+    /// --actor, --action or --query, writes]
+    #[arg(long, value_parser = ["writes", "access", "refusals", "all"])]
+    trail: Option<String>,
 }
 
 impl AuditFilter {
@@ -55,6 +59,7 @@ impl AuditFilter {
             ("from", &self.from),
             ("to", &self.to),
             ("q", &self.query),
+            ("trail", &self.trail),
         ];
         let pairs = parts.iter().filter_map(|(name, value)| {
             let value = value.as_ref()?;
@@ -66,7 +71,7 @@ impl AuditFilter {
 
 #[derive(Subcommand)]
 pub enum AuditCommand {
-    /// List recent writes with their actor, action, old and new values, and source address
+    /// List recent writes, reads of secrets and refusals with their actor, action, old and new values, and source address
     List {
         #[command(flatten)]
         filter: AuditFilter,
@@ -79,7 +84,7 @@ pub enum AuditCommand {
         #[command(flatten)]
         watch: WatchArgs,
     },
-    /// Export the whole audit trail with its hash chain, oldest first, one JSON record per line
+    /// Export a whole audit trail with its hash chain, oldest first, one JSON record per line
     Export {
         #[command(flatten)]
         filter: AuditFilter,
@@ -92,7 +97,10 @@ pub enum AuditCommand {
 }
 
 impl AuditCommand {
-    pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
+    pub async fn run(mut self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
+        if let Self::List { filter, .. } = &mut self {
+            filter.trail.get_or_insert_with(|| "all".into());
+        }
         match self {
             Self::List {
                 filter,

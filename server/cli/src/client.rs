@@ -2,29 +2,31 @@
 
 use std::{
     io::Read,
-    sync::atomic::{AtomicUsize, Ordering},
-    time::Duration,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::{Duration, Instant},
 };
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, bail};
 use bytes::Bytes;
 use flate2::read::GzDecoder;
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use hyper_util::{client::legacy::Client as HttpClient, rt::TokioExecutor};
 use krakend_api::Problem;
-use krakend_connect::HttpsConnector;
-use krakend_settings::{read_token, strip_whitespace};
+use krakend_connect::HttpClient;
 
 use super::{
+    credentials::{Credentials, ExchangedToken, IdTokenSource},
     options::ClientOptions,
-    profile::{ConnectionSettings, TokenSource},
+    profile::ConnectionSettings,
     response_error::ApiResponseError,
 };
 
-const DEFAULT_TOKEN_FILE: &str = "/var/lib/krakend-cluster-manager/admin-token";
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
+const MAX_RATE_LIMIT_WAIT: Duration = Duration::from_secs(30);
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 const MAX_PROBLEM_BYTES: usize = 1 << 20;
 
@@ -33,8 +35,8 @@ pub struct ApiClient {
     servers: Vec<String>,
     /// The index of the server that responded last. It is tried first, so that a frozen one costs a command only one timeout.
     preferred: AtomicUsize,
-    token: String,
-    http: HttpClient<HttpsConnector, Full<Bytes>>,
+    credentials: Arc<Credentials>,
+    http: HttpClient,
 }
 
 /// A request to the API.
@@ -98,23 +100,71 @@ pub struct UnreachableError(pub String);
 impl ApiClient {
     pub fn new(options: &ClientOptions) -> anyhow::Result<Self> {
         let target = ConnectionSettings::load(options)?;
+        let mut client = Self::with_credentials(&target, Credentials::None)?;
+        client.credentials = Arc::new(Credentials::load(target.token)?);
+        Ok(client)
+    }
+
+    pub(crate) fn with_credentials(
+        target: &ConnectionSettings,
+        credentials: Credentials,
+    ) -> anyhow::Result<Self> {
         for server in &target.servers {
             if !server.starts_with("http://") && !server.starts_with("https://") {
                 bail!("--server {server}: write http://HOST:PORT or https://HOST:PORT");
             }
         }
-        let connector = HttpsConnector::new(target.ca_file.as_deref(), "--ca-file")?;
         Ok(Self {
-            token: load_token(target.token)?,
-            servers: target.servers,
+            credentials: Arc::new(credentials),
+            servers: target.servers.clone(),
             preferred: AtomicUsize::new(0),
-            http: HttpClient::builder(TokioExecutor::new()).build(connector),
+            http: HttpClient::new(target.ca_file.as_deref(), "--ca-file")?,
         })
     }
 
-    /// Returns the API token, so that callers can scrub it from their output.
-    pub fn token(&self) -> &str {
-        &self.token
+    /// Returns the API token. A workload's is exchanged first, and again before it expires.
+    pub async fn token(&self) -> anyhow::Result<Option<String>> {
+        let (source, exchanged) = match &*self.credentials {
+            Credentials::None => return Ok(None),
+            Credentials::Token(token) => return Ok(Some(token.clone())),
+            Credentials::Workload { source, exchanged } => (source, exchanged),
+        };
+        let mut current = exchanged.lock().await;
+        if current
+            .as_ref()
+            .is_none_or(|token| token.needs_renewal(Instant::now()))
+        {
+            match self.exchange(source).await {
+                Ok(token) => *current = Some(token),
+                Err(error)
+                    if current
+                        .as_ref()
+                        .is_none_or(|token| token.is_expired(Instant::now())) =>
+                {
+                    return Err(error);
+                }
+                // The next request tries again.
+                Err(_) => {}
+            }
+        }
+        Ok(current.as_ref().map(|token| token.text.clone()))
+    }
+
+    async fn exchange(&self, source: &IdTokenSource) -> anyhow::Result<ExchangedToken> {
+        let body = serde_json::json!({ "id_token": source.read().await? });
+        let request = ApiRequest {
+            read_only: true,
+            ..ApiRequest::post("/v1/sign-in/exchange", &body)
+        };
+        let sent = Instant::now();
+        let response = self.send_with_failover(&request, None).await?;
+        ExchangedToken::new(serde_json::from_slice(&response)?, sent)
+    }
+
+    /// The server that responded last.
+    pub fn preferred_server(&self) -> &str {
+        let server = self.servers.get(self.preferred.load(Ordering::Relaxed));
+        server.map_or("", String::as_str)
     }
 
     pub fn servers(&self) -> &[String] {
@@ -126,7 +176,7 @@ impl ApiClient {
         Self {
             servers: vec![server.to_owned()],
             preferred: AtomicUsize::new(0),
-            token: self.token.clone(),
+            credentials: self.credentials.clone(),
             http: self.http.clone(),
         }
     }
@@ -140,7 +190,7 @@ impl ApiClient {
         };
         let mut failures = Vec::new();
         for (_, server) in self.servers_in_order() {
-            match self.send_to(server, &request).await {
+            match self.send_to(server, &request, None).await {
                 Ok(_) => return Ok(self.pinned_to(server)),
                 Err(reason) => failures.push(reason),
             }
@@ -151,9 +201,12 @@ impl ApiClient {
     /// Sends a request and returns the response body. A problem response becomes an error that says what went wrong and what to
     /// do.
     pub async fn request(&self, request: ApiRequest) -> anyhow::Result<Vec<u8>> {
-        self.send_with_failover(&request.with_idempotency_key())
-            .await
-            .map(|(_, body)| body)
+        let request = request.with_idempotency_key();
+        self.retrying(|| async {
+            let token = self.token().await?;
+            self.send_with_failover(&request, token.as_deref()).await
+        })
+        .await
     }
 
     pub async fn get<T: serde::de::DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
@@ -163,6 +216,35 @@ impl ApiClient {
         };
         let body = self.request(request).await?;
         serde_json::from_slice(&body).with_context(|| format!("reading the answer of {path}"))
+    }
+
+    /// Repeats a request that was refused before it had any effect: while the token's own limit asks
+    /// to wait, and once if a workload's token has ended, as it does when its rule changes.
+    async fn retrying<T, F: Future<Output = anyhow::Result<T>>>(
+        &self,
+        send: impl Fn() -> F,
+    ) -> anyhow::Result<T> {
+        let deadline = Instant::now() + MAX_RATE_LIMIT_WAIT;
+        let mut may_exchange = true;
+        loop {
+            let error = match send().await {
+                Ok(response) => return Ok(response),
+                Err(error) => error,
+            };
+            match (error.downcast_ref::<ApiResponseError>(), &*self.credentials) {
+                (Some(response), _) if response.is_token_limit() && Instant::now() < deadline => {
+                    let wait_s = response.problem.retry_after_s.unwrap_or(1);
+                    tokio::time::sleep(Duration::from_secs(wait_s).min(MAX_RATE_LIMIT_WAIT)).await;
+                }
+                (Some(response), Credentials::Workload { exchanged, .. })
+                    if response.status == StatusCode::UNAUTHORIZED && may_exchange =>
+                {
+                    may_exchange = false;
+                    *exchanged.lock().await = None;
+                }
+                _ => return Err(error),
+            }
+        }
     }
 
     /// Yields each server once with its index, beginning with the preferred one.
@@ -175,15 +257,16 @@ impl ApiClient {
     async fn send_with_failover(
         &self,
         request: &ApiRequest,
-    ) -> anyhow::Result<(StatusCode, Vec<u8>)> {
+        token: Option<&str>,
+    ) -> anyhow::Result<Vec<u8>> {
         let mut failures = Vec::new();
         for (index, server) in self.servers_in_order() {
-            let response = self.send_to(server, request).await;
+            let response = self.send_to(server, request, token).await;
             if response.is_ok() {
                 self.preferred.store(index, Ordering::Relaxed);
             }
             match response {
-                Ok((status, body)) if status.is_success() => return Ok((status, body)),
+                Ok((status, body)) if status.is_success() => return Ok(body),
                 // Another manager may know the leader, or may not be shutting down.
                 Ok((status, body)) if should_fail_over(status, &body) => {
                     failures.push(format!(
@@ -205,9 +288,18 @@ impl ApiClient {
         &self,
         api_request: &ApiRequest,
     ) -> anyhow::Result<http::Response<Incoming>> {
+        self.retrying(|| self.open_stream_once(api_request)).await
+    }
+
+    async fn open_stream_once(
+        &self,
+        api_request: &ApiRequest,
+    ) -> anyhow::Result<http::Response<Incoming>> {
+        let token = self.token().await?;
         let mut failures = Vec::new();
         for (_, server) in self.servers_in_order() {
-            let mut request = self.request_builder(server, Method::GET, &api_request.path)?;
+            let mut request =
+                self.request_builder(server, Method::GET, &api_request.path, token.as_deref())?;
             for (name, value) in &api_request.headers {
                 request = request.header(*name, value);
             }
@@ -230,7 +322,9 @@ impl ApiClient {
                         ApiResponseError::from_response(status, &body)
                     ));
                 }
-                Ok(Err(error)) => failures.push(format_connection_error(server, &error)),
+                Ok(Err(error)) => {
+                    failures.push(format_connection_error(&self.http, server, &error))
+                }
                 Err(_) => failures.push(format_timeout(server, api_request)),
             }
         }
@@ -242,13 +336,17 @@ impl ApiClient {
         server: &str,
         method: Method,
         path: &str,
+        token: Option<&str>,
     ) -> anyhow::Result<http::request::Builder> {
         let uri = format!("{}{path}", server.trim_end_matches('/'));
         let uri: http::Uri = uri
             .parse()
             .with_context(|| format!("--server {server}: write http://HOST:PORT"))?;
         let builder = Request::builder().method(method).uri(uri);
-        Ok(builder.header("authorization", format!("Bearer {}", self.token)))
+        Ok(match token {
+            Some(token) => builder.header("authorization", format!("Bearer {token}")),
+            None => builder,
+        })
     }
 
     /// Sends a request to one server. Returns the status and body, or the reason why there was no response.
@@ -256,8 +354,10 @@ impl ApiClient {
         &self,
         server: &str,
         api_request: &ApiRequest,
+        token: Option<&str>,
     ) -> Result<(StatusCode, Vec<u8>), String> {
-        let request = self.request_builder(server, api_request.method.clone(), &api_request.path);
+        let request =
+            self.request_builder(server, api_request.method.clone(), &api_request.path, token);
         let mut request = request.map_err(|error| error.to_string())?;
         for (name, value) in &api_request.headers {
             request = request.header(*name, value);
@@ -267,7 +367,8 @@ impl ApiClient {
         let request = request.body(body).map_err(|error| error.to_string())?;
         let exchange = async {
             let response = self.http.request(request).await;
-            let response = response.map_err(|error| format_connection_error(server, &error))?;
+            let response =
+                response.map_err(|error| format_connection_error(&self.http, server, &error))?;
             let status = response.status();
             let is_compressed = response.headers().contains_key("content-encoding");
             let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect();
@@ -296,14 +397,24 @@ fn should_fail_over(status: StatusCode, body: &[u8]) -> bool {
     retryable.contains(&status) && !problem.indeterminate
 }
 
-fn format_connection_error(server: &str, error: &hyper_util::client::legacy::Error) -> String {
+fn format_connection_error(
+    http: &HttpClient,
+    server: &str,
+    error: &hyper_util::client::legacy::Error,
+) -> String {
     let mut reason = error.to_string();
     let mut source = std::error::Error::source(error);
     while let Some(cause) = source {
         reason = cause.to_string();
         source = cause.source();
     }
-    format!("{server} does not answer: {reason}")
+    let uri = server.parse().unwrap_or_default();
+    match http.proxy_for(&uri) {
+        Some(proxy) => format!(
+            "{server} does not answer: {reason} (through the proxy {proxy}; NO_PROXY exempts a host)"
+        ),
+        None => format!("{server} does not answer: {reason}"),
+    }
 }
 
 fn format_timeout(server: &str, request: &ApiRequest) -> String {
@@ -323,25 +434,6 @@ fn unreachable_error(failures: &[String]) -> anyhow::Error {
         text.push_str("\nName managers with --server, KRAKEND_CM_SERVER or a profile");
     }
     UnreachableError(text).into()
-}
-
-fn load_token(source: Option<TokenSource>) -> anyhow::Result<String> {
-    let path = match source {
-        Some(TokenSource::Text(token)) => return Ok(token.trim().into()),
-        Some(TokenSource::File(path)) => path,
-        None => DEFAULT_TOKEN_FILE.into(),
-    };
-    let token = read_token(&path).map_err(|error| if error.is_missing() {
-        anyhow!(
-            "{error}: name the file with the token by --token-file, KRAKEND_CM_TOKEN_FILE or a profile"
-        )
-    } else {
-        anyhow!("the token {error}")
-    })?;
-    if let Some(warning) = &token.warning {
-        krakend_log::print_stderr!("warning: {warning}");
-    }
-    Ok(strip_whitespace(&token.text).to_string())
 }
 
 /// Decompresses a gzip-encoded response body.

@@ -11,7 +11,8 @@ use super::{
     clock, configuration, debug_archive, events, feature_level,
     fleets::FleetsCommand,
     incidents::{IncidentListArgs, IncidentsCommand},
-    keyring, logs,
+    installation::{DumpArgs, InstallationFileArgs},
+    keyring, login, logs,
     members::{self, ManagersCommand},
     nodes,
     notifications::NotificationsCommand,
@@ -34,8 +35,8 @@ pub enum OperatorCommand {
         #[command(flatten)]
         watch: watch::WatchArgs,
     },
-    /// Manage fleets (named sets of nodes that share one configuration): list, create, remove, policy, check, freeze, unfreeze,
-    /// gateway
+    /// Manage fleets (named sets of nodes that share one configuration): list, create, remove, policy, check, enforce, unenforce,
+    /// freeze, unfreeze, gateway
     #[command(subcommand)]
     Fleets(FleetsCommand),
     /// Manage nodes by name or id: list, show, drain, undrain, restart, remove, log
@@ -89,7 +90,21 @@ pub enum OperatorCommand {
     Events(events::EventsArgs),
     /// Show requests, errors, latency and bytes by endpoint, and calls by backend, for the last hour or another range
     Stats(stats::StatsArgs),
-    /// Manage API tokens (create, list, revoke) and join tokens for nodes (create-join, list-join)
+    /// Print the installation as YAML: fleets, policies, destinations and sign-in, with references in place of secrets
+    Dump(DumpArgs),
+    /// Show what `apply` would change
+    ///
+    /// Exits with 0 if nothing differs, 2 if something does, and 1 if the file is invalid.
+    Diff(InstallationFileArgs),
+    /// Make the installation match a YAML file; needs an admin token
+    Apply(InstallationFileArgs),
+    /// Sign in by confirming a code in the dashboard, which may be open on another machine
+    Login(login::LoginArgs),
+    /// Revoke the token that `login` has stored
+    Logout,
+    /// Show the name, role and fleets of the token in use
+    Whoami,
+    /// Manage API tokens (create, list, revoke, isolate-all) and join tokens for nodes (create-join, list-join)
     #[command(subcommand)]
     Token(tokens::TokenCommand),
     /// Show how large the state may be and how far back statistics reach, or confirm a lower budget: status, confirm
@@ -134,56 +149,62 @@ pub async fn run(
     if let OperatorCommand::Config(configuration::ConfigCommand::Migrate(migrate)) = &command {
         return migrate.run(output);
     }
-    let client = ApiClient::new(options)?;
+    let client = || ApiClient::new(options);
     match command {
-        OperatorCommand::Status(watch) => status::run(&client, watch, output).await,
+        OperatorCommand::Login(login) => login.run(options).await,
+        OperatorCommand::Logout => login::logout(options).await,
+        OperatorCommand::Whoami => login::whoami(&client()?, output).await,
+        OperatorCommand::Dump(dump) => dump.run(&client()?, output).await,
+        OperatorCommand::Diff(file) => file.diff(&client()?, output).await,
+        OperatorCommand::Apply(file) => file.apply(&client()?, output).await,
+        OperatorCommand::Status(watch) => status::run(&client()?, watch, output).await,
         OperatorCommand::Managers { command, watch } => {
             let command = command.unwrap_or(ManagersCommand::List(watch));
-            members::run_managers(&client, command, output).await
+            members::run_managers(&client()?, command, output).await
         }
-        OperatorCommand::Fleets(command) => command.run(&client, output).await,
+        OperatorCommand::Fleets(command) => command.run(&client()?, output).await,
         OperatorCommand::Nodes { command, list } => match command {
-            None => list.run(&client, output).await,
-            Some(command) => command.run(&client, output).await,
+            None => list.run(&client()?, output).await,
+            Some(command) => command.run(&client()?, output).await,
         },
-        OperatorCommand::Config(config) => config.run(&client, output, check_files).await,
+        OperatorCommand::Config(config) => config.run(&client()?, output, check_files).await,
         OperatorCommand::Rollout { command, of } => match command {
-            None => of.run(&client, output).await,
-            Some(command) => command.run(&client, output).await,
+            None => of.run(&client()?, output).await,
+            Some(command) => command.run(&client()?, output).await,
         },
         OperatorCommand::Incidents { command, list } => {
             command
                 .unwrap_or(IncidentsCommand::List(list))
-                .run(&client, output)
+                .run(&client()?, output)
                 .await
         }
         OperatorCommand::Notifications { command } => {
             command
                 .unwrap_or(NotificationsCommand::List)
-                .run(&client, output)
+                .run(&client()?, output)
                 .await
         }
-        OperatorCommand::ApiKeys(command) => command.run(&client, output).await,
-        OperatorCommand::Revocations(command) => command.run(&client, output).await,
-        OperatorCommand::Limits(limits) => limits.run(&client, output).await,
-        OperatorCommand::Requests(requests) => requests.run(&client, output).await,
-        OperatorCommand::Failures(failures) => failures.run(&client, output).await,
-        OperatorCommand::Timeline(timeline) => timeline.run(&client, output).await,
-        OperatorCommand::Token(token) => token.run(&client, output).await,
+        OperatorCommand::ApiKeys(command) => command.run(&client()?, output).await,
+        OperatorCommand::Revocations(command) => command.run(&client()?, output).await,
+        OperatorCommand::Limits(limits) => limits.run(&client()?, output).await,
+        OperatorCommand::Requests(requests) => requests.run(&client()?, output).await,
+        OperatorCommand::Failures(failures) => failures.run(&client()?, output).await,
+        OperatorCommand::Timeline(timeline) => timeline.run(&client()?, output).await,
+        OperatorCommand::Token(token) => token.run(&client()?, output).await,
         OperatorCommand::Budget { command, watch } => {
             let command = command.unwrap_or(BudgetCommand::Status(watch));
-            command.run(&client, output).await
+            command.run(&client()?, output).await
         }
-        OperatorCommand::Clock(clock) => clock.run(&client, output).await,
-        OperatorCommand::FeatureLevel(level) => level.run(&client, output).await,
-        OperatorCommand::Secret(secret) => secret.run(&client, output).await,
-        OperatorCommand::Keyring(keyring) => keyring.run(&client, output).await,
-        OperatorCommand::Audit(audit) => audit.run(&client, output).await,
-        OperatorCommand::Debug(debug) => debug.run(&client).await,
-        OperatorCommand::Log(lines) => lines.show_manager_log(&client, output).await,
-        OperatorCommand::LogLevel(level) => level.run(&client, output).await,
-        OperatorCommand::Events(events) => events.run(&client, output).await,
-        OperatorCommand::Stats(stats) => stats.run(&client, output).await,
+        OperatorCommand::Clock(clock) => clock.run(&client()?, output).await,
+        OperatorCommand::FeatureLevel(level) => level.run(&client()?, output).await,
+        OperatorCommand::Secret(secret) => secret.run(&client()?, output).await,
+        OperatorCommand::Keyring(keyring) => keyring.run(&client()?, output).await,
+        OperatorCommand::Audit(audit) => audit.run(&client()?, output).await,
+        OperatorCommand::Debug(debug) => debug.run(&client()?).await,
+        OperatorCommand::Log(lines) => lines.show_manager_log(&client()?, output).await,
+        OperatorCommand::LogLevel(level) => level.run(&client()?, output).await,
+        OperatorCommand::Events(events) => events.run(&client()?, output).await,
+        OperatorCommand::Stats(stats) => stats.run(&client()?, output).await,
     }
 }
 

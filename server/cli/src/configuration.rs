@@ -121,6 +121,8 @@ pub enum ConfigCommand {
         #[arg(short, long)]
         yes: bool,
         #[command(flatten)]
+        policy_override: rollout::OverrideArg,
+        #[command(flatten)]
         after: PostPublishArgs,
     },
     /// Write a version's document, byte for byte as it was published
@@ -279,6 +281,7 @@ impl ConfigCommand {
                 fleet,
                 message,
                 yes,
+                policy_override,
                 after,
             } => {
                 let to = match to {
@@ -294,12 +297,17 @@ impl ConfigCommand {
                 };
                 let body = serde_json::json!({ "to": to, "message": message });
                 // A version that never served is rolled out like a new one, which a freeze may stop.
-                let attended = if rollout::is_interactive_caller() {
-                    "?attended=true"
-                } else {
-                    ""
-                };
-                let path = format!("/v1/fleets/{}/rollback{attended}", percent_encode(&fleet));
+                let attended = rollout::is_interactive_caller().then(|| "attended=true".to_owned());
+                let parameters: Vec<_> = attended
+                    .into_iter()
+                    .chain(policy_override.query_parameter())
+                    .collect();
+                let separator = if parameters.is_empty() { "" } else { "?" };
+                let path = format!(
+                    "/v1/fleets/{}/rollback{separator}{}",
+                    percent_encode(&fleet),
+                    parameters.join("&")
+                );
                 let published = client.request(ApiRequest::post(path, &body)).await?;
                 let published: api::Published = serde_json::from_slice(&published)?;
                 let note = format!(": the content of v{to} again");

@@ -10,7 +10,7 @@ use super::{
     fleet_lookup::all_fleets,
     hint::fleet_flag,
     output::OutputFormat,
-    policy::{ExternalCheckCommand, FleetPolicyArgs},
+    policy::{ExternalCheckCommand, FleetPolicyArgs, set_enforcement},
     rollout::{self, StartRolloutArgs, WaitArgs, describe, lookup::explain_error},
     table::TextTable,
     tables::{self, or_dash},
@@ -42,6 +42,23 @@ pub enum FleetsCommand {
     /// Manage the external checks that a fleet's rollouts must pass: set, remove. `fleets policy` lists them
     #[command(subcommand)]
     Check(ExternalCheckCommand),
+    /// Let only an admin change or override a fleet's policy; needs an admin token
+    ///
+    /// Aborting, and rolling back to the previous version, always work at once.
+    Enforce {
+        /// Fleet to use
+        #[arg(long, default_value = "default")]
+        fleet: String,
+        /// Also let no node prepare a version until another person than its author has run `rollout approve`
+        #[arg(long)]
+        second_person: bool,
+    },
+    /// Let operators change and override a fleet's policy again; needs an admin token
+    Unenforce {
+        /// Fleet to use
+        #[arg(long, default_value = "default")]
+        fleet: String,
+    },
     /// Block pipelines from starting rollouts; users at a terminal can still start them, and rollbacks are always allowed
     Freeze {
         /// Fleet to use
@@ -106,6 +123,26 @@ impl FleetsCommand {
             Self::Policy(policy) => {
                 let fleet = policy.fleet.clone();
                 explain_error(client, &fleet, policy.run(client, output).await).await
+            }
+            Self::Enforce {
+                fleet,
+                second_person,
+            } => {
+                let enforcement = Some(api::Enforcement { second_person });
+                explain_error(
+                    client,
+                    &fleet,
+                    set_enforcement(client, &fleet, enforcement, output).await,
+                )
+                .await
+            }
+            Self::Unenforce { fleet } => {
+                explain_error(
+                    client,
+                    &fleet,
+                    set_enforcement(client, &fleet, None, output).await,
+                )
+                .await
             }
             Self::Freeze { fleet, reason } => {
                 explain_error(client, &fleet, freeze(client, &fleet, reason, output).await).await

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{ArgMatches, Args, parser::ValueSource};
 
-use super::output::OutputFormat;
+use super::{credentials::IdTokenSource, output::OutputFormat};
 
 /// Flags that select the managers, the credentials and the output format.
 #[derive(Args, Clone, Default)]
@@ -19,7 +19,8 @@ pub struct ClientOptions {
         value_name = "URL"
     )]
     pub server: Vec<String>,
-    /// File with the API token [default: /var/lib/krakend-cluster-manager/admin-token]
+    /// File with the API token [default: a pipeline's identity, the token from `login`, or
+    /// /var/lib/krakend-cluster-manager/admin-token]
     #[arg(
         long,
         global = true,
@@ -50,6 +51,9 @@ pub struct ClientOptions {
     /// The API token from the environment.
     #[arg(skip)]
     pub token: Option<String>,
+    /// A pipeline's identity from the environment, which is used if no token is named.
+    #[arg(skip)]
+    pub identity: Option<IdTokenSource>,
 }
 
 impl ClientOptions {
@@ -64,6 +68,7 @@ impl ClientOptions {
         };
         let token = std::env::var("KRAKEND_CM_TOKEN").ok();
         self.token = token.filter(|it| !it.trim().is_empty());
+        self.identity = IdTokenSource::from_environment(|name| std::env::var(name).ok());
     }
 }
 

@@ -118,5 +118,7 @@ pub const EXIT_REFUSED: u8 = 3;
 pub const EXIT_TIMEOUT: u8 = 4;
 /// Exit code of `config wait` when another publication superseded the version's staged rollout.
 pub const EXIT_SUPERSEDED: u8 = 5;
+/// Exit code of `diff` when the group differs from the file.
+pub const EXIT_DRIFT: u8 = 2;
 /// Exit code for an invalid command line.
 pub const EXIT_USAGE: u8 = 2;

@@ -99,3 +99,24 @@ async fn put(
     };
     Ok(serde_json::from_slice(&client.request(request).await?)?)
 }
+
+/// Enforces a fleet's policy, or stops enforcing it, and prints the policy.
+pub async fn set_enforcement(
+    client: &ApiClient,
+    fleet: &str,
+    enforcement: Option<api::Enforcement>,
+    output: OutputFormat,
+) -> anyhow::Result<()> {
+    let path = fleet_path(fleet, "/policy/enforcement");
+    match enforcement {
+        Some(enforcement) => {
+            let request = ApiRequest {
+                method: Method::PUT,
+                ..ApiRequest::post(path, &serde_json::to_value(enforcement)?)
+            };
+            client.request(request).await?;
+        }
+        None => delete(client, &path).await?,
+    }
+    output.print(&fetch(client, fleet).await?, format_policy)
+}

@@ -10,7 +10,7 @@ use anyhow::{Context, bail};
 use krakend_settings::{parse_list, read_text, texts};
 use serde::Deserialize;
 
-use super::{hint::hint, options::ClientOptions};
+use super::{credentials::IdTokenSource, hint::hint, logins::Logins, options::ClientOptions};
 
 const DEFAULT_SERVER: &str = "http://127.0.0.1:9897";
 
@@ -41,19 +41,50 @@ pub struct ConnectionSettings {
     pub ca_file: Option<PathBuf>,
 }
 
-/// The API token, or the file that has it.
+/// The API token, or where it comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TokenSource {
     Text(String),
     File(PathBuf),
+    Identity(IdTokenSource),
+    /// The token that `login` has stored.
+    Login(String),
 }
 
 impl ConnectionSettings {
     /// Resolves the settings from `options` and the profiles file. A missing file is an error only if it was named explicitly.
     pub fn load(options: &ClientOptions) -> anyhow::Result<Self> {
-        let (path, is_explicit) = match (&options.config, default_file()) {
+        let mut settings = Self::load_named(options)?;
+        if settings.token.is_none() {
+            settings.token = options.identity.clone().map(TokenSource::Identity);
+        }
+        if settings.token.is_none() {
+            settings.use_login(&Logins::load());
+        }
+        if settings.servers.is_empty() {
+            settings.servers.push(DEFAULT_SERVER.into());
+        }
+        Ok(settings)
+    }
+
+    /// Takes the token of the login for these servers, or everything from the newest login if none is named.
+    fn use_login(&mut self, logins: &Logins) {
+        let named = Some(self.servers.as_slice()).filter(|servers| !servers.is_empty());
+        let Some(login) = logins.find(named) else {
+            return;
+        };
+        if self.servers.is_empty() {
+            self.servers.clone_from(&login.servers);
+        }
+        self.ca_file = self.ca_file.take().or_else(|| login.ca_file.clone());
+        self.token = Some(TokenSource::Login(login.token.clone()));
+    }
+
+    /// The settings that flags, variables and the profile name.
+    fn load_named(options: &ClientOptions) -> anyhow::Result<Self> {
+        let (path, is_explicit) = match (&options.config, config_dir()) {
             (Some(path), _) => (path.clone(), true),
-            (None, Some(path)) => (path, false),
+            (None, Some(dir)) => (dir.join("config.yml"), false),
             (None, None) => return Self::resolve(options, ProfilesFile::default(), None),
         };
         let text = match read_text(&path) {
@@ -116,7 +147,7 @@ impl ConnectionSettings {
             .token_file
             .map(|file| TokenSource::File(resolve_path(file)));
         Ok(Self {
-            servers: servers.unwrap_or_else(|| vec![DEFAULT_SERVER.to_owned()]),
+            servers: servers.unwrap_or_default(),
             token: by_precedence(token, flags.token_file, from_profile, flags.profile),
             ca_file: by_precedence(
                 options.ca_file.clone(),
@@ -154,12 +185,12 @@ fn home() -> Option<PathBuf> {
     std::env::var_os("HOME").map(PathBuf::from)
 }
 
-fn default_file() -> Option<PathBuf> {
+pub fn config_dir() -> Option<PathBuf> {
     let config = std::env::var_os("XDG_CONFIG_HOME")
         .filter(|dir| !dir.is_empty())
         .map(PathBuf::from)
         .or_else(|| home().map(|home| home.join(".config")))?;
-    Some(config.join("krakend-cm/config.yml"))
+    Some(config.join("krakend-cm"))
 }
 
 #[cfg(test)]

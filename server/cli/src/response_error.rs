@@ -13,7 +13,18 @@ pub struct ApiResponseError {
     pub problem: Box<Problem>,
 }
 
+/// Whether `error` is a manager's response with this status.
+pub fn has_status(error: &anyhow::Error, status: http::StatusCode) -> bool {
+    let response = error.downcast_ref::<ApiResponseError>();
+    response.is_some_and(|response| response.status == status)
+}
+
 impl ApiResponseError {
+    /// Whether the token has exceeded its own limit of requests.
+    pub fn is_token_limit(&self) -> bool {
+        matches!(self.kind(), "token-rate" | "token-concurrency")
+    }
+
     /// Parses an error response. If the body is not a problem document, builds one from the status and any plain text.
     pub fn from_response(status: StatusCode, body: &[u8]) -> Self {
         let problem = serde_json::from_slice(body).unwrap_or_else(|_| Problem {

@@ -28,7 +28,9 @@ pub use by_node::RolloutProgressArgs;
 pub use follow::{WaitArgs, WaitDeadline};
 use follow::{follow, print_verdict, verdict};
 use lookup::{explain_error, fetch_newest, find, id_or_newest};
-pub use start::{StartRolloutArgs, format_plan, is_interactive_caller, start_without_version};
+pub use start::{
+    OverrideArg, StartRolloutArgs, format_plan, is_interactive_caller, start_without_version,
+};
 
 /// Equals the number of rollouts that a fleet retains.
 const MAX_LISTED_ROLLOUTS: u32 = 50;
@@ -64,9 +66,9 @@ pub enum RolloutCommand {
     /// Stop updating nodes until `rollout resume`
     Pause(RolloutSelector),
     /// Continue a paused or halted rollout, accepting the finding that stopped it
-    Resume(RolloutActionArgs),
-    /// Continue after the canary, or without waiting for more requests
-    Approve(RolloutActionArgs),
+    Resume(ContinueRolloutArgs),
+    /// Approve a version's content, or continue after the canary or without waiting for more requests
+    Approve(ContinueRolloutArgs),
     /// Roll the updated nodes back to their previous state; also possible for an hour after a rollout completes
     ///
     /// With --wait, exits with 0 once the nodes have rolled back, because that is the requested outcome.
@@ -86,6 +88,14 @@ pub struct RetryRolloutArgs {
     accept: bool,
     #[command(flatten)]
     start: StartRolloutArgs,
+}
+
+#[derive(clap::Args)]
+pub struct ContinueRolloutArgs {
+    #[command(flatten)]
+    action_args: RolloutActionArgs,
+    #[command(flatten)]
+    policy_override: OverrideArg,
 }
 
 #[derive(clap::Args)]
@@ -134,9 +144,27 @@ impl RolloutCommand {
                     .await;
                 (&selector.fleet, result)
             }
-            Self::Resume(action_args) => action_args.run(client, Action::Resume, output).await,
-            Self::Approve(action_args) => action_args.run(client, Action::Approve, output).await,
-            Self::Abort(action_args) => action_args.run(client, Action::Abort, output).await,
+            Self::Resume(args) => {
+                args.action_args
+                    .run(
+                        client,
+                        Action::Resume,
+                        args.policy_override.query_parameter(),
+                        output,
+                    )
+                    .await
+            }
+            Self::Approve(args) => {
+                args.action_args
+                    .run(
+                        client,
+                        Action::Approve,
+                        args.policy_override.query_parameter(),
+                        output,
+                    )
+                    .await
+            }
+            Self::Abort(action_args) => action_args.run(client, Action::Abort, None, output).await,
             Self::Retry(retry) => (
                 &retry.action_args.selector.fleet,
                 retry.run(client, output).await,
@@ -166,11 +194,12 @@ impl RolloutActionArgs {
         &self,
         client: &ApiClient,
         action: Action,
+        parameter: Option<String>,
         output: OutputFormat,
     ) -> (&String, anyhow::Result<()>) {
         // An abort by a user at a terminal blocks the content from being published again. An abort by a pipeline does not.
-        let parameters =
-            Vec::from_iter(is_interactive_caller().then(|| "attended=true".to_owned()));
+        let attended = is_interactive_caller().then(|| "attended=true".to_owned());
+        let parameters: Vec<_> = attended.into_iter().chain(parameter).collect();
         let result = self
             .selector
             .perform(client, action, &parameters, Some(self.wait), output);
@@ -216,6 +245,16 @@ impl RolloutSelector {
     ) -> anyhow::Result<()> {
         let fleet = self.fleet.as_str();
         let id = id_or_newest(client, fleet, self.id).await?;
+        if action == Action::Approve && self.id.is_none() {
+            // The newest rollout may no longer be the one whose content the reviewer has read.
+            let rollout = find(client, fleet, Some(id)).await?.summary;
+            let message = || describe::with_advice(describe::status_line(&rollout), &rollout);
+            anyhow::ensure!(
+                !rollout.awaits_review,
+                "name the rollout that you have reviewed\n{}",
+                message()
+            );
+        }
         let mut path = fleet_path(fleet, &format!("/rollouts/{id}/{}", variant_name(action)));
         if !parameters.is_empty() {
             path = format!("{path}?{}", parameters.join("&"));

@@ -42,6 +42,8 @@ pub fn rules() -> api::RolloutRules {
 /// Returns a sample summary: rollout 7 of fleet `edge`, from v1 to v2.
 pub fn summary(phase: api::RolloutPhase, actions: &[api::RolloutAction]) -> api::RolloutSummary {
     api::RolloutSummary {
+        awaits_review: false,
+        reviewed_by: None,
         blocking_nodes: Vec::new(),
         not_judged: false,
         notes: Vec::new(),

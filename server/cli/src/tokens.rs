@@ -25,12 +25,19 @@ pub enum TokenCommand {
         /// Role of the token: a viewer can read, an operator can also publish and manage nodes, and an admin can do everything
         #[arg(long, default_value = "viewer", value_parser = ["viewer", "operator", "admin"])]
         role: String,
+        /// Narrower than a role, for pipelines: check only checks and compares, without secrets; publish also publishes under the
+        /// fleet's policy. Implies --isolated
+        #[arg(long, value_parser = ["check", "publish"], conflicts_with = "role")]
+        grant: Option<String>,
         /// How long the token is valid, for example 24h or 30d [default: until revoked]
         #[arg(long, value_name = "TIME", value_parser = parse_duration)]
         ttl: Option<u64>,
         /// Restrict the token's changes to these fleets, for example shop,blog [default: all]
         #[arg(long, value_delimiter = ',', value_name = "FLEET")]
         fleets: Vec<String>,
+        /// Also hide all other fleets from the token, and refuse it backups
+        #[arg(long, requires = "fleets")]
+        isolated: bool,
         /// Maximum requests per second, per manager [default: no limit]
         #[arg(long, value_name = "N")]
         requests_per_s: Option<u32>,
@@ -50,10 +57,22 @@ pub enum TokenCommand {
         #[arg(long, value_name = "NUMBER", default_value_t = 1)]
         uses: u32,
     },
-    /// List API tokens with name, role and expiry; token values are never shown
-    List(WatchArgs),
+    /// List API tokens with name, role, fleets, expiry and last use; token values are never shown
+    List {
+        /// List the short-lived tokens of people and workloads that have signed in, instead of the static ones
+        #[arg(long)]
+        signed_in: bool,
+        #[command(flatten)]
+        watch: WatchArgs,
+    },
     /// List join tokens with creator, purpose and state; token values are never shown
     ListJoin(WatchArgs),
+    /// Show or set whether every token that is bound to fleets is isolated, however it was created
+    IsolateAll {
+        /// true or false [default: show the setting]
+        #[arg(value_name = "BOOL", value_parser = clap::builder::BoolishValueParser::new())]
+        enabled: Option<bool>,
+    },
     /// Revoke an API or join token
     Revoke {
         /// Id from `token list` or `token list-join`, or an API token's unique name
@@ -78,22 +97,39 @@ impl TokenCommand {
             Self::Create {
                 name,
                 role,
+                grant,
                 ttl,
                 fleets,
+                isolated,
                 requests_per_s,
                 concurrent,
             } => {
-                let body = json!({
+                let mut body = json!({
                     "name": name, "role": role, "ttl_s": ttl, "fleets": parse_fleet_scope(&fleets)?,
                     "requests_per_s": requests_per_s, "concurrent": concurrent,
                 });
+                // Released managers reject these fields, so they are sent only if they are needed.
+                if let Some(grant) = grant {
+                    body["role"] = Value::Null;
+                    body["grant"] = grant.into();
+                }
+                if isolated {
+                    body["isolated"] = true.into();
+                }
                 let created = client
                     .request(ApiRequest::post("/v1/tokens", &body))
                     .await?;
                 let created: Value = serde_json::from_slice(&created)?;
                 krakend_settings::restrict_stdout_permissions();
+                if let (Some(warning), OutputFormat::Table) = (created["warning"].as_str(), output)
+                {
+                    krakend_log::print_stderr!(
+                        "warning: this token is {warning}. --isolated prevents that"
+                    );
+                }
                 output.print(&created, |created| text_or_dash(&created["token"]))
             }
+            Self::IsolateAll { enabled } => isolate_all(client, enabled, output).await,
             Self::CreateJoin { fleet, ttl, uses } => {
                 let body = json!({ "fleet": fleet, "ttl_s": ttl, "max_uses": uses });
                 let created = client
@@ -103,10 +139,13 @@ impl TokenCommand {
                 krakend_settings::restrict_stdout_permissions();
                 output.print(&created, |created| created.token.clone())
             }
-            Self::List(watch) => {
+            Self::List { signed_in, watch } => {
                 watch
                     .show(output, || async {
-                        let list = fetch_all(client, "/v1/tokens", "tokens").await?;
+                        let mut list = fetch_all(client, "/v1/tokens", "tokens").await?;
+                        if let Some(tokens) = list["tokens"].as_array_mut() {
+                            tokens.retain(|token| (token["exchanged"] == true) == signed_in);
+                        }
                         output.render(&list, api_token_table)
                     })
                     .await
@@ -132,6 +171,31 @@ impl TokenCommand {
             }
         }
     }
+}
+
+async fn isolate_all(
+    client: &ApiClient,
+    enabled: Option<bool>,
+    output: OutputFormat,
+) -> anyhow::Result<()> {
+    const PATH: &str = "/v1/access-settings";
+    if let Some(enabled) = enabled {
+        let request = ApiRequest {
+            method: http::Method::PUT,
+            ..ApiRequest::post(PATH, &json!({ "isolate_fleet_tokens": enabled }))
+        };
+        client.request(request).await?;
+    }
+    output.print(
+        &client.get(PATH).await?,
+        |settings: &api::AccessSettings| {
+            if settings.isolate_fleet_tokens {
+                "every token that is bound to fleets is isolated".into()
+            } else {
+                "a token is isolated only if it was created so".into()
+            }
+        },
+    )
 }
 
 /// Fetches all pages of a list and merges their `key` arrays.
@@ -162,7 +226,7 @@ fn id_by_name(list: &Value, name: &str) -> anyhow::Result<String> {
             )
         }
         several => bail!(
-            "{} API tokens are called {name}: name one by its id, see `token list`",
+            "{} API tokens are called {name}: name one by its id, see `token list` and `token list --signed-in`",
             several.len()
         ),
     }
@@ -173,24 +237,49 @@ fn text_or_dash(value: &Value) -> String {
 }
 
 fn api_token_table(list: &Value) -> String {
-    let mut table = TextTable::new(&["name", "role", "changes", "expires", "created by", "id"]);
+    let mut table = TextTable::new(&[
+        "name",
+        "role",
+        "changes",
+        "expires",
+        "last used",
+        "created",
+        "created by",
+        "id",
+    ]);
+    let mut warnings = Vec::new();
     for token in list["tokens"].as_array().into_iter().flatten() {
         let fleets = token["fleets"].as_array().into_iter().flatten();
         let fleets: Vec<_> = fleets.filter_map(Value::as_str).collect();
+        let name = text_or_dash(&token["name"]);
+        if let Some(warning) = token["warning"].as_str() {
+            warnings.push(format!("warning: {name} is {warning}").replace(char::is_control, " "));
+        }
         table.add_row([
-            text_or_dash(&token["name"]),
-            text_or_dash(&token["role"]),
-            if fleets.is_empty() {
-                "all fleets".into()
-            } else {
-                fleets.join(" ")
+            name,
+            match token["grant"].as_str() {
+                Some(grant) => format!("{grant} only"),
+                None => text_or_dash(&token["role"]),
+            },
+            match fleets.join(" ") {
+                names if names.is_empty() => "all fleets".into(),
+                names if token["isolated"] == true => format!("{names} (isolated)"),
+                names => names,
             },
             text_or_dash(&token["expires_at"]),
+            text_or_dash(&token["last_used_at"]),
+            text_or_dash(&token["created_at"]),
             text_or_dash(&token["created_by"]),
             text_or_dash(&token["id"]),
         ]);
     }
-    table.to_string()
+    if warnings.is_empty() {
+        return table.to_string();
+    }
+    format!(
+        "{table}\n\n{}\n`token isolate-all true` isolates all such tokens",
+        warnings.join("\n")
+    )
 }
 
 fn join_token_table(list: &api::JoinTokenList) -> String {

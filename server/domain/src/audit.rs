@@ -7,7 +7,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{Digest, FleetName, Millis, TokenId, TokenRole};
 
-/// One write in the append-only audit trail. Rejected commands change nothing and are not recorded.
+/// One record of an append-only audit trail.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditRecord {
     /// Log index of the entry that made the change.
@@ -85,8 +85,6 @@ pub struct AuditChainError {
 }
 
 impl AuditRecord {
-    /// Maximum number of retained records. The oldest are pruned first.
-    pub const MAX_RECORDS: usize = 100_000;
     /// Maximum length of each caller-supplied text, in bytes.
     pub const MAX_TEXT_BYTES: usize = 256;
 
@@ -112,7 +110,7 @@ impl AuditRecord {
         append(self.fleet.as_ref().map(FleetName::as_str));
         append(actor.token_id.map(|id| id.to_string()).as_deref());
         append(Some(&actor.name));
-        append(actor.role.map(role_name));
+        append(actor.role.map(TokenRole::name));
         append(actor.address.as_deref());
         append(Some(actor.via.as_str()));
         append(Some(&actor.request));
@@ -120,14 +118,6 @@ impl AuditRecord {
         append(self.before.as_deref());
         append(self.after.as_deref());
         Digest(Sha256::digest(chain).into())
-    }
-}
-
-fn role_name(role_name: TokenRole) -> &'static str {
-    match role_name {
-        TokenRole::Viewer => "viewer",
-        TokenRole::Operator => "operator",
-        TokenRole::Admin => "admin",
     }
 }
 

@@ -391,6 +391,26 @@ pub enum Command {
     ConfirmBudget {
         statistics_bytes: u64,
     },
+    Identity(Box<crate::IdentityCommand>),
+    /// Adds a read, a sign-in or a refusal to its audit trail.
+    RecordRequest(Box<crate::ObservedRequest>),
+    /// Enforces a fleet's policy, or stops enforcing it (`None`).
+    SetEnforcement {
+        fleet: FleetName,
+        enforcement: Option<crate::PolicyEnforcement>,
+        by: String,
+    },
+    /// Runs `command` only if the resource has this revision, or does not exist (`None`).
+    Conditional {
+        resource: crate::ResourceKey,
+        revision: Option<Digest>,
+        command: Box<Command>,
+    },
+    /// Runs an admin's audited `command` as if the fleet's policy were not enforced.
+    Overriding {
+        reason: String,
+        command: Box<Command>,
+    },
 }
 
 impl Command {
@@ -435,10 +455,13 @@ impl Command {
         }
     }
 
-    /// Returns the inner command, without its `Idempotent` and `Audited` wrappers.
+    /// Returns the inner command, without the wrappers that describe its request.
     pub fn unwrapped(&self) -> &Self {
         match self {
-            Self::Idempotent { command, .. } | Self::Audited { command, .. } => command.unwrapped(),
+            Self::Idempotent { command, .. }
+            | Self::Audited { command, .. }
+            | Self::Conditional { command, .. }
+            | Self::Overriding { command, .. } => command.unwrapped(),
             command => command,
         }
     }

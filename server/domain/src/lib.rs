@@ -6,6 +6,7 @@
 mod access;
 mod alarm_event;
 mod audit;
+mod audit_chain;
 mod backup;
 mod budget;
 mod clock;
@@ -13,6 +14,7 @@ mod command;
 mod event;
 mod health;
 mod idempotency;
+mod identity;
 mod ids;
 mod incident;
 mod keyring;
@@ -26,6 +28,7 @@ mod node_profile;
 mod notification;
 mod outcome;
 mod record;
+mod resource;
 mod rollout;
 mod secret;
 mod series;
@@ -47,6 +50,7 @@ pub use access::{
 };
 pub use alarm_event::{ALARM_EVENT_LEVEL, AlarmEventKey, AlarmEventTracker};
 pub use audit::{AuditActor, AuditAnchor, AuditChainError, AuditChannel, AuditRecord};
+pub use audit_chain::{AuditChain, AuditTrail, ObservedRequest};
 pub use backup::{BackupReport, BackupStatus, FailedBackup, SavedBackup};
 pub use budget::{
     BUDGET_LEVEL, Bottleneck, BudgetObservation, ManagerCapacity, ManagerResource, PROCESS_BYTES,
@@ -66,6 +70,10 @@ pub use health::{
     check_health, had_traffic_before,
 };
 pub use idempotency::IdempotencyRecord;
+pub use identity::{
+    AccessSettings, BrowserClient, IDENTITY_LEVEL, Identity, IdentityCommand, NewToken,
+    SignInProvider, SignInRule, TokenDetails, TokenGrant, TokenOrigin,
+};
 pub use ids::{Digest, DigestError, FleetName, FleetNameError, ManagerId, NodeId, TokenId};
 pub use incident::{
     GATEWAY_CERTIFICATE_KIND, INCIDENT_LEVEL, Incident, IncidentAcknowledgement, IncidentCommand,
@@ -102,16 +110,18 @@ pub use notification::{
 };
 pub use outcome::{ApplyOutcome, CommandError, CommandOutput};
 pub use record::{RecordDecodeError, RecordKey};
+pub use resource::ResourceKey;
 pub use rollout::{
     BackendReplacement, BatchMember, BatchSizes, CanarySelector, ChangeImpact, CheckCredential,
     CheckKind, CheckOutcome, CheckResult, ComparedEndpoint, ComparisonDetails, EndpointImpact,
     EndpointPattern, ExpectedFinding, ExternalCheck, FailureAction, FindingKind, FindingSubject,
     FleetJudgeConfig, JUDGE_LEVEL, JudgeNote, JudgeOptions, JudgeSettings, JudgeVerdict,
     LowTrafficAction, MAX_EXTERNAL_CHECKS, MEMBERSHIP_LEVEL, NodeAssignment, NodeCountOrPercent,
-    NodeLabels, NodeRef, Observations, PolicyError, ROLLOUT_LEVEL, ReportedSample, RequestRatio,
-    ResolvedRolloutPolicy, ResponseMetrics, Rollout, RolloutAction, RolloutBatch, RolloutChange,
-    RolloutFreeze, RolloutJudgement, RolloutOptions, RolloutPhase, RolloutPlan, RolloutPolicy,
-    RolloutReason, RolloutStep, RolloutWindowStatistics, TrafficComparison, TrafficHistory,
+    NodeLabels, NodeRef, Observations, PolicyEnforcement, PolicyError, PolicyViolation,
+    ROLLOUT_LEVEL, ReportedSample, RequestRatio, ResolvedRolloutPolicy, ResponseMetrics,
+    ReviewStatus, Rollout, RolloutAction, RolloutBatch, RolloutChange, RolloutFreeze,
+    RolloutJudgement, RolloutOptions, RolloutPhase, RolloutPlan, RolloutPolicy, RolloutReason,
+    RolloutReview, RolloutStep, RolloutWindowStatistics, TrafficComparison, TrafficHistory,
     WATCH_MS, is_label_key, next_step, plan_batches,
 };
 pub use secret::{

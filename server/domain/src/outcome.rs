@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{
-    ClusterEvent, Digest, FleetName, JoinRole, LicenseClaims, Millis, NodeId, NodeState, RecordKey,
-    SampleStreamId, TokenId,
+    ClusterEvent, Digest, FleetName, JoinRole, LicenseClaims, Millis, NodeId, NodeState,
+    PolicyViolation, RecordKey, ResourceKey, SampleStreamId, TokenId,
 };
 
 /// The result and the effects of applying one log entry.
@@ -206,6 +206,21 @@ pub enum CommandError {
         "the fleet has no such revocation: `krakend-cluster-manager revocations list` shows them"
     )]
     NoSuchRevocation,
+    #[error("there is no {0}")]
+    NoSuchResource(ResourceKey),
+    #[error("the {0} is not as you read it: read it again, and repeat your change")]
+    StaleResource(ResourceKey),
+    #[error("the sign-in rule {rule} uses the provider {provider}: remove the rule first")]
+    ProviderInUse { provider: String, rule: String },
+    #[error("this login is already confirmed: run `login` again for another")]
+    LoginConfirmed,
+    #[error("the policy of fleet {fleet} is enforced, and {violation}{}", .violation.advice())]
+    PolicyEnforced {
+        fleet: FleetName,
+        violation: PolicyViolation,
+    },
+    #[error("this token publishes under the fleet's policy, and {0}")]
+    PolicyBindsGrant(PolicyViolation),
 }
 
 fn stale_parent(newest: Option<&(u64, Digest)>) -> String {

@@ -3,7 +3,9 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::{Digest, FleetName, ManagerId, Millis, NodeId, TieredWindowKey, TokenId, WindowKey};
+use crate::{
+    AuditTrail, Digest, FleetName, ManagerId, Millis, NodeId, TieredWindowKey, TokenId, WindowKey,
+};
 
 /// Key of one persisted record.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -104,6 +106,17 @@ pub enum RecordKey {
     ClosedWindows,
     /// How large the state may be, from feature level 13 on.
     Budget,
+    /// A token's identity, grant, creation and last use. This and the following records exist from
+    /// feature level 13 on.
+    TokenDetails(TokenId),
+    AccessSettings,
+    SignInProvider(String),
+    SignInRule(String),
+    Enforcement(FleetName),
+    RolloutReview(FleetName, u64),
+    /// A record of an audit trail other than that of writes, by log index.
+    TrailRecord(AuditTrail, u64),
+    TrailAnchor(AuditTrail),
 }
 
 /// A persisted record that cannot be read.
@@ -199,6 +212,14 @@ impl RecordKey {
             Self::ApiKeyUsage(..) => "usage of a key",
             Self::ClosedWindows => "closed windows",
             Self::Budget => "budget",
+            Self::TokenDetails(_) => "token details",
+            Self::AccessSettings => "access settings",
+            Self::SignInProvider(_) => "sign-in provider",
+            Self::SignInRule(_) => "sign-in rule",
+            Self::Enforcement(_) => "enforcement",
+            Self::RolloutReview(..) => "rollout's review",
+            Self::TrailRecord(..) => "audited request",
+            Self::TrailAnchor(_) => "anchor of audited requests",
         }
     }
 

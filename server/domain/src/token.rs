@@ -12,6 +12,16 @@ pub enum TokenRole {
     Admin,
 }
 
+impl TokenRole {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Viewer => "viewer",
+            Self::Operator => "operator",
+            Self::Admin => "admin",
+        }
+    }
+}
+
 /// An API token. Only its SHA-256 is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenRecord {
@@ -28,7 +38,8 @@ pub struct TokenRecord {
 /// cannot gain fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenScope {
-    /// If not empty, the token may modify only these fleets and their resources. Reads are not restricted.
+    /// If not empty, the token may modify only these fleets and their resources. Reads are restricted
+    /// only if the token is isolated.
     pub fleets: Vec<FleetName>,
     /// The token's rate limit on each manager, in requests per second.
     pub requests_per_s: Option<u32>,

@@ -63,18 +63,24 @@ impl WatchTopic {
             | RecordKey::Orders(_)
             | RecordKey::FleetJudge(_)
             | RecordKey::RolloutJudge(..)
+            | RecordKey::Enforcement(_)
+            | RecordKey::RolloutReview(..)
             | RecordKey::Rollout(..) => Some(Self::Fleets),
             RecordKey::Version(..) | RecordKey::VersionHistory(..) => Some(Self::Versions),
             RecordKey::License | RecordKey::LicenseNotes => Some(Self::License),
-            RecordKey::Token(_) | RecordKey::JoinToken(_) | RecordKey::TokenScope(_) => {
-                Some(Self::Tokens)
-            }
+            RecordKey::Token(_)
+            | RecordKey::JoinToken(_)
+            | RecordKey::TokenScope(_)
+            | RecordKey::TokenDetails(_)
+            | RecordKey::AccessSettings
+            | RecordKey::SignInProvider(_)
+            | RecordKey::SignInRule(_) => Some(Self::Tokens),
             RecordKey::Recent(_) | RecordKey::Window(_) | RecordKey::Series(_) => {
                 Some(Self::Statistics)
             }
             RecordKey::Event(..) => Some(Self::Events),
             RecordKey::Clock => Some(Self::Clock),
-            RecordKey::Audit(_) => Some(Self::Audit),
+            RecordKey::Audit(_) | RecordKey::TrailRecord(..) => Some(Self::Audit),
             RecordKey::Incident(_) | RecordKey::Silences | RecordKey::Destination(_) => {
                 Some(Self::Incidents)
             }
@@ -91,6 +97,7 @@ impl WatchTopic {
             | RecordKey::ClosedWindows
             | RecordKey::Budget
             | RecordKey::AuditAnchor
+            | RecordKey::TrailAnchor(_)
             | RecordKey::RemovedManagers
             | RecordKey::Troubles
             | RecordKey::File(..)

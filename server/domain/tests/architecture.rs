@@ -154,6 +154,7 @@ fn gossip_storage_and_gateway_know_nothing_of_the_cluster() {
     let all = dependencies();
     for folder in ["server/gossip", "server/storage", "server/gateway"] {
         let helpers = [
+            "krakend-connect",
             "krakend-document",
             "krakend-limiter",
             "krakend-log",

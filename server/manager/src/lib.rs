@@ -41,6 +41,7 @@ mod rate_limit;
 mod relay;
 mod rollout_progress;
 pub mod settings;
+mod sign_in;
 #[cfg(test)]
 mod test_support;
 pub mod trust;

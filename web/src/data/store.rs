@@ -161,6 +161,14 @@ impl AppStore {
     pub fn on_signed_in(self, session: Session) {
         self.connection.set(EventStreamState::Connecting);
         self.last_message_ms.set(browser::now_ms());
+        let selected = self.fleet_name.get_untracked();
+        if let Some(own) = session.fleets.first()
+            && session.isolated
+            && !session.fleets.contains(&selected)
+        {
+            self.fleet_name.set(own.clone());
+            super::navigation::update_query(self, &[("fleet", own)]);
+        }
         self.login.set(LoginState::SignedIn(session));
         self.fetch_all();
         stream::open(self);

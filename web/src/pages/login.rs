@@ -1,13 +1,14 @@
-//! The sign-in page, which exchanges an access token for a session cookie.
+//! The sign-in page, which links to the providers, and exchanges an access token for a session cookie.
 
 use crate::data::api::{self, RequestError};
 use crate::data::browser;
 use crate::data::store::AppStore;
-use crate::pure::contours;
 use crate::pure::event::StatusMark;
+use crate::pure::{contours, route};
 use crate::ui::command::CopyableCommand;
 use crate::ui::layout::{Brand, ThemeButton};
 use crate::ui::mark::MarkIcon;
+use krakend_api::SignInOptions;
 use leptos::html::Input;
 use leptos::prelude::*;
 use leptos::task::spawn_local;
@@ -15,14 +16,17 @@ use leptos::task::spawn_local;
 /// The page that is shown while there is no session.
 #[component]
 pub fn LoginPage(store: AppStore) -> impl IntoView {
+    let options = RwSignal::new(SignInOptions::default());
+    // Without a response, a token still works.
+    spawn_local(async move { options.set(api::get("/v1/sign-in").await.unwrap_or_default()) });
     view! {
         <div class="login">
             <main class="login-pane">
                 <Brand />
                 <div class="login-body">
                     <h1>"Sign in to " {browser::host()}</h1>
-                    <p class="lead">"Use an access token. This browser stores a session cookie, not the token."</p>
-                    <LoginForm store />
+                    {move || options.with(provider_links)}
+                    <LoginForm store has_providers=Signal::derive(move || options.with(|options| !options.providers.is_empty())) />
                     <hr />
                     <p class="hint">"No token? Root can read the first one on any manager:"</p>
                     <CopyableCommand text="sudo cat /var/lib/krakend-cluster-manager/admin-token" />
@@ -34,8 +38,28 @@ pub fn LoginPage(store: AppStore) -> impl IntoView {
     }
 }
 
+/// Links and not a form, because the security policy lets no form lead to another site.
+fn provider_links(options: &SignInOptions) -> AnyView {
+    if options.providers.is_empty() {
+        return view! { <p class="lead">"Use an access token. This browser stores a session cookie, not the token."</p> }.into_any();
+    }
+    let return_to = browser::current_url();
+    let links = options.providers.iter().map(|name| {
+        let url = route::build_url("/v1/sign-in/start", &[("provider", name), ("return_to", &return_to)]);
+        view! { <a class="button primary wide" href=url data-testid=format!("sign-in-{name}")>{format!("Sign in with {name}")}</a> }
+    });
+    let failure = options.failure.as_ref().map(|reason| {
+        view! { <p class="field-note" role="alert" data-testid="sign-in-failure">{reason.clone()}</p> }
+    });
+    view! {
+        <div class="providers">{failure} {links.collect_view()}</div>
+        <hr />
+    }
+    .into_any()
+}
+
 #[component]
-fn LoginForm(store: AppStore) -> impl IntoView {
+fn LoginForm(store: AppStore, has_providers: Signal<bool>) -> impl IntoView {
     let field = NodeRef::<Input>::new();
     let busy = RwSignal::new(false);
     let is_revealed = RwSignal::new(false);
@@ -79,7 +103,7 @@ fn LoginForm(store: AppStore) -> impl IntoView {
                 </button>
             </div>
             <p class="field-note" id="token-wrong" role="alert">{move || error.get()}</p>
-            <button type="submit" class="button primary wide" data-testid="login-submit" prop:disabled=move || busy.get()>
+            <button type="submit" class="button wide" class:primary=move || !has_providers.get() data-testid="login-submit" prop:disabled=move || busy.get()>
                 {move || if busy.get() { "Signing in\u{2026}" } else { "Sign in" }}
             </button>
         </form>

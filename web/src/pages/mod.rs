@@ -2,6 +2,7 @@
 
 pub mod access;
 pub mod configuration;
+pub mod confirm_login;
 pub mod events;
 pub mod fleets;
 pub mod incidents;

@@ -20,6 +20,17 @@ pub enum ActivityLogTab {
     Audit,
 }
 
+impl ActivityLogTab {
+    /// The audit trails that the tab lists. Reads and refusals would crowd out the events.
+    #[must_use]
+    pub fn trails(self) -> &'static str {
+        match self {
+            Self::Audit => "all",
+            Self::All | Self::Events => "writes",
+        }
+    }
+}
+
 /// One row of the list: an event, an audit record, or both for the same log entry.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ActivityLogRow {
@@ -164,6 +175,11 @@ fn describe_record(record: &AuditRecord) -> String {
     let action = record.action.as_str();
     let phrase = match action {
         "log-in" => return format!("{actor} signed in"),
+        "sign-in" => "signed in as",
+        "refuse-request" => "was refused",
+        "read-secrets" => "read secrets with",
+        "omit-records" => "left out",
+        "set-enforcement" => "set the enforcement of",
         "write" => return format!("{actor} changed something"),
         "rollback" => "rolled back, as",
         "transfer-leadership" => "gave the lead to",
@@ -239,9 +255,15 @@ pub fn verified_at(chain: &AuditVerification, index: u64) -> Option<i64> {
 fn action_category(action: &str) -> &'static str {
     let has = |words: &[&str]| action.split('-').any(|word| words.contains(&word));
     match action {
-        _ if has(&["token", "log"]) && !action.ends_with("level") => "token",
+        _ if has(&["token", "log", "sign", "secrets", "refuse", "access"])
+            && !action.ends_with("level") =>
+        {
+            "token"
+        }
         _ if has(&["publish", "rollback", "fleet", "adopt", "diff"]) => "configuration",
-        _ if has(&["rollout", "policy"]) || action == "change-gateway" => "configuration",
+        _ if has(&["rollout", "policy", "enforcement"]) || action == "change-gateway" => {
+            "configuration"
+        }
         _ if has(&["license"]) => "licence",
         _ if has(&["node", "drain", "undrain", "gateway", "level"]) && !has(&["feature"]) => "node",
         _ => "group",

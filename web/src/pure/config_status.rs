@@ -243,6 +243,8 @@ pub(crate) mod tests {
         RolloutSummary {
             blocking_nodes: Vec::new(),
             not_judged: false,
+            awaits_review: false,
+            reviewed_by: None,
             notes: Vec::new(),
             unconfirmed_nodes: Vec::new(),
             id: 1,

@@ -151,6 +151,18 @@ pub fn preview(response: &Value) -> Option<(String, String)> {
     Some((format!("Goes to {nodes} in {steps}{duration_text}."), rest))
 }
 
+/// Describes how the policy is enforced, as a bold lead and the remaining text.
+#[must_use]
+pub fn enforcement_notice(response: &Value) -> Option<(String, String)> {
+    let bold = if response["enforcement"]["second_person"].as_bool()? {
+        "Another person must approve each version before any node gets it."
+    } else {
+        "The policy is enforced."
+    };
+    let rest = "Only an admin can change the policy or override it.";
+    Some((bold.to_owned(), rest.to_owned()))
+}
+
 /// Describes a freeze with its author and reason, as a bold lead and the remaining text.
 #[must_use]
 pub fn freeze_notice(freeze: &Freeze) -> (String, String) {
@@ -174,6 +186,7 @@ mod tests {
     fn response(policy: Option<RolloutPolicy>, preview: Option<RolloutPreview>) -> Value {
         let response = FleetPolicy {
             judge: None,
+            enforcement: None,
             checks: Vec::new(),
             fleet: "default".to_owned(),
             policy,

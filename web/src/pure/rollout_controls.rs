@@ -35,6 +35,16 @@ pub fn for_action(rollout: &RolloutSummary, action: RolloutAction) -> RolloutCon
                 finding.map(|it| (continues_text, format!("You accept this finding: {it}")));
             ("resume", "Resume", "Resumed", prompt)
         }
+        RolloutAction::Approve if rollout.awaits_review => {
+            let bold = "You approve its content.".to_owned();
+            let rest = "No node has it yet. It then follows the fleet\u{2019}s policy.";
+            (
+                "approve",
+                "Approve",
+                "Approved",
+                Some((bold, rest.to_owned())),
+            )
+        }
         RolloutAction::Approve => {
             let rest = match rollout.phase {
                 RolloutPhase::AwaitingApproval => "You can still pause or abort it.",

@@ -30,6 +30,8 @@ pub enum PageRoute {
     Licence,
     Events,
     Tokens,
+    /// Confirms the command line's login that has this key.
+    ConfirmLogin(String),
     /// The URL matches no page.
     Unknown,
 }
@@ -180,7 +182,7 @@ impl PageLocation {
             PageRoute::Managers => NavSection::Managers,
             PageRoute::Licence => NavSection::Licence,
             PageRoute::Events => NavSection::Events,
-            PageRoute::Tokens => NavSection::Tokens,
+            PageRoute::Tokens | PageRoute::ConfirmLogin(_) => NavSection::Tokens,
             PageRoute::Unknown => return None,
         })
     }
@@ -236,6 +238,9 @@ fn parse_path(path: &str) -> PageRoute {
         ["licence"] => PageRoute::Licence,
         ["events"] => PageRoute::Events,
         ["tokens"] => PageRoute::Tokens,
+        ["login", key] if key.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
+            PageRoute::ConfirmLogin((*key).to_owned())
+        }
         _ => PageRoute::Unknown,
     }
 }

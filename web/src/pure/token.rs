@@ -1,5 +1,7 @@
 //! Parses and formats a token's rate limits and fleet restrictions.
 
+use krakend_api::{Grant, Role};
+
 use super::format;
 
 /// Parses a limit that the user entered. Empty input means no limit.
@@ -25,6 +27,16 @@ pub fn format_limits(requests_per_s: Option<u32>, concurrent: Option<u32>) -> Op
         (Some(rate), None) => Some(format!("{rate} req/s")),
         (None, Some(count)) => Some(format!("{count} concurrent")),
         (Some(rate), Some(count)) => Some(format!("{rate} req/s, {count} concurrent")),
+    }
+}
+
+/// Formats a token's grant, or else its role.
+#[must_use]
+pub fn format_rights(role: Role, grant: Option<Grant>) -> &'static str {
+    match grant {
+        Some(Grant::Check) => "check only",
+        Some(Grant::Publish) => "publish only",
+        None => format::role(role),
     }
 }
 

@@ -273,7 +273,7 @@ pub fn Brand() -> impl IntoView {
 fn user_info(store: AppStore) -> impl IntoView {
     move || match store.login.get() {
         LoginState::SignedIn(session) => {
-            let role = format::role(session.role);
+            let role = crate::pure::token::format_rights(session.role, session.grant);
             Some(view! {
                 <IconView icon=IconName::Person />
                 <strong title=session.name.clone()>{session.name.clone()}</strong>

@@ -17,6 +17,11 @@ use tempfile::TempDir;
 
 use crate::group::TIMEOUT;
 
+/// The directory into which `cargo xtask setup` installs the tests' npm packages.
+pub fn npm_tools() -> Option<PathBuf> {
+    find_tool("KRAKEND_CM_NPM_TOOLS", "npm-tools")
+}
+
 /// Runs the scenario in a temporary directory, which is kept if the scenario fails.
 pub async fn assert_scenario_passes(gateway: GatewayKind, krakend_bin: Option<PathBuf>) {
     let dir = tempfile::Builder::new()

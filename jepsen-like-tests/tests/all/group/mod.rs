@@ -172,6 +172,49 @@ impl ManagerGroup {
             .await
     }
 
+    /// Sends a request to the first manager with another token than the admin's.
+    pub async fn request_as(&self, token: &str, request: HttpRequest) -> Result<HttpResponse> {
+        let request = request.header("authorization", format!("Bearer {token}"));
+        request.send(self.http(0), TIMEOUT).await
+    }
+
+    /// Creates an API token, which is named after its role or grant, and returns its text.
+    pub async fn create_token(&self, mut rights: Value) -> Result<String> {
+        rights["name"] = rights.get("role").unwrap_or(&rights["grant"]).clone();
+        let created = self.post(0, "/v1/tokens", &rights).await?;
+        Ok(created["token"].as_str().context("a token")?.to_owned())
+    }
+
+    /// Sends a `PUT` that must succeed.
+    pub async fn put(&self, path: impl Into<String>, body: &Value) -> Result<()> {
+        let request = HttpRequest::json("PUT", path, body);
+        self.request(0, request).await?.ok().map(drop)
+    }
+
+    /// Waits until a new group has raised its feature level, which it does just after it has formed.
+    pub async fn wait_for_newest_level(&self) -> Result<()> {
+        until("the newest level", TIMEOUT, || async {
+            let level = self.get(0, "/v1/feature-level").await?;
+            Ok(PollResult::ready_if(
+                level["level"] == level["supported"],
+                &level,
+            ))
+        })
+        .await
+    }
+
+    /// Waits for an audit record that matches `query`, and returns the newest.
+    pub async fn wait_for_audit_record(&self, query: &str) -> Result<Value> {
+        until(query, TIMEOUT, || async {
+            let mut list = self.get(0, format!("/v1/audit?{query}")).await?;
+            Ok(match list["records"].get_mut(0) {
+                Some(record) => PollResult::Ready(record.take()),
+                None => PollResult::Pending(list.to_string()),
+            })
+        })
+        .await
+    }
+
     /// Sends a request in a background task. It may not have reached the manager yet when this returns.
     pub fn spawn_request(
         &self,

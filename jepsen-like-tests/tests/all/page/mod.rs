@@ -38,10 +38,7 @@ pub fn find_browser() -> Option<BrowserBinaries> {
 
 /// Loads axe-core, which `cargo xtask setup` installs into the user's cache.
 pub fn load_axe() -> Result<Option<String>> {
-    let file = common::find_tool(
-        "KRAKEND_CM_AXE",
-        "axe-core/node_modules/axe-core/axe.min.js",
-    );
+    let file = common::npm_tools().map(|dir| dir.join("node_modules/axe-core/axe.min.js"));
     Ok(file.map(std::fs::read_to_string).transpose()?)
 }
 

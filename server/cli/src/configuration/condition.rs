@@ -5,13 +5,10 @@ use std::time::{Duration, Instant};
 use krakend_api as api;
 use krakend_log::print_stderr;
 use serde_json::Value;
+use sha2::{Digest as _, Sha256};
 
 use super::default_version::newest_version;
-use crate::{
-    api_path::percent_encode,
-    client::{ApiClient, ApiRequest},
-    output::OutputFormat,
-};
+use crate::{api_path::percent_encode, client::ApiClient, output::OutputFormat};
 
 /// How long to wait for the fleet. A publishing job starts together with the managers, which still have to form their group and
 /// create the job's fleet and token.
@@ -92,7 +89,7 @@ impl PublishCondition {
         else {
             return Ok(None);
         };
-        let is_same = has_content(client, fleet, &last, document).await?;
+        let is_same = has_content(&last, document);
         Ok(is_same.then_some(last))
     }
 
@@ -119,7 +116,7 @@ impl PublishCondition {
                 && it.status == Some(api::VersionStatus::Served)
         };
         for version in versions.iter().filter(is_candidate) {
-            if has_content(client, fleet, version, document).await? {
+            if has_content(version, document) {
                 let diff =
                     super::removed_endpoints::diff_against_served(client, document, fleet).await?;
                 return Ok(diff.declarable.into_iter().map(|it| it.expect).collect());
@@ -158,22 +155,13 @@ impl PublishCondition {
     }
 }
 
-async fn has_content(
-    client: &ApiClient,
-    fleet: &str,
-    version: &api::VersionSummary,
-    document: &[u8],
-) -> anyhow::Result<bool> {
-    let request = ApiRequest {
-        path: format!(
-            "/v1/fleets/{}/versions/{}/document",
-            percent_encode(fleet),
-            version.number
-        ),
-        ..ApiRequest::default()
+/// Compares digests, because a token that may only publish cannot read a version's document.
+fn has_content(version: &api::VersionSummary, document: &[u8]) -> bool {
+    let Ok(document) = serde_json::from_slice::<Value>(document) else {
+        return false;
     };
-    let published: Value = serde_json::from_slice(&client.request(request).await?)?;
-    Ok(serde_json::from_slice::<Value>(document).is_ok_and(|it| it == published))
+    let canonical = serde_json_canonicalizer::to_vec(&document);
+    canonical.is_ok_and(|canonical| hex::encode(Sha256::digest(canonical)) == version.digest)
 }
 
 /// Whether the version was undone by `config rollback`. A staged rollout that rolled back reports that outcome itself.

@@ -91,10 +91,13 @@ pub(super) async fn diff_against_served(
     // Compare with the last completed version: the newest may have been rolled back, or be running only on a canary.
     let served = fleet_lookup::find_fleet(client, fleet).await.ok();
     let served = served.and_then(|it| it.completed_version);
-    let from = served.map_or(String::new(), |it| format!("?from={it}"));
+    let from = served.map_or(String::new(), |it| format!("&from={it}"));
     let request = ApiRequest {
         method: Method::POST,
-        path: format!("/v1/fleets/{}/diff{from}", percent_encode(fleet)),
+        path: format!(
+            "/v1/fleets/{}/diff?secrets=hidden{from}",
+            percent_encode(fleet)
+        ),
         headers: vec![("content-type", "application/json".into())],
         body: body.to_vec(),
         ..ApiRequest::default()

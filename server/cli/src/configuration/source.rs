@@ -20,6 +20,7 @@ use super::{
     lua_modules,
     template::{self, TemplateRenderRequest},
 };
+use crate::response_error::has_status;
 use crate::{
     api_path::percent_encode,
     client::{ApiClient, ApiRequest},
@@ -122,7 +123,11 @@ impl ConfigWithFiles {
         let files =
             manifest.reviewable_files(&serde_json::from_slice(&self.document).unwrap_or_default());
         let is_reviewable = |sha256: &str| files.iter().any(|it| it.1.sha256 == sha256);
-        self.store_where(client, fleet, &is_reviewable).await
+        match self.store_where(client, fleet, &is_reviewable).await {
+            // A token that may only check stores nothing, and sees only which files differ.
+            Err(error) if has_status(&error, http::StatusCode::FORBIDDEN) => Ok(()),
+            stored => stored,
+        }
     }
 
     async fn store_where(

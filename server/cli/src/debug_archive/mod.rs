@@ -83,6 +83,7 @@ impl DebugCommand {
             file,
             settings_file,
         } = self;
+        let token = client.token().await?;
         let now = jiff::Zoned::now();
         let stem = now.strftime("krakend-cluster-%Y%m%d-%H%M%S").to_string();
         let file = file.unwrap_or_else(|| PathBuf::from(format!("{stem}.tar.gz")));
@@ -90,7 +91,7 @@ impl DebugCommand {
             let mut spool = StdioTempFile::for_stdout("a bundle")?;
             let writer = spool.file().try_clone()?;
             let summary = write_archive(
-                DebugArchive::new(writer, stem, client),
+                DebugArchive::new(writer, stem, token.as_deref()),
                 settings_file,
                 client,
             )
@@ -99,7 +100,7 @@ impl DebugCommand {
             print_stderr!("{summary}");
             return Ok(());
         }
-        let archive = DebugArchive::new(create_private_file(&file)?, stem, client);
+        let archive = DebugArchive::new(create_private_file(&file)?, stem, token.as_deref());
         match write_archive(archive, settings_file, client).await {
             Ok(summary) => print_line(&format!("{}: {summary}", file.display())).map(drop),
             Err(error) => {
@@ -151,13 +152,13 @@ struct DebugArchive {
 }
 
 impl DebugArchive {
-    fn new(writer: File, stem: String, client: &ApiClient) -> Self {
+    fn new(writer: File, stem: String, token: Option<&str>) -> Self {
         let gzip = GzEncoder::new(writer, Compression::default());
         let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         Self {
             tar: tar::Builder::new(gzip),
             stem,
-            scrubber: SecretScrubber::new([client.token()]),
+            scrubber: SecretScrubber::new(token),
             files: 0,
             missing: Vec::new(),
             mtime: since.map_or(0, |since| since.as_secs()),

@@ -43,6 +43,17 @@ pub fn format_policy(fleet_policy: &api::FleetPolicy) -> String {
             "these count only in rollouts that have a window (--verify)".into(),
         ));
     }
+    if let Some(enforcement) = fleet_policy.enforcement {
+        let review = if enforcement.second_person {
+            "; a second person approves each version first"
+        } else {
+            ""
+        };
+        rows.push((
+            "Enforced",
+            format!("only an admin can change or override it{review}"),
+        ));
+    }
     rows.push(("Freeze", freeze));
     let head = format_labelled(rows);
     let Some(preview) = &fleet_policy.preview else {
@@ -159,6 +170,7 @@ mod tests {
     #[test]
     fn a_policy_is_shown_with_the_freeze_and_what_a_rollout_would_do() {
         let mut fleet_policy = api::FleetPolicy {
+            enforcement: None,
             fleet: "edge".into(),
             policy: None,
             freeze: None,

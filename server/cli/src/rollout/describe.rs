@@ -101,6 +101,16 @@ pub fn advice(rollout: &api::RolloutSummary) -> Option<String> {
         )
     });
     let mut suggestions: Vec<_> = suggestions.collect();
+    if rollout.awaits_review && rollout.change == api::RolloutChange::Version {
+        let api::RolloutSummary {
+            from_version,
+            version,
+            ..
+        } = rollout;
+        let fleet = fleet_flag(&rollout.fleet);
+        let review = format!("`config diff {from_version} {version}{fleet}` shows its changes");
+        return Some(format!("{review}; {}", suggestions.join(", or ")));
+    }
     if rollout.phase == Phase::RolledBack && rollout.change == api::RolloutChange::Version {
         suggestions.insert(0, first_remedy(rollout));
         // A finding about a backend or about requests without a route cannot be declared with `--expect`, but can be accepted.

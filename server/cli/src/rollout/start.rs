@@ -43,6 +43,23 @@ pub struct StartRolloutArgs {
     /// Reason for using --now; stored with the rollout
     #[arg(long, value_name = "TEXT", requires = "now", value_parser = parse_non_blank, help_heading = HEADING)]
     reason: Option<String>,
+    #[command(flatten)]
+    policy_override: OverrideArg,
+}
+
+/// The flag with which an admin overrides an enforced policy.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct OverrideArg {
+    /// Override the fleet's enforced policy, for a reason that the audit trail records; needs an admin token
+    #[arg(long = "override", value_name = "REASON", value_parser = parse_non_blank, help_heading = HEADING)]
+    override_reason: Option<String>,
+}
+
+impl OverrideArg {
+    pub fn query_parameter(&self) -> Option<String> {
+        let reason = self.override_reason.as_deref()?;
+        Some(format!("override={}", percent_encode(reason)))
+    }
 }
 
 fn parse_non_blank(text: &str) -> Result<String, &'static str> {
@@ -96,6 +113,7 @@ impl StartRolloutArgs {
                 .iter()
                 .map(|it| format!("now={}", percent_encode(it))),
         );
+        parameters.extend(self.policy_override.query_parameter());
         parameters.extend(attended.then(|| "attended=true".to_owned()));
         parameters
     }
@@ -171,8 +189,13 @@ pub fn format_plan(staged: &api::StagedRollout, wait: WaitArgs) -> String {
     let windows = (sizes.len() - usize::from(sizes.len() > 1)) as u64;
     let warm_up_s = staged.judge.warm_up_s.filter(|_| staged.rules.verify_s > 0);
     let window_s = staged.rules.verify_s.max(warm_up_s.unwrap_or(0));
+    let condition = if staged.summary.awaits_review {
+        " once a second person has approved it"
+    } else {
+        ""
+    };
     let text = format!(
-        "{} begins: {}; it takes {}",
+        "{} begins{condition}: {}; it takes {}",
         describe::name(&staged.summary),
         format::batches(&sizes, &staged.rules),
         format_estimate(windows * window_s, &staged.rules)

@@ -2,8 +2,8 @@
 
 use super::Command;
 use crate::{
-    ACCESS_LEVEL, ALARM_EVENT_LEVEL, BUDGET_LEVEL, INCIDENT_LEVEL, JUDGE_LEVEL, PROFILE_LEVEL,
-    RELEASED_LEVEL, ROLLOUT_LEVEL, RolloutPolicy,
+    ACCESS_LEVEL, ALARM_EVENT_LEVEL, BUDGET_LEVEL, IDENTITY_LEVEL, INCIDENT_LEVEL, JUDGE_LEVEL,
+    PROFILE_LEVEL, RELEASED_LEVEL, ROLLOUT_LEVEL, RolloutPolicy,
 };
 
 impl Command {
@@ -24,6 +24,11 @@ impl Command {
             Self::RecordSamples { .. } | Self::SetBudget(_) | Self::ConfirmBudget { .. } => {
                 BUDGET_LEVEL
             }
+            Self::Identity(_)
+            | Self::RecordRequest(_)
+            | Self::SetEnforcement { .. }
+            | Self::Conditional { .. }
+            | Self::Overriding { .. } => IDENTITY_LEVEL,
             Self::AdvanceRollout { step, .. } => step.needs_level(),
             Self::PublishWith { options, .. } | Self::BeginRollout { options, .. } => {
                 options.policy.needs_level()

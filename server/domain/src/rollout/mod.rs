@@ -5,6 +5,7 @@
 //! A rollback publishes nothing: the failed version remains the newest, and nodes get new orders for the serving version.
 
 mod batches;
+mod enforcement;
 mod evidence;
 mod external_check;
 mod history;
@@ -28,6 +29,7 @@ use crate::{ClusterState, Digest, FleetName, GatewayKind, Millis, NodeId, NodeRe
 
 pub(crate) use batches::policy as effective_policy;
 pub use batches::{RolloutPlan, plan_batches};
+pub use enforcement::{PolicyEnforcement, PolicyViolation, ReviewStatus, RolloutReview};
 pub use evidence::{ReportedSample, RolloutWindowStatistics};
 pub use external_check::{
     CheckCredential, CheckKind, CheckOutcome, CheckResult, ExternalCheck, FleetJudgeConfig,
@@ -118,6 +120,21 @@ impl RolloutOptions {
     /// Whether these options require a staged rollout even in a fleet without a policy.
     pub fn wants_stages(&self) -> bool {
         self.policy != RolloutPolicy::default() || self.urgent.is_some() || self.needs_preparing
+    }
+
+    /// Describes the options that replace those of the fleet's policy, for the audit trail.
+    pub(crate) fn describe_deviations(&self) -> Option<String> {
+        let mut parts = self.policy.describe_settings();
+        if self.policy.approval == Some(false) {
+            parts.insert(0, "no approval".into());
+        }
+        if self.removals_confirmed {
+            parts.push("removals confirmed".into());
+        }
+        if parts.is_empty() {
+            return None;
+        }
+        Some(format!("own options: {}", parts.join(", ")))
     }
 }
 

@@ -205,6 +205,7 @@ impl<'a> StepPlanner<'a> {
         }
         match pending {
             _ if self.rollout.is_paused() || self.waits_for_nodes() => None,
+            _ if self.state.awaits_review(self.rollout) => None,
             // A node that has just become active again gets a full deadline from that time.
             Some(member) => {
                 let active_since_ms = self.node(member)?.state_since_ms;

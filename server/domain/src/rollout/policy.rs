@@ -347,9 +347,8 @@ impl fmt::Display for BatchSizes {
     }
 }
 
-impl fmt::Display for RolloutPolicy {
-    /// Formats the policy for events and the audit trail.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl RolloutPolicy {
+    pub(super) fn describe_settings(&self) -> Vec<String> {
         let flag = |is_set: bool, text: &str| is_set.then(|| text.to_owned());
         let parts = [
             flag(self.recommended, "recommended"),
@@ -368,7 +367,14 @@ impl fmt::Display for RolloutPolicy {
                 "proceed when quiet",
             ),
         ];
-        let parts: Vec<_> = parts.into_iter().flatten().collect();
+        parts.into_iter().flatten().collect()
+    }
+}
+
+impl fmt::Display for RolloutPolicy {
+    /// Formats the policy for events and the audit trail.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let parts = self.describe_settings();
         if parts.is_empty() {
             f.write_str("preparation only")
         } else {

@@ -1,69 +1,27 @@
-//! Maintains the audit trail, which records every write by a caller and the group's notable automatic actions.
+//! Maintains the audit trails: every write by a caller, the group's notable automatic actions, and
+//! the requests that managers report.
 
 use std::sync::Arc;
 
 use super::{ApplyTransaction, ClusterState, summary};
 use crate::{
-    AuditActor, AuditAnchor, AuditChainError, AuditChannel, AuditRecord, Command, CommandError,
-    CommandOutput, Digest, NodeState, RecordKey, audit::sanitize_text,
+    AuditActor, AuditChain, AuditChannel, AuditRecord, AuditTrail, Command, CommandError,
+    CommandOutput, Digest, IDENTITY_LEVEL, Millis, NodeState, ObservedRequest,
+    audit::sanitize_text,
 };
 
 impl ClusterState {
-    /// All audit records, oldest first.
+    pub fn audit_chain(&self, trail: AuditTrail) -> &AuditChain {
+        &self.audit[trail as usize]
+    }
+
+    pub(super) fn audit_chain_mut(&mut self, trail: AuditTrail) -> &mut AuditChain {
+        &mut self.audit[trail as usize]
+    }
+
+    /// The records of writes, oldest first.
     pub fn audit(&self) -> impl DoubleEndedIterator<Item = &Arc<AuditRecord>> {
-        self.audit.values()
-    }
-
-    /// The audit records before a log index, newest first.
-    pub fn audit_before(&self, index: u64) -> impl Iterator<Item = &Arc<AuditRecord>> {
-        self.audit.range(..index).rev().map(|(_, record)| record)
-    }
-
-    /// The audit records from a log index on, oldest first.
-    pub fn audit_from(&self, index: u64) -> impl Iterator<Item = &Arc<AuditRecord>> {
-        self.audit.range(index..).map(|(_, record)| record)
-    }
-
-    /// Hash of the record before a log index.
-    pub fn audit_hash_before(&self, index: u64) -> Digest {
-        let before = self.audit.get_prev(&index.saturating_sub(1));
-        before.map_or(self.audit_anchor.hash, |(_, record)| record.hash)
-    }
-
-    /// The number of retained audit records.
-    pub fn audit_len(&self) -> usize {
-        self.audit.len()
-    }
-
-    /// The number of pruned audit records, and the hash of the last one.
-    pub fn audit_anchor(&self) -> &AuditAnchor {
-        &self.audit_anchor
-    }
-
-    /// Hash of the newest record.
-    pub fn audit_head(&self) -> Digest {
-        let newest = self.audit.get_max();
-        newest.map_or(self.audit_anchor.hash, |(_, record)| record.hash)
-    }
-
-    /// Recomputes the hash chain and returns its final hash.
-    ///
-    /// # Errors
-    /// Fails at the first record whose stored hash differs from the computed one.
-    pub fn audit_verify(&self) -> Result<Digest, AuditChainError> {
-        let mut previous = self.audit_anchor.hash;
-        for record in self.audit.values() {
-            let computed = record.chain_hash(&previous);
-            if computed != record.hash {
-                return Err(AuditChainError {
-                    index: record.index,
-                    stored: record.hash,
-                    computed,
-                });
-            }
-            previous = computed;
-        }
-        Ok(previous)
+        self.audit_chain(AuditTrail::Writes).records_from(0)
     }
 }
 
@@ -76,13 +34,18 @@ impl ApplyTransaction<'_> {
     ) -> Result<CommandOutput, CommandError> {
         // `Idempotent` always wraps `Audited`, never the reverse, so the idempotency key has already been checked.
         let command = command.unwrapped();
+        self.caller = actor.token_id;
+        self.bind_to_policy(actor, command)?;
         let summary = summary::summarize(self.state, command);
         let result = self.run(command)?;
         let is_noop = result == CommandOutput::Unchanged
             || matches!(result, CommandOutput::Registered { fresh: false, .. });
         if !is_noop && !self.state.is_forming() {
-            let summary = summary.complete(self.state, command, &result, self.now);
-            self.append_audit_record(actor, summary);
+            let mut summary = summary.complete(self.state, command, &result, self.now);
+            if self.state.meta.feature_level >= IDENTITY_LEVEL {
+                summary.add_deviations(command, self.override_reason.as_deref());
+            }
+            self.append_audit_record(AuditTrail::Writes, self.now, actor, summary);
         }
         Ok(result)
     }
@@ -110,7 +73,24 @@ impl ApplyTransaction<'_> {
         self.apply_audited(&actor, command)
     }
 
-    fn append_audit_record(&mut self, actor: &AuditActor, summary: summary::AuditSummary) {
+    pub(super) fn apply_record_request(&mut self, request: &ObservedRequest) -> CommandOutput {
+        let summary = summary::AuditSummary {
+            fleet: request.fleet.clone(),
+            after: request.detail.clone(),
+            ..summary::AuditSummary::new(&request.action, &request.subject)
+        };
+        let time_ms = request.time_ms.min(self.now);
+        self.append_audit_record(request.trail, time_ms, &request.actor, summary);
+        CommandOutput::Done
+    }
+
+    fn append_audit_record(
+        &mut self,
+        trail: AuditTrail,
+        time_ms: Millis,
+        actor: &AuditActor,
+        summary: summary::AuditSummary,
+    ) {
         let action_override = actor.action.clone();
         let actor = AuditActor {
             name: sanitize_text(&actor.name),
@@ -118,9 +98,9 @@ impl ApplyTransaction<'_> {
             action: None,
             ..actor.clone()
         };
-        let mut record = AuditRecord {
+        let record = AuditRecord {
             index: self.index,
-            time_ms: self.now,
+            time_ms,
             action: action_override.unwrap_or(summary.action),
             subject: sanitize_text(&summary.subject),
             fleet: summary.fleet,
@@ -130,22 +110,12 @@ impl ApplyTransaction<'_> {
             after: summary.after.as_deref().map(sanitize_text),
             hash: Digest::default(),
         };
-        record.hash = record.chain_hash(&self.state.audit_head());
-        self.state.audit.insert(self.index, Arc::new(record));
-        self.mark_changed(RecordKey::Audit(self.index));
-        self.prune_audit();
-    }
-
-    fn prune_audit(&mut self) {
-        while self.state.audit.len() > AuditRecord::MAX_RECORDS {
-            let Some((index, oldest)) = self.state.audit.get_min().cloned() else {
-                break;
-            };
-            self.state.audit.remove(&index);
-            self.state.audit_anchor.dropped += 1;
-            self.state.audit_anchor.hash = oldest.hash;
-            self.mark_changed_quietly(RecordKey::Audit(index));
-            self.mark_changed_quietly(RecordKey::AuditAnchor);
+        let chain = self.state.audit_chain_mut(trail);
+        let pruned = chain.append(record, trail.max_records());
+        self.mark_changed(trail.record_key(self.index));
+        if let Some(index) = pruned {
+            self.mark_changed_quietly(trail.record_key(index));
+            self.mark_changed_quietly(trail.anchor_key());
         }
     }
 }

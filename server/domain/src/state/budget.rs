@@ -34,7 +34,12 @@ impl ClusterState {
             self.nodes().count() * 16_000,
             self.rollouts.len() * 4_000,
             self.incidents.len() * 1_000,
-            self.audit.len() * 600,
+            self.audit
+                .iter()
+                .map(|chain| chain.record_count() * 600)
+                .sum(),
+            (self.token_details.len() + self.reviews.len()) * 200,
+            self.sign_in_rules.len() * 1_000,
             self.idempotency.len() * 400,
             self.events.len() * 400,
             (self.tokens.len() + self.join_tokens.len()) * 300,

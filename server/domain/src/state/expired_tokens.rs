@@ -6,6 +6,7 @@ use crate::{Millis, RecordKey, TokenId};
 
 /// How long a token is retained after its expiry time, even if it was used up earlier.
 const RETENTION_MS: Millis = 7 * 86_400_000;
+const EXCHANGED_RETENTION_MS: Millis = 10 * 60_000;
 /// Maximum number of tokens of each kind that one tick removes.
 const MAX_PRUNED_PER_TICK: usize = 256;
 
@@ -34,6 +35,12 @@ impl ApplyTransaction<'_> {
         for id in api_tokens {
             self.remove_token(id);
         }
+        let now = self.now;
+        self.remove_exchanged_tokens(|token, _| {
+            token
+                .expires_ms
+                .is_some_and(|at| at + EXCHANGED_RETENTION_MS < now)
+        });
     }
 
     /// Returns the join token to evict when the limit is reached: the unusable one with the earliest expiry.
@@ -53,6 +60,7 @@ impl ApplyTransaction<'_> {
             return None;
         }
         let tokens = self.state.tokens.values();
+        let tokens = tokens.filter(|token| !self.state.token_details(token.id).is_exchanged());
         let expiries = tokens.filter_map(|token| Some((token.expires_ms?, token.id)));
         let first = expiries.filter(|(at, _)| *at <= self.now).min();
         first.map(|(_, id)| id)
@@ -67,13 +75,17 @@ impl ApplyTransaction<'_> {
         existed
     }
 
-    /// Removes an API token and its scope.
+    /// Removes an API token with its scope and details.
     pub(super) fn remove_token(&mut self, id: TokenId) {
+        // A changed rule ends thousands of tokens at once, which is too many for the duplicate check.
         if self.state.tokens.remove(&id).is_some() {
-            self.mark_changed(RecordKey::Token(id));
+            self.mark_changed_unique(RecordKey::Token(id));
         }
         if self.state.token_scopes.remove(&id).is_some() {
-            self.mark_changed(RecordKey::TokenScope(id));
+            self.mark_changed_unique(RecordKey::TokenScope(id));
+        }
+        if self.state.token_details.remove(&id).is_some() {
+            self.mark_changed_unique(RecordKey::TokenDetails(id));
         }
     }
 }

@@ -199,6 +199,9 @@ impl ApplyTransaction<'_> {
         if self.state.fleet_judges.remove(fleet).is_some() {
             self.mark_changed(RecordKey::FleetJudge(fleet.clone()));
         }
+        if self.state.enforcements.remove(fleet).is_some() {
+            self.mark_changed(RecordKey::Enforcement(fleet.clone()));
+        }
         if self.state.orders.remove(fleet).is_some() {
             self.mark_changed(RecordKey::Orders(fleet.clone()));
         }

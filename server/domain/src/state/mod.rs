@@ -11,8 +11,10 @@ mod bundle_files;
 mod clock;
 mod configuration;
 mod destinations;
+mod enforcement;
 mod epoch;
 mod eviction;
+mod exchanged_tokens;
 mod expired_tokens;
 mod fleet_rules;
 mod fleets;
@@ -34,7 +36,9 @@ mod nodes;
 mod orders;
 mod persist;
 mod pruning;
+mod publishing;
 mod read;
+mod record_keys;
 mod removed_managers;
 mod revoked_nodes;
 mod rollout_members;
@@ -46,8 +50,10 @@ mod secret;
 mod series;
 mod serving;
 mod sharing;
+mod sign_in;
 mod stale_series;
 mod summary;
+mod token_details;
 mod tokens;
 mod transaction;
 mod uploads;
@@ -66,15 +72,14 @@ use uuid::Uuid;
 use crate::rollout::FleetVersionAssignments;
 use crate::series::WindowStore;
 use crate::{
-    ActiveSecretRecord, AlarmEventKey, ApplyOutcome, AuditAnchor, AuditRecord, BackupStatus,
-    ClockRecord, ClusterEvent, Command, CommandError, CommandOutput, Destination, Digest,
-    DrainOrder, EventKind, FileDrift, FleetName, FormerGroup, FormerNode, GatewayKind,
-    GossipBlockage, GossipKeyring, IdempotencyRecord, Incident, IncidentKey, IncidentSilence,
-    JoinTokenRecord, LicenseRecord, LicenseState, LicenseTracking, LogEntry, ManagerId,
-    ManagerRecord, Millis, NodeAddressChange, NodeCertificateInfo, NodeId, NodeLabels, NodeProfile,
-    PendingUpload, Rollout, RolloutFreeze, RolloutOptions, RolloutPolicy, SampleSummary,
-    SeriesMeta, TokenId, TokenRecord, TokenScope, TopicChanges, VersionHistory, VersionRecord,
-    WindowKey, statistics::LegacyNodeWindow,
+    ActiveSecretRecord, AlarmEventKey, ApplyOutcome, AuditChain, BackupStatus, ClockRecord,
+    ClusterEvent, Command, CommandError, CommandOutput, Destination, Digest, DrainOrder, EventKind,
+    FileDrift, FleetName, FormerGroup, FormerNode, GatewayKind, GossipBlockage, GossipKeyring,
+    IdempotencyRecord, Incident, IncidentKey, IncidentSilence, JoinTokenRecord, LicenseRecord,
+    LicenseState, LicenseTracking, LogEntry, ManagerId, ManagerRecord, Millis, NodeAddressChange,
+    NodeCertificateInfo, NodeId, NodeLabels, NodeProfile, PendingUpload, Rollout, RolloutFreeze,
+    RolloutOptions, RolloutPolicy, SampleSummary, SeriesMeta, TokenId, TokenRecord, TokenScope,
+    TopicChanges, VersionHistory, VersionRecord, WindowKey, statistics::LegacyNodeWindow,
 };
 pub use bundle_files::StoredBundleFile;
 use node_table::NodeTable;
@@ -117,9 +122,8 @@ pub struct ClusterState {
     pub(crate) series_meta: SeriesMeta,
     pub(crate) budget: Option<crate::StateBudget>,
     pub(crate) metrics_addresses: OrdMap<NodeId, String>,
-    /// The audit trail, by log index.
-    pub(crate) audit: OrdMap<u64, Arc<AuditRecord>>,
-    pub(crate) audit_anchor: AuditAnchor,
+    /// One chain for each [`crate::AuditTrail`], in its order.
+    pub(crate) audit: [AuditChain; 3],
     pub(crate) token_scopes: OrdMap<TokenId, TokenScope>,
     pub(crate) drains: OrdMap<NodeId, DrainOrder>,
     pub(crate) drifts: OrdMap<NodeId, FileDrift>,
@@ -148,6 +152,12 @@ pub struct ClusterState {
     pub(crate) silences: OrdMap<IncidentKey, IncidentSilence>,
     pub(crate) destinations: OrdMap<String, Arc<Destination>>,
     pub(crate) access_lists: OrdMap<FleetName, crate::AccessList>,
+    pub(crate) token_details: OrdMap<TokenId, crate::TokenDetails>,
+    pub(crate) access_settings: crate::AccessSettings,
+    pub(crate) sign_in_providers: OrdMap<String, crate::SignInProvider>,
+    pub(crate) sign_in_rules: OrdMap<String, crate::SignInRule>,
+    pub(crate) enforcements: OrdMap<FleetName, crate::PolicyEnforcement>,
+    pub(crate) reviews: OrdMap<(FleetName, u64), crate::RolloutReview>,
 }
 
 /// Cluster-wide metadata of the replicated state.
@@ -412,6 +422,25 @@ impl ApplyTransaction<'_> {
                 profile,
             } => self.apply_register_node_with(registration, profile),
             Command::RevokeNode { node_id } => self.apply_revoke_node(*node_id),
+            Command::Identity(command) => self.apply_identity_command(command),
+            Command::RecordRequest(request) => Ok(self.apply_record_request(request)),
+            Command::SetEnforcement {
+                fleet,
+                enforcement,
+                by,
+            } => self.apply_set_enforcement(fleet, *enforcement, by),
+            Command::Conditional {
+                resource,
+                revision,
+                command,
+            } => {
+                self.state.ensure_revision(resource, *revision)?;
+                self.run(command)
+            }
+            Command::Overriding { reason, command } => {
+                self.override_reason = Some(reason.clone());
+                self.run(command)
+            }
             Command::ReportRefusedEnrollment { message } => {
                 self.emit(EventKind::EnrollmentRefused, message);
                 Ok(CommandOutput::Done)

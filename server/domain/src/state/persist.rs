@@ -7,8 +7,8 @@ use bytes::Bytes;
 use super::ClusterState;
 use crate::record::{decode, encode};
 use crate::{
-    ActiveSecretRecord, AuditAnchor, BackupStatus, GossipKeyring, LicenseTracking,
-    RecordDecodeError, RecordKey, SeriesMeta, WindowKey,
+    AccessSettings, ActiveSecretRecord, AuditAnchor, AuditRecord, AuditTrail, BackupStatus,
+    GossipKeyring, LicenseTracking, RecordDecodeError, RecordKey, SeriesMeta,
 };
 
 impl ClusterState {
@@ -73,9 +73,18 @@ impl ClusterState {
             RecordKey::SeriesMeta => {
                 (self.series_meta != SeriesMeta::default()).then(|| encode(&self.series_meta))
             }
-            RecordKey::Audit(index) => self.audit.get(index).map(|it| encode(it.as_ref())),
-            RecordKey::AuditAnchor => {
-                (self.audit_anchor != AuditAnchor::default()).then(|| encode(&self.audit_anchor))
+            RecordKey::Audit(index) => self.encode_audit_record(AuditTrail::Writes, *index),
+            RecordKey::TrailRecord(trail, index) => self.encode_audit_record(*trail, *index),
+            RecordKey::AuditAnchor => self.encode_audit_anchor(AuditTrail::Writes),
+            RecordKey::TrailAnchor(trail) => self.encode_audit_anchor(*trail),
+            RecordKey::TokenDetails(id) => self.token_details.get(id).map(encode),
+            RecordKey::AccessSettings if self.access_settings == AccessSettings::default() => None,
+            RecordKey::AccessSettings => Some(encode(&self.access_settings)),
+            RecordKey::SignInProvider(name) => self.sign_in_providers.get(name).map(encode),
+            RecordKey::SignInRule(name) => self.sign_in_rules.get(name).map(encode),
+            RecordKey::Enforcement(fleet) => self.enforcements.get(fleet).map(encode),
+            RecordKey::RolloutReview(fleet, id) => {
+                self.reviews.get(&(fleet.clone(), *id)).map(encode)
             }
             RecordKey::TokenScope(id) => self.token_scopes.get(id).map(encode),
             RecordKey::Drain(id) => self.drains.get(id).map(encode),
@@ -119,143 +128,17 @@ impl ClusterState {
         }
     }
 
-    fn keys(&self) -> impl Iterator<Item = RecordKey> + '_ {
-        let window = |key: &WindowKey| RecordKey::Window(key.clone());
-        std::iter::once(RecordKey::Meta)
-            .chain(self.managers.keys().copied().map(RecordKey::Manager))
-            .chain(self.nodes.keys().copied().map(RecordKey::Node))
-            .chain(self.recent_samples.keys().copied().map(RecordKey::Recent))
-            .chain(self.fleets.keys().cloned().map(RecordKey::Fleet))
-            .chain(self.versions.iter().flat_map(|(fleet, versions)| {
-                let numbers = versions.keys().copied();
-                numbers.map(|number| RecordKey::Version(fleet.clone(), number))
-            }))
-            .chain(self.license.iter().map(|_| RecordKey::License))
-            .chain(self.tokens.keys().copied().map(RecordKey::Token))
-            .chain(self.join_tokens.keys().copied().map(RecordKey::JoinToken))
-            .chain(self.legacy_windows.keys().map(window))
-            .chain(self.events.keys().map(|(i, p)| RecordKey::Event(*i, *p)))
-            .chain(
-                self.idempotency
-                    .keys()
-                    .map(|key| RecordKey::Idempotency(key.to_string())),
-            )
-            .chain(
-                self.idempotency_age
-                    .keys()
-                    .map(|(at, index)| RecordKey::IdempotencyAge(*at, *index)),
-            )
-            .chain([
-                RecordKey::Lineage,
-                RecordKey::Backup,
-                RecordKey::Clock,
-                RecordKey::Changes,
-            ])
-            .chain(self.uploads.keys().copied().map(RecordKey::StagedBody))
-            .chain(
-                self.upload_chunks
-                    .keys()
-                    .map(|(upload, part)| RecordKey::StagedChunk(*upload, *part)),
-            )
-            .chain([RecordKey::Secret])
-            .chain(
-                self.certificates
-                    .keys()
-                    .copied()
-                    .map(RecordKey::Certificate),
-            )
-            .chain([RecordKey::LicenseNotes])
-            .chain(
-                self.gossip_blockages
-                    .keys()
-                    .copied()
-                    .map(RecordKey::NodeNote),
-            )
-            .chain([RecordKey::Keyring])
-            .chain(
-                self.keyring_acks
-                    .keys()
-                    .copied()
-                    .map(RecordKey::KeyringHeld),
-            )
-            .chain(self.series.keys().map(RecordKey::Series))
-            .chain([
-                RecordKey::SeriesMeta,
-                RecordKey::ClosedWindows,
-                RecordKey::Budget,
-            ])
-            .chain(
-                self.metrics_addresses
-                    .keys()
-                    .copied()
-                    .map(RecordKey::MetricsAddress),
-            )
-            .chain(self.audit.keys().copied().map(RecordKey::Audit))
-            .chain([RecordKey::AuditAnchor])
-            .chain(self.token_scopes.keys().copied().map(RecordKey::TokenScope))
-            .chain(self.drains.keys().copied().map(RecordKey::Drain))
-            .chain(self.drifts.keys().copied().map(RecordKey::Drift))
-            .chain([RecordKey::RemovedManagers])
-            .chain(
-                self.address_changes
-                    .keys()
-                    .copied()
-                    .map(RecordKey::NodeMove),
-            )
-            .chain(self.former_nodes.keys().copied().map(RecordKey::FormerNode))
-            .chain(
-                self.fleet_gateways
-                    .keys()
-                    .cloned()
-                    .map(RecordKey::FleetGateway),
-            )
-            .chain([RecordKey::Troubles])
-            .chain(self.policies.keys().cloned().map(RecordKey::Policy))
-            .chain(self.freezes.keys().cloned().map(RecordKey::Freeze))
-            .chain(self.orders.keys().cloned().map(RecordKey::Orders))
-            .chain((self.rollouts.keys()).map(|(fleet, id)| RecordKey::Rollout(fleet.clone(), *id)))
-            .chain(self.labels.keys().copied().map(RecordKey::Labels))
-            .chain((self.files.keys()).map(|it| RecordKey::File(it.0.clone(), it.1)))
-            .chain((self.bundles.keys()).map(|it| RecordKey::Bundle(it.0.clone(), it.1)))
-            .chain(
-                self.node_profiles
-                    .keys()
-                    .copied()
-                    .map(RecordKey::NodeProfile),
-            )
-            .chain(
-                (self.version_histories.keys())
-                    .map(|it| RecordKey::VersionHistory(it.0.clone(), it.1)),
-            )
-            .chain(
-                self.revoked_nodes
-                    .keys()
-                    .copied()
-                    .map(RecordKey::RevokedNode),
-            )
-            .chain(self.fleet_judges.keys().cloned().map(RecordKey::FleetJudge))
-            .chain(
-                (self.rollout_judges.keys()).map(|it| RecordKey::RolloutJudge(it.0.clone(), it.1)),
-            )
-            .chain(self.incidents.keys().copied().map(RecordKey::Incident))
-            .chain([RecordKey::Silences])
-            .chain(
-                self.destinations
-                    .keys()
-                    .cloned()
-                    .map(RecordKey::Destination),
-            )
-            .chain(self.access_lists.keys().cloned().map(RecordKey::AccessList))
-            .chain(self.access_lists.iter().flat_map(|(fleet, list)| {
-                list.records
-                    .keys()
-                    .map(|it| RecordKey::AccessEntry(fleet.clone(), *it))
-            }))
-            .chain(self.access_lists.iter().flat_map(|(fleet, list)| {
-                list.usage
-                    .keys()
-                    .map(|it| RecordKey::ApiKeyUsage(fleet.clone(), *it))
-            }))
+    fn encode_audit_record(&self, trail: AuditTrail, index: u64) -> Option<Vec<u8>> {
+        self.audit_chain(trail).records.get(&index).map(encode)
+    }
+
+    fn encode_audit_anchor(&self, trail: AuditTrail) -> Option<Vec<u8>> {
+        let anchor = &self.audit_chain(trail).anchor;
+        (*anchor != AuditAnchor::default()).then(|| encode(anchor))
+    }
+
+    fn load_audit_record(&mut self, trail: AuditTrail, index: u64, record: Arc<AuditRecord>) {
+        self.audit_chain_mut(trail).records.insert(index, record);
     }
 
     /// Encodes all records, grouped by kind and sorted by key, so that equal states produce identical bytes.
@@ -348,9 +231,37 @@ impl ClusterState {
                 self.metrics_addresses.insert(*id, decode(&key, value)?);
             }
             RecordKey::Audit(index) => {
-                self.audit.insert(*index, Arc::new(decode(&key, value)?));
+                self.load_audit_record(AuditTrail::Writes, *index, decode(&key, value)?)
             }
-            RecordKey::AuditAnchor => self.audit_anchor = decode(&key, value)?,
+            RecordKey::TrailRecord(trail, index) => {
+                self.load_audit_record(*trail, *index, decode(&key, value)?)
+            }
+            RecordKey::AuditAnchor => {
+                self.audit_chain_mut(AuditTrail::Writes).anchor = decode(&key, value)?
+            }
+            RecordKey::TrailAnchor(trail) => {
+                self.audit_chain_mut(*trail).anchor = decode(&key, value)?
+            }
+            RecordKey::TokenDetails(id) => {
+                self.token_details.insert(*id, decode(&key, value)?);
+            }
+            RecordKey::AccessSettings => self.access_settings = decode(&key, value)?,
+            RecordKey::SignInProvider(name) => {
+                self.sign_in_providers
+                    .insert(name.clone(), decode(&key, value)?);
+            }
+            RecordKey::SignInRule(name) => {
+                self.sign_in_rules
+                    .insert(name.clone(), decode(&key, value)?);
+            }
+            RecordKey::Enforcement(fleet) => {
+                self.enforcements
+                    .insert(fleet.clone(), decode(&key, value)?);
+            }
+            RecordKey::RolloutReview(fleet, id) => {
+                self.reviews
+                    .insert((fleet.clone(), *id), decode(&key, value)?);
+            }
             RecordKey::TokenScope(id) => {
                 self.token_scopes.insert(*id, decode(&key, value)?);
             }

@@ -103,6 +103,9 @@ impl ApplyTransaction<'_> {
         attended: bool,
     ) -> Result<CommandOutput, CommandError> {
         let mut rollout = self.rollout(fleet, id)?;
+        if action == RolloutAction::Approve && self.state.awaits_review(&rollout) {
+            return Ok(self.approve_content(rollout, by));
+        }
         if !rollout.allows(action) {
             return Err(action_not_allowed(&rollout, action));
         }
@@ -142,7 +145,7 @@ impl ApplyTransaction<'_> {
             RolloutAction::Retry => {
                 let options = RolloutOptions {
                     attended,
-                    ..rollout.options.clone()
+                    ..self.inheritable_options(&rollout)
                 };
                 return self.retry(rollout, &options, &by);
             }
@@ -325,7 +328,8 @@ impl ApplyTransaction<'_> {
                 ))
             })?);
         }
-        let (requested, before) = (&retry.options, &failed.options);
+        let requested = &retry.options;
+        let before = self.inheritable_options(&failed);
         let options = RolloutOptions {
             policy: requested.policy.clone().or(before.policy.clone()),
             urgent: requested.urgent.clone().or_else(|| {
@@ -339,6 +343,19 @@ impl ApplyTransaction<'_> {
             ..before.clone()
         };
         self.retry(failed, &options, &retry.by)
+    }
+
+    /// The options that a retry takes over. Under a binding policy it takes no deviations, because
+    /// an admin may have allowed them only for the failed rollout.
+    fn inheritable_options(&self, failed: &Rollout) -> RolloutOptions {
+        if self.binding.is_none() {
+            return failed.options.clone();
+        }
+        RolloutOptions {
+            rollback_to: failed.options.rollback_to,
+            needs_preparing: failed.options.needs_preparing,
+            ..RolloutOptions::default()
+        }
     }
 
     fn retry(
@@ -366,14 +383,24 @@ impl ApplyTransaction<'_> {
             }
         }
         failed.barred = false;
-        self.inherit_judge_options(&failed);
-        let mut accepted = failed.accepted.clone();
+        let mut accepted = Vec::new();
+        if self.binding.is_none() {
+            self.inherit_judge_options(&failed);
+            accepted.clone_from(&failed.accepted);
+        }
+        let author = self
+            .state
+            .review(&failed)
+            .map(|review| review.author.clone());
         accepted.retain(|it| it.is_judgement() && self.state.has_judge_options());
         self.store_rollout(failed);
         if let Some(target) = retry_target {
             id = self.begin_rollout(&fleet, target, options, by);
+            let started = self.rollout(&fleet, id)?;
+            if let Some(author) = author {
+                self.keep_author(&started, author);
+            }
             if !accepted.is_empty() {
-                let started = self.rollout(&fleet, id)?;
                 self.store_rollout(Rollout {
                     accepted,
                     ..started

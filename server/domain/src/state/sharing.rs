@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::ClusterState;
-use crate::{FEATURE_LEVEL, RecordDecodeError, RecordKey};
+use crate::{AuditTrail, FEATURE_LEVEL, RecordDecodeError, RecordKey};
 
 impl ClusterState {
     /// Builds a new state from `records`, sharing unchanged records with `self`. Readers use the old state until the new one is
@@ -68,8 +68,11 @@ impl ClusterState {
                 self.files.insert((fleet.clone(), *sha256), found.clone());
             }
             RecordKey::Audit(index) => {
-                let found = other.audit.get(index).filter(|_| is_equal())?;
-                self.audit.insert(*index, found.clone());
+                let records = &other.audit_chain(AuditTrail::Writes).records;
+                let found = records.get(index).filter(|_| is_equal())?;
+                self.audit_chain_mut(AuditTrail::Writes)
+                    .records
+                    .insert(*index, found.clone());
             }
             RecordKey::AccessEntry(fleet, digest) => {
                 let found = other

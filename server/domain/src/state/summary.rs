@@ -1,9 +1,9 @@
 //! Describes commands for the audit trail: the subject before and after the command, in one line each and without secrets.
 
-use super::ClusterState;
+use super::{ClusterState, enforcement::describe_enforcement};
 use crate::{
-    Command, CommandOutput, FleetName, JoinRole, LicenseClaims, ManagerChange, Millis, NodeId,
-    NodeRecord, RolloutOptions, RolloutPolicy, TokenRecord, TokenRole, VersionRecord, format_date,
+    Command, CommandOutput, FleetName, JoinRole, LicenseClaims, ManagerChange, Millis, NewToken,
+    NodeId, NodeRecord, RolloutOptions, RolloutPolicy, TokenRecord, VersionRecord, format_date,
 };
 
 /// The human-readable part of an audit record.
@@ -17,7 +17,7 @@ pub(super) struct AuditSummary {
 }
 
 impl AuditSummary {
-    fn new(action: &str, subject: impl Into<String>) -> Self {
+    pub fn new(action: &str, subject: impl Into<String>) -> Self {
         Self {
             action: action.into(),
             subject: subject.into(),
@@ -38,6 +38,52 @@ impl AuditSummary {
     fn with_after(mut self, text: impl Into<String>) -> Self {
         self.after = Some(text.into());
         self
+    }
+
+    pub fn of_new_token(token: &NewToken) -> Self {
+        let mut after = format!("{}{}", describe_token(&token.record), token.scope);
+        if token.is_isolated {
+            after.push_str(", isolated");
+        }
+        if let Some(grant) = token.grant {
+            after = format!("{after}, grant {}", grant.name());
+        }
+        Self::new("create-token", &token.record.name).with_after(after)
+    }
+
+    /// Adds how the command deviates from the fleet's policy. A long message gives way to this, so
+    /// that it cannot hide a deviation beyond the record's limit.
+    pub fn add_deviations(&mut self, command: &Command, override_reason: Option<&str>) {
+        const MAX_DESCRIPTION_CHARS: usize = 60;
+        let options = match command.without_judge_options() {
+            Command::PublishWith { options, .. } | Command::BeginRollout { options, .. } => {
+                Some(options.as_ref())
+            }
+            Command::RetryRollout(retry) => Some(&retry.options),
+            _ => None,
+        };
+        let mut deviations = Vec::new();
+        if let Some(reason) = override_reason {
+            deviations.push(format!("overrides the enforced policy: {reason}"));
+        }
+        deviations.extend(options.and_then(RolloutOptions::describe_deviations));
+        let is_urgent = options.is_some_and(|options| options.urgent.is_some());
+        let has_judge_options = matches!(command, Command::WithJudgeOptions { .. });
+        if deviations.is_empty() && !is_urgent && !has_judge_options {
+            return;
+        }
+        let mut after = self.after.take().unwrap_or_default();
+        if let Some(message) = command
+            .publication()
+            .map(|publication| &publication.message)
+            && let Some((end, _)) = message.char_indices().nth(MAX_DESCRIPTION_CHARS)
+        {
+            after = after.replacen(message, &format!("{}…", &message[..end]), 1);
+        }
+        if !after.is_empty() {
+            deviations.insert(0, after);
+        }
+        self.after = Some(deviations.join("; "));
     }
 
     /// Adds the details that are known only after the command has been applied.
@@ -209,6 +255,7 @@ pub(super) fn summarize(state: &ClusterState, command: &Command) -> AuditSummary
             summary.after.clone_from(after);
             summary
         }
+        Command::Identity(command) => state.summarize_identity_command(command),
         Command::Incident(command) => state.summarize_incident_command(command),
         Command::Access(command) => state.summarize_access_command(command),
         Command::Notification(command) => state.summarize_notification_command(command),
@@ -228,6 +275,11 @@ fn summarize_rollout_command(state: &ClusterState, command: &Command) -> AuditSu
                 .with_before(Some(describe(state.policy(fleet))))
                 .with_after(describe(policy.as_ref()))
         }
+        Command::SetEnforcement {
+            fleet, enforcement, ..
+        } => fleet_summary("set-enforcement", fleet)
+            .with_before(Some(describe_enforcement(state.enforcement(fleet)).into()))
+            .with_after(describe_enforcement(*enforcement)),
         Command::SetFreeze { fleet, reason, .. } => match reason {
             Some(reason) => fleet_summary("freeze-fleet", fleet).with_after(reason),
             None => fleet_summary("unfreeze-fleet", fleet),
@@ -383,11 +435,7 @@ fn describe_claims(state: &ClusterState, claims: &LicenseClaims) -> String {
 }
 
 fn describe_token(token: &TokenRecord) -> String {
-    let role = match token.role {
-        TokenRole::Viewer => "viewer",
-        TokenRole::Operator => "operator",
-        TokenRole::Admin => "admin",
-    };
+    let role = token.role.name();
     match token.expires_ms {
         Some(expires) => format!("{role}, until {}", format_date(expires)),
         None => format!("{role}, until revoked"),

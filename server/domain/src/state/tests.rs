@@ -7,6 +7,7 @@ mod expired_tokens;
 mod fleets;
 mod former_nodes;
 mod forming;
+mod identities;
 mod leases;
 mod node_leave;
 mod node_operations;

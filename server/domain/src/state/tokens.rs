@@ -2,11 +2,11 @@
 
 use super::ApplyTransaction;
 use crate::{
-    CommandError, CommandOutput, EventKind, FleetName, JoinRole, JoinTokenRecord, RecordKey,
-    TokenId, TokenRecord, TokenRole, TokenScope,
+    CommandError, CommandOutput, EventKind, FleetName, IDENTITY_LEVEL, JoinRole, JoinTokenRecord,
+    RecordKey, TokenId, TokenOrigin, TokenRecord, TokenRole, TokenScope,
 };
 
-/// Maximum number of API tokens and, separately, of join tokens.
+/// Maximum number of static API tokens and, separately, of join tokens.
 pub(super) const MAX_TOKENS: usize = 10_000;
 
 impl ApplyTransaction<'_> {
@@ -14,12 +14,13 @@ impl ApplyTransaction<'_> {
         &mut self,
         record: &TokenRecord,
     ) -> Result<CommandOutput, CommandError> {
-        if self.state.tokens.len() >= MAX_TOKENS {
+        if self.state.tokens.len() - self.state.exchanged_tokens().count() >= MAX_TOKENS {
             let evictable = self.evictable_token();
             self.remove_token(evictable.ok_or_else(|| too_many("tokens"))?);
         }
         self.state.tokens.insert(record.id, record.clone());
         self.mark_changed(RecordKey::Token(record.id));
+        self.record_token_creation(record.id);
         let text = format!("{} created the token {}", record.created_by, record.name);
         self.emit(EventKind::TokenCreated, text);
         Ok(CommandOutput::TokenCreated {
@@ -60,14 +61,20 @@ impl ApplyTransaction<'_> {
             .tokens
             .get(&id)
             .ok_or(CommandError::NoSuchToken)?;
+        // An admin of some fleets cannot create tokens, and so cannot replace the last admin.
+        let counts_bound_admins = self.state.meta.feature_level < IDENTITY_LEVEL;
         let others = self.state.tokens.values().filter(|other| {
-            other.role == TokenRole::Admin && other.id != id && other.expires_ms.is_none()
+            other.role == TokenRole::Admin
+                && other.id != id
+                && other.expires_ms.is_none()
+                && (counts_bound_admins || !self.state.is_bound_to_fleets(other.id))
         });
         if token.role == TokenRole::Admin && others.count() == 0 {
             return Err(CommandError::LastAdminToken);
         }
         let name = token.name.clone();
         self.remove_token(id);
+        self.remove_exchanged_tokens(|_, origin| *origin == TokenOrigin::Login { parent: id });
         self.emit(
             EventKind::TokenRevoked,
             format!("{by} revoked the token {name}"),

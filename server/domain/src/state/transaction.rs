@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::ClusterState;
+use super::{ClusterState, enforcement::PolicyBinding};
 use crate::{
     ApplyOutcome, ClusterEvent, CommandError, CommandOutput, EventKind, FleetName, JudgeOptions,
-    LogEntry, Millis, NodeRecord, RecordKey, WatchTopic, topic::TopicSet,
+    LogEntry, Millis, NodeRecord, RecordKey, TokenId, WatchTopic, topic::TopicSet,
 };
 
 /// Maximum number of events retained for the history and for resuming event streams.
@@ -28,6 +28,12 @@ pub(super) struct ApplyTransaction<'a> {
     pub(super) idempotency_key: Option<String>,
     /// The judge options for the rollout that the command starts, if it starts one.
     pub(super) judge_options: JudgeOptions,
+    /// The token of the caller whose command this is.
+    pub(super) caller: Option<TokenId>,
+    /// Set if the command must follow the fleet's policy.
+    pub(super) binding: Option<PolicyBinding>,
+    /// An admin's reason for overriding an enforced policy.
+    pub(super) override_reason: Option<String>,
 }
 
 impl<'a> ApplyTransaction<'a> {
@@ -42,6 +48,9 @@ impl<'a> ApplyTransaction<'a> {
             touched_topics: TopicSet::default(),
             idempotency_key: None,
             judge_options: JudgeOptions::default(),
+            caller: None,
+            binding: None,
+            override_reason: None,
         };
         tx.advance_clock(&entry.command);
         tx

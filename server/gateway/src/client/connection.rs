@@ -13,8 +13,8 @@ use http::uri::{Authority, Scheme};
 use http::{Method, Response, StatusCode, Uri, request};
 use hyper::body::{Body, Frame, SizeHint};
 use hyper_util::rt::TokioIo;
+use krakend_connect::OutboundStream;
 
-use super::connect::BackendStream;
 use super::pool::{PoolShard, RequestBody};
 use crate::http1::{self, BodyDecoder, BodyFraming, BodyWriter, ResponseHead, WriteBuffer};
 use crate::server::UpgradedConnection;
@@ -57,7 +57,7 @@ pub struct BackendConnection<B: RequestBody> {
     is_proxied: bool,
     /// The pool shard to which the connection returns between requests.
     shard: Weak<PoolShard<B>>,
-    stream: TokioIo<BackendStream>,
+    stream: TokioIo<OutboundStream>,
     read_buffer: BytesMut,
     write_buffer: WriteBuffer,
 }
@@ -67,12 +67,12 @@ impl<B: RequestBody> BackendConnection<B> {
         origin: BackendOrigin,
         host: HeaderValue,
         shard: Weak<PoolShard<B>>,
-        stream: BackendStream,
+        stream: OutboundStream,
     ) -> Self {
         BackendConnection {
             origin,
             host,
-            is_proxied: matches!(stream, BackendStream::Proxied(_)),
+            is_proxied: matches!(stream, OutboundStream::Proxied(_)),
             shard,
             stream: TokioIo::new(stream),
             read_buffer: BytesMut::new(),
@@ -207,7 +207,7 @@ impl<B: RequestBody> BackendConnection<B> {
             .is_pending()
     }
 
-    /// See [`BackendStream::has_no_pending_input`].
+    /// See [`OutboundStream::has_no_pending_input`].
     pub fn has_no_pending_input(&self) -> bool {
         self.stream.inner().has_no_pending_input()
     }

@@ -11,7 +11,6 @@ mod instrumented;
 mod outgoing;
 mod pins;
 mod pool;
-mod proxies;
 mod redirect;
 mod resolve;
 mod tls;
@@ -24,6 +23,7 @@ use std::time::Duration;
 
 use http::header::{self, Entry, HeaderMap, HeaderValue};
 use http::{Method, Request, Response, StatusCode, Uri};
+use krakend_connect::ForwardProxies;
 use tokio::sync::oneshot;
 
 pub use backend_body::{BackendBody, BodyObserver, is_gzip};
@@ -34,7 +34,6 @@ pub use pool::{ConnectionPool, HttpExchangeError, RequestBody};
 
 use self::connect::BackendConnector;
 use self::outgoing::OutgoingBody;
-use self::proxies::ForwardProxies;
 use self::redirect::{MAX_REQUESTS, RequestHop};
 use crate::config::TransportConfig;
 use crate::content_coding;

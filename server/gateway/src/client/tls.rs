@@ -2,20 +2,17 @@
 
 use std::sync::Arc;
 
+use krakend_connect::{ServerVerifier, system_certificates};
+use rustls::client::ResolvesClientCert;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{ResolvesClientCert, WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
-use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
-};
+use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::pins;
 use crate::config::ClientTlsConfig;
-use crate::tls::certificate::{self, CertificateUsage};
 use crate::tls::{TlsProtocols, load_certificates, load_certified_key};
 
 /// Builds the client configuration from the files that the settings name. As in KrakenD, a file that cannot be loaded is logged
@@ -41,17 +38,13 @@ pub fn config(tls: Option<&ClientTlsConfig>) -> Result<ClientConfig, Error> {
     )
 }
 
-/// Verifies a backend's certificate by the same rules as Go.
+/// Verifies a backend's certificate as the configuration asks.
 #[derive(Debug)]
 struct BackendCertVerifier {
     /// Whether any certificate is accepted without verifying its chain or name.
     allow_insecure: bool,
-    /// Verifies certificate chains. `None` if there is no trusted CA.
-    chain_verifier: Option<Arc<WebPkiServerVerifier>>,
-    /// The trust anchors, which backends may also present as their own certificate.
-    trust_anchors: Vec<CertificateDer<'static>>,
     pins: Vec<Vec<u8>>,
-    provider: Arc<CryptoProvider>,
+    verifier: ServerVerifier,
 }
 
 impl BackendCertVerifier {
@@ -65,31 +58,13 @@ impl BackendCertVerifier {
         }
         let allow_insecure = tls.is_some_and(|tls| tls.allow_insecure);
         if !allow_insecure && tls.is_none_or(|tls| tls.trusts_system_cas) {
-            trust_anchors.extend(rustls_native_certs::load_native_certs().certs);
+            trust_anchors.extend(system_certificates());
         }
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(trust_anchors.iter().cloned());
-        let chain_verifier =
-            WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build();
         BackendCertVerifier {
             allow_insecure,
-            chain_verifier: chain_verifier.ok(),
-            trust_anchors,
             pins: tls.map(|tls| tls.pins.clone()).unwrap_or_default(),
-            provider: provider.clone(),
+            verifier: ServerVerifier::new(trust_anchors, provider.clone()),
         }
-    }
-
-    /// Whether the backend's certificate is itself a trust anchor, as a self-signed one can be, and is valid for `name`.
-    fn is_trust_anchor(
-        &self,
-        leaf: &CertificateDer<'_>,
-        name: &ServerName<'_>,
-        now: UnixTime,
-    ) -> bool {
-        certificate::is_trust_anchor(leaf, &self.trust_anchors, CertificateUsage::Server, now)
-            && ParsedCertificate::try_from(leaf)
-                .is_ok_and(|parsed| verify_server_name(&parsed, name).is_ok())
     }
 }
 
@@ -106,13 +81,11 @@ impl ServerCertVerifier for BackendCertVerifier {
             let reason = "none of the server's public keys matches jwk_fingerprints";
             return Err(Error::General(reason.to_owned()));
         }
-        if self.allow_insecure || self.is_trust_anchor(leaf, name, now) {
+        if self.allow_insecure {
             return Ok(ServerCertVerified::assertion());
         }
-        match &self.chain_verifier {
-            Some(verifier) => verifier.verify_server_cert(leaf, intermediates, name, ocsp, now),
-            None => Err(CertificateError::UnknownIssuer.into()),
-        }
+        self.verifier
+            .verify_server_cert(leaf, intermediates, name, ocsp, now)
     }
 
     fn verify_tls12_signature(
@@ -121,7 +94,7 @@ impl ServerCertVerifier for BackendCertVerifier {
         leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        certificate::verify_tls12_signature(message, leaf, signed, &self.provider)
+        self.verifier.verify_tls12_signature(message, leaf, signed)
     }
 
     fn verify_tls13_signature(
@@ -130,12 +103,11 @@ impl ServerCertVerifier for BackendCertVerifier {
         leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        certificate::verify_tls13_signature(message, leaf, signed, &self.provider)
+        self.verifier.verify_tls13_signature(message, leaf, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        algorithms.supported_schemes()
+        self.verifier.supported_verify_schemes()
     }
 }
 

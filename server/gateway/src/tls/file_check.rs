@@ -3,13 +3,13 @@
 //! A broken file in `tls` prevents a gateway from starting. A broken file in `client_tls` is logged and skipped, so it is only a
 //! warning.
 
+use krakend_connect::certificate::certified_key;
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde_json::Value;
 use zeroize::Zeroizing;
 
-use super::certificate::certified_key;
 use crate::layers::{DiagnosticSeverity, Diagnostics, ReadFileFn};
 
 struct PemFileChecker<'f> {

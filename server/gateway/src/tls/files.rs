@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use krakend_connect::certificate::certified_key;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
 use super::TlsError;
-use super::certificate::certified_key;
 
 /// The modification time, size and inode of each file. They change when a file is renewed, even if only a symlink is redirected.
 #[derive(Clone, Debug, PartialEq, Eq)]

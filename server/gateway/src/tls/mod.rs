@@ -1,6 +1,5 @@
 //! TLS code shared by the gateway's listener and its connections to backends.
 
-pub mod certificate;
 mod file_check;
 mod files;
 mod protocols;

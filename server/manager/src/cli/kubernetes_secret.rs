@@ -4,12 +4,10 @@
 use std::{path::Path, time::Duration};
 
 use anyhow::{Context, bail};
-use bytes::Bytes;
 use http::{Method, Request, StatusCode};
-use http_body_util::{BodyExt, Full};
-use hyper_util::{client::legacy::Client, rt::TokioExecutor};
+use http_body_util::BodyExt;
 use krakend_cli::OutputFormat;
-use krakend_connect::HttpsConnector;
+use krakend_connect::HttpClient;
 use krakend_domain::Digest;
 use serde_json::{Map, Value, json};
 
@@ -92,7 +90,7 @@ impl KubernetesSecretArgs {
 
 /// The Secrets of the pod's namespace, as its service account sees them.
 struct KubernetesSecretsApi {
-    client: Client<HttpsConnector, Full<Bytes>>,
+    client: HttpClient,
     url: String,
     token: String,
 }
@@ -124,12 +122,12 @@ impl KubernetesSecretsApi {
             text.map(|it| it.trim().to_owned())
         };
         let (namespace, token) = (read("namespace")?, read("token")?);
-        let connector = HttpsConnector::new(
+        let client = HttpClient::new(
             Some(&account.join("ca.crt")),
             "the service account's ca.crt",
         )?;
         Ok(Self {
-            client: Client::builder(TokioExecutor::new()).build(connector),
+            client: client.without_proxies(),
             url: format!("https://{host}:{port}/api/v1/namespaces/{namespace}/secrets"),
             token,
         })

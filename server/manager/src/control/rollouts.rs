@@ -253,6 +253,9 @@ impl RolloutDriver {
                 .node(id)
                 .is_some_and(|it| it.state == NodeState::Active)
         };
+        if state.awaits_review(rollout) {
+            return;
+        }
         let needs_preparation = |member: &&BatchMember| {
             rollout.phase == RolloutPhase::Preparing
                 || rollout.needs_late_preparation(state, member)

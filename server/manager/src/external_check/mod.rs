@@ -9,8 +9,7 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use http::{Request, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};
-use hyper_util::{client::legacy::Client, rt::TokioExecutor};
-use krakend_connect::HttpsConnector;
+use krakend_connect::HttpClient;
 use krakend_domain::{CheckKind, CheckOutcome, ExternalCheck, Millis, Rollout};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -129,8 +128,7 @@ async fn send(
         request = request.header(header::AUTHORIZATION, &authorization.0);
     }
     let pem = check.ca_pem.as_ref().map(String::as_bytes);
-    let client =
-        Client::builder(TokioExecutor::new()).build(HttpsConnector::with_ca_pem(pem, CA_SETTING)?);
+    let client = HttpClient::with_ca_pem(pem, CA_SETTING)?;
     let response = client
         .request(request.body(Full::new(Bytes::from(body)))?)
         .await?;

@@ -2,7 +2,7 @@
 
 use http::{HeaderValue, Uri};
 use krakend_api::ExternalCheckRequest;
-use krakend_connect::HttpsConnector;
+use krakend_connect::HttpClient;
 use krakend_domain::{CheckCredential, CheckKind, ExternalCheck};
 
 use super::{CA_SETTING, ExternalCheckContext, prometheus};
@@ -86,8 +86,8 @@ pub fn validate(request: ExternalCheckRequest) -> Result<ExternalCheck, InvalidC
         return Err(InvalidCheckError::UserInUrl);
     }
     if let Some(pem) = &request.ca_pem {
-        let connector = HttpsConnector::with_ca_pem(Some(pem.as_bytes()), CA_SETTING);
-        if connector.is_err() || !pem.contains("BEGIN CERTIFICATE") {
+        let client = HttpClient::with_ca_pem(Some(pem.as_bytes()), CA_SETTING);
+        if client.is_err() || !pem.contains("BEGIN CERTIFICATE") {
             return Err(InvalidCheckError::Certificate);
         }
     }

@@ -8,6 +8,8 @@ pub mod common;
 #[cfg(test)]
 mod generate;
 #[cfg(test)]
+mod permissions;
+#[cfg(test)]
 mod rules;
 #[cfg(test)]
 mod schemas;

@@ -16,6 +16,10 @@ use crate::{document::DocumentError, rate_limit::RateLimitError};
 #[derive(Debug)]
 pub struct ApiError(pub Box<Problem>);
 
+/// Marks a response that denies access, so that the refusal is audited.
+#[derive(Clone)]
+pub struct RefusalDetail(pub String);
+
 const TYPE_PREFIX: &str = "urn:krakend-cluster-manager:problem:";
 
 impl ApiError {
@@ -100,6 +104,11 @@ impl IntoResponse for ApiError {
             StatusCode::from_u16(self.0.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let body = serde_json::to_vec(&self.0).unwrap_or_default();
         let mut response = (status, body).into_response();
+        if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
+            response
+                .extensions_mut()
+                .insert(RefusalDetail(self.0.detail.clone()));
+        }
         let headers = response.headers_mut();
         headers.insert(
             header::CONTENT_TYPE,
@@ -149,6 +158,11 @@ impl From<CommandError> for ApiError {
             CommandError::ApiKeyExists(_) => (StatusCode::CONFLICT, "api-key-exists"),
             CommandError::NoSuchFile(_) => (StatusCode::CONFLICT, "no-such-file"),
             CommandError::RolloutState(_) => (StatusCode::CONFLICT, "rollout-state"),
+            CommandError::NoSuchResource(_) => (StatusCode::NOT_FOUND, "not-found"),
+            CommandError::StaleResource(_) => (StatusCode::CONFLICT, "stale-resource"),
+            CommandError::PolicyEnforced { .. } | CommandError::PolicyBindsGrant(_) => {
+                (StatusCode::FORBIDDEN, "policy-enforced")
+            }
             _ => (StatusCode::CONFLICT, "rejected"),
         };
         Self::new(status, kind, rejection.to_string())

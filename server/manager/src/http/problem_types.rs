@@ -9,8 +9,11 @@ const PROBLEM_TYPES: &[(u16, &str)] = &[
          bad-precondition bad-query bad-range bad-request bad-role bad-secret bad-step bad-time bad-timeout \
          bad-top bad-ttl bad-wait index-ahead malformed message-too-long no-such-fleet token-provisioned",
     ),
-    (401, "bad-token unauthenticated"),
-    (403, "cross-site forbidden outside-scope"),
+    (401, "bad-identity bad-token unauthenticated"),
+    (
+        403,
+        "cross-site forbidden no-sign-in-rule outside-scope policy-enforced",
+    ),
     (
         404,
         "no-such-api-key no-such-destination no-such-fleet no-such-gossip-key no-such-incident no-such-manager no-such-node \
@@ -22,14 +25,14 @@ const PROBLEM_TYPES: &[(u16, &str)] = &[
         "already-newest ambiguous-name api-key-exists catching-up clock-held clock-not-held failed-content feature-level fleet-in-use frozen \
          gossip-key-awaited gossip-key-in-use last-admin-token last-voter no-krakend no-newer-secret no-such-file no-successor \
          node-refuses node-silent not-judged-yet not-restarted not-supported quorum-at-risk refused rejected removed-manager rollout-state \
-         secret-not-held silent-manager stale-parent still-there token-text-gone too-many wiped-manager",
+         secret-not-held silent-manager stale-parent stale-resource still-there token-text-gone too-many wiped-manager",
     ),
     (410, "events-gone version-pruned"),
     (413, "document-too-large too-large"),
     (415, "unsupported-media-type"),
     (
         422,
-        "bad-api-key bad-destination bad-policy bad-revocation idempotency-key-reused invalid-configuration license-algorithm license-claims license-disputed \
+        "bad-api-key bad-destination bad-installation bad-policy bad-revocation bad-sign-in idempotency-key-reused invalid-configuration license-algorithm license-claims license-disputed \
          license-expired license-malformed license-not-yet-valid license-other-group license-signature malformed",
     ),
     (428, "precondition-required"),
@@ -40,7 +43,7 @@ const PROBLEM_TYPES: &[(u16, &str)] = &[
     (500, "compression damaged-version unexpected"),
     (
         503,
-        "behind busy clock-off no-leader node-busy not-begun not-formed overloaded quarantined read-only stopping",
+        "behind busy clock-off no-leader node-busy not-begun not-formed overloaded provider-unavailable quarantined read-only stopping",
     ),
     (504, "indeterminate read-timeout"),
     (507, "backup-not-written"),

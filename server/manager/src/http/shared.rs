@@ -7,8 +7,8 @@ use std::sync::{
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::auth::signed_out::SignedOutSessions;
-use crate::rate_limit::RateLimiter;
+use super::auth::{request_log::RequestLog, signed_out::SignedOutSessions};
+use crate::{rate_limit::RateLimiter, sign_in::IssuerCache};
 
 /// Maximum number of writes that wait for their result at the same time.
 const MAX_PENDING_WRITES: usize = 4_096;
@@ -21,6 +21,8 @@ const MAX_DISCARDS: usize = 64;
 
 /// Maximum number of requests that wait for a linearizable read to verify their token.
 const MAX_TOKEN_LOOKUPS: usize = 1_000;
+/// Maximum number of sign-ins that may wait for a provider or the leader.
+const MAX_SIGN_INS: usize = 500;
 
 /// The limits, caches and counters that all requests share.
 #[derive(Debug)]
@@ -30,6 +32,9 @@ pub struct SharedHttpState {
     pub streams: ConcurrencyLimit,
     pub discards: ConcurrencyLimit,
     pub token_lookups: ConcurrencyLimit,
+    pub sign_ins: ConcurrencyLimit,
+    pub issuers: IssuerCache,
+    pub request_log: RequestLog,
     pub rate_limiter: RateLimiter,
     pub signed_out: SignedOutSessions,
     pub counters: RequestCounters,
@@ -67,6 +72,9 @@ impl Default for SharedHttpState {
             streams: ConcurrencyLimit::new(MAX_EVENT_STREAMS),
             discards: ConcurrencyLimit::new(MAX_DISCARDS),
             token_lookups: ConcurrencyLimit::new(MAX_TOKEN_LOOKUPS),
+            sign_ins: ConcurrencyLimit::new(MAX_SIGN_INS),
+            issuers: IssuerCache::default(),
+            request_log: RequestLog::default(),
             rate_limiter: RateLimiter::default(),
             signed_out: SignedOutSessions::default(),
             counters: RequestCounters::default(),

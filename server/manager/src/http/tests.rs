@@ -66,6 +66,7 @@ impl TestManager {
             api.group.clone(),
             api.stop.clone(),
         ));
+        tokio::spawn(super::auth::request_log::run(api.clone()));
         let token = data.join("admin-token");
         wait_until("the first token", || token.exists()).await;
         let token = std::fs::read_to_string(token).expect("a token");

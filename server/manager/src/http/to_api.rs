@@ -2,12 +2,12 @@
 
 use krakend_api as api;
 use krakend_domain::{
-    ClusterEvent, ClusterState, EventKind, FileDrift, GatewayKind, LatencySketch, LicenseClaims,
-    LicenseState, LicenseStatus, NodeRecord, NodeState, SILENCE_TIMEOUT_MS, SampleSummary,
-    TokenRole, VersionRecord, VersionStatus,
+    ClusterEvent, ClusterState, EventKind, FileDrift, GatewayKind, Identity, LatencySketch,
+    LicenseClaims, LicenseState, LicenseStatus, NodeRecord, NodeState, SILENCE_TIMEOUT_MS,
+    SampleSummary, TokenGrant, TokenOrigin, TokenRole, VersionRecord, VersionStatus,
 };
 
-use super::{ApiContext, auth::access::ApiCaller};
+use super::{ApiContext, auth::caller::ApiCaller};
 use crate::clock::rfc3339;
 
 pub fn session(caller: &ApiCaller) -> api::Session {
@@ -15,6 +15,31 @@ pub fn session(caller: &ApiCaller) -> api::Session {
         name: caller.name.clone(),
         role: role(caller.role),
         expires_at: caller.expires_ms.map(rfc3339),
+        grant: caller.details.grant.map(grant),
+        fleets: caller.fleets().iter().map(ToString::to_string).collect(),
+        isolated: caller.is_isolated,
+        account: match &caller.details.identity {
+            Some(Identity::Account { issuer, subject }) => Some(format!("{issuer} {subject}")),
+            _ => None,
+        },
+        sign_in_rules: match &caller.details.origin {
+            TokenOrigin::SignIn { rules } => rules.iter().cloned().collect(),
+            TokenOrigin::Static | TokenOrigin::Login { .. } => Vec::new(),
+        },
+    }
+}
+
+pub fn grant(grant: TokenGrant) -> api::Grant {
+    match grant {
+        TokenGrant::Check => api::Grant::Check,
+        TokenGrant::Publish => api::Grant::Publish,
+    }
+}
+
+pub fn gateway_from_api(kind: api::GatewayKind) -> GatewayKind {
+    match kind {
+        api::GatewayKind::Krakend => GatewayKind::Krakend,
+        api::GatewayKind::Embedded => GatewayKind::Embedded,
     }
 }
 
@@ -184,7 +209,7 @@ pub fn version(state: &ClusterState, version: &VersionRecord) -> api::VersionSum
         published_at: rfc3339(version.published_ms),
         size_bytes: version.size_bytes,
         pruned: !version.has_document(),
-        rollout_phase: rollout.map(|it| super::handlers::staged::rollout_view::phase(it)),
+        rollout_phase: rollout.map(|it| super::handlers::staged::rollout_view::phase(state, it)),
         status: Some(match state.version_status(&version.fleet, version.number) {
             VersionStatus::Staged => api::VersionStatus::Staged,
             VersionStatus::Ordered => api::VersionStatus::Ordered,

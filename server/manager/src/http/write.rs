@@ -1,7 +1,5 @@
 //! Proposes API writes to the leader. A write is applied once per caller and Idempotency-Key.
 
-use std::time::Instant;
-
 use axum::{
     http::{HeaderMap, HeaderName, HeaderValue, StatusCode},
     response::{IntoResponse, Response},
@@ -11,8 +9,8 @@ use krakend_raft::ProposeError;
 use sha2::{Digest as _, Sha256};
 
 use super::{
-    ApiContext, auth::access::ApiCaller, middleware::deadline::request_deadline, problem::ApiError,
-    read, shared::increment,
+    ApiContext, auth::caller::ApiCaller, middleware::deadline::request_deadline,
+    precondition::Precondition, problem::ApiError, shared::increment,
 };
 
 pub use crate::propose::CommittedWrite;
@@ -85,11 +83,29 @@ pub async fn submit(
     fingerprint: &[&[u8]],
     command: Command,
 ) -> Result<CommittedWrite, WriteError> {
+    submit_if(api, caller, headers, fingerprint, None, command).await
+}
+
+/// Like [`submit`], under a precondition if there is one.
+pub async fn submit_if(
+    api: &ApiContext,
+    caller: &ApiCaller,
+    headers: &HeaderMap,
+    fingerprint: &[&[u8]],
+    precondition: Option<Precondition>,
+    command: Command,
+) -> Result<CommittedWrite, WriteError> {
     let deadline = request_deadline(headers)?;
-    if caller.scope.is_some() {
-        authorize(api, caller, &command, deadline).await?;
+    let mut command = with_audit(caller, command);
+    if let Some(reason) = caller.override_reason.clone() {
+        command = Command::Overriding {
+            reason,
+            command: Box::new(command),
+        };
     }
-    let command = with_audit(caller, command);
+    if let Some(precondition) = precondition {
+        command = precondition.wrap(command);
+    }
     let command = match idempotency_key(caller, headers)? {
         None => command,
         Some(key) => Command::Idempotent {
@@ -124,27 +140,8 @@ pub async fn submit(
     written
 }
 
-/// Rejects a command outside the caller's fleets. Checks the latest state before rejecting, because this manager may not know the
-/// node or token in the command yet.
-async fn authorize(
-    api: &ApiContext,
-    caller: &ApiCaller,
-    command: &Command,
-    deadline: Instant,
-) -> Result<(), ApiError> {
-    if api
-        .group
-        .inspect(|state| caller.authorize_command(state, command))
-        .is_ok()
-    {
-        return Ok(());
-    }
-    let latest = read::linearizable(api, deadline).await?;
-    caller.authorize_command(&latest.state, command)
-}
-
-/// Records an action that does not change the group's state in the audit trail. The token's fleet scope is ignored, because the
-/// action was already authorized. Does nothing while the group is forming and has no audit trail.
+/// Records an action that does not change the group's state in the audit trail.
+/// Does nothing while the group is forming and has no audit trail.
 ///
 /// # Errors
 /// Fails like any write.
@@ -164,12 +161,8 @@ pub async fn audit_action(
         subject: subject.clone(),
         after,
     };
-    let caller = ApiCaller {
-        scope: None,
-        ..caller.clone()
-    };
     let fingerprint: [&[u8]; 2] = [action.as_bytes(), subject.as_bytes()];
-    propose(api, &caller, headers, &fingerprint, command)
+    propose(api, caller, headers, &fingerprint, command)
         .await
         .map(drop)
 }
@@ -282,20 +275,20 @@ fn fingerprint_digest(parts: &[&[u8]]) -> Digest {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::http::auth::caller::RequestOrigin;
+    use krakend_domain::{ClusterState, TokenRecord, TokenRole};
     use uuid::Uuid;
 
     fn caller(id: u128) -> ApiCaller {
-        ApiCaller {
+        let token = TokenRecord {
             id: Uuid::from_u128(id),
             name: "same".into(),
-            role: krakend_domain::TokenRole::Admin,
+            role: TokenRole::Admin,
+            sha256: Digest::default(),
+            created_by: "admin".into(),
             expires_ms: None,
-            origin: crate::http::auth::access::RequestOrigin::default(),
-            scope: None,
-            audited: true,
-            session: None,
-            permit: None,
-        }
+        };
+        ApiCaller::new(&ClusterState::default(), &token, RequestOrigin::default())
     }
 
     #[test]

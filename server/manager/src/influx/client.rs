@@ -6,8 +6,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};
-use hyper_util::{client::legacy::Client, rt::TokioExecutor};
-use krakend_connect::HttpsConnector;
+use krakend_connect::HttpClient;
 
 use crate::{clock, settings::InfluxSettings};
 
@@ -27,7 +26,7 @@ pub struct RetryAfterError {
 
 /// Sends lines to InfluxDB, and remembers the request size that the server accepts.
 pub struct InfluxClient {
-    http: Client<HttpsConnector, Full<Bytes>>,
+    http: HttpClient,
     settings: InfluxSettings,
     max_request_bytes: usize,
 }
@@ -35,9 +34,9 @@ pub struct InfluxClient {
 impl InfluxClient {
     /// Supports `http` and `https`. The CA file is read once, so changing it requires a restart, as for every other client.
     pub fn new(settings: InfluxSettings) -> Result<Self> {
-        let connector = HttpsConnector::new(settings.ca_file.as_deref(), "influx_ca_file")?;
+        let client = HttpClient::new(settings.ca_file.as_deref(), "influx_ca_file")?;
         Ok(Self {
-            http: Client::builder(TokioExecutor::new()).build(connector),
+            http: client,
             settings,
             max_request_bytes: usize::MAX,
         })

@@ -7,8 +7,7 @@ use bytes::Bytes;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use http::{Request, StatusCode, header};
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_util::{client::legacy::Client, rt::TokioExecutor};
-use krakend_connect::HttpsConnector;
+use krakend_connect::HttpClient;
 use krakend_domain::{DestinationConfig, NotificationFormat};
 use serde_json::Value;
 use sha2::Sha256;
@@ -117,9 +116,7 @@ async fn exchange(config: &DestinationConfig, id: &str, body: &Value) -> anyhow:
                 signature(&key.0, id, timestamp, &body)?,
             );
     }
-    let connector =
-        HttpsConnector::with_ca_pem(config.ca_pem.as_ref().map(String::as_bytes), CA_SETTING)?;
-    let client = Client::builder(TokioExecutor::new()).build(connector);
+    let client = HttpClient::with_ca_pem(config.ca_pem.as_ref().map(String::as_bytes), CA_SETTING)?;
     let response = client
         .request(request.body(Full::new(Bytes::from(body)))?)
         .await?;

@@ -3,7 +3,7 @@
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use http::Uri;
 use krakend_api::{DestinationRequest, Severity};
-use krakend_connect::HttpsConnector;
+use krakend_connect::HttpClient;
 use krakend_domain::{
     DestinationConfig, FleetNameError, IncidentSeverity, NotificationFormat, SecretText,
 };
@@ -93,7 +93,7 @@ pub fn validate(
     }
     if let Some(pem) = &request.ca_pem
         && (!pem.contains("BEGIN CERTIFICATE")
-            || HttpsConnector::with_ca_pem(Some(pem.as_bytes()), CA_SETTING).is_err())
+            || HttpClient::with_ca_pem(Some(pem.as_bytes()), CA_SETTING).is_err())
     {
         return Err(InvalidDestinationError::Certificate);
     }

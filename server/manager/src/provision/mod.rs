@@ -9,7 +9,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use krakend_domain::{ClusterState, Command, LicenseRecord, TokenRecord, TokenRole, TokenScope};
+use krakend_domain::{
+    ClusterState, Command, IDENTITY_LEVEL, IdentityCommand, LicenseRecord, NewToken, TokenRecord,
+    TokenRole, TokenScope,
+};
 use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -129,7 +132,11 @@ pub async fn run(
                 "the token of `admin_token_file` has no effect, because it counts only when a group forms: use `token create` and `token revoke` to replace an admin token"
             );
         }
-        for command in plan(&view.state, &inputs) {
+        for command in plan(
+            &view.state,
+            &inputs,
+            provisioner.settings.isolates_fleet_tokens,
+        ) {
             if let Err(error) = propose(group, command).await {
                 tracing::debug!("a fleet or token of the settings is not in place yet: {error}");
                 break;
@@ -158,7 +165,7 @@ pub async fn run(
 }
 
 /// Plans the commands that create the missing fleets and tokens, and revoke the provisioned tokens that are no longer in any file.
-fn plan(state: &ClusterState, inputs: &ProvisionInputs) -> Vec<Command> {
+fn plan(state: &ClusterState, inputs: &ProvisionInputs, isolates_tokens: bool) -> Vec<Command> {
     let with_secret = inputs.join_secrets.iter().map(|it| &it.0);
     let fleets: BTreeSet<_> = with_secret
         .chain(inputs.fleet_tokens.iter().map(|it| &it.0))
@@ -172,20 +179,31 @@ fn plan(state: &ClusterState, inputs: &ProvisionInputs) -> Vec<Command> {
         .collect();
     for (fleet, sha256) in &inputs.fleet_tokens {
         if state.tokens().all(|it| it.sha256 != *sha256) {
-            commands.push(Command::CreateScopedToken {
-                record: TokenRecord {
-                    id: Uuid::new_v4(),
-                    name: format!("fleet-{fleet}"),
-                    role: TokenRole::Operator,
-                    sha256: *sha256,
-                    created_by: TOKEN_AUTHOR.into(),
-                    expires_ms: None,
+            let record = TokenRecord {
+                id: Uuid::new_v4(),
+                name: format!("fleet-{fleet}"),
+                role: TokenRole::Operator,
+                sha256: *sha256,
+                created_by: TOKEN_AUTHOR.into(),
+                expires_ms: None,
+            };
+            let scope = TokenScope {
+                fleets: vec![fleet.clone()],
+                ..TokenScope::default()
+            };
+            commands.push(
+                if isolates_tokens && state.meta().feature_level >= IDENTITY_LEVEL {
+                    let token = NewToken {
+                        record,
+                        scope,
+                        is_isolated: true,
+                        grant: None,
+                    };
+                    Command::Identity(Box::new(IdentityCommand::CreateToken(token)))
+                } else {
+                    Command::CreateScopedToken { record, scope }
                 },
-                scope: TokenScope {
-                    fleets: vec![fleet.clone()],
-                    ..TokenScope::default()
-                },
-            });
+            );
         }
     }
     let replaced = state.tokens().filter(|token| {
@@ -249,7 +267,7 @@ mod tests {
                     .collect(),
                 ..ProvisionInputs::default()
             };
-            let commands = plan(&group.state, &inputs);
+            let commands = plan(&group.state, &inputs, false);
             assert_eq!(commands.len(), steps, "{values:?}");
             for command in commands {
                 group.apply(command);

@@ -2,7 +2,7 @@
 //! the deadline, the caller's identity and the idempotency key.
 
 use bytes::Bytes;
-use krakend_domain::{ClusterState, Command};
+use krakend_domain::{Command, FleetName};
 use krakend_raft::{GroupHandle, StateView};
 use uuid::Uuid;
 
@@ -17,19 +17,15 @@ pub trait AdmissionContext {
 
     fn nodes(&self) -> &NodeServiceContext;
 
+    /// Why the caller's document must not run on a node of the fleet, if it must not.
+    fn reason_to_spare_nodes(&self, fleet: &FleetName) -> Option<&'static str>;
+
     /// Performs a linearizable read.
     async fn latest_view(&self) -> Result<StateView, PublishError<Self::Error>>;
 }
 
 /// The write access that is needed to publish a document on behalf of a caller.
 pub trait PublishContext: AdmissionContext {
-    /// Fails if the caller may not propose `command`.
-    fn authorize(
-        &self,
-        state: &ClusterState,
-        command: &Command,
-    ) -> Result<(), PublishError<Self::Error>>;
-
     /// The stored result of an earlier attempt of this request, if there is one.
     async fn previous_result(&self) -> Result<Option<CommittedWrite>, PublishError<Self::Error>>;
 
@@ -39,6 +35,6 @@ pub trait PublishContext: AdmissionContext {
     /// Discards the chunks of an upload in the background.
     fn discard_upload(&self, upload: Option<Uuid>);
 
-    /// Authorizes, audits and proposes `command`. A rejection by the state machine is [`PublishError::Rejected`].
+    /// Audits and proposes `command`. A rejection by the state machine is [`PublishError::Rejected`].
     async fn propose(&self, command: Command) -> Result<CommittedWrite, PublishError<Self::Error>>;
 }

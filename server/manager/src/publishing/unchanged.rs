@@ -1,6 +1,6 @@
 //! Handles a publication whose content equals the newest version.
 
-use krakend_domain::{ClusterState, Command, Digest, FleetName, NodeState, VersionRecord};
+use krakend_domain::{ClusterState, Digest, FleetName, NodeState, VersionRecord};
 use krakend_raft::StateView;
 
 use super::{PublishContext, PublishError, PublishOutcome, ValidatedPublication};
@@ -25,7 +25,6 @@ pub async fn find_outcome<C: PublishContext>(
     let Some(newest) = reusable_version(&view.state, submission) else {
         return Ok(None);
     };
-    context.authorize(&view.state, &Command::Publish(publication.clone()))?;
     // This may be a retry of the request that published the newest version.
     Ok(Some(match Box::pin(context.previous_result()).await? {
         Some(replayed) => PublishOutcome::Committed(replayed),

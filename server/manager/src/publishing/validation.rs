@@ -166,6 +166,9 @@ async fn run_krakend_check<C: AdmissionContext>(
     body: &[u8],
     report: ConfigReport,
 ) -> Result<ConfigReport, PublishError<C::Error>> {
+    if let Some(reason) = context.reason_to_spare_nodes(fleet) {
+        return Ok(report.warn_krakend_check_skipped(reason));
+    }
     let check_result = match nodes::check_with_krakend(context.nodes(), fleet, body).await {
         Ok(check_result) => check_result,
         Err(reason) => return Ok(report.warn_krakend_check_skipped(&reason)),

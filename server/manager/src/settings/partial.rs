@@ -88,6 +88,10 @@ pub struct PartialSettings {
     #[arg(long, value_name = "[FLEET=]FILE")]
     #[serde(deserialize_with = "texts")]
     pub fleet_token_file: Option<Vec<String>>,
+    /// Whether a new token of `fleet_token_file` sees nothing of other fleets; a token that exists stays as it is [default: false]
+    #[arg(long, value_parser = BoolishValueParser::new())]
+    #[serde(deserialize_with = "yes_or_no")]
+    pub fleet_token_isolated: Option<bool>,
     /// HTTPS mode: off, or auto to use a certificate signed by the group's CA [default: off]
     #[arg(long, ignore_case = true)]
     #[serde(deserialize_with = "choice")]
@@ -222,6 +226,7 @@ impl PartialSettings {
             license_file: self.license_file.or(other.license_file),
             join_secret_file: self.join_secret_file.or(other.join_secret_file),
             fleet_token_file: self.fleet_token_file.or(other.fleet_token_file),
+            fleet_token_isolated: self.fleet_token_isolated.or(other.fleet_token_isolated),
             https: self.https.or(other.https),
             https_certificate_file: self.https_certificate_file.or(other.https_certificate_file),
             https_key_file: self.https_key_file.or(other.https_key_file),

@@ -122,6 +122,9 @@ fn is_manager_upkeep(command: &Command) -> bool {
             | Command::ReportClock { .. }
             | Command::ConfirmClock { .. }
             | Command::ResetClock { .. }
+            // People must be able to sign in and make room. These records are bounded.
+            | Command::Identity(_)
+            | Command::RecordRequest(_)
     )
 }
 

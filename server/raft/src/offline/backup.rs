@@ -204,8 +204,15 @@ fn kind_label(key: &RecordKey) -> &'static str {
         RecordKey::StagedBody(_) | RecordKey::StagedChunk(..) => "unpublished documents",
         RecordKey::License => "licences",
         RecordKey::Token(_) => "tokens",
-        RecordKey::TokenScope(_) => "bounds of tokens",
-        RecordKey::Audit(_) | RecordKey::AuditAnchor => "audit trail",
+        RecordKey::TokenScope(_) | RecordKey::TokenDetails(_) | RecordKey::AccessSettings => {
+            "bounds of tokens"
+        }
+        RecordKey::SignInProvider(_) | RecordKey::SignInRule(_) => "sign-in",
+        RecordKey::Enforcement(_) | RecordKey::RolloutReview(..) => "enforced policies",
+        RecordKey::Audit(_)
+        | RecordKey::AuditAnchor
+        | RecordKey::TrailRecord(..)
+        | RecordKey::TrailAnchor(_) => "audit trail",
         RecordKey::JoinToken(_) => "join tokens",
         RecordKey::Recent(_)
         | RecordKey::Window(_)

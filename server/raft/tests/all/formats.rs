@@ -88,7 +88,9 @@ fn assert_tokens_and_audit(state: &ClusterState) {
     let actions: Vec<_> = state.audit().map(|it| it.action.as_str()).collect();
     assert!(actions.contains(&"create-token"), "{actions:?}");
     assert!(actions.contains(&"publish"), "{actions:?}");
-    state.audit_verify().unwrap();
+    for trail in krakend_domain::AuditTrail::ALL {
+        state.audit_chain(trail).verify().unwrap();
+    }
 }
 
 fn assert_nodes(state: &ClusterState) {

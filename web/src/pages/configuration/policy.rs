@@ -20,6 +20,8 @@ struct PolicyForm {
     texts: RwSignal<Vec<String>>,
     /// Describes how a rollout would proceed under the saved policy.
     preview: RwSignal<String>,
+    /// Describes how the saved policy is enforced.
+    enforcement: RwSignal<Option<(String, String)>>,
     reason: RwSignal<String>,
     error: RwSignal<String>,
 }
@@ -36,6 +38,7 @@ pub fn dialog(store: AppStore) -> (AnyView, AnyView) {
         kind: RwSignal::default(),
         texts: RwSignal::default(),
         preview: RwSignal::default(),
+        enforcement: RwSignal::default(),
         reason: RwSignal::default(),
         error: RwSignal::default(),
     };
@@ -69,6 +72,7 @@ impl PolicyForm {
             ),
             None => "As saved: a version goes to all nodes at once.".to_owned(),
         });
+        self.enforcement.set(policy::enforcement_notice(response));
         self.reason.set(String::new());
         self.error.set(String::new());
         self.open.set(true);
@@ -143,14 +147,21 @@ fn body(store: AppStore, form: PolicyForm) -> AnyView {
         let fields: Vec<_> = (0..FIELDS.len()).map(|index| field(form, index)).collect();
         view! { <p class="note">{note}</p> <div class="pair-of-fields">{fields}</div> }.into_any()
     };
+    let enforcement = form.enforcement.get_untracked();
+    let required_role = if enforcement.is_some() {
+        Role::Admin
+    } else {
+        Role::Operator
+    };
     view! {
         <p data-testid="policy-preview">{move || form.preview.get()}</p>
+        {enforcement.map(|(bold, rest)| view! { <p data-testid="policy-enforcement"><strong>{bold}</strong> " " {rest}</p> })}
         <SegmentedControl label="Policy" choices chosen=form.kind choose=move |kind| form.kind.set(kind) />
         {fields}
         <p class="field-note" role="alert" data-testid="policy-wrong">{move || form.error.get()}</p>
         <div class="dialog-foot">
             <button type="button" class="button" on:click=move |_| form.open.set(false)>"Cancel"</button>
-            <ActionButton store label="Save policy" required_role=Role::Operator class="primary" testid="policy-save" run=move || form.save(store) />
+            <ActionButton store label="Save policy" required_role class="primary" testid="policy-save" run=move || form.save(store) />
         </div>
         {freeze_section(store, form)}
     }

@@ -118,7 +118,12 @@ async fn check_and_confirm(store: AppStore, draft: EditorDraft) {
         ),
     };
     let removed = compare::removal_warning(&store.fleet_name.get_untracked(), diff.as_ref()).await;
-    let plan = describe_rollout(store).await;
+    let saved_policy = super::policy::fetch(store).await;
+    let plan = describe_rollout(store, &saved_policy);
+    let enforcement = saved_policy
+        .as_ref()
+        .ok()
+        .and_then(policy::enforcement_notice);
     let Some(parent) = draft.parent.try_get_untracked() else {
         return;
     };
@@ -140,10 +145,10 @@ async fn check_and_confirm(store: AppStore, draft: EditorDraft) {
         let rest = "The draft differs from the serving version at most in its formatting.";
         consequences.push(("No setting changes.".to_owned(), rest.to_owned()));
     }
-    // Intended changes are declared to the judge, which only a staged rollout has.
+    // Intended changes are declared to the judge, which only a staged rollout has. An enforced policy takes no declarations.
     let is_staged = untrack(|| store.with_fleet(|f| f.has_policy.then_some(()))).is_some();
     let declarable = diff
-        .filter(|_| is_staged)
+        .filter(|_| is_staged && enforcement.is_none())
         .into_iter()
         .flat_map(|it| it.declarable);
     let choices: Vec<_> = declarable.map(|it| (it.expect, it.description)).collect();
@@ -156,6 +161,7 @@ async fn check_and_confirm(store: AppStore, draft: EditorDraft) {
     });
     let notices = [
         draft.origin_warning.get_untracked(),
+        enforcement,
         Some(plan),
         untrack(|| supersede_notice(store)),
         hint,
@@ -176,11 +182,13 @@ async fn check_and_confirm(store: AppStore, draft: EditorDraft) {
 }
 
 /// Describes how many nodes the rollout would affect and how long it would take, as a bold lead and the remaining text.
-async fn describe_rollout(store: AppStore) -> (String, String) {
+fn describe_rollout(
+    store: AppStore,
+    response: &Result<serde_json::Value, api::RequestError>,
+) -> (String, String) {
     let (nodes, fleet) = untrack(|| (target_nodes_text(store), store.fleet_name.get()));
     // A fleet's first version goes to all nodes at once, regardless of the policy.
     if untrack(|| store.with_fleet(|f| f.version)).is_some() {
-        let response = super::policy::fetch(store).await;
         let is_staged = untrack(|| store.with_fleet(|f| f.has_policy.then_some(()))).is_some();
         match response.as_ref().map(policy::preview) {
             Ok(Some(preview)) => return preview,

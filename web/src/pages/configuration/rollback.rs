@@ -58,6 +58,11 @@ pub fn RollBackButton(store: AppStore, page: VersionsPageState) -> impl IntoView
                 navigation::navigate(store, "/configuration");
                 Ok(if published.unchanged {
                     format!("v{} has the content of v{number}.", published.number)
+                } else if published.rollout.is_some() {
+                    format!(
+                        "v{number} is published again as v{}; its rollout begins.",
+                        published.number
+                    )
                 } else {
                     format!("Rolled back to v{number} as v{}.", published.number)
                 })
@@ -98,6 +103,12 @@ pub fn RollBackButton(store: AppStore, page: VersionsPageState) -> impl IntoView
         };
         spawn_local(async move {
             let fleet = store.fleet_name.get_untracked();
+            let saved_policy = super::policy::fetch(store).await;
+            if saved_policy.is_ok_and(|saved| saved["enforcement"].is_object()) {
+                let rest = "The previous version comes back at once. An older one follows the enforced policy, like any new version.";
+                prompt.consequences[0] =
+                    (format!("v{number} is published again."), rest.to_owned());
+            }
             prompt
                 .consequences
                 .extend(version_changes(&fleet, status.version, number).await);

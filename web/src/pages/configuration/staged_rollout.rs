@@ -176,9 +176,12 @@ pub fn run_rollout_action(store: AppStore, it: &RolloutSummary, verb: &str) {
     });
 }
 
-/// Describes what the nodes lose and gain if the rollout is aborted or retried.
+/// Describes what the nodes lose and gain if the rollout is aborted, retried or reviewed.
 async fn action_changes(rollout: &RolloutSummary, verb: &str) -> Vec<(String, String)> {
     let (fleet, old, new) = (&rollout.fleet, rollout.from_version, rollout.version);
+    // A reviewer sees what a retry would show: the change itself.
+    let is_review = verb == "approve" && rollout.awaits_review;
+    let verb = if is_review { "retry" } else { verb };
     match (rollout.change, verb, rollout.gateway) {
         (RolloutChange::Version, "abort", _) => version_changes(fleet, new, old).await,
         (RolloutChange::Version, "retry", _) => version_changes(fleet, old, new).await,
@@ -199,6 +202,9 @@ fn body(rollout: &RolloutSummary, plan: &RolloutDetails, now_ms: i64) -> AnyView
     let mut sentence = rollout_view::as_sentence(&rollout.message);
     for note in &rollout.notes {
         sentence = sentence + " " + &rollout_view::as_sentence(&note.message);
+    }
+    if let Some(reviewer) = &rollout.reviewed_by {
+        sentence += &format!(" Reviewed by {reviewer}.");
     }
     if let Some(reason) = &plan.urgent {
         sentence += &format!(" Canary and freeze were skipped: {reason}");

@@ -103,6 +103,7 @@ fn page_url(filter: &ActivityLogFilter, below: u64) -> String {
     route::build_url(
         "/v1/audit",
         &[
+            ("trail", filter.tab.trails()),
             ("q", &filter.text),
             ("actor", filter.actor.as_deref().unwrap_or_default()),
             ("from", &since),

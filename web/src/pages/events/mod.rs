@@ -53,11 +53,6 @@ pub struct EventsPageState {
 #[component]
 pub fn EventsPage(store: AppStore) -> impl IntoView {
     let events = event_history::events(store, ALL_DAYS, Arc::new(event::is_visible));
-    let audit = || "/v1/audit?limit=500&consistency=stale".to_owned();
-    let trail = LoadedAuditTrail {
-        newest: resource::polled(store, audit),
-        older: RwSignal::new(None),
-    };
     let filter = Memo::new(move |_| {
         store.location.with(|p| ActivityLogFilter {
             tab: TABS
@@ -73,6 +68,14 @@ pub fn EventsPage(store: AppStore) -> impl IntoView {
                 .map(|days| store.now_ms() - days * DAY_MS),
         })
     });
+    let audit = move || {
+        let trails = filter.with(|filter| filter.tab.trails());
+        format!("/v1/audit?trail={trails}&limit=500&consistency=stale")
+    };
+    let trail = LoadedAuditTrail {
+        newest: resource::polled(store, audit),
+        older: RwSignal::new(None),
+    };
     let interaction = HoverFocusTracker::new();
     let matching = Memo::new(move |_| {
         let records = trail.records();

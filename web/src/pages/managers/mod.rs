@@ -5,6 +5,7 @@ mod charts;
 mod help;
 mod replication_table;
 
+use crate::data::api::RequestError;
 use crate::data::resource;
 use crate::data::store::{AppStore, RemoteData};
 use crate::pages::nodes::row::{latency, no_data, with_unit};
@@ -195,6 +196,14 @@ fn GroupHealth(
 fn GossipCell(store: AppStore, measured: RwSignal<RemoteData<Measurements>>) -> impl IntoView {
     let ring =
         resource::polled::<KeyringStatus>(store, || "/v1/keyring?consistency=stale".to_owned());
+    // The keyring names nodes of every fleet, so an isolated token does not see it.
+    let is_hidden = move || {
+        ring.with(|ring| {
+            ring.failure
+                .as_ref()
+                .is_some_and(RequestError::is_forbidden)
+        })
+    };
     let members = move || {
         let managers = store
             .managers
@@ -253,7 +262,7 @@ fn GossipCell(store: AppStore, measured: RwSignal<RemoteData<Measurements>>) -> 
                 {move || { let names = blocked(); (!names.is_empty()).then(|| view! { <div><dt>"UDP blocked"</dt><dd>{names.join(", ")}</dd></div> }) }}
             </dl>
             {cell::remote(measured, gossip_metrics)}
-            {cell::remote(ring, move |ring: &KeyringStatus| key_summary(store, ring))}
+            <Show when=move || !is_hidden()>{cell::remote(ring, move |ring: &KeyringStatus| key_summary(store, ring))}</Show>
         </section>
     }
 }

@@ -1,14 +1,14 @@
 //! The dialog that creates an access token with a name, role, lifetime, fleets and rate limits.
 
-use super::{AccessToken, role_description};
+use super::role_description;
 use crate::data::api::{self, RequestError};
 use crate::data::store::AppStore;
-use crate::pure::{format, token};
+use crate::pure::token;
 use crate::ui::command::CopyableCommand;
 use crate::ui::control::{FleetCheckboxes, SegmentedControl};
 use crate::ui::dialog::ModalDialog;
 use gloo_net::http::Method;
-use krakend_api::Role;
+use krakend_api::{Grant, Role, Token};
 use leptos::html::Input;
 use leptos::prelude::*;
 use leptos::task::spawn_local;
@@ -22,11 +22,37 @@ const TTL_OPTIONS: [(u64, &str); 4] = [
     (0, "Never"),
 ];
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Rights {
+    Role(Role),
+    Grant(Grant),
+}
+
+const RIGHTS: [(Rights, &str); 5] = [
+    (Rights::Role(Role::Viewer), "Viewer"),
+    (Rights::Grant(Grant::Check), "Check"),
+    (Rights::Grant(Grant::Publish), "Publish"),
+    (Rights::Role(Role::Operator), "Operator"),
+    (Rights::Role(Role::Admin), "Admin"),
+];
+
+impl Rights {
+    fn description(self) -> &'static str {
+        match self {
+            Self::Role(role) => role_description(role),
+            Self::Grant(Grant::Check) => "check and compare documents, without secrets",
+            Self::Grant(Grant::Publish) => {
+                "publish and roll back under the fleet\u{2019}s policy, without secrets"
+            }
+        }
+    }
+}
+
 /// The state of the token dialog's inputs.
 #[derive(Clone, Copy)]
 struct TokenForm {
     name: NodeRef<Input>,
-    role: RwSignal<Role>,
+    rights: RwSignal<Rights>,
     ttl_s: RwSignal<u64>,
     fleets: RwSignal<Vec<String>>,
     rate: NodeRef<Input>,
@@ -37,7 +63,7 @@ impl TokenForm {
     fn new() -> Self {
         Self {
             name: NodeRef::new(),
-            role: RwSignal::new(Role::Viewer),
+            rights: RwSignal::new(Rights::Role(Role::Viewer)),
             ttl_s: RwSignal::new(30 * DAY_S),
             fleets: RwSignal::new(Vec::new()),
             rate: NodeRef::new(),
@@ -57,14 +83,18 @@ impl TokenForm {
         }
         let fleets = self.fleets.get_untracked();
         let ttl_s = Some(self.ttl_s.get_untracked()).filter(|ttl_s| *ttl_s > 0);
-        let body = json!({
+        let mut body = json!({
             "name": name,
-            "role": self.role.get_untracked(),
+            "isolated": !fleets.is_empty(),
             "fleets": fleets,
             "ttl_s": ttl_s,
             "requests_per_s": token::limit(&text(self.rate))?,
             "concurrent": token::limit(&text(self.concurrent))?,
         });
+        match self.rights.get_untracked() {
+            Rights::Role(role) => body["role"] = json!(role),
+            Rights::Grant(grant) => body["grant"] = json!(grant),
+        }
         Ok(body.to_string())
     }
 }
@@ -73,7 +103,7 @@ impl TokenForm {
 #[component]
 pub fn CreateTokenDialog(store: AppStore, open: RwSignal<bool>) -> impl IntoView {
     let form = TokenForm::new();
-    let created = RwSignal::new(None::<AccessToken>);
+    let created = RwSignal::new(None::<Token>);
     let error = RwSignal::new(None::<String>);
     let busy = RwSignal::new(false);
     Effect::new(move |_| {
@@ -93,7 +123,7 @@ pub fn CreateTokenDialog(store: AppStore, open: RwSignal<bool>) -> impl IntoView
         spawn_local(async move {
             let response = api::write(Method::POST, "/v1/tokens", Some(&body), &[]).await;
             busy.set(false);
-            match response.and_then(|text| api::parse::<AccessToken>(&text)) {
+            match response.and_then(|text| api::parse::<Token>(&text)) {
                 Ok(token) => {
                     created.set(Some(token));
                     store.refresh_soon();
@@ -109,12 +139,12 @@ pub fn CreateTokenDialog(store: AppStore, open: RwSignal<bool>) -> impl IntoView
                     <label for="token-name">"Name"</label>
                     <div class="field"><input id="token-name" data-testid="token-name" node_ref=form.name autocomplete="off" maxlength="100" required autofocus on:input=move |_| error.set(None) /></div>
                     <p class="label">"Role"</p>
-                    <SegmentedControl label="Role" choices=vec![(Role::Viewer, "Viewer"), (Role::Operator, "Operator"), (Role::Admin, "Admin")] chosen=form.role choose=move |r| form.role.set(r) />
-                    <p class="note">{move || role_description(form.role.get())}</p>
+                    <SegmentedControl label="Role" choices=RIGHTS.to_vec() chosen=form.rights choose=move |rights| form.rights.set(rights) />
+                    <p class="note">{move || form.rights.get().description()}</p>
                     <p class="label">"Expires after"</p>
                     <SegmentedControl label="Expires after" choices=TTL_OPTIONS.to_vec() chosen=form.ttl_s choose=move |l| form.ttl_s.set(l) />
                     <FleetCheckboxes store chosen=form.fleets testid_prefix="token-fleet" />
-                    <p class="note">{move || if form.fleets.with(Vec::is_empty) { "Can change all fleets, within its role." } else { "Can change only these fleets, within its role, and read all." }}</p>
+                    <p class="note">{move || if form.fleets.with(Vec::is_empty) { "Reaches all fleets." } else { "Sees nothing of other fleets." }}</p>
                     <div class="pair-of-fields">
                         <label>"Requests per second" <span class="field"><input data-testid="token-rate" node_ref=form.rate inputmode="numeric" pattern="0*[1-9][0-9]*" autocomplete="off" placeholder="no limit" on:input=move |_| error.set(None) /></span></label>
                         <label>"Concurrent requests" <span class="field"><input data-testid="token-concurrent" node_ref=form.concurrent inputmode="numeric" pattern="0*[1-9][0-9]*" autocomplete="off" placeholder="no limit" on:input=move |_| error.set(None) /></span></label>
@@ -126,7 +156,7 @@ pub fn CreateTokenDialog(store: AppStore, open: RwSignal<bool>) -> impl IntoView
                     </div>
                 }.into_any(),
                 Some(t) => view! {
-                    <p>"Token " <strong>{t.name.clone()}</strong> ", " {format::role(t.role)} ". " <strong>"Copy it now, it won\u{2019}t be shown again."</strong></p>
+                    <p>"Token " <strong>{t.name.clone()}</strong> ", " {token::format_rights(t.role, t.grant)} ". " <strong>"Copy it now, it won\u{2019}t be shown again."</strong></p>
                     <div data-testid="token-text"><CopyableCommand text=t.token.clone().unwrap_or_default() /></div>
                     <div class="dialog-foot"><button type="button" class="button primary" data-testid="token-done" on:click=move |_| open.set(false)>"Done"</button></div>
                 }.into_any(),

@@ -15,33 +15,12 @@ use crate::ui::command::CopyableCommand;
 use crate::ui::layout::PageHeader;
 use crate::ui::mark::MarkIcon;
 use gloo_net::http::Method;
-use krakend_api::Role;
+use krakend_api::{Role, Token, TokenList};
 use leptos::prelude::*;
-use serde::Deserialize;
 use std::sync::Arc;
 
 /// An access token gets a warning icon when it has less than this time left.
 const EXPIRY_WARNING_MS: i64 = 7 * 86_400_000;
-
-/// An access token as the API returns it.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-struct AccessToken {
-    id: String,
-    name: String,
-    role: Role,
-    created_by: String,
-    expires_at: Option<String>,
-    /// The fleets that the token may change. An empty list means all fleets.
-    fleets: Vec<String>,
-    requests_per_s: Option<u32>,
-    concurrent: Option<u32>,
-    token: Option<String>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-struct TokenList {
-    tokens: Vec<AccessToken>,
-}
 
 fn role_description(role: Role) -> &'static str {
     match role {
@@ -54,7 +33,13 @@ fn role_description(role: Role) -> &'static str {
 /// The page that lists, creates and revokes tokens.
 #[component]
 pub fn TokensPage(store: AppStore) -> impl IntoView {
-    let list = resource::polled::<TokenList>(store, || "/v1/tokens?consistency=stale".to_owned());
+    let list = resource::polled::<TokenList>(store, || {
+        "/v1/tokens?exchanged=false&consistency=stale".to_owned()
+    });
+    let signed_in = resource::polled::<TokenList>(store, || {
+        "/v1/tokens?exchanged=true&limit=200&consistency=stale".to_owned()
+    });
+    let signed_in = move || signed_in.with(|list| signed_in_section(store, list.value.as_ref()?));
     let creating = RwSignal::new(false);
     let count = Signal::derive(move || {
         list.with(|l| {
@@ -74,6 +59,7 @@ pub fn TokensPage(store: AppStore) -> impl IntoView {
         <div class="row row-tokens">
             <div class="stack">
                 <section class="flush" aria-label="Tokens">{cell::remote(list, move |l: &TokenList| table(store, l))}</section>
+                {signed_in}
                 <join::JoinTokens store />
             </div>
             <section class="cell" aria-labelledby="roles-title">
@@ -82,11 +68,28 @@ pub fn TokensPage(store: AppStore) -> impl IntoView {
                     {[Role::Viewer, Role::Operator, Role::Admin].map(|r| view! { <li><b>{format::role(r)}</b> <span>{role_description(r)}</span></li> }).into_iter().collect_view()}
                 </ul>
                 <p class="note">"Each role includes the ones above it. Give every machine its own token with an expiry date."</p>
-                <CopyableCommand text="krakend-cluster-manager token create ci --role operator --ttl 90d" />
+                <CopyableCommand text="krakend-cluster-manager token create ci --grant publish --fleets default --ttl 90d" />
             </section>
         </div>
         <create::CreateTokenDialog store open=creating />
     }
+}
+
+fn signed_in_section(store: AppStore, list: &TokenList) -> Option<AnyView> {
+    if list.tokens.is_empty() {
+        return None;
+    }
+    let more = list
+        .next_cursor
+        .as_ref()
+        .map(|_| "The first 200; `token list --signed-in` has all");
+    let section = view! {
+        <section class="flush" aria-labelledby="signed-in-title" data-testid="signed-in">
+            <div class="cell cell-head"><h2 id="signed-in-title">"Signed in"</h2> <span class="context">{more}</span></div>
+            {table(store, list)}
+        </section>
+    };
+    Some(section.into_any())
 }
 
 fn table(store: AppStore, list: &TokenList) -> impl IntoView + use<> {
@@ -95,13 +98,13 @@ fn table(store: AppStore, list: &TokenList) -> impl IntoView + use<> {
     let rows = sorted.into_iter().map(|t| row(store, t)).collect_view();
     view! {
         <table class="table tokens-table" data-testid="tokens">
-            <thead><tr><th scope="col">"Name"</th><th scope="col">"Role"</th><th class="hide-phone" scope="col">"Fleets"</th><th class="hide-phone" scope="col">"Limits"</th><th class="hide-phone" scope="col">"Created by"</th><th scope="col">"Expires"</th><th class="hide-phone" scope="col">"Id"</th><th><span class="reader">"Actions"</span></th></tr></thead>
+            <thead><tr><th scope="col">"Name"</th><th scope="col">"Role"</th><th class="hide-phone" scope="col">"Fleets"</th><th class="hide-phone" scope="col">"Limits"</th><th class="hide-phone" scope="col">"Created"</th><th class="hide-phone" scope="col">"Last used"</th><th scope="col">"Expires"</th><th><span class="reader">"Actions"</span></th></tr></thead>
             <tbody>{rows}</tbody>
         </table>
     }
 }
 
-fn row(store: AppStore, t: AccessToken) -> impl IntoView {
+fn row(store: AppStore, t: Token) -> impl IntoView {
     let is_own_token = store
         .login
         .with_untracked(|l| matches!(l, LoginState::SignedIn(s) if s.name == t.name));
@@ -133,15 +136,24 @@ fn row(store: AppStore, t: AccessToken) -> impl IntoView {
     };
     view! {
         <tr data-testid="token-row" data-name=t.name.clone()>
-            <td class="wide"><strong title=t.name.clone()>{t.name.clone()}</strong> {is_own_token.then(|| view! { <span class="tag">"yours"</span> })}</td>
-            <td>{format::role(t.role)}</td>
-            <td class="hide-phone" title=t.fleets.join(", ")>{token::format_fleets(&t.fleets)}</td>
+            <td class="wide"><strong title=format!("{} ({})", t.name, t.id)>{t.name.clone()}</strong> {is_own_token.then(|| view! { <span class="tag">"yours"</span> })}</td>
+            <td>{token::format_rights(t.role, t.grant)}</td>
+            <td class="hide-phone" title=t.fleets.join(", ")>{token::format_fleets(&t.fleets)}
+                {t.warning.map(|warning| view! { <span class="tag" title=format::capitalize(&warning)>"reads all"</span> })}
+            </td>
             <td class="hide-phone">{limits.unwrap_or_else(|| "none".to_owned())}</td>
-            <td class="hide-phone">{t.created_by.clone()}</td>
-            <td>{expiry(store, t.expires_at.as_deref(), EXPIRY_WARNING_MS)}</td>
-            <td class="hide-phone"><code title=t.id.clone()>{format::short_id(&t.id).to_owned()}</code></td>
+            <td class="hide-phone" title=format!("by {}", t.created_by)>{age(store, t.created_at.as_deref(), "unknown")}</td>
+            <td class="hide-phone">{age(store, t.last_used_at.as_deref(), "not yet")}</td>
+            <td>{expiry(store, t.expires_at.as_deref(), if t.exchanged { 0 } else { EXPIRY_WARNING_MS })}</td>
             <td class="c-menu"><ActionButton store label="Revoke" required_role=Role::Admin class="danger small" testid="revoke" run=revoke /></td>
         </tr>
+    }
+}
+
+fn age(store: AppStore, time: Option<&str>, if_missing: &str) -> String {
+    match time.and_then(clock::parse) {
+        Some(at_ms) => format!("{} ago", format::duration((store.now_ms() - at_ms).max(0))),
+        None => if_missing.to_owned(),
     }
 }
 

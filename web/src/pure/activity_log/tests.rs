@@ -38,6 +38,7 @@ fn record(index: u64, action: &str) -> AuditRecord {
         after: None,
         previous_hash: String::new(),
         hash: String::new(),
+        trail: None,
     }
 }
 

@@ -179,7 +179,7 @@ fn a_killed_pod_is_removed_after_the_grace_period() {
 #[test]
 fn five_thousand_replacements_leave_the_nodes_and_the_audit_trail_flat() {
     let mut world = TestFleet::with_pods(3, with_approval());
-    let audited = world.state.audit.len();
+    let audited = world.state.audit().count();
     let mut sizes = Vec::new();
     for number in FIRST_POD..FIRST_POD + 5_000 {
         world.join(number + 3);
@@ -202,7 +202,7 @@ fn five_thousand_replacements_leave_the_nodes_and_the_audit_trail_flat() {
         }
     }
     assert!(sizes.iter().all(|it| *it <= sizes[3] + 3), "{sizes:?}");
-    assert_eq!(world.state.audit.len(), audited);
+    assert_eq!(world.state.audit().count(), audited);
     world.fail_over();
 }
 

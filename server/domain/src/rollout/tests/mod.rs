@@ -4,6 +4,7 @@ mod attribution;
 mod back_to_back;
 mod baselines;
 mod declarations;
+mod enforcement;
 mod exemptions;
 mod judging;
 mod late_failures;
@@ -188,6 +189,13 @@ impl TestFleet {
         options: RolloutOptions,
         judge_options: JudgeOptions,
     ) -> Result<CommandOutput, CommandError> {
+        self.apply(
+            self.publish_command(content, options)
+                .with_judge_options(judge_options),
+        )
+    }
+
+    fn publish_command(&self, content: u8, options: RolloutOptions) -> Command {
         let publication = VersionPublication {
             fleet: fleet(),
             parent: self.state.newest_version(&fleet()).map(|it| it.digest),
@@ -197,14 +205,12 @@ impl TestFleet {
             author: "maria".into(),
             message: String::new(),
         };
-        let (upload, options) = (None, Box::new(options));
-        let command = Command::PublishWith {
+        Command::PublishWith {
             publication,
-            upload,
-            options,
+            upload: None,
+            options: Box::new(options),
             files: None,
-        };
-        self.apply(command.with_judge_options(judge_options))
+        }
     }
 
     fn steer(&mut self, action: RolloutAction) -> Result<CommandOutput, CommandError> {

@@ -3,12 +3,16 @@
 use uuid::Uuid;
 
 use crate::{
-    AuditActor, AuditChannel, AuditRecord, ClusterState, Command, CommandError, CommandOutput,
-    Digest, FleetName, LogEntry, NodeId, NodeRegistration, NodeState, TokenRecord, TokenRole,
-    TokenScope, VersionPublication,
+    AuditActor, AuditChain, AuditChannel, AuditRecord, AuditTrail, ClusterState, Command,
+    CommandError, CommandOutput, Digest, FleetName, LogEntry, NodeId, NodeRegistration, NodeState,
+    ObservedRequest, TokenRecord, TokenRole, TokenScope, VersionPublication,
 };
 
 const NOW: u64 = 1_800_000_000_000;
+
+fn writes(state: &ClusterState) -> &AuditChain {
+    state.audit_chain(AuditTrail::Writes)
+}
 
 struct TestCluster {
     state: ClusterState,
@@ -117,13 +121,13 @@ fn a_write_is_recorded_with_its_actor_address_and_values_before_and_after() {
 fn what_was_refused_or_changed_nothing_is_not_in_the_trail_and_a_retry_is_in_it_once() {
     let mut group = TestCluster::bootstrapped();
     group.apply_ok(audited(create_fleet("one")));
-    let before = group.state.audit_len();
+    let before = writes(&group.state).record_count();
     assert!(group.apply(audited(publish(Some(9), 1))).is_err());
     assert_eq!(
         group.apply_ok(audited(create_fleet("one"))),
         CommandOutput::Unchanged
     );
-    assert_eq!(group.state.audit_len(), before);
+    assert_eq!(writes(&group.state).record_count(), before);
     let keyed = || Command::Idempotent {
         key: format!("{}:my-key", Uuid::from_u128(5)),
         request: Digest([3; 32]),
@@ -134,7 +138,7 @@ fn what_was_refused_or_changed_nothing_is_not_in_the_trail_and_a_retry_is_in_it_
         group.apply_ok(keyed()),
         CommandOutput::Replayed { .. }
     ));
-    assert_eq!(group.state.audit_len(), before + 1);
+    assert_eq!(writes(&group.state).record_count(), before + 1);
     assert_eq!(
         group.last_audit_record().idempotency_key.as_deref(),
         Some("my-key")
@@ -194,18 +198,24 @@ fn the_chain_holds_after_a_restart_and_breaks_where_anything_was_changed() {
         group.apply_ok(audited(create_fleet(name)));
     }
     let loaded = ClusterState::from_records(group.state.records()).expect("its own records");
-    assert_eq!(loaded.audit_verify(), Ok(group.state.audit_head()));
-    for (index, record) in loaded.audit.clone() {
+    assert_eq!(writes(&loaded).verify(), Ok(writes(&group.state).head()));
+    for (index, record) in writes(&loaded).records.clone() {
         let mut tampered = loaded.clone();
         let mut record = record.as_ref().clone();
         record.actor.address = Some("198.51.100.1".into());
-        tampered.audit.insert(index, record.into());
-        assert_eq!(tampered.audit_verify().expect_err("broken").index, index);
+        tampered
+            .audit_chain_mut(AuditTrail::Writes)
+            .records
+            .insert(index, record.into());
+        assert_eq!(writes(&tampered).verify().expect_err("broken").index, index);
         let mut shorter = loaded.clone();
-        shorter.audit.remove(&index);
+        shorter
+            .audit_chain_mut(AuditTrail::Writes)
+            .records
+            .remove(&index);
         // Removing the last record leaves a valid chain. Only a head hash saved elsewhere reveals the truncation.
         let is_last = index == group.index;
-        assert_eq!(shorter.audit_verify().is_ok(), is_last);
+        assert_eq!(writes(&shorter).verify().is_ok(), is_last);
     }
 }
 
@@ -215,14 +225,21 @@ fn the_chain_still_verifies_after_the_oldest_records_are_pruned() {
     group.apply_ok(audited(create_fleet("one")));
     let record = group.last_audit_record().clone();
     // Fill the trail to its limit directly, instead of applying a command for each record.
-    for index in 1_000..1_000 + AuditRecord::MAX_RECORDS as u64 - group.state.audit_len() as u64 {
+    for index in 1_000
+        ..1_000 + AuditTrail::Writes.max_records() as u64
+            - writes(&group.state).record_count() as u64
+    {
         let mut next = record.clone();
         next.index = index;
-        next.hash = next.chain_hash(&group.state.audit_head());
-        group.state.audit.insert(index, next.into());
+        next.hash = next.chain_hash(&writes(&group.state).head());
+        group
+            .state
+            .audit_chain_mut(AuditTrail::Writes)
+            .records
+            .insert(index, next.into());
     }
     group.index = 1_000_000;
-    let head = group.state.audit_head();
+    let head = writes(&group.state).head();
     for name in ["two", "three", "four"] {
         let entry = LogEntry {
             time_ms: NOW + group.index,
@@ -235,10 +252,16 @@ fn the_chain_still_verifies_after_the_oldest_records_are_pruned() {
             .result
             .expect("taken");
     }
-    assert_eq!(group.state.audit_len(), AuditRecord::MAX_RECORDS);
-    assert_eq!(group.state.audit_anchor().dropped, 3);
-    assert_ne!(group.state.audit_head(), head);
-    assert_eq!(group.state.audit_verify(), Ok(group.state.audit_head()));
+    assert_eq!(
+        writes(&group.state).record_count(),
+        AuditTrail::Writes.max_records()
+    );
+    assert_eq!(writes(&group.state).anchor.dropped, 3);
+    assert_ne!(writes(&group.state).head(), head);
+    assert_eq!(
+        writes(&group.state).verify(),
+        Ok(writes(&group.state).head())
+    );
 }
 
 #[test]
@@ -273,4 +296,50 @@ fn a_token_with_limits_keeps_them_until_it_is_revoked() {
     let by = "admin".into();
     group.apply_ok(audited(Command::RevokeToken { id, by }));
     assert_eq!(group.state.token_scope(id), None);
+}
+
+#[test]
+fn refusals_displace_neither_writes_nor_reads() {
+    let mut group = TestCluster::bootstrapped();
+    group.apply_ok(Command::RaiseFeatureLevel {
+        level: crate::IDENTITY_LEVEL,
+        by: "admin".into(),
+    });
+    group.apply_ok(audited(create_fleet("one")));
+    let actor = group.last_audit_record().actor.clone();
+    let observed = |trail| {
+        Command::RecordRequest(Box::new(ObservedRequest {
+            trail,
+            time_ms: NOW,
+            actor: actor.clone(),
+            action: "read-secrets".into(),
+            subject: "GET /v1/snapshot".into(),
+            fleet: None,
+            detail: None,
+        }))
+    };
+    let head_of_writes = writes(&group.state).head();
+    group.apply_ok(observed(AuditTrail::Access));
+    let limit = AuditTrail::Refusals.max_records();
+    for _ in 0..limit {
+        group.index += 1;
+        let entry = LogEntry {
+            time_ms: NOW,
+            command: observed(AuditTrail::Refusals),
+        };
+        group
+            .state
+            .apply(group.index, &entry)
+            .result
+            .expect("recorded");
+    }
+    group.apply_ok(observed(AuditTrail::Refusals));
+
+    let loaded = ClusterState::from_records(group.state.records()).expect("its own records");
+    let refusals = loaded.audit_chain(AuditTrail::Refusals);
+    assert_eq!(refusals.record_count(), limit);
+    assert_eq!(refusals.anchor.dropped, 1);
+    assert_eq!(refusals.verify(), Ok(refusals.head()));
+    assert_eq!(loaded.audit_chain(AuditTrail::Access).record_count(), 1);
+    assert_eq!(writes(&loaded).verify(), Ok(head_of_writes));
 }

@@ -40,7 +40,7 @@ fn later_features_start_only_when_the_feature_level_is_raised() {
     for (group, moves) in [(&forming, 0), (&raised, 1)] {
         assert_eq!(events(group, EventKind::NodeMoved).len(), moves);
         assert_eq!(group.state.address_change(id(1)).is_some(), moves > 0);
-        assert_eq!(group.state.audit_len() > 0, moves > 0);
+        assert_eq!(group.state.audit().count() > 0, moves > 0);
         assert_eq!(
             group.state.license_tracking().notified_days.is_some(),
             moves > 0

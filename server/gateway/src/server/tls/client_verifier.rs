@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
+use krakend_connect::certificate::{self, CertificateUsage};
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
-
-use crate::tls::certificate::{self, CertificateUsage};
 
 #[derive(Debug)]
 pub(super) struct ClientVerifier {

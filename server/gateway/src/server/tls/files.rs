@@ -164,7 +164,7 @@ fn trust_anchors(
 ) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let mut anchors = Vec::new();
     if ca_settings.trusts_system_cas {
-        anchors.extend(rustls_native_certs::load_native_certs().certs);
+        anchors.extend(krakend_connect::system_certificates());
     }
     anchors.extend_from_slice(configured);
     for pair in keys {

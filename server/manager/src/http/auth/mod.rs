@@ -1,6 +1,11 @@
-//! The extractors that authenticate and authorize a caller, and the client addresses and browser credentials they rely on.
+//! Authentication and authorization: who a caller is, what each operation demands, and the records
+//! of reads and refusals.
 
-pub mod access;
+pub mod authenticate;
+pub mod caller;
 pub mod forwarded;
+pub mod guard;
+pub mod permission;
+pub mod request_log;
 pub mod signed_out;
 pub mod ticket;

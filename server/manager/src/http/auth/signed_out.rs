@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 
-use krakend_domain::{ClusterState, Digest};
+use krakend_domain::{AuditTrail, ClusterState, Digest};
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 
@@ -76,7 +76,10 @@ impl SignOutState {
             return;
         }
         let mut now_ms = 0;
-        for record in state.audit_from(self.last_read_index + 1) {
+        for record in state
+            .audit_chain(AuditTrail::Writes)
+            .records_from(self.last_read_index + 1)
+        {
             now_ms = record.time_ms;
             if record.action == AUDIT_ACTION
                 && let Some(name) = &record.after

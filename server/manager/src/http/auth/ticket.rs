@@ -6,7 +6,7 @@
 
 use krakend_domain::{ClusterState, Digest, TokenId};
 
-use super::access::ApiCaller;
+use super::caller::ApiCaller;
 use crate::{http::handlers::cookie, trust::SecretRing};
 
 const SIGNING_PURPOSE: &str = "browser-ticket";
@@ -55,7 +55,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        http::auth::access::RequestOrigin,
+        http::auth::caller::RequestOrigin,
         test_support::{START, TestGroup},
         trust::GroupSecret,
     };
@@ -85,12 +85,15 @@ mod tests {
     /// A caller whose browser session expires `lifetime_ms` after `START`.
     fn session(group: &TestGroup, lifetime_ms: u64) -> ApiCaller {
         let sha256 = Digest([9; 32]);
-        let (token, role) = group.state.authenticate(&sha256, START).expect("a token");
+        let (token, _) = group.state.authenticate(&sha256, START).expect("a token");
         let origin = RequestOrigin {
             web: true,
             ..RequestOrigin::default()
         };
-        ApiCaller::new(&group.state, token, role, Some(START + lifetime_ms), origin)
+        ApiCaller {
+            expires_ms: Some(START + lifetime_ms),
+            ..ApiCaller::new(&group.state, token, origin)
+        }
     }
 
     #[test]

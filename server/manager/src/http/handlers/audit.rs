@@ -1,6 +1,6 @@
 //! Handlers that list, export and verify the audit trail.
 
-use std::sync::Arc;
+use std::{cmp::Reverse, sync::Arc};
 
 use axum::{
     body::Body,
@@ -10,16 +10,16 @@ use axum::{
 };
 use bytes::Bytes;
 use krakend_api as api;
-use krakend_domain::{AuditRecord, ClusterState, Digest, WatchTopic};
+use krakend_domain::{AuditChain, AuditRecord, AuditTrail, ClusterState, FleetName, WatchTopic};
 use serde::Deserialize;
-use utoipa::IntoParams;
+use utoipa::{IntoParams, ToSchema};
 
 use super::incidents::parse_time;
 use crate::{
     clock::{self, rfc3339},
     http::{
         ApiContext,
-        auth::access::RequireOperator,
+        auth::caller::ApiCaller,
         openapi::common,
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
@@ -51,13 +51,44 @@ pub struct AuditQuery {
     to: Option<String>,
     /// Text to search for in any field of a record, or a record's log index
     q: Option<String>,
+    /// The trail: `access` has reads of secrets, backup downloads and sign-ins. Defaults to `all` with `fleet`, `actor`, `action`
+    /// or `q`, and else to `writes`, so that a whole export is one chain
+    #[param(inline)]
+    trail: Option<TrailSelection>,
     #[param(ignore)]
     limit: Option<usize>,
     /// The `next_cursor` of the page before; for an export, the log index to start after
     cursor: Option<u64>,
 }
 
+#[derive(Clone, Copy, Debug, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+enum TrailSelection {
+    Writes,
+    Access,
+    Refusals,
+    All,
+}
+
+impl AuditQuery {
+    fn trails(&self) -> &'static [AuditTrail] {
+        let is_search = [&self.fleet, &self.actor, &self.action, &self.q]
+            .iter()
+            .any(|filter| filter.is_some());
+        match self.trail {
+            Some(TrailSelection::Access) => &[AuditTrail::Access],
+            Some(TrailSelection::Refusals) => &[AuditTrail::Refusals],
+            Some(TrailSelection::All) => &AuditTrail::ALL,
+            None if is_search => &AuditTrail::ALL,
+            Some(TrailSelection::Writes) | None => &[AuditTrail::Writes],
+        }
+    }
+}
+
 struct AuditFilter {
+    trails: &'static [AuditTrail],
+    /// The only fleets whose records an isolated token sees.
+    visible_fleets: Option<Vec<FleetName>>,
     fleet: Option<String>,
     actor: Option<String>,
     action: Option<String>,
@@ -69,8 +100,10 @@ struct AuditFilter {
 }
 
 impl AuditFilter {
-    fn from_query(query: &AuditQuery) -> Result<Self, ApiError> {
+    fn from_query(query: &AuditQuery, caller: &ApiCaller) -> Result<Self, ApiError> {
         Ok(Self {
+            trails: query.trails(),
+            visible_fleets: caller.is_isolated.then(|| caller.fleets().to_vec()),
             fleet: query.fleet.clone(),
             actor: query.actor.clone(),
             action: query.action.clone(),
@@ -81,6 +114,28 @@ impl AuditFilter {
         })
     }
 
+    fn is_visible(&self, record: &AuditRecord) -> bool {
+        let Some(fleets) = &self.visible_fleets else {
+            return true;
+        };
+        record
+            .fleet
+            .as_ref()
+            .is_some_and(|fleet| fleets.contains(fleet))
+    }
+
+    /// The number of retained records that the caller may see in the selected trails.
+    fn visible_count(&self, state: &ClusterState) -> usize {
+        let chains = self.trails.iter().map(|trail| state.audit_chain(*trail));
+        match self.visible_fleets {
+            None => chains.map(AuditChain::record_count).sum(),
+            Some(_) => chains
+                .flat_map(|chain| chain.records_from(0))
+                .filter(|record| self.is_visible(record))
+                .count(),
+        }
+    }
+
     fn matches(&self, record: &AuditRecord) -> bool {
         let field_matches =
             |wanted: &Option<String>, actual: &str| wanted.as_ref().is_none_or(|it| it == actual);
@@ -88,7 +143,8 @@ impl AuditFilter {
             let id = record.actor.token_id.map(|id| id.to_string());
             *wanted == record.actor.name || Some(wanted) == id.as_ref()
         };
-        field_matches(&self.action, &record.action)
+        self.is_visible(record)
+            && field_matches(&self.action, &record.action)
             && self.actor.as_ref().is_none_or(actor)
             && match (&self.fleet, &record.fleet) {
                 (None, _) => true,
@@ -120,38 +176,44 @@ fn contains_text(record: &AuditRecord, text: &str) -> bool {
 
 /// List the audit trail, newest first
 ///
-/// Records every write by a user or program, and the group's automatic admissions, removals and address changes. Rejected requests
-/// change nothing and are not recorded. The newest 100,000 records are retained. Needs feature level 5.
+/// The trail `writes` has every write by a user or program, and the group's automatic admissions, removals and address changes. It
+/// retains 100,000 records, `access` 20,000 and `refusals` 5,000. The last two need feature level 13, and lag by a second.
 #[utoipa::path(
     get,
     path = "/v1/audit",
     operation_id = "list_audit",
     params(AuditQuery, common::Limit, common::Read),
     responses((status = 200, body = api::AuditList)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn list(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(_): RequireOperator,
+    caller: ApiCaller,
     Query(query): Query<AuditQuery>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
-    let filter = AuditFilter::from_query(&query)?;
+    let filter = AuditFilter::from_query(&query, &caller)?;
     let limit = query.limit.unwrap_or(100).clamp(1, MAX_PAGE_SIZE);
     let view = read_state(&api, &read, &[WatchTopic::Audit]).await?;
     let state = &view.state;
     let before = query.cursor.unwrap_or(u64::MAX);
+    let chains = filter.trails.iter().map(|trail| state.audit_chain(*trail));
+    let oldest_index = chains
+        .filter_map(|chain| Some(chain.records_from(0).next()?.index))
+        .min();
     let searched = state.clone();
     let search = move || {
-        let matching = searched
-            .audit_before(before)
-            .filter(|it| filter.matches(it));
-        let found = matching
-            .take(limit + 1)
-            .map(|it| to_api_record(&searched, it));
-        found.collect::<Vec<_>>()
+        let mut found = Vec::new();
+        for &trail in filter.trails {
+            let records = searched.audit_chain(trail).records_before(before);
+            let matching = records
+                .filter(|record| filter.matches(record))
+                .take(limit + 1);
+            found.extend(matching.map(|record| to_api_record(&searched, trail, record)));
+        }
+        found.sort_by_key(|record| Reverse(record.index));
+        (found, filter.visible_count(&searched))
     };
-    let mut records = run_blocking(search).await?;
+    let (mut records, total) = run_blocking(search).await?;
     let more = records.len() > limit;
     records.truncate(limit);
     let body = api::AuditList {
@@ -159,8 +221,8 @@ pub async fn list(
             .last()
             .filter(|_| more)
             .map(|it| it.index.to_string()),
-        total: state.audit_len() as u64,
-        oldest_index: state.audit().next().map(|it| it.index),
+        total: total as u64,
+        oldest_index,
         records,
     };
     Ok(json_response(&view, body))
@@ -179,15 +241,14 @@ pub async fn list(
     responses(
         (status = 200, body = String, content_type = "application/x-ndjson", description = "One AuditRecord per line"),
     ),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn export(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(_): RequireOperator,
+    caller: ApiCaller,
     Query(query): Query<AuditQuery>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
-    let filter = AuditFilter::from_query(&query)?;
+    let filter = AuditFilter::from_query(&query, &caller)?;
     let view = read_state(&api, &read, &[WatchTopic::Audit]).await?;
     let state = view.state;
     let after = query.cursor.map_or(0, |cursor| cursor.saturating_add(1));
@@ -217,59 +278,67 @@ pub async fn export(
 
 /// Returns the next chunk of matching records as JSON lines, and the index of the last record scanned.
 fn export_chunk(state: &ClusterState, filter: &AuditFilter, from: u64) -> (Vec<u8>, Option<u64>) {
-    let (mut lines, mut last) = (Vec::new(), None);
-    let mut previous = None;
-    for record in state.audit_from(from).take(EXPORT_CHUNK_RECORDS) {
-        last = Some(record.index);
-        let before = previous.unwrap_or_else(|| state.audit_hash_before(record.index));
-        previous = Some(record.hash);
-        if filter.matches(record) {
-            // These types always serialise.
-            let line = serde_json::to_vec(&to_api_record_with_previous_hash(record, before))
-                .unwrap_or_default();
-            lines.extend(line);
-            lines.push(b'\n');
-        }
+    let mut records = Vec::new();
+    for &trail in filter.trails {
+        let next = state
+            .audit_chain(trail)
+            .records_from(from)
+            .take(EXPORT_CHUNK_RECORDS);
+        records.extend(next.map(|record| (trail, record)));
     }
-    (lines, last)
+    records.sort_by_key(|(_, record)| record.index);
+    records.truncate(EXPORT_CHUNK_RECORDS);
+    let mut lines = Vec::new();
+    for (trail, record) in records.iter().filter(|(_, record)| filter.matches(record)) {
+        // These types always serialise.
+        lines.extend(serde_json::to_vec(&to_api_record(state, *trail, record)).unwrap_or_default());
+        lines.push(b'\n');
+    }
+    (lines, records.last().map(|(_, record)| record.index))
 }
 
-/// Verify the audit trail by recomputing its hash chain
+/// Verify the audit trails by recomputing their hash chains
+///
+/// The figures in the response describe the trail of writes.
 #[utoipa::path(
     get,
     path = "/v1/audit/verify",
     operation_id = "verify_audit",
     params(common::Read),
     responses((status = 200, body = api::AuditVerification), (status = 500)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn verify(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(_): RequireOperator,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let view = read_state(&api, &read, &[WatchTopic::Audit]).await?;
     let state = view.state.clone();
-    let verified = run_blocking(move || state.audit_verify()).await?;
+    let verified = run_blocking(move || {
+        AuditTrail::ALL
+            .iter()
+            .try_for_each(|trail| state.audit_chain(*trail).verify().map(drop))
+    })
+    .await?;
     let state = &view.state;
-    let records = state.audit_len() as u64;
+    let writes = state.audit_chain(AuditTrail::Writes);
+    let records = writes.record_count() as u64;
     let body = api::AuditVerification {
         ok: verified.is_ok(),
         records,
         from_index: state.audit().next().map(|it| it.index),
         to_index: state.audit().next_back().map(|it| it.index),
-        head: (records > 0).then(|| state.audit_head().to_string()),
+        head: (records > 0).then(|| writes.head().to_string()),
         verified_at: rfc3339(clock::now_ms()),
         problem: verified.err().map(|broken| broken.to_string()),
     };
     Ok(json_response(&view, body))
 }
 
-fn to_api_record(state: &ClusterState, record: &AuditRecord) -> api::AuditRecord {
-    to_api_record_with_previous_hash(record, state.audit_hash_before(record.index))
-}
-
-fn to_api_record_with_previous_hash(record: &AuditRecord, previous: Digest) -> api::AuditRecord {
+fn to_api_record(
+    state: &ClusterState,
+    trail: AuditTrail,
+    record: &AuditRecord,
+) -> api::AuditRecord {
     let actor = &record.actor;
     api::AuditRecord {
         index: record.index,
@@ -288,7 +357,11 @@ fn to_api_record_with_previous_hash(record: &AuditRecord, previous: Digest) -> a
         idempotency_key: record.idempotency_key.clone(),
         before: record.before.clone(),
         after: record.after.clone(),
-        previous_hash: previous.to_string(),
+        previous_hash: state
+            .audit_chain(trail)
+            .hash_before(record.index)
+            .to_string(),
+        trail: (trail != AuditTrail::Writes).then(|| trail.name().into()),
         hash: record.hash.to_string(),
     }
 }

@@ -17,7 +17,7 @@ use crate::{
     budget,
     http::{
         ApiContext,
-        auth::access::{RequireAdmin, RequireViewer},
+        auth::caller::ApiCaller,
         openapi::common,
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
@@ -32,11 +32,9 @@ use crate::{
     operation_id = "get_budget",
     params(common::Read),
     responses((status = 200, body = api::Budget)),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(_): RequireViewer,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let view = read_state(&api, &read, &[WatchTopic::Statistics]).await?;
@@ -51,11 +49,10 @@ pub async fn show(
     params(common::Write),
     request_body = api::BudgetConfirmation,
     responses((status = 200, body = api::Budget)),
-    security(("bearer" = ["admin"])),
 )]
 pub async fn confirm(
     State(api): State<Arc<ApiContext>>,
-    RequireAdmin(caller): RequireAdmin,
+    caller: ApiCaller,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use axum::{
-    Json,
+    Extension, Json,
     body::Bytes,
     extract::{Path, State},
     http::{HeaderMap, StatusCode},
@@ -17,17 +17,25 @@ use krakend_domain::{
 use krakend_proto::node::{Render, question::Question};
 use sha2::Digest as _;
 
-use super::{configuration::parse_fleet_name, tokens::parse_json};
+use super::{
+    configuration::{HttpPublishContext, parse_fleet_name},
+    tokens::parse_json,
+};
 use crate::{
     clock,
     document::compress,
     http::{
-        ApiContext, auth::access::RequireOperator, middleware::deadline::request_deadline,
-        openapi::common, problem::ApiError, read::linearizable, server::workers::run_blocking,
+        ApiContext,
+        auth::{caller::ApiCaller, guard::RevealsSecrets},
+        middleware::deadline::request_deadline,
+        openapi::common,
+        problem::ApiError,
+        read::linearizable,
+        server::workers::run_blocking,
         upload, write,
     },
     nodes::call_node,
-    publishing::require_fleet,
+    publishing::{AdmissionContext as _, require_fleet},
 };
 
 /// A template must fit into one message of a node session, which is limited to 4 MiB.
@@ -51,17 +59,14 @@ fn parse_digest(text: &str) -> Result<Digest, ApiError> {
     params(common::Fleet, ("sha256" = String, Path, pattern = "^[0-9a-f]{64}$"), common::Timeout),
     request_body(content = String, content_type = "application/octet-stream"),
     responses((status = 204, description = "Stored"), (status = 404), (status = 409), (status = 500)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn store(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
     Path((fleet, sha256)): Path<(String, String)>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
     let (fleet, sha256) = (parse_fleet_name(&fleet)?, parse_digest(&sha256)?);
-    caller.authorize_fleet_change(&fleet)?;
     if body.len() as u64 > MAX_BUNDLE_BYTES {
         let text = format!(
             "the file has {} bytes; the limit is {MAX_BUNDLE_BYTES}",
@@ -121,11 +126,9 @@ pub async fn store(
     operation_id = "export_file",
     params(common::Fleet, ("sha256" = String, Path, pattern = "^[0-9a-f]{64}$"), common::Timeout),
     responses((status = 200, body = String, content_type = "application/octet-stream", description = "The file's content"), (status = 500)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn export(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(_): RequireOperator,
     Path((fleet, sha256)): Path<(String, String)>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
@@ -149,7 +152,7 @@ pub async fn export(
             error.to_string(),
         )
     })?;
-    Ok(file.body.into_response())
+    Ok((Extension(RevealsSecrets), file.body).into_response())
 }
 
 /// Render a template with a node's KrakenD
@@ -163,17 +166,15 @@ pub async fn export(
     params(common::Fleet, common::Timeout),
     request_body(content = api::Template),
     responses((status = 200, body = api::Rendered), (status = 409)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn render(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
+    caller: ApiCaller,
     Path(fleet): Path<String>,
     mut headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
     let fleet = parse_fleet_name(&fleet)?;
-    caller.authorize_fleet_change(&fleet)?;
     if body.len() > MAX_TEMPLATE_BYTES {
         let text = format!(
             "a node renders templates of up to {MAX_TEMPLATE_BYTES} bytes: install KrakenD where you publish"
@@ -187,6 +188,16 @@ pub async fn render(
     let template: api::Template = parse_json(&body, "{\"main\", \"files\": {path: text}, …}")?;
     let state = linearizable(&api, request_deadline(&headers)?).await?.state;
     require_fleet(&state, &fleet)?;
+    if let Some(reason) =
+        HttpPublishContext::new(&api, &caller, &headers).reason_to_spare_nodes(&fleet)
+    {
+        let text = format!("{reason}: install KrakenD where you publish");
+        return Err(ApiError::new(
+            StatusCode::FORBIDDEN,
+            "policy-enforced",
+            text,
+        ));
+    }
     let nodes = state.nodes_of(&fleet);
     let nodes =
         nodes.filter(|it| it.gateway == GatewayKind::Krakend && it.state == NodeState::Active);

@@ -18,7 +18,7 @@ use crate::{
     clock::rfc3339,
     http::{
         ApiContext,
-        auth::access::{ApiCaller, RequireAdmin, RequireViewer},
+        auth::caller::ApiCaller,
         openapi::common,
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
@@ -33,11 +33,9 @@ use crate::{
     operation_id = "get_clock",
     params(common::Read),
     responses((status = 200, body = api::Clock)),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(_): RequireViewer,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let topics = [WatchTopic::Clock, WatchTopic::Managers];
@@ -90,11 +88,10 @@ fn clock_status(api: &ApiContext, view: &StateView, peers: &PeerStatus) -> api::
     operation_id = "post_clock_confirm",
     params(common::Write),
     responses((status = 200, body = api::ClockSet)),
-    security(("bearer" = ["admin"])),
 )]
 pub async fn confirm(
     State(api): State<Arc<ApiContext>>,
-    RequireAdmin(caller): RequireAdmin,
+    caller: ApiCaller,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     let by = caller.name.clone();
@@ -109,11 +106,10 @@ pub async fn confirm(
     operation_id = "post_clock_reset",
     params(common::Write),
     responses((status = 200, body = api::ClockSet)),
-    security(("bearer" = ["admin"])),
 )]
 pub async fn reset(
     State(api): State<Arc<ApiContext>>,
-    RequireAdmin(caller): RequireAdmin,
+    caller: ApiCaller,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     let by = caller.name.clone();

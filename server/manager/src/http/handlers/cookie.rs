@@ -9,21 +9,25 @@ use axum::{
     Json,
     body::Bytes,
     extract::State,
-    http::{HeaderMap, StatusCode, header},
+    http::{HeaderMap, Method, StatusCode, header},
     response::{IntoResponse, Response},
 };
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use hmac::{Hmac, KeyInit, Mac};
 use krakend_api::{LoginRequest, Session};
-use krakend_domain::Digest;
-use sha2::{Digest as _, Sha256};
+use krakend_domain::{Command, Digest};
+use sha2::Sha256;
 
 use crate::{
     clock,
     http::{
         ApiContext,
         auth::{
-            access::{self, ApiCaller, RequestOrigin, RequireViewer, unverifiable_token_error},
+            authenticate::{
+                bearer_token, signed_out_error, token_digest, unverifiable_token_error,
+            },
+            caller::{ApiCaller, RequestOrigin},
+            guard,
             signed_out::{self, BrowserSessionId},
             ticket,
         },
@@ -46,9 +50,8 @@ const AUDIT_TIMEOUT: Duration = Duration::from_secs(2);
     path = "/v1/session",
     operation_id = "get_session",
     responses((status = 200, body = krakend_api::Session)),
-    security(("bearer" = ["viewer"])),
 )]
-pub async fn current(RequireViewer(caller): RequireViewer) -> Json<Session> {
+pub async fn current(caller: ApiCaller) -> Json<Session> {
     Json(to_api::session(&caller))
 }
 
@@ -87,7 +90,7 @@ pub async fn begin(
         None
     };
     let (sha256, expires_s) = redeemed.unwrap_or_else(|| {
-        let sha256 = Digest(Sha256::digest(text.as_bytes()).into());
+        let sha256 = token_digest(text);
         (
             sha256,
             api.shared
@@ -100,15 +103,23 @@ pub async fn begin(
         .group
         .inspect(|state| api.shared.signed_out.contains(state, &session_id))
     {
-        return Err(access::signed_out_error());
+        return Err(signed_out_error());
     }
-    let caller = ApiCaller::from_token_digest(&api, &sha256, origin, deadline).await?;
+    let caller = match ApiCaller::from_token_digest(&api, &sha256, origin.clone(), deadline).await {
+        Ok(caller) => caller,
+        Err(error) => {
+            let response = error.into_response();
+            guard::record(
+                &api,
+                || origin.audit_actor(guard::UNAUTHENTICATED),
+                None,
+                &response,
+            );
+            return Ok(response);
+        }
+    };
     audit_login(&api, &caller, &headers).await;
-    let value = sign(&ring, SIGNING_PURPOSE, &format!("{sha256}-{expires_s}"));
-    let (max_age_s, secure) = (expires_s - now_s, secure_attribute(&api, &headers));
-    let cookie = format!(
-        "{COOKIE_NAME}={value}; HttpOnly; SameSite=Strict; Path=/; Max-Age={max_age_s}{secure}"
-    );
+    let cookie = SessionCookie { sha256, expires_s }.to_header(&api, is_https(&api, &headers));
     Ok((
         [(header::SET_COOKIE, cookie)],
         Json(to_api::session(&caller)),
@@ -117,12 +128,14 @@ pub async fn begin(
 }
 
 /// Sign out and clear the session cookie
+///
+/// A token that came from signing in is revoked, also if it is sent as a bearer token.
 // Ends the session on all managers, not just in this browser, because the cookie may have been copied.
 #[utoipa::path(
     delete,
     path = "/v1/session",
     operation_id = "delete_session",
-    responses((status = 204)),
+    responses((status = 204), (status = 503), (status = 504)),
 )]
 pub async fn end(
     State(api): State<Arc<ApiContext>>,
@@ -131,8 +144,20 @@ pub async fn end(
 ) -> Response {
     if let Some(session) = session_from_headers(&api, &headers) {
         sign_out(&api, &session, origin, &headers).await;
+    } else if bearer_token(&headers).is_some() {
+        // Authentication fails if the token has already ended.
+        let caller = ApiCaller::authenticate(&api, &headers, &Method::DELETE, origin).await;
+        if let Ok(caller) = caller
+            && let Err(error) = revoke_exchanged_token(&api, &caller).await
+        {
+            return error.into_response();
+        }
     }
-    let secure = secure_attribute(&api, &headers);
+    let secure = if is_https(&api, &headers) {
+        "; Secure"
+    } else {
+        ""
+    };
     let cookie = format!("{COOKIE_NAME}=; HttpOnly; SameSite=Strict; Path=/; Max-Age=0{secure}");
     (StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookie)]).into_response()
 }
@@ -151,8 +176,7 @@ async fn sign_out(
     api.shared.signed_out.insert(session_id.clone(), now_ms);
     let Ok(caller) = caller else { return };
     let after = Some(session_id.as_str().to_owned());
-    let recorded = tokio::time::timeout(
-        AUDIT_TIMEOUT,
+    let recorded = tokio::time::timeout(AUDIT_TIMEOUT, async {
         write::audit_action(
             api,
             &caller,
@@ -160,14 +184,30 @@ async fn sign_out(
             signed_out::AUDIT_ACTION,
             caller.name.clone(),
             after,
-        ),
-    );
+        )
+        .await?;
+        revoke_exchanged_token(api, &caller).await
+    });
     if !matches!(recorded.await, Ok(Ok(()))) {
         tracing::warn!(
             "cannot record the sign-out of {}, so other managers accept its cookie until it expires",
             caller.name
         );
     }
+}
+
+/// Ends the caller's token if it came from signing in. A static token outlives its sessions.
+async fn revoke_exchanged_token(api: &ApiContext, caller: &ApiCaller) -> Result<(), ApiError> {
+    if !caller.details.is_exchanged() {
+        return Ok(());
+    }
+    let command = Command::RevokeToken {
+        id: caller.id,
+        by: caller.name.clone(),
+    };
+    write::propose(api, caller, &HeaderMap::new(), &[], command)
+        .await
+        .map(drop)
 }
 
 /// Records a login in the audit trail. This is best effort, because users must be able to sign in while the group cannot write.
@@ -181,16 +221,11 @@ async fn audit_login(api: &ApiContext, caller: &ApiCaller, headers: &HeaderMap) 
     }
 }
 
-/// Returns the cookie's `Secure` attribute if the browser uses HTTPS, either directly or through a proxy that sets
-/// `X-Forwarded-Proto`.
-fn secure_attribute(api: &ApiContext, headers: &HeaderMap) -> &'static str {
+/// Whether the browser uses HTTPS, either directly or through a proxy that sets `X-Forwarded-Proto`.
+pub fn is_https(api: &ApiContext, headers: &HeaderMap) -> bool {
     let proxied = headers.get("x-forwarded-proto");
-    let proxied = proxied.is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"https"));
-    if api.settings.https.is_enabled() || proxied {
-        "; Secure"
-    } else {
-        ""
-    }
+    api.settings.https.is_enabled()
+        || proxied.is_some_and(|scheme| scheme.as_bytes().eq_ignore_ascii_case(b"https"))
 }
 
 /// The verified contents of a browser's session cookie. Any manager of the group can verify it.
@@ -204,16 +239,32 @@ impl SessionCookie {
     pub fn session_id(&self) -> BrowserSessionId {
         BrowserSessionId::new(&self.sha256, self.expires_s)
     }
+
+    /// The value of the `Set-Cookie` header that gives a browser this session.
+    pub fn to_header(&self, api: &ApiContext, is_secure: bool) -> String {
+        let payload = format!("{}-{}", self.sha256, self.expires_s);
+        let value = sign(&api.trust.ring(), SIGNING_PURPOSE, &payload);
+        let now_s = api.group.inspect(clock::group_time_ms) / 1000;
+        let max_age_s = self.expires_s.saturating_sub(now_s);
+        let secure = if is_secure { "; Secure" } else { "" };
+        format!(
+            "{COOKIE_NAME}={value}; HttpOnly; SameSite=Strict; Path=/; Max-Age={max_age_s}{secure}"
+        )
+    }
+}
+
+/// The value of a request's cookie.
+pub fn find<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
+    // Another site's cookie may hold bytes that are not ASCII, so each pair is decoded alone.
+    let lines = headers.get_all(header::COOKIE).iter();
+    let pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    let mut pairs = pairs.filter_map(|pair| std::str::from_utf8(pair).ok());
+    pairs.find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
 }
 
 /// Reads the session cookie. Returns `None` if it is missing, expired, or not signed by a manager of this group.
 pub fn session_from_headers(api: &ApiContext, headers: &HeaderMap) -> Option<SessionCookie> {
-    let value = headers
-        .get_all(header::COOKIE)
-        .iter()
-        .filter_map(|line| line.to_str().ok())
-        .flat_map(|line| line.split(';'))
-        .find_map(|pair| pair.trim().strip_prefix(COOKIE_NAME)?.strip_prefix('='))?;
+    let value = find(headers, COOKIE_NAME)?;
     let ring = api.trust.ring();
     let (sha256, expires_s) = verify(&ring, SIGNING_PURPOSE, value)?.split_once('-')?;
     let session = SessionCookie {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use axum::{
-    Json,
+    Extension, Json,
     body::Bytes,
     extract::{Path, Query, State},
     http::{HeaderMap, HeaderValue, StatusCode, header},
@@ -13,7 +13,7 @@ use axum::{
 use krakend_api as api;
 use krakend_bundle::FileRef;
 use krakend_domain::{
-    ClusterState, Digest, FleetName, JudgeOptions, RolloutOptions, TokenRole, VersionPublication,
+    ClusterState, Digest, FleetName, JudgeOptions, RolloutOptions, VersionPublication,
     VersionRecord, WatchTopic,
 };
 use krakend_gateway::ConfigReport;
@@ -23,7 +23,6 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::{
     configuration::{self, HttpPublishContext, check_document_size, parse_fleet_name},
-    staged::InteractiveQuery,
     tokens::parse_json,
 };
 use crate::{
@@ -33,7 +32,7 @@ use crate::{
     document::raw_document,
     http::{
         ApiContext,
-        auth::access::{RequireOperator, RequireViewer},
+        auth::{caller::ApiCaller, guard::RevealsSecrets, permission::Permission},
         middleware::{conditional, deadline::request_deadline},
         openapi::common,
         problem::ApiError,
@@ -58,6 +57,29 @@ pub struct DiffQuery {
     secrets: SecretVisibility,
 }
 
+impl DiffQuery {
+    fn shows_secrets_to(&self, caller: &ApiCaller) -> bool {
+        self.secrets == SecretVisibility::Shown && caller.may(Permission::Inspect)
+    }
+
+    fn audit_marker(&self, caller: &ApiCaller) -> Option<Extension<RevealsSecrets>> {
+        self.shows_secrets_to(caller)
+            .then_some(Extension(RevealsSecrets))
+    }
+}
+
+/// Query parameters for rolling back.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct RollbackQuery {
+    /// Marks the request as made interactively by a user, so that a freeze does not block it. Always true for a browser session
+    attended: Option<bool>,
+    /// An admin's reason for overriding the fleet's enforced policy
+    #[param(min_length = 1, max_length = 120)]
+    #[serde(rename = "override")]
+    override_reason: Option<String>,
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 #[schema(default = "shown")]
@@ -77,11 +99,10 @@ enum SecretVisibility {
     operation_id = "diff_versions",
     params(common::Fleet, DiffQuery, common::Read),
     responses((status = 200, body = api::ConfigurationDiff), (status = 410), (status = 413), (status = 500)),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn between(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(caller): RequireViewer,
+    caller: ApiCaller,
     Path(fleet): Path<String>,
     Query(query): Query<DiffQuery>,
     read: ReadOptions,
@@ -99,14 +120,11 @@ pub async fn between(
         fleet,
         from,
         to: Some(to),
-        hides_secrets: caller.role == TokenRole::Viewer
-            || query.secrets == SecretVisibility::Hidden,
-        shows_files: caller.role != TokenRole::Viewer,
+        hides_secrets: !query.shows_secrets_to(&caller),
+        shows_files: caller.may(Permission::Inspect),
     };
-    Ok(json_response(
-        &view,
-        run_blocking(move || request.compare(&request.load(to)?)).await??,
-    ))
+    let diff = run_blocking(move || request.compare(&request.load(to)?)).await??;
+    Ok((query.audit_marker(&caller), json_response(&view, diff)).into_response())
 }
 
 /// Preview the changes that publishing a document would make
@@ -124,11 +142,10 @@ pub async fn between(
     ),
     request_body(content = inline(common::ConfigurationSchema), description = "A KrakenD configuration, version 3 or 4"),
     responses((status = 200, body = api::ConfigurationDiff), (status = 410), (status = 500)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn diff_document(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(_): RequireOperator,
+    caller: ApiCaller,
     Path(fleet): Path<String>,
     Query(query): Query<DiffQuery>,
     headers: HeaderMap,
@@ -142,7 +159,12 @@ pub async fn diff_document(
         ));
     }
     check_document_size(&api, &body)?;
-    validate_document(&HttpPublishContext::new(&api, &headers), &fleet, &body).await?;
+    validate_document(
+        &HttpPublishContext::new(&api, &caller, &headers),
+        &fleet,
+        &body,
+    )
+    .await?;
     let view = linearizable(&api, request_deadline(&headers)?).await?;
     require_fleet(&view.state, &fleet)?;
     let from = query
@@ -154,11 +176,16 @@ pub async fn diff_document(
         fleet,
         from,
         to: None,
-        hides_secrets: query.secrets == SecretVisibility::Hidden,
-        shows_files: true,
+        hides_secrets: !query.shows_secrets_to(&caller),
+        shows_files: caller.may(Permission::Inspect),
     };
     let diff = run_blocking(move || request.compare(&body)).await??;
-    Ok((freshness_headers(&view), Json(diff)).into_response())
+    Ok((
+        freshness_headers(&view),
+        query.audit_marker(&caller),
+        Json(diff),
+    )
+        .into_response())
 }
 
 /// Two documents to compare, and how much of them the caller may see.
@@ -262,21 +289,20 @@ fn version<'a>(
 ///
 /// Returns 409 `already-newest` if there is nothing to roll back, 409 `stale-parent` if `If-Match` or `parent` is given and is not
 /// the newest version, and 422 if the content does not pass the current checks. A version that was completed is sent to all nodes
-/// at once, regardless of any policy, freeze or rollout.
+/// at once, regardless of any policy, freeze or rollout. Under an enforced policy that holds only for the previous version.
 #[utoipa::path(
     post,
     path = "/v1/fleets/{fleet}/rollback",
     operation_id = "rollback",
-    params(common::Fleet, InteractiveQuery, common::IfMatch, common::Write),
+    params(common::Fleet, RollbackQuery, common::IfMatch, common::Write),
     request_body(content = api::RollbackRequest),
     responses((status = 201, body = api::Published, description = "Published"), (status = 410), (status = 500)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn rollback(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
+    caller: ApiCaller,
     Path(fleet): Path<String>,
-    Query(attended): Query<InteractiveQuery>,
+    Query(query): Query<RollbackQuery>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
@@ -285,16 +311,18 @@ pub async fn rollback(
         parse_json(&body, "{\"to\": number, \"message\"?, \"parent\"?}")?;
     configuration::check_message_length(&params.message)?;
     let fingerprint: [&[u8]; 3] = [b"POST rollback", fleet.as_str().as_bytes(), &body];
-    let caller = caller.with_action("rollback");
-    let context = HttpPublishContext::new(&api, &headers).with_writer(&caller, &fingerprint);
-    let result = match prepare_rollback(&api, &fleet, &headers, &caller.name, &params).await {
+    let caller = caller
+        .with_action("rollback")
+        .with_override(query.override_reason.as_deref())?;
+    let context = HttpPublishContext::new(&api, &caller, &headers).with_writer(&fingerprint);
+    let result = match prepare_rollback(&api, &fleet, &headers, &caller, &params).await {
         Ok((publication, warnings)) => {
             let files = |state: &ClusterState| state.files_of(&fleet, params.to).map(<[_]>::to_vec);
             let submission = ValidatedPublication {
                 publication,
                 rollout_options: RolloutOptions {
                     rollback_to: Some(params.to),
-                    attended: attended.is_interactive_caller(&caller),
+                    attended: caller.is_attended(query.attended),
                     ..RolloutOptions::default()
                 },
                 judge_options: JudgeOptions::default(),
@@ -312,7 +340,7 @@ async fn prepare_rollback(
     api: &ApiContext,
     fleet: &FleetName,
     headers: &HeaderMap,
-    author: &str,
+    caller: &ApiCaller,
     params: &api::RollbackRequest,
 ) -> Result<(VersionPublication, ConfigReport), ApiError> {
     let state = linearizable(api, request_deadline(headers)?).await?.state;
@@ -334,7 +362,7 @@ async fn prepare_rollback(
     let (mut warnings, digest) = if state.rollback_target(fleet) == Some(old.number) {
         (ConfigReport::default(), old.digest)
     } else {
-        let context = HttpPublishContext::new(api, headers);
+        let context = HttpPublishContext::new(api, caller, headers);
         validate_document(&context, fleet, &raw_document(old)?).await?
     };
     if state.files_of(fleet, old.number).is_some() {
@@ -352,7 +380,7 @@ async fn prepare_rollback(
         digest,
         body: old.body.clone(),
         size_bytes: old.size_bytes,
-        author: author.into(),
+        author: caller.name.clone(),
         message: match params.message.as_str() {
             "" => format!("Roll back to v{}", params.to),
             message => message.into(),
@@ -400,18 +428,16 @@ fn expected_parent(
         (status = 410),
         (status = 500),
     ),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn export(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(_): RequireOperator,
     Path((fleet, number)): Path<(String, u64)>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let fleet = parse_fleet_name(&fleet)?;
     let view = read_state(&api, &read, &[WatchTopic::Versions]).await?;
     let version = version(&view.state, &fleet, number)?;
-    let mut response = raw_document(version)?.into_response();
+    let mut response = (Extension(RevealsSecrets), raw_document(version)?).into_response();
     let headers = response.headers_mut();
     headers.insert(
         header::CONTENT_TYPE,

@@ -12,7 +12,7 @@ use utoipa::{IntoParams, ToSchema, openapi::Object};
 
 use crate::http::{
     ApiContext,
-    auth::access::RequireViewer,
+    auth::caller::ApiCaller,
     openapi::common,
     problem::ApiError,
     read::{ReadOptions, json_response, read_state},
@@ -51,11 +51,10 @@ struct PrometheusTarget {
     operation_id = "discover_prometheus",
     params(ServiceDiscoveryQuery, common::Read),
     responses((status = 200, body = inline(Vec<PrometheusTarget>), description = "Targets with labels")),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn prometheus(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(_): RequireViewer,
+    caller: ApiCaller,
     Query(query): Query<ServiceDiscoveryQuery>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
@@ -77,7 +76,10 @@ pub async fn prometheus(
         targets.extend(manager_targets(&view.state, scheme));
     }
     if nodes {
-        targets.extend(node_targets(&view.state, query.fleet.as_deref()));
+        let of_nodes = node_targets(&view.state, query.fleet.as_deref());
+        targets.extend(
+            of_nodes.filter(|target| caller.sees(target.labels.get("fleet").map(String::as_str))),
+        );
     }
     Ok(json_response(&view, targets))
 }

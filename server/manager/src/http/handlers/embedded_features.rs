@@ -14,7 +14,6 @@ use crate::{
     document::raw_document,
     http::{
         ApiContext,
-        auth::access::RequireOperator,
         openapi::common,
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
@@ -32,11 +31,9 @@ use crate::{
     operation_id = "get_embedded_features",
     params(common::Fleet, common::Read),
     responses((status = 200, body = api::EmbeddedFeatures), (status = 500)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn show(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(_): RequireOperator,
     Path(fleet): Path<String>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {

@@ -18,7 +18,7 @@ use utoipa::ToSchema;
 use super::tokens::parse_json;
 use crate::http::{
     ApiContext,
-    auth::access::{RequireAdmin, RequireViewer},
+    auth::caller::ApiCaller,
     openapi::common,
     problem::ApiError,
     read::{ReadOptions, json_response, read_state},
@@ -40,11 +40,9 @@ struct RaiseFeatureLevelRequest {
     operation_id = "get_feature_level",
     params(common::Read),
     responses((status = 200, body = api::FeatureLevel)),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(_): RequireViewer,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let view = read_state(&api, &read, &[WatchTopic::Managers]).await?;
@@ -76,11 +74,10 @@ pub async fn show(
     params(common::Write),
     request_body(content = inline(RaiseFeatureLevelRequest)),
     responses((status = 200, body = api::FeatureLevelRaised)),
-    security(("bearer" = ["admin"])),
 )]
 pub async fn raise(
     State(api): State<Arc<ApiContext>>,
-    RequireAdmin(caller): RequireAdmin,
+    caller: ApiCaller,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {

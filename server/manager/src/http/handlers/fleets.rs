@@ -12,8 +12,8 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    ClusterState, Command, CommandOutput, FleetName, FleetRecord, GatewayKind, NodeState,
-    WatchTopic,
+    ClusterState, Command, CommandError, CommandOutput, FleetName, FleetRecord, GatewayKind,
+    NodeState, ResourceKey, WatchTopic,
 };
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -22,11 +22,12 @@ use super::{configuration::parse_fleet_name, staged, tokens::IdCursorQuery};
 use crate::alarm_rules::health;
 use crate::http::{
     ApiContext,
-    auth::access::{RequireAdmin, RequireOperator, RequireViewer},
+    auth::caller::ApiCaller,
     openapi::common,
+    precondition::{propose_update, resource_response},
     problem::ApiError,
     read::{ReadOptions, json_response, read_state},
-    to_api, write,
+    to_api,
 };
 
 /// List fleets
@@ -40,11 +41,10 @@ use crate::http::{
         common::Read,
     ),
     responses((status = 200, body = api::FleetList)),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn list(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(_): RequireViewer,
+    caller: ApiCaller,
     Query(query): Query<IdCursorQuery<String>>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
@@ -53,7 +53,49 @@ pub async fn list(
     let healthy_fleets = health::healthy_fleets(&api.alarms, &view.state);
     Ok(json_response(
         &view,
-        page(&view.state, &rollback_targets, &healthy_fleets, &query),
+        page(
+            &view.state,
+            |fleet| caller.sees_fleet(fleet),
+            &rollback_targets,
+            &healthy_fleets,
+            &query,
+        ),
+    ))
+}
+
+/// Get a fleet
+#[utoipa::path(
+    get,
+    path = "/v1/fleets/{fleet}",
+    operation_id = "get_fleet",
+    params(common::Fleet, common::Read),
+    responses((status = 200, body = api::Fleet)),
+)]
+pub async fn show(
+    State(api): State<Arc<ApiContext>>,
+    Path(fleet): Path<String>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let name = parse_fleet_name(&fleet)?;
+    let view = read_state(&api, &read, &[WatchTopic::Fleets, WatchTopic::Nodes]).await?;
+    let rollback_targets = health::rollback_targets(&api.alarms, &view.state);
+    let healthy_fleets = health::healthy_fleets(&api.alarms, &view.state);
+    let mut found = page(
+        &view.state,
+        |fleet| *fleet == name,
+        &rollback_targets,
+        &healthy_fleets,
+        &IdCursorQuery::default(),
+    );
+    let fleet = found
+        .fleets
+        .pop()
+        .ok_or_else(|| CommandError::NoSuchFleet(name.clone()))?;
+    Ok(resource_response(
+        &api,
+        &view,
+        &ResourceKey::Fleet(name),
+        fleet,
     ))
 }
 
@@ -61,11 +103,13 @@ pub async fn list(
 /// `healthy_fleets` the fleets that need no rollback.
 fn page(
     state: &ClusterState,
+    is_visible: impl Fn(&FleetName) -> bool,
     rollback_targets: &BTreeMap<FleetName, u64>,
     healthy_fleets: &BTreeSet<FleetName>,
     query: &IdCursorQuery<String>,
 ) -> api::FleetList {
-    let (page, next_cursor) = query.page(state.fleets(), |fleet| fleet.name.to_string());
+    let visible = state.fleets().filter(|fleet| is_visible(&fleet.name));
+    let (page, next_cursor) = query.page(visible, |fleet| fleet.name.to_string());
     let fleets = page.into_iter().map(|fleet| api::Fleet {
         // `rollback_targets` is cached and may be a second old.
         roll_back_to: match state.serving_version(&fleet.name) {
@@ -124,16 +168,15 @@ pub struct CreateFleetQuery {
     put,
     path = "/v1/fleets/{fleet}",
     operation_id = "put_fleets_fleet",
-    params(common::Fleet, CreateFleetQuery, common::Write),
+    params(common::Fleet, CreateFleetQuery, common::Update),
     responses(
         (status = 200, description = "The fleet already exists and is unchanged"),
         (status = 201, description = "The fleet was created, or its declared gateway was changed"),
     ),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn create(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
+    caller: ApiCaller,
     Path(fleet): Path<String>,
     Query(query): Query<CreateFleetQuery>,
     headers: HeaderMap,
@@ -157,7 +200,8 @@ pub async fn create(
     let declared = query.gateway.unwrap_or_default();
     let fingerprint: [&[u8]; 3] = [b"PUT fleet", fleet.as_bytes(), declared.as_bytes()];
     let fingerprint = &fingerprint[..if declared.is_empty() { 2 } else { 3 }];
-    let written = write::propose(&api, &caller, &headers, fingerprint, command).await?;
+    let resource = ResourceKey::Fleet(parse_fleet_name(&fleet)?);
+    let written = propose_update(&api, &caller, &headers, fingerprint, resource, command).await?;
     let status = match written.output {
         CommandOutput::Unchanged => StatusCode::OK,
         _ => StatusCode::CREATED,
@@ -172,13 +216,12 @@ pub async fn create(
     delete,
     path = "/v1/fleets/{fleet}",
     operation_id = "delete_fleets_fleet",
-    params(common::Fleet, common::Write),
+    params(common::Fleet, common::Update),
     responses((status = 204, description = "Removed")),
-    security(("bearer" = ["admin"])),
 )]
 pub async fn remove(
     State(api): State<Arc<ApiContext>>,
-    RequireAdmin(caller): RequireAdmin,
+    caller: ApiCaller,
     Path(fleet): Path<String>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
@@ -187,7 +230,8 @@ pub async fn remove(
         by: caller.name.clone(),
     };
     let fingerprint: [&[u8]; 2] = [b"DELETE fleet", fleet.as_bytes()];
-    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
+    let resource = ResourceKey::Fleet(parse_fleet_name(&fleet)?);
+    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
     Ok(written.no_content())
 }
 
@@ -212,7 +256,13 @@ mod tests {
         loop {
             let uri = path.parse().expect("a URI");
             let query = Query::<IdCursorQuery<String>>::try_from_uri(&uri).expect("a query");
-            let page = page(&group.state, &BTreeMap::new(), &BTreeSet::new(), &query);
+            let page = page(
+                &group.state,
+                |_| true,
+                &BTreeMap::new(),
+                &BTreeSet::new(),
+                &query,
+            );
             let names = page.fleets.into_iter().map(|it| it.name);
             pages.push(names.collect::<Vec<_>>());
             let Some(next) = page.next_cursor else { break };

@@ -6,8 +6,6 @@ use krakend_gateway::schema::{
     self, ConfigLevel, ConfigValueType, FEATURES, KeySchema, KeySupportLevel, SectionSchema,
 };
 
-use crate::http::auth::access::RequireViewer;
-
 /// The sections that have an `extra_config`, with the ids that the API promises for them.
 static LEVELS: [(&str, &SectionSchema, ConfigLevel); 3] = [
     ("service", &schema::SERVICE, ConfigLevel::Service),
@@ -24,9 +22,8 @@ static LEVELS: [(&str, &SectionSchema, ConfigLevel); 3] = [
     path = "/v1/format",
     operation_id = "get_format",
     responses((status = 200, body = api::ConfigurationFormat)),
-    security(("bearer" = ["viewer"])),
 )]
-pub async fn show(RequireViewer(_): RequireViewer) -> Json<api::ConfigurationFormat> {
+pub async fn show() -> Json<api::ConfigurationFormat> {
     Json(describe())
 }
 

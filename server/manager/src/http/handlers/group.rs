@@ -6,17 +6,21 @@ use std::{
     time::Duration,
 };
 
-use axum::{extract::State, http::StatusCode, response::Response};
+use axum::{
+    extract::{Path, State},
+    http::StatusCode,
+    response::Response,
+};
 use krakend_api as api;
 use krakend_domain::{ClusterState, NodeState, WatchTopic};
 use krakend_raft::{GroupStatus, MemberStatus, StateView};
 
-use super::measurements;
+use super::{managers::find_member_locally, measurements};
 use crate::{
     alarm_rules, backups, clock, control, group_metrics,
     http::{
         ApiContext,
-        auth::access::RequireViewer,
+        auth::caller::ApiCaller,
         openapi::common,
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
@@ -113,11 +117,10 @@ pub async fn readyz(State(api): State<Arc<ApiContext>>) -> (StatusCode, String) 
     operation_id = "get_status",
     params(common::Read),
     responses((status = 200, body = api::GroupStatus)),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn status(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(_): RequireViewer,
+    caller: ApiCaller,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let view = read_state(&api, &read, &STATUS_TOPICS).await?;
@@ -126,7 +129,7 @@ pub async fn status(
         observed_status(&api),
         group_metrics::current_metrics(&api.metrics)
     );
-    let body = group_status(&api, &view, &observed);
+    let body = group_status(&api, &caller, &view, &observed);
     Ok(json_response(&view, body))
 }
 
@@ -137,11 +140,9 @@ pub async fn status(
     operation_id = "get_managers",
     params(common::Read),
     responses((status = 200, body = api::ManagerList)),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn managers(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(_): RequireViewer,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let view = read_state(&api, &read, &[WatchTopic::Managers]).await?;
@@ -153,6 +154,32 @@ pub async fn managers(
         managers: manager_list(&view, &observed, &metrics),
     };
     Ok(json_response(&view, body))
+}
+
+/// Get a manager
+#[utoipa::path(
+    get,
+    path = "/v1/managers/{manager}",
+    operation_id = "get_manager",
+    params(("manager" = String, Path, description = "A manager's id or name", example = "manager-1"), common::Read),
+    responses((status = 200, body = api::Manager), (status = 409)),
+)]
+pub async fn manager(
+    State(api): State<Arc<ApiContext>>,
+    Path(id_or_name): Path<String>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let view = read_state(&api, &read, &[WatchTopic::Managers]).await?;
+    let id = find_member_locally(&api, &id_or_name)?.id.to_string();
+    let (observed, metrics) = tokio::join!(
+        observed_status(&api),
+        group_metrics::current_metrics(&api.metrics)
+    );
+    let mut managers = manager_list(&view, &observed, &metrics).into_iter();
+    let manager = managers.find(|manager| manager.id == id);
+    let manager =
+        manager.ok_or_else(|| ApiError::not_found("the manager has just been removed"))?;
+    Ok(json_response(&view, manager))
 }
 
 /// The group's status, including the details about members that only the leader knows.
@@ -223,7 +250,13 @@ fn to_api_manager(
     }
 }
 
-pub fn group_status(api: &ApiContext, view: &StateView, status: &GroupStatus) -> api::GroupStatus {
+/// The group's status, with the nodes, alarms and incidents that the caller sees.
+pub fn group_status(
+    api: &ApiContext,
+    caller: &ApiCaller,
+    view: &StateView,
+    status: &GroupStatus,
+) -> api::GroupStatus {
     let meta = view.state.meta();
     let name = |id| {
         let found = status.members.iter().find(|member| member.id == id);
@@ -239,7 +272,7 @@ pub fn group_status(api: &ApiContext, view: &StateView, status: &GroupStatus) ->
     let count = |state| {
         view.state
             .nodes()
-            .filter(|node| node.state == state)
+            .filter(|node| node.state == state && caller.sees_fleet(&node.fleet))
             .count() as u32
     };
     let (active, unreachable, down) = (
@@ -274,12 +307,16 @@ pub fn group_status(api: &ApiContext, view: &StateView, status: &GroupStatus) ->
         now: clock::rfc3339(clock::now_ms()),
         version: env!("CARGO_PKG_VERSION").into(),
     };
+    summary
+        .alarms
+        .retain(|alarm| caller.sees(alarm.fleet.as_deref()));
+    summary
+        .incidents
+        .retain(|incident| caller.sees(incident.fleet.as_deref()));
+    let mut refusals = refusals(&view.state);
+    refusals.retain(|refusal| caller.sees(Some(&refusal.fleet)));
     let license = crate::http::to_api::license(&view.state, clock::group_time_ms(&view.state));
-    summary.health = Some(api::GroupHealth::evaluate(
-        &summary,
-        &license,
-        &refusals(&view.state),
-    ));
+    summary.health = Some(api::GroupHealth::evaluate(&summary, &license, &refusals));
     summary
 }
 

@@ -10,7 +10,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
-use krakend_domain::{Command, Incident, IncidentCommand, WatchTopic};
+use krakend_domain::{Command, FleetName, Incident, IncidentCommand, WatchTopic};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -21,7 +21,7 @@ use crate::{
     group_metrics,
     http::{
         ApiContext,
-        auth::access::{ApiCaller, RequireOperator, RequireViewer},
+        auth::caller::ApiCaller,
         middleware::deadline::request_deadline,
         openapi::common,
         problem::ApiError,
@@ -61,7 +61,7 @@ pub fn parse_time(name: &str, text: Option<&str>) -> Result<Option<u64>, ApiErro
     text.map(parse).transpose()
 }
 
-fn parse_id(text: &str) -> Result<u64, ApiError> {
+pub fn parse_id(text: &str) -> Result<u64, ApiError> {
     let detail = || format!("the incident is {text:?}: expected its number");
     text.parse()
         .map_err(|_| ApiError::bad_request("bad-id", detail()))
@@ -77,11 +77,10 @@ fn parse_id(text: &str) -> Result<u64, ApiError> {
     operation_id = "list_incidents",
     params(IncidentQuery, common::Limit, common::Read),
     responses((status = 200, body = api::IncidentList)),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn list(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(_): RequireViewer,
+    caller: ApiCaller,
     Query(query): Query<IncidentQuery>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
@@ -91,6 +90,7 @@ pub async fn list(
     let matches = |it: &&Incident| {
         query.open.is_none_or(|open| open == it.is_open())
             && (fleet.is_none() || it.key.fleet.is_none() || it.key.fleet == fleet)
+            && caller.sees(it.key.fleet.as_ref().map(FleetName::as_str))
             && it.overlaps(&(from_ms..to_ms))
     };
     let view = read_state(&api, &read, &[WatchTopic::Incidents]).await?;
@@ -123,11 +123,9 @@ pub async fn list(
     operation_id = "show_incident",
     params(("incident" = u64, Path, example = 1), common::Read),
     responses((status = 200, body = api::Incident)),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(_): RequireViewer,
     Path(id): Path<String>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
@@ -147,11 +145,10 @@ pub async fn show(
     operation_id = "acknowledge_incident",
     params(("incident" = u64, Path, example = 1), common::Write),
     responses((status = 200, body = api::Incident)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn acknowledge(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
+    caller: ApiCaller,
     Path(id): Path<String>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
@@ -176,11 +173,10 @@ pub async fn acknowledge(
     operation_id = "unacknowledge_incident",
     params(("incident" = u64, Path, example = 1), common::Write),
     responses((status = 200, body = api::Incident)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn unacknowledge(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
+    caller: ApiCaller,
     Path(id): Path<String>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
@@ -208,11 +204,10 @@ pub async fn unacknowledge(
     params(("incident" = u64, Path, example = 1), common::Write),
     request_body(content = api::SilenceRequest),
     responses((status = 200, body = api::Incident)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn silence(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
+    caller: ApiCaller,
     Path(id): Path<String>,
     headers: HeaderMap,
     body: Bytes,
@@ -246,11 +241,10 @@ pub async fn silence(
     operation_id = "unsilence_incident",
     params(("incident" = u64, Path, example = 1), common::Write),
     responses((status = 200, body = api::Incident)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn unsilence(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
+    caller: ApiCaller,
     Path(id): Path<String>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {

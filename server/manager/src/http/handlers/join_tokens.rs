@@ -5,13 +5,13 @@ use std::{collections::BTreeMap, sync::Arc};
 use axum::{
     Json,
     body::Bytes,
-    extract::{Query, State},
+    extract::{Path, Query, State},
     http::{HeaderMap, StatusCode},
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
 use krakend_domain::{
-    ClusterState, Command, FleetName, JoinRole, JoinTokenRecord, Millis, WatchTopic,
+    ClusterState, Command, CommandError, FleetName, JoinRole, JoinTokenRecord, Millis, WatchTopic,
 };
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -25,7 +25,7 @@ use crate::{
     clock::{self, rfc3339},
     http::{
         ApiContext,
-        auth::access::{ApiCaller, RequireAdmin},
+        auth::caller::ApiCaller,
         middleware::deadline::request_deadline,
         openapi::common,
         problem::ApiError,
@@ -72,17 +72,17 @@ fn default_uses() -> u32 {
     params(common::Write),
     request_body(content = inline(CreateJoinTokenRequest), description = "The token's fleet, lifetime and maximum number of uses"),
     responses((status = 201, body = api::NewJoinToken), (status = 404)),
-    security(("bearer" = ["admin"])),
 )]
 pub async fn create(
     State(api): State<Arc<ApiContext>>,
-    RequireAdmin(caller): RequireAdmin,
+    caller: ApiCaller,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
     let params: CreateJoinTokenRequest =
         parse_json(&body, "{\"fleet\"?, \"ttl_s\"?, \"max_uses\"?}")?;
     let fleet = parse_fleet_name(&params.fleet)?;
+    caller.require_in_scope(Some(&fleet))?;
     if !(1..=100_000).contains(&params.max_uses) {
         return Err(ApiError::bad_request(
             "bad-max-uses",
@@ -188,18 +188,21 @@ async fn rederive_token(
         common::Read,
     ),
     responses((status = 200, body = api::JoinTokenList)),
-    security(("bearer" = ["admin"])),
 )]
 pub async fn list(
     State(api): State<Arc<ApiContext>>,
-    RequireAdmin(_): RequireAdmin,
+    caller: ApiCaller,
     Query(query): Query<IdCursorQuery>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let view = read_state(&api, &read, &[WatchTopic::Tokens]).await?;
     let now_ms = clock::group_time_ms(&view.state);
     let created = creation_times(&view.state);
-    let (page, next_cursor) = query.page(view.state.join_tokens(), |token| token.id);
+    let visible = view
+        .state
+        .join_tokens()
+        .filter(|token| caller.require_visible(fleet_of(token)).is_ok());
+    let (page, next_cursor) = query.page(visible, |token| token.id);
     let tokens = page
         .into_iter()
         .map(|it| to_api_join_token(it, &created, now_ms));
@@ -208,6 +211,39 @@ pub async fn list(
         next_cursor,
     };
     Ok(json_response(&view, body))
+}
+
+/// Get a join token, without its text
+#[utoipa::path(
+    get,
+    path = "/v1/join-tokens/{id}",
+    operation_id = "get_join_token",
+    params(("id" = String, Path, format = "uuid"), common::Read),
+    responses((status = 200, body = api::JoinToken)),
+)]
+pub async fn show(
+    State(api): State<Arc<ApiContext>>,
+    caller: ApiCaller,
+    Path(id): Path<Uuid>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let view = read_state(&api, &read, &[WatchTopic::Tokens]).await?;
+    let token = view.state.join_token(id);
+    caller.require_visible(token.and_then(fleet_of))?;
+    let token = token.ok_or(CommandError::NoSuchToken)?;
+    let now_ms = clock::group_time_ms(&view.state);
+    Ok(json_response(
+        &view,
+        to_api_join_token(token, &creation_times(&view.state), now_ms),
+    ))
+}
+
+/// The fleet that a token lets nodes join. A token for a manager belongs to none.
+pub fn fleet_of(token: &JoinTokenRecord) -> Option<&FleetName> {
+    match token.role {
+        JoinRole::Node => Some(&token.fleet),
+        JoinRole::Manager => None,
+    }
 }
 
 /// The creation time of each join token, by id. Token records do not store it, so it comes from the audit trail, as far back as
@@ -232,7 +268,7 @@ fn to_api_join_token(
             JoinRole::Node => api::JoinRole::Node,
             JoinRole::Manager => api::JoinRole::Manager,
         },
-        fleet: (token.role == JoinRole::Node).then(|| token.fleet.to_string()),
+        fleet: fleet_of(token).map(ToString::to_string),
         created_by: token.created_by.clone(),
         created_at: created.get(id.as_str()).copied().map(rfc3339),
         expires_at: rfc3339(token.expires_ms),

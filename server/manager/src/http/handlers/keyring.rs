@@ -11,7 +11,7 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    ClusterState, Command, GossipKeyId, GossipKeyRecord, GossipKeyring, WatchTopic,
+    AuditTrail, ClusterState, Command, GossipKeyId, GossipKeyRecord, GossipKeyring, WatchTopic,
 };
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
@@ -21,7 +21,7 @@ use crate::{
     clock::rfc3339,
     http::{
         ApiContext,
-        auth::access::{RequireAdmin, RequireViewer},
+        auth::caller::ApiCaller,
         openapi::common,
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
@@ -50,11 +50,9 @@ struct InstallGossipKeyRequest {
     operation_id = "get_keyring",
     params(common::Read),
     responses((status = 200, body = api::KeyringStatus)),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(_): RequireViewer,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let view = read_state(&api, &read, &[WatchTopic::Managers, WatchTopic::Nodes]).await?;
@@ -103,11 +101,10 @@ fn keyring_status(api: &ApiContext, state: &ClusterState) -> api::KeyringStatus 
     params(common::Write),
     request_body(content = inline(Option<InstallGossipKeyRequest>)),
     responses((status = 201, body = api::GossipKeyInstalled)),
-    security(("bearer" = ["admin"])),
 )]
 pub async fn install(
     State(api): State<Arc<ApiContext>>,
-    RequireAdmin(caller): RequireAdmin,
+    caller: ApiCaller,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
@@ -136,7 +133,9 @@ pub async fn install(
         // A replayed request did not install the key generated above. The audit trail names the key that the first attempt
         // installed.
         let state = api.group.stale().state;
-        let mut trail = state.audit_from(written.index);
+        let mut trail = state
+            .audit_chain(AuditTrail::Writes)
+            .records_from(written.index);
         let first = trail.next().filter(|it| it.index == written.index);
         first.map(|it| it.subject.clone())
     } else {
@@ -157,11 +156,10 @@ pub async fn install(
         common::Write,
     ),
     responses((status = 200, body = api::GossipKeyInUse)),
-    security(("bearer" = ["admin"])),
 )]
 pub async fn activate(
     State(api): State<Arc<ApiContext>>,
-    RequireAdmin(caller): RequireAdmin,
+    caller: ApiCaller,
     Path(key): Path<String>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
@@ -187,11 +185,10 @@ pub async fn activate(
         common::Write,
     ),
     responses((status = 200, body = api::GossipKeyRemoved)),
-    security(("bearer" = ["admin"])),
 )]
 pub async fn remove(
     State(api): State<Arc<ApiContext>>,
-    RequireAdmin(caller): RequireAdmin,
+    caller: ApiCaller,
     Path(key): Path<String>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {

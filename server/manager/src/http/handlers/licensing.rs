@@ -9,7 +9,7 @@ use axum::{
     http::{HeaderMap, StatusCode},
     response::{IntoResponse, Response},
 };
-use krakend_domain::{Command, CommandOutput, LicenseRecord, WatchTopic};
+use krakend_domain::{Command, CommandOutput, LicenseRecord, ResourceKey, WatchTopic};
 use krakend_raft::ProposeError;
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -18,11 +18,12 @@ use crate::{
     clock,
     http::{
         ApiContext,
-        auth::access::{RequireAdmin, RequireViewer},
+        auth::caller::ApiCaller,
         middleware::deadline::request_deadline,
         openapi::common,
+        precondition::{propose_update, resource_response},
         problem::ApiError,
-        read::{ReadOptions, json_response, read_state},
+        read::{ReadOptions, read_state},
         to_api, write,
     },
     licensing::{self, LicenseVoteError},
@@ -42,11 +43,9 @@ struct InstallLicenseRequest {
     operation_id = "get_license",
     params(common::Read),
     responses((status = 200, body = krakend_api::License)),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(_): RequireViewer,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let view = read_state(
@@ -59,7 +58,7 @@ pub async fn show(
         signed_with: licensing::signed_with(&api.licensing, &view.state),
         ..to_api::license(&view.state, clock::group_time_ms(&view.state))
     };
-    Ok(json_response(&view, body))
+    Ok(resource_response(&api, &view, &ResourceKey::License, body))
 }
 
 /// Install a licence
@@ -69,14 +68,13 @@ pub async fn show(
     put,
     path = "/v1/license",
     operation_id = "put_license",
-    params(common::Write),
+    params(common::Update),
     request_body(content = inline(InstallLicenseRequest), description = "Compact JWS"),
     responses((status = 200, body = krakend_api::License)),
-    security(("bearer" = ["admin"])),
 )]
 pub async fn install(
     State(api): State<Arc<ApiContext>>,
-    RequireAdmin(caller): RequireAdmin,
+    caller: ApiCaller,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
@@ -100,7 +98,9 @@ pub async fn install(
         installed_by: caller.name.clone(),
         installed_ms: 0,
     });
-    installed_response(&write::propose(&api, &caller, &headers, &fingerprint, command).await?)
+    let resource = ResourceKey::License;
+    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
+    installed_response(&written)
 }
 
 /// Check whether a licence would be accepted, without installing it
@@ -110,13 +110,8 @@ pub async fn install(
     operation_id = "post_license_verify",
     request_body(content = inline(InstallLicenseRequest), description = "Compact JWS"),
     responses((status = 200, body = krakend_api::License)),
-    security(("bearer" = ["viewer"])),
 )]
-pub async fn check(
-    State(api): State<Arc<ApiContext>>,
-    RequireViewer(_): RequireViewer,
-    body: Bytes,
-) -> Result<Response, ApiError> {
+pub async fn check(State(api): State<Arc<ApiContext>>, body: Bytes) -> Result<Response, ApiError> {
     let params = parse_body(&body)?;
     let verified = licensing::collect_votes(&api.licensing, &params.token).await;
     let license = verified
@@ -186,19 +181,27 @@ fn installed_response(written: &write::CommittedWrite) -> Result<Response, ApiEr
     delete,
     path = "/v1/license",
     operation_id = "delete_license",
-    params(common::Write),
+    params(common::Update),
     responses((status = 204)),
-    security(("bearer" = ["admin"])),
 )]
 pub async fn remove(
     State(api): State<Arc<ApiContext>>,
-    RequireAdmin(caller): RequireAdmin,
+    caller: ApiCaller,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     let command = Command::RemoveLicense {
         by: caller.name.clone(),
     };
-    let written = write::propose(&api, &caller, &headers, &[b"DELETE license"], command).await?;
+    let resource = ResourceKey::License;
+    let written = propose_update(
+        &api,
+        &caller,
+        &headers,
+        &[b"DELETE license"],
+        resource,
+        command,
+    )
+    .await?;
     Ok(written.no_content())
 }
 

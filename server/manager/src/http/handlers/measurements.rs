@@ -12,7 +12,6 @@ use crate::{
     group_metrics::{self, GroupMetrics, MinuteMetrics, quantile},
     http::{
         ApiContext,
-        auth::access::RequireViewer,
         openapi::common,
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
@@ -31,11 +30,9 @@ const HISTORY_MINUTES_RANGE: [u64; 2] = [10, 60];
     operation_id = "get_measurements",
     params(common::Read),
     responses((status = 200, body = api::Measurements)),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(_): RequireViewer,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let view = read_state(&api, &read, &[WatchTopic::Managers]).await?;

@@ -18,7 +18,7 @@ use crate::{
     clock::rfc3339,
     http::{
         ApiContext,
-        auth::access::{RequireOperator, RequireViewer},
+        auth::caller::ApiCaller,
         openapi::common,
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
@@ -55,11 +55,10 @@ pub struct NodeListQuery {
     operation_id = "get_nodes",
     params(NodeListQuery, common::LongLimit, common::Read),
     responses((status = 200, body = api::NodeList)),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn list(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(_): RequireViewer,
+    caller: ApiCaller,
     Query(query): Query<NodeListQuery>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
@@ -70,6 +69,7 @@ pub async fn list(
     let text = query.q.as_ref().map(|text| text.to_lowercase());
     let wanted = |node: &&krakend_domain::NodeRecord| {
         after.is_none_or(|after| node.id > after)
+            && caller.sees_fleet(&node.fleet)
             && query
                 .state
                 .is_none_or(|state| to_api::node_state(node.state) == state)
@@ -92,12 +92,13 @@ pub async fn list(
     let more = nodes.len() > limit;
     nodes.truncate(limit);
     let next_cursor = nodes.last().filter(|_| more).map(|node| node.id.clone());
-    let former = match (query.state, after) {
+    let mut former = match (query.state, after) {
         (Some(api::NodeState::Removed), None) => {
             former_nodes(&view.state, fleet.as_ref(), text.as_deref())
         }
         _ => Vec::new(),
     };
+    former.retain(|node| caller.sees(Some(&node.fleet)));
     let body = api::NodeList {
         nodes,
         next_cursor,
@@ -174,11 +175,9 @@ pub fn first_page(api: &ApiContext, state: &ClusterState, fleet: &FleetName) -> 
     operation_id = "get_nodes_id",
     params(common::Node, common::Read),
     responses((status = 200, body = api::Node)),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(_): RequireViewer,
     Path(id): Path<String>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
@@ -230,11 +229,10 @@ pub struct RemoveNodeQuery {
     operation_id = "delete_nodes_id",
     params(common::Node, RemoveNodeQuery, common::Write),
     responses((status = 204)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn remove(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
+    caller: ApiCaller,
     Path(id): Path<String>,
     Query(query): Query<RemoveNodeQuery>,
     headers: HeaderMap,

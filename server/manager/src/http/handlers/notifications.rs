@@ -11,8 +11,8 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    ClusterState, Command, CommandError, Destination, NotificationCommand, TokenRole, WatchTopic,
-    is_label_key,
+    ClusterState, Command, CommandError, Destination, NotificationCommand, ResourceKey, TokenRole,
+    WatchTopic, is_label_key,
 };
 
 use super::tokens::{IdCursorQuery, parse_json_object};
@@ -20,9 +20,10 @@ use crate::{
     clock::{group_time_ms, rfc3339},
     http::{
         ApiContext,
-        auth::access::{ApiCaller, RequireAdmin, RequireViewer},
+        auth::caller::ApiCaller,
         middleware::deadline::request_deadline,
         openapi::common,
+        precondition::{propose_update, resource_response},
         problem::ApiError,
         read::{ReadOptions, json_response, linearizable, read_state},
         write,
@@ -67,6 +68,15 @@ fn find<'s>(state: &'s ClusterState, name: &str) -> Result<&'s Destination, ApiE
         .ok_or_else(|| CommandError::NoSuchDestination(name.into()))?)
 }
 
+/// An isolated token sees a destination only if it receives nothing but the token's fleets.
+fn is_visible(caller: &ApiCaller, destination: &Destination) -> bool {
+    let fleets = &destination.config.fleets;
+    if fleets.is_empty() {
+        return caller.sees(None);
+    }
+    fleets.iter().all(|fleet| caller.sees_fleet(fleet))
+}
+
 fn bad_destination(detail: impl Into<String>) -> ApiError {
     ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "bad-destination", detail)
 }
@@ -82,16 +92,19 @@ fn bad_destination(detail: impl Into<String>) -> ApiError {
         common::Read,
     ),
     responses((status = 200, body = api::DestinationList)),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn list(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(caller): RequireViewer,
+    caller: ApiCaller,
     Query(query): Query<IdCursorQuery<String>>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let view = read_state(&api, &read, &[WatchTopic::Incidents]).await?;
-    let (page, next_cursor) = query.page(view.state.destinations(), |(name, _)| (*name).clone());
+    let visible = view
+        .state
+        .destinations()
+        .filter(|(_, destination)| is_visible(&caller, destination));
+    let (page, next_cursor) = query.page(visible, |(name, _)| (*name).clone());
     let destinations = page
         .into_iter()
         .map(|(name, it)| to_api(&view.state, &caller, name, it))
@@ -105,6 +118,34 @@ pub async fn list(
     ))
 }
 
+/// Get a destination
+#[utoipa::path(
+    get,
+    path = "/v1/notifications/{name}",
+    operation_id = "get_destination",
+    params(("name" = String, Path, example = "on-call"), common::Read),
+    responses((status = 200, body = api::Destination)),
+)]
+pub async fn show(
+    State(api): State<Arc<ApiContext>>,
+    caller: ApiCaller,
+    Path(name): Path<String>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let view = read_state(&api, &read, &[WatchTopic::Incidents]).await?;
+    let destination = find(&view.state, &name)?;
+    if !is_visible(&caller, destination) {
+        return Err(CommandError::NoSuchDestination(name).into());
+    }
+    let body = to_api(&view.state, &caller, &name, destination);
+    Ok(resource_response(
+        &api,
+        &view,
+        &ResourceKey::Destination(name),
+        body,
+    ))
+}
+
 /// Add or replace a destination
 ///
 /// A new destination receives the open incidents at once. Needs feature level 12.
@@ -112,14 +153,13 @@ pub async fn list(
     put,
     path = "/v1/notifications/{name}",
     operation_id = "set_destination",
-    params(("name" = String, Path, example = "on-call"), common::Write),
+    params(("name" = String, Path, example = "on-call"), common::Update),
     request_body(content = api::DestinationRequest),
     responses((status = 200, body = api::StoredDestination)),
-    security(("bearer" = ["admin"])),
 )]
 pub async fn set(
     State(api): State<Arc<ApiContext>>,
-    RequireAdmin(caller): RequireAdmin,
+    caller: ApiCaller,
     Path(name): Path<String>,
     headers: HeaderMap,
     body: Bytes,
@@ -142,11 +182,13 @@ pub async fn set(
         config: Some(config),
     };
     let fingerprint: [&[u8]; 3] = [b"PUT destination", name.as_bytes(), &body];
-    let written = write::propose(
+    let resource = ResourceKey::Destination(name.clone());
+    let written = propose_update(
         &api,
         &caller,
         &headers,
         &fingerprint,
+        resource,
         Command::Notification(Box::new(command)),
     )
     .await?;
@@ -171,13 +213,12 @@ pub async fn set(
     delete,
     path = "/v1/notifications/{name}",
     operation_id = "remove_destination",
-    params(("name" = String, Path, example = "on-call"), common::Write),
+    params(("name" = String, Path, example = "on-call"), common::Update),
     responses((status = 204, description = "The destination is removed")),
-    security(("bearer" = ["admin"])),
 )]
 pub async fn remove(
     State(api): State<Arc<ApiContext>>,
-    RequireAdmin(caller): RequireAdmin,
+    caller: ApiCaller,
     Path(name): Path<String>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
@@ -186,11 +227,13 @@ pub async fn remove(
         config: None,
     };
     let fingerprint: [&[u8]; 2] = [b"DELETE destination", name.as_bytes()];
-    let written = write::propose(
+    let resource = ResourceKey::Destination(name.clone());
+    let written = propose_update(
         &api,
         &caller,
         &headers,
         &fingerprint,
+        resource,
         Command::Notification(Box::new(command)),
     )
     .await?;
@@ -206,15 +249,13 @@ pub async fn remove(
     operation_id = "test_destination",
     params(("name" = String, Path, example = "on-call"), common::Write),
     responses((status = 200, body = api::NotificationTestResult)),
-    security(("bearer" = ["admin"])),
 )]
 pub async fn test(
     State(api): State<Arc<ApiContext>>,
-    RequireAdmin(caller): RequireAdmin,
+    caller: ApiCaller,
     Path(name): Path<String>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    caller.authorize_manager_change()?;
     let view = linearizable(&api, request_deadline(&headers)?).await?;
     let destination = find(&view.state, &name)?;
     write::audit_action(

@@ -6,7 +6,7 @@ use std::{
 };
 
 use axum::{
-    Json,
+    Extension, Json,
     extract::{Path, Query, State},
     http::{HeaderMap, StatusCode, header::CONTENT_TYPE},
     response::{IntoResponse, Response},
@@ -23,7 +23,7 @@ use crate::{
     clock,
     http::{
         ApiContext,
-        auth::access::{ApiCaller, RequireAdmin, RequireOperator},
+        auth::{caller::ApiCaller, guard::RevealsSecrets},
         openapi::common,
         problem::ApiError,
         read, write,
@@ -85,11 +85,10 @@ impl From<NodeRequestError> for ApiError {
     operation_id = "drain_node",
     params(common::Node, common::Write),
     responses((status = 204)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn drain(
     state: State<Arc<ApiContext>>,
-    caller: RequireOperator,
+    caller: ApiCaller,
     path: Path<String>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
@@ -103,11 +102,10 @@ pub async fn drain(
     operation_id = "undrain_node",
     params(common::Node, common::Write),
     responses((status = 204)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn undrain(
     state: State<Arc<ApiContext>>,
-    caller: RequireOperator,
+    caller: ApiCaller,
     path: Path<String>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
@@ -116,7 +114,7 @@ pub async fn undrain(
 
 async fn set_draining(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
+    caller: ApiCaller,
     Path(id): Path<String>,
     headers: HeaderMap,
     draining: bool,
@@ -145,11 +143,9 @@ async fn set_draining(
         (status = 409),
         (status = 504),
     ),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn log(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(_): RequireOperator,
     Path(id): Path<String>,
     Query(query): Query<LogQuery>,
 ) -> Result<Json<api::NodeLog>, ApiError> {
@@ -195,11 +191,9 @@ pub async fn log(
         (status = 200, body = inline(common::ConfigurationSchema), description = "A KrakenD configuration, version 3 or 4"),
         (status = 409),
     ),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn document(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(_): RequireOperator,
     Path(id): Path<String>,
 ) -> Result<Response, ApiError> {
     let node_id = require_node(&api, &id).await?;
@@ -214,7 +208,7 @@ pub async fn document(
         )));
     }
     let json = [(CONTENT_TYPE, "application/json")];
-    Ok((json, response.document).into_response())
+    Ok((json, Extension(RevealsSecrets), response.document).into_response())
 }
 
 /// Get a node's log level
@@ -230,11 +224,9 @@ pub async fn document(
         (status = 409),
         (status = 504),
     ),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn node_log_level(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(_): RequireOperator,
     Path(id): Path<String>,
 ) -> Result<Json<api::LogLevel>, ApiError> {
     let node_id = require_node(&api, &id).await?;
@@ -260,18 +252,16 @@ pub async fn node_log_level(
         (status = 415),
         (status = 504),
     ),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn set_node_log_level(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
+    caller: ApiCaller,
     Path(id): Path<String>,
     headers: HeaderMap,
     Json(params): Json<api::LogLevel>,
 ) -> Result<Json<api::LogLevel>, ApiError> {
     let node_id = require_node(&api, &id).await?;
     let state = api.group.stale().state;
-    caller.authorize_node_change(&state, node_id)?;
     let name = state.node(node_id).map_or(id, |node| node.name.clone());
     let level = params.level.unwrap_or_default();
     let request = Question::SetLogLevel(SetLogLevel { level });
@@ -292,11 +282,9 @@ pub async fn set_node_log_level(
     operation_id = "get_log",
     params(LogQuery),
     responses((status = 200, body = api::ManagerLog, description = "The manager's log lines, oldest first")),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn manager_log(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(_): RequireOperator,
     Query(query): Query<LogQuery>,
 ) -> Result<Json<api::ManagerLog>, ApiError> {
     let page = krakend_log::read(query.after()?, query.lines() as usize);
@@ -320,9 +308,8 @@ pub async fn manager_log(
     path = "/v1/log-level",
     operation_id = "get_log_level",
     responses((status = 200, body = api::LogLevel, description = "The log level")),
-    security(("bearer" = ["operator"])),
 )]
-pub async fn log_level(RequireOperator(_): RequireOperator) -> Json<api::LogLevel> {
+pub async fn log_level() -> Json<api::LogLevel> {
     let level = Some(krakend_log::level());
     Json(api::LogLevel { level })
 }
@@ -334,15 +321,13 @@ pub async fn log_level(RequireOperator(_): RequireOperator) -> Json<api::LogLeve
     operation_id = "set_log_level",
     request_body(content = api::LogLevel, description = "The log level"),
     responses((status = 200, body = api::LogLevel, description = "The new log level"), (status = 415)),
-    security(("bearer" = ["admin"])),
 )]
 pub async fn set_log_level(
     State(api): State<Arc<ApiContext>>,
-    RequireAdmin(caller): RequireAdmin,
+    caller: ApiCaller,
     headers: HeaderMap,
     Json(params): Json<api::LogLevel>,
 ) -> Result<Json<api::LogLevel>, ApiError> {
-    caller.authorize_manager_change()?;
     let level = krakend_log::set_level(&params.level.unwrap_or_default())
         .map_err(|error| ApiError::bad_request("bad-log-level", error.to_string()))?;
     tracing::info!("{} set the log level to {level}", caller.name);

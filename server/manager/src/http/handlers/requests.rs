@@ -17,11 +17,7 @@ use utoipa::IntoParams;
 use super::{configuration::parse_fleet_name, incidents::parse_time};
 use crate::{
     clock::rfc3339,
-    http::{
-        ApiContext,
-        auth::access::{RequireOperator, RequireViewer},
-        problem::ApiError,
-    },
+    http::{ApiContext, problem::ApiError},
     nodes::{FleetSearch, FleetSearchResult, SampleOrigin, search_requests},
     publishing::require_fleet,
 };
@@ -111,11 +107,9 @@ impl ScopeQuery {
     operation_id = "list_requests",
     params(ScopeQuery, RequestQuery),
     responses((status = 200, body = api::RequestSearchResult), (status = 404)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn list(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
     Query(scope): Query<ScopeQuery>,
     Query(query): Query<RequestQuery>,
 ) -> Result<Json<api::RequestSearchResult>, ApiError> {
@@ -130,7 +124,6 @@ pub async fn list(
         ..SampleQuery::default()
     };
     let search = scope.into_search(&api, query)?;
-    caller.authorize_personal_data(&search.fleet)?;
     let result = search_requests(&api.nodes, &search).await?;
     Ok(Json(api::RequestSearchResult {
         skipped_nodes: skipped_nodes(&result),
@@ -152,11 +145,9 @@ pub async fn list(
     operation_id = "list_failures",
     params(ScopeQuery),
     responses((status = 200, body = api::BackendFailureReport), (status = 404)),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn failures(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(_): RequireViewer,
     Query(scope): Query<ScopeQuery>,
 ) -> Result<Json<api::BackendFailureReport>, ApiError> {
     let search = scope.into_search(&api, SampleQuery::default())?;

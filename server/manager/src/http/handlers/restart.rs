@@ -14,13 +14,7 @@ use krakend_proto::node::{Restart, question::Question};
 
 use super::{nodes::parse_node_id, operations::require_node};
 use crate::{
-    http::{
-        ApiContext,
-        auth::access::{ApiCaller, RequireOperator},
-        openapi::common,
-        problem::ApiError,
-        write,
-    },
+    http::{ApiContext, auth::caller::ApiCaller, openapi::common, problem::ApiError, write},
     nodes::call_node,
     relay::NodeRequestError,
 };
@@ -37,11 +31,10 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(45);
     operation_id = "restart_gateway",
     params(common::Node, common::Write),
     responses((status = 200, body = api::NodeRestart, description = "The new gateway is serving"), (status = 410)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn restart(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
+    caller: ApiCaller,
     Path(id): Path<String>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
@@ -56,7 +49,6 @@ pub async fn restart(
         return Ok(replayed.with_headers(Json(restarted).into_response()));
     }
     require_node(&api, &id).await?;
-    caller.authorize_node_change(&api.group.stale().state, node_id)?;
     // Runs in its own task, so that a client disconnect cannot cancel it between the restart and the entry that records it.
     let result = tokio::spawn(restart_and_record(api, caller, headers, node_id)).await;
     let took_ms = result.map_err(|error| {

@@ -28,7 +28,6 @@ use crate::{
     clock::rfc3339,
     http::{
         ApiContext,
-        auth::access::RequireViewer,
         openapi::common,
         problem::ApiError,
         read::{ReadOptions, json_response, parse_wait, read_state},
@@ -62,11 +61,9 @@ pub struct RolloutQuery {
     operation_id = "show_rollout",
     params(common::Fleet, RolloutQuery, common::Read),
     responses((status = 200, body = api::Rollout)),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(_): RequireViewer,
     Path(fleet): Path<String>,
     Query(query): Query<RolloutQuery>,
     read: ReadOptions,

@@ -23,7 +23,7 @@ use crate::{
     clock::{self, rfc3339},
     http::{
         ApiContext,
-        auth::access::{RequireAdmin, RequireViewer},
+        auth::caller::ApiCaller,
         openapi::common,
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
@@ -50,11 +50,9 @@ struct RotateSecretRequest {
     operation_id = "get_secret",
     params(common::Read),
     responses((status = 200, body = api::SecretStatus)),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(_): RequireViewer,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let topics = [WatchTopic::Managers, WatchTopic::Nodes, WatchTopic::Tokens];
@@ -233,11 +231,10 @@ fn describe_step(step: &SecretRotationStep) -> String {
     params(common::Write),
     request_body(content = inline(Option<RotateSecretRequest>)),
     responses((status = 200, body = api::SecretInUse), (status = 404)),
-    security(("bearer" = ["admin"])),
 )]
 pub async fn rotate(
     State(api): State<Arc<ApiContext>>,
-    RequireAdmin(caller): RequireAdmin,
+    caller: ApiCaller,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {

@@ -16,7 +16,7 @@ use axum::{
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use futures::StreamExt;
-use krakend_domain::Digest;
+use krakend_domain::{AuditTrail, Digest, ObservedRequest};
 use krakend_raft::{BackupMeta, BackupSource, WrittenBackup};
 use tokio::sync::Semaphore;
 use tokio_util::io::ReaderStream;
@@ -25,7 +25,7 @@ use krakend_storage::{DiskHeadroom, SpaceCheckedWriter};
 
 use crate::http::{
     ApiContext,
-    auth::access::RequireAdmin,
+    auth::caller::ApiCaller,
     openapi::common,
     problem::ApiError,
     read::{ReadOptions, read_state},
@@ -59,11 +59,10 @@ struct SpooledBackup {
         ),
         (status = 507),
     ),
-    security(("bearer" = ["admin"])),
 )]
 pub async fn save(
     State(api): State<Arc<ApiContext>>,
-    RequireAdmin(caller): RequireAdmin,
+    caller: ApiCaller,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let permit = BACKUP_PERMITS.try_acquire().map_err(|_| {
@@ -101,6 +100,15 @@ pub async fn save(
         spooled.written.bytes,
         spooled.meta.index
     );
+    api.shared.request_log.record(ObservedRequest {
+        trail: AuditTrail::Access,
+        time_ms: crate::clock::now_ms(),
+        actor: caller.audit_actor(),
+        action: "download-backup".into(),
+        subject: krakend_raft::backup_file_name(&spooled.meta),
+        fleet: None,
+        detail: Some(format!("{} bytes", spooled.written.bytes)),
+    });
     let headers = response_headers(&spooled, &api)?;
     let file = tokio::fs::File::from_std(spooled.file);
     let chunks = ReaderStream::with_capacity(file, CHUNK_BYTES).map(move |chunk| {

@@ -17,7 +17,7 @@ use crate::{
     clock::rfc3339,
     http::{
         ApiContext,
-        auth::access::RequireViewer,
+        auth::caller::ApiCaller,
         openapi::common,
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
@@ -53,11 +53,10 @@ pub struct TimelineQuery {
     operation_id = "get_timeline",
     params(TimelineQuery, common::Read),
     responses((status = 200, body = api::Timeline), (status = 404)),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(_): RequireViewer,
+    caller: ApiCaller,
     Query(query): Query<TimelineQuery>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
@@ -78,10 +77,19 @@ pub async fn show(
             "`from` must not be after `to`",
         ));
     }
-    Ok(json_response(
-        &view,
-        build(&incidents, &fleet, from_ms..to_ms),
-    ))
+    let mut timeline = build(&incidents, &fleet, from_ms..to_ms);
+    timeline.entries.retain(|entry| {
+        let of_event = entry
+            .event
+            .as_ref()
+            .and_then(|event| event.fleet.as_deref());
+        let of_incident = entry
+            .incident
+            .as_ref()
+            .and_then(|incident| incident.fleet.as_deref());
+        caller.sees(of_event.or(of_incident))
+    });
+    Ok(json_response(&view, timeline))
 }
 
 fn build(incidents: &IncidentView<'_>, fleet: &FleetName, range: Range<Millis>) -> api::Timeline {

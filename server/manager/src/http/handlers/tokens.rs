@@ -11,24 +11,24 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    Command, CommandOutput, Digest, TokenRecord, TokenRole, TokenScope, WatchTopic,
+    ClusterState, Command, CommandError, CommandOutput, IdentityCommand, NewToken, TokenRecord,
+    TokenRole, TokenScope, WatchTopic,
 };
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
-use sha2::Digest as _;
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
-use super::configuration::parse_fleet_name;
+use super::{configuration::parse_fleet_name, join_tokens, sign_in::identity_command};
 use crate::{
     clock::{self, rfc3339},
     http::{
         ApiContext,
-        auth::access::RequireAdmin,
+        auth::{authenticate::token_digest, caller::ApiCaller},
         middleware::deadline::request_deadline,
         openapi::common,
         problem::ApiError,
-        read::{ReadOptions, json_response, read_state},
+        read::{ReadOptions, json_response, linearizable, read_state},
         to_api,
         write::{self, CommittedWrite},
     },
@@ -45,7 +45,9 @@ const MAX_SCOPE_FLEETS: usize = 100;
 struct CreateTokenRequest {
     #[schema(min_length = 1, max_length = 100)]
     name: String,
-    role: api::Role,
+    role: Option<api::Role>,
+    /// Replaces `role`, and implies `isolated`. Needs feature level 13
+    grant: Option<api::Grant>,
     /// Lifetime of the token, in seconds; if absent, the token is valid until revoked
     #[schema(minimum = 1, maximum = 31622400)]
     ttl_s: Option<u64>,
@@ -53,6 +55,9 @@ struct CreateTokenRequest {
     #[serde(default)]
     #[schema(max_items = 100, pattern = "^[a-z][a-z0-9-]{0,62}$")]
     fleets: Vec<String>,
+    /// Whether the token also sees nothing of other fleets. Needs feature level 13
+    #[serde(default)]
+    isolated: bool,
     /// Maximum requests per second, per manager
     #[schema(minimum = 1, maximum = 1000000)]
     requests_per_s: Option<u32>,
@@ -62,7 +67,7 @@ struct CreateTokenRequest {
 }
 
 /// Pagination parameters of a list that is sorted by ids of type `I`.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 pub struct IdCursorQuery<I = Uuid> {
     /// Id after which the page begins.
     cursor: Option<I>,
@@ -86,6 +91,13 @@ impl<I: PartialOrd + ToString> IdCursorQuery<I> {
     }
 }
 
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct OriginQuery {
+    /// Only the tokens that came from signing in, or only the others
+    exchanged: Option<bool>,
+}
+
 /// List API tokens
 #[utoipa::path(
     get,
@@ -93,22 +105,26 @@ impl<I: PartialOrd + ToString> IdCursorQuery<I> {
     operation_id = "get_tokens",
     params(
         ("cursor" = Option<String>, Query, description = "`next_cursor` of the page before", format = "uuid"),
+        OriginQuery,
         common::LongLimit,
         common::Read,
     ),
     responses((status = 200, body = api::TokenList)),
-    security(("bearer" = ["admin"])),
 )]
 pub async fn list(
     State(api): State<Arc<ApiContext>>,
-    RequireAdmin(_): RequireAdmin,
     Query(query): Query<IdCursorQuery>,
+    Query(origin): Query<OriginQuery>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let view = read_state(&api, &read, &[WatchTopic::Tokens]).await?;
-    let (page, next_cursor) = query.page(view.state.tokens(), |token| token.id);
+    let selected = view.state.tokens().filter(|token| {
+        let is_exchanged = view.state.token_details(token.id).is_exchanged();
+        origin.exchanged.is_none_or(|wanted| wanted == is_exchanged)
+    });
+    let (page, next_cursor) = query.page(selected, |token| token.id);
     let tokens = page.into_iter();
-    let tokens = tokens.map(|token| to_api_token(token, view.state.token_scope(token.id), None));
+    let tokens = tokens.map(|token| to_api_token(&view.state, token));
     let body = api::TokenList {
         tokens: tokens.collect(),
         next_cursor,
@@ -116,12 +132,39 @@ pub async fn list(
     Ok(json_response(&view, body))
 }
 
-fn to_api_token(
-    token: &TokenRecord,
-    scope: Option<&TokenScope>,
-    text: Option<String>,
-) -> api::Token {
-    let scope = scope.cloned().unwrap_or_default();
+/// Get an API token, without its text
+#[utoipa::path(
+    get,
+    path = "/v1/tokens/{id}",
+    operation_id = "get_token",
+    params(("id" = String, Path, format = "uuid"), common::Read),
+    responses((status = 200, body = api::Token)),
+)]
+pub async fn show(
+    State(api): State<Arc<ApiContext>>,
+    Path(id): Path<Uuid>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let view = read_state(&api, &read, &[WatchTopic::Tokens]).await?;
+    let token = view.state.token(id).ok_or(CommandError::NoSuchToken)?;
+    Ok(json_response(&view, to_api_token(&view.state, token)))
+}
+
+/// What a token that is bound to fleets, but not isolated, reads of the others.
+fn reach_warning(role: TokenRole) -> String {
+    let readable = match role {
+        TokenRole::Viewer => "every fleet's versions, nodes and statistics",
+        TokenRole::Operator => "every fleet's versions with their secrets, logs and audit records",
+        TokenRole::Admin => "every fleet's secrets, and download backups",
+    };
+    format!("not isolated: it can read {readable}")
+}
+
+pub fn to_api_token(state: &ClusterState, token: &TokenRecord) -> api::Token {
+    let scope = state.token_scope(token.id).cloned().unwrap_or_default();
+    let details = state.token_details(token.id);
+    let isolated = state.is_isolated(token.id);
+    let reads_other_fleets = !scope.fleets.is_empty() && !isolated;
     api::Token {
         id: token.id.to_string(),
         name: token.name.clone(),
@@ -131,7 +174,13 @@ fn to_api_token(
         fleets: scope.fleets.iter().map(ToString::to_string).collect(),
         requests_per_s: scope.requests_per_s,
         concurrent: scope.concurrent,
-        token: text,
+        isolated,
+        grant: details.grant.map(to_api::grant),
+        created_at: details.created_ms.map(rfc3339),
+        last_used_at: details.last_used_ms.map(rfc3339),
+        exchanged: details.is_exchanged(),
+        warning: reads_other_fleets.then(|| reach_warning(token.role)),
+        token: None,
     }
 }
 
@@ -169,17 +218,16 @@ fn parse_scope(params: &CreateTokenRequest) -> Result<Option<TokenScope>, ApiErr
     params(common::Write),
     request_body(content = inline(CreateTokenRequest)),
     responses((status = 201, body = api::Token), (status = 404)),
-    security(("bearer" = ["admin"])),
 )]
 pub async fn create(
     State(api): State<Arc<ApiContext>>,
-    RequireAdmin(caller): RequireAdmin,
+    caller: ApiCaller,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
     let params: CreateTokenRequest = parse_json(
         &body,
-        "{\"name\", \"role\": viewer|operator|admin, \"ttl_s\"?, \"fleets\"?, \"requests_per_s\"?, \"concurrent\"?}",
+        "{\"name\", \"role\": viewer|operator|admin or \"grant\": check|publish, \"ttl_s\"?, \"fleets\"?, \"isolated\"?, \"requests_per_s\"?, \"concurrent\"?}",
     )?;
     if !(1..=100).contains(&params.name.chars().count()) {
         return Err(ApiError::bad_request(
@@ -188,25 +236,38 @@ pub async fn create(
         ));
     }
     let scope = parse_scope(&params)?;
+    let rights = crate::sign_in::rights(params.role, params.grant);
+    let (role, grant) =
+        rights.map_err(|error| ApiError::bad_request("malformed", error.to_string()))?;
+    if params.isolated && params.fleets.is_empty() {
+        return Err(ApiError::bad_request(
+            "bad-limits",
+            "an isolated token needs `fleets`",
+        ));
+    }
     let id = Uuid::new_v4();
     let ring = api.trust.ring();
     let text = ring.in_use().token_text(id);
     let mut record = TokenRecord {
         id,
         name: params.name,
-        role: match params.role {
-            api::Role::Viewer => TokenRole::Viewer,
-            api::Role::Operator => TokenRole::Operator,
-            api::Role::Admin => TokenRole::Admin,
-        },
-        sha256: Digest(sha2::Sha256::digest(text.as_bytes()).into()),
+        role,
+        sha256: token_digest(&text),
         created_by: caller.name.clone(),
         expires_ms: params
             .ttl_s
             .map(|ttl_s| expiry_from_ttl(&api, ttl_s))
             .transpose()?,
     };
-    let command = match scope.clone() {
+    let command = match scope {
+        scope if params.isolated || grant.is_some() => {
+            identity_command(IdentityCommand::CreateToken(NewToken {
+                record: record.clone(),
+                scope: scope.unwrap_or_default(),
+                is_isolated: true,
+                grant,
+            }))
+        }
         None => Command::CreateToken(record.clone()),
         Some(scope) => Command::CreateScopedToken {
             record: record.clone(),
@@ -222,7 +283,13 @@ pub async fn create(
         rederive_token_text(&api, &headers, created_id).await?
     };
     (record.id, record.expires_ms) = (created_id, expires_ms);
-    let response = to_api_token(&record, scope.as_ref(), Some(text));
+    let state = linearizable(&api, request_deadline(&headers)?).await?.state;
+    let response = api::Token {
+        token: Some(text),
+        // A retry gets the first response.
+        last_used_at: None,
+        ..to_api_token(&state, &record)
+    };
     Ok(written.with_headers((StatusCode::CREATED, Json(response)).into_response()))
 }
 
@@ -237,10 +304,9 @@ async fn rederive_token_text(
     let stored_sha256 = view.state.token(id).map(|token| token.sha256);
     let ring = api.trust.ring();
     let texts = ring.all().map(|keys| keys.token_text(id));
-    let sha256 = |text: &String| Digest(sha2::Sha256::digest(text.as_bytes()).into());
     texts
         .into_iter()
-        .find(|text| Some(sha256(text)) == stored_sha256)
+        .find(|text| Some(token_digest(text)) == stored_sha256)
         .ok_or_else(|| token_text_gone_error(id))
 }
 
@@ -274,14 +340,17 @@ pub fn created_token(written: &CommittedWrite) -> Result<(Uuid, Option<u64>), Ap
     operation_id = "delete_tokens_id",
     params(("id" = String, Path, format = "uuid"), common::Write),
     responses((status = 204)),
-    security(("bearer" = ["admin"])),
 )]
 pub async fn revoke(
     State(api): State<Arc<ApiContext>>,
-    RequireAdmin(caller): RequireAdmin,
+    caller: ApiCaller,
     Path(id): Path<Uuid>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
+    if !caller.fleets().is_empty() {
+        let state = linearizable(&api, request_deadline(&headers)?).await?.state;
+        caller.require_in_scope(state.join_token(id).and_then(join_tokens::fleet_of))?;
+    }
     let is_provisioned =
         |it: &TokenRecord| it.id == id && it.created_by == crate::provision::TOKEN_AUTHOR;
     if api

@@ -4,7 +4,7 @@
 use std::fmt::{self, Write};
 
 use krakend_domain::{
-    ClusterState, FleetRecord, MergedSeries, PackedSeries, PackedWindow, SeriesKind,
+    ClusterState, FleetName, FleetRecord, MergedSeries, PackedSeries, PackedWindow, SeriesKind,
     TieredWindowKey, WindowTier,
 };
 use prometheus_client::{
@@ -53,12 +53,12 @@ struct LabelledSeries {
 }
 
 /// Adds the fleet metrics to an OpenMetrics page, before its closing `# EOF`.
-pub fn append(page: &mut String, state: &ClusterState) {
+pub fn append(page: &mut String, state: &ClusterState, is_visible: &dyn Fn(&FleetName) -> bool) {
     let end = "# EOF\n";
     if page.ends_with(end) {
         page.truncate(page.len() - end.len());
     }
-    let collector = FleetCollector::from_state(state);
+    let collector = FleetCollector::from_state(state, is_visible);
     // Writing into a string cannot fail.
     let _ = collector.write_summaries(page);
     let mut registry = Registry::with_prefix(PREFIX);
@@ -126,12 +126,15 @@ impl Collector for FleetCollector {
 }
 
 impl FleetCollector {
-    fn from_state(state: &ClusterState) -> Self {
+    fn from_state(state: &ClusterState, is_visible: &dyn Fn(&FleetName) -> bool) -> Self {
         let mut remaining_series = MAX_SERIES;
-        let fleets = state.fleets();
+        let fleets = state.fleets().filter(|fleet| is_visible(&fleet.name));
         let fleets = fleets.filter_map(|fleet| fleet_totals(state, fleet, &mut remaining_series));
         let mut ejections = Vec::new();
         for (fleet, hosts) in ejected_hosts::by_fleet(state) {
+            if !is_visible(fleet) {
+                continue;
+            }
             for (host, nodes) in hosts {
                 let labels = vec![("fleet", fleet.to_string()), ("host", host.to_string())];
                 ejections.push((labels, nodes.len()));
@@ -346,7 +349,7 @@ mod tests {
             let mut group = TestGroup::bootstrapped(gateway);
             group.record_sample(1, START - START % MINUTE_MS, 10);
             let mut page = String::new();
-            append(&mut page, &group.state);
+            append(&mut page, &group.state, &|_| true);
             assert!(page.contains("backend_errors_total{"), "{page}");
             assert_eq!(page.contains("backend_timeouts_total{"), counted, "{page}");
         }

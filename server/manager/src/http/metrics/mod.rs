@@ -7,11 +7,12 @@ mod rollout_metrics;
 use std::sync::{Arc, atomic::Ordering};
 
 use axum::{
+    Extension,
     extract::State,
-    http::{HeaderMap, Method, header},
+    http::header,
     response::{IntoResponse, Response},
 };
-use krakend_domain::{LicenseState, NodeState};
+use krakend_domain::{FleetName, LicenseState, NodeState};
 use krakend_raft::StateView;
 use prometheus_client::{
     encoding::text::encode,
@@ -19,36 +20,40 @@ use prometheus_client::{
     registry::Registry,
 };
 
-use super::{
-    ApiContext,
-    auth::access::{ApiCaller, RequestOrigin},
-    problem::ApiError,
-};
+use super::{ApiContext, auth::caller::ApiCaller};
 use crate::clock;
 
+const PREFIX: &str = "krakend_cluster";
+
 /// Get Prometheus metrics
-// Needs no token if `metrics_open` is set.
 #[utoipa::path(
     get,
     path = "/metrics",
     operation_id = "get_metrics",
     responses((status = 200, body = String, content_type = "application/openmetrics-text", description = "metrics")),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn metrics(
     State(api): State<Arc<ApiContext>>,
-    origin: RequestOrigin,
-    headers: HeaderMap,
-) -> Result<Response, ApiError> {
-    if !api.settings.metrics_open {
-        ApiCaller::authenticate(&api, &headers, &Method::GET, origin).await?;
-    }
+    caller: Option<Extension<ApiCaller>>,
+) -> Response {
+    let is_visible = |fleet: &FleetName| {
+        caller
+            .as_ref()
+            .is_none_or(|caller| caller.sees_fleet(fleet))
+    };
+    let state = api.group.stale().state;
+    // The group's own metrics count the nodes and the writes of all fleets.
+    let mut registry = match &caller {
+        Some(caller) if caller.is_isolated => Registry::with_prefix(PREFIX),
+        _ => group_registry(&api),
+    };
+    rollout_metrics::register(&state, &is_visible, &mut registry);
     let mut text = String::new();
     // Writing into a string cannot fail.
-    let _ = encode(&mut text, &registry(&api));
-    fleet_metrics::append(&mut text, &api.group.stale().state);
+    let _ = encode(&mut text, &registry);
+    fleet_metrics::append(&mut text, &state, &is_visible);
     let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-    Ok(([(header::CONTENT_TYPE, content_type)], text).into_response())
+    ([(header::CONTENT_TYPE, content_type)], text).into_response()
 }
 
 /// The name, help text and value of each counter.
@@ -182,8 +187,8 @@ fn clock_offsets(api: &ApiContext) -> Family<Vec<(String, String)>, Gauge> {
     offsets
 }
 
-fn registry(api: &ApiContext) -> Registry {
-    let mut registry = Registry::with_prefix("krakend_cluster");
+fn group_registry(api: &ApiContext) -> Registry {
+    let mut registry = Registry::with_prefix(PREFIX);
     let mut gauge = |name: &str, help: &str, value: u64| {
         let gauge: Gauge = Gauge::default();
         gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
@@ -322,7 +327,6 @@ fn registry(api: &ApiContext) -> Registry {
             .set(i64::from(license.state == state));
     }
     registry.register("license_state", "1 for the state of the licence", states);
-    rollout_metrics::register(&view.state, &mut registry);
     let nodes = Family::<Vec<(String, String)>, Gauge>::default();
     for (state, name) in [
         (NodeState::Active, "active"),

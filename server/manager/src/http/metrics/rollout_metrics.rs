@@ -1,6 +1,6 @@
 //! The metrics of staged rollouts.
 
-use krakend_domain::ClusterState;
+use krakend_domain::{ClusterState, FleetName};
 use prometheus_client::{
     metrics::{family::Family, gauge::Gauge},
     registry::Registry,
@@ -9,10 +9,18 @@ use prometheus_client::{
 use crate::{http::handlers::staged::rollout_view, rollout_progress::switched_counts};
 
 /// Registers the metrics of each fleet's latest rollout.
-pub fn register(state: &ClusterState, registry: &mut Registry) {
+pub fn register(
+    state: &ClusterState,
+    is_visible: &dyn Fn(&FleetName) -> bool,
+    registry: &mut Registry,
+) {
     let [phases, nodes, switched, frozen, completed]: [Family<Vec<(&str, String)>, Gauge>; 5] =
         Default::default();
-    for fleet in state.fleets().map(|it| &it.name) {
+    for fleet in state
+        .fleets()
+        .map(|it| &it.name)
+        .filter(|fleet| is_visible(fleet))
+    {
         let mut labels = vec![("fleet", fleet.to_string())];
         let is_frozen = state.freeze(fleet).is_some();
         frozen.get_or_create(&labels).set(is_frozen.into());
@@ -23,7 +31,7 @@ pub fn register(state: &ClusterState, registry: &mut Registry) {
         let counts = switched_counts(state, rollout);
         switched.get_or_create(&labels).set(counts.0.into());
         nodes.get_or_create(&labels).set(counts.1.into());
-        let phase = serde_json::to_value(rollout_view::phase(rollout)).unwrap_or_default();
+        let phase = serde_json::to_value(rollout_view::phase(state, rollout)).unwrap_or_default();
         labels.push(("phase", phase.as_str().unwrap_or_default().into()));
         phases.get_or_create(&labels).set(1);
     }

@@ -5,7 +5,7 @@ use utoipa::{
     openapi::{
         Object, ObjectBuilder, RefOr, Type,
         path::{Parameter, ParameterIn},
-        schema::{Schema, SchemaType},
+        schema::{AdditionalProperties, Schema},
     },
 };
 
@@ -32,6 +32,8 @@ common! {
     ReadAlways: "Consistency" "Index" "Wait" "Timeout";
     /// Parameters of writes, which are applied once per idempotency key.
     Write: "Key" "Timeout";
+    /// Parameters of writes that set or remove a resource, which can be conditional.
+    Update: "Key" "Timeout" "IfMatchResource" "IfNoneMatchAny";
     /// The `{fleet}` path parameter.
     Fleet: "Fleet";
     /// The `{id}` path parameter of a node.
@@ -55,11 +57,12 @@ pub struct ConfigurationSchema;
 impl PartialSchema for ConfigurationSchema {
     fn schema() -> RefOr<Schema> {
         let version = ObjectBuilder::new()
-            .schema_type(SchemaType::AnyValue)
-            .enum_values(Some([3]));
+            .schema_type(Type::Integer)
+            .description(Some("The syntax version: 3, or 4 for KrakenD 3"));
         let configuration = ObjectBuilder::new()
             .description(Some("A KrakenD configuration, version 3 or 4"))
             .property("version", version)
+            .additional_properties(Some(AdditionalProperties::FreeForm(true)))
             .required("version");
         configuration.into()
     }

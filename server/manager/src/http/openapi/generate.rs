@@ -4,132 +4,7 @@ use serde_json::{Value, json};
 use utoipa::OpenApi;
 
 use super::{rules, schemas};
-use crate::http::{
-    handlers::{
-        access, audit, budget, bundles, clock, configuration, cookie, difference, discovery,
-        embedded_features, events, feature_level, fleets, format, group, incidents, join_tokens,
-        keyring, licensing, managers, measurements, nodes, notifications, operations, requests,
-        restart, rollout, secret, snapshot, staged, statistics, timeline, tokens,
-    },
-    metrics, openapi,
-};
-
-/// Lists every handler, plus the `Problem` schema of all error responses, which no handler references.
-#[derive(OpenApi)]
-#[openapi(
-    components(schemas(krakend_api::Problem)),
-    paths(
-        access::api_keys::create,
-        access::api_keys::import,
-        access::api_keys::list,
-        access::api_keys::revoke,
-        access::api_keys::rotate,
-        access::revocations::add,
-        access::revocations::list,
-        access::revocations::remove,
-        access::status::limited_clients,
-        access::status::show,
-        audit::export,
-        audit::list,
-        audit::verify,
-        bundles::export,
-        bundles::render,
-        bundles::store,
-        budget::confirm,
-        budget::show,
-        clock::confirm,
-        clock::reset,
-        clock::show,
-        configuration::check,
-        configuration::list,
-        configuration::publish,
-        configuration::show,
-        cookie::begin,
-        cookie::current,
-        cookie::end,
-        difference::diff_document,
-        difference::between,
-        difference::export,
-        embedded_features::show,
-        difference::rollback,
-        discovery::prometheus,
-        events::events,
-        feature_level::raise,
-        feature_level::show,
-        fleets::create,
-        fleets::list,
-        fleets::remove,
-        format::show,
-        group::livez,
-        group::managers,
-        group::readyz,
-        group::status,
-        incidents::acknowledge,
-        incidents::list,
-        incidents::show,
-        incidents::silence,
-        incidents::unacknowledge,
-        incidents::unsilence,
-        join_tokens::create,
-        join_tokens::list,
-        keyring::activate,
-        keyring::install,
-        keyring::remove,
-        keyring::show,
-        licensing::check,
-        licensing::install,
-        licensing::remove,
-        licensing::show,
-        managers::add,
-        managers::promote,
-        managers::remove,
-        managers::transfer,
-        measurements::show,
-        metrics::metrics,
-        nodes::list,
-        nodes::remove,
-        nodes::show,
-        notifications::list,
-        notifications::remove,
-        notifications::set,
-        notifications::test,
-        openapi::document,
-        operations::document,
-        operations::drain,
-        operations::log,
-        operations::log_level,
-        operations::manager_log,
-        operations::node_log_level,
-        operations::set_log_level,
-        operations::set_node_log_level,
-        operations::undrain,
-        restart::restart,
-        rollout::show,
-        secret::rotate,
-        secret::show,
-        snapshot::save,
-        staged::begin,
-        staged::checks::remove,
-        staged::checks::set,
-        staged::judge::set,
-        staged::list,
-        staged::policy::freeze,
-        staged::policy::remove,
-        staged::policy::set,
-        staged::policy::show,
-        staged::policy::unfreeze,
-        staged::show,
-        staged::apply_rollout_action,
-        statistics::query,
-        timeline::show,
-        requests::failures,
-        requests::list,
-        tokens::create,
-        tokens::list,
-        tokens::revoke,
-    )
-)]
-struct OpenApiHandlers;
+use crate::http::routes::{OPERATIONS, OpenApiHandlers};
 
 pub fn document() -> Value {
     let mut document: Value = serde_json::from_str(include_str!("common.json")).expect("JSON");
@@ -139,7 +14,12 @@ pub fn document() -> Value {
     schemas::complete(&mut schemas, &generated["paths"]);
     for (path, methods) in generated["paths"].as_object_mut().expect("paths") {
         for (method, operation) in methods.as_object_mut().expect("operations") {
-            rules::apply(path, method, operation, &document, &schemas);
+            let mut rows = OPERATIONS.iter();
+            let row = rows.find(|row| row.path == path && row.method == method);
+            let row = row.unwrap_or_else(|| {
+                panic!("{method} {path} differs from its row in routes/table.rs")
+            });
+            rules::apply(row, operation, &document, &schemas);
             let id = operation["operationId"].as_str().expect("an id").to_owned();
             add_examples(operation, &examples[id]);
         }
@@ -151,6 +31,12 @@ pub fn document() -> Value {
             response["content"] = json!({ "application/problem+json": problem });
         }
     }
+    let mut tags: Vec<_> = OPERATIONS
+        .iter()
+        .map(|row| json!({ "name": row.tag }))
+        .collect();
+    tags.dedup();
+    document["tags"] = tags.into();
     document["paths"] = generated["paths"].take();
     document["components"]["schemas"] = schemas;
     schemas::normalize(&mut document);

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::common::PARAMETER_REF_PREFIX;
+use super::{common::PARAMETER_REF_PREFIX, permissions};
+use crate::http::{auth::permission::Permission, routes::Operation};
 
 /// Responses that all operations share, with their names in `common.json`.
 const SHARED_RESPONSES: [(u16, &str); 16] = [
@@ -29,13 +30,12 @@ const SHARED_RESPONSES: [(u16, &str); 16] = [
 
 /// Completes one operation. `common` is the document with the shared components, and `schemas` holds the schemas of the API
 /// types.
-pub fn apply(path: &str, method: &str, operation: &mut Value, common: &Value, schemas: &Value) {
+pub fn apply(row: &Operation, operation: &mut Value, common: &Value, schemas: &Value) {
+    let Operation { path, method, .. } = *row;
     let fields = operation.as_object_mut().expect("an operation");
-    // utoipa derives the tags from the handlers' module names, which mean nothing to API users.
-    fields.remove("tags");
     fields.retain(|_, value| *value != "");
-    let role = document_security(operation);
-    let role = role.as_deref();
+    operation["tags"] = json!([row.tag]);
+    let role = document_security(row, operation);
     let parameters = resolve_parameters(operation, common);
     if let Some(body) = operation.get_mut("requestBody") {
         add_integer_maximums(body);
@@ -53,13 +53,9 @@ pub fn apply(path: &str, method: &str, operation: &mut Value, common: &Value, sc
     let has_body = operation.get("requestBody").is_some();
     // Such a PUT creates the resource in its path, so it does not return 404.
     let creates_resource = method == "put" && path.ends_with('}');
-    let implied_statuses: [(bool, &[u16]); 9] = [
-        (role.is_some(), &[401, 429, 503]),
-        (
-            role.is_some_and(|role| role != "viewer" || method != "get"),
-            &[403],
-        ),
-        (!parameters.is_empty(), &[400]),
+    let implied_statuses: [(bool, &[u16]); 8] = [
+        (role.is_some(), &[401, 403, 429, 503]),
+        (!parameters.is_empty() || row.is_write(), &[400]),
         (path.contains('{') && !creates_resource, &[404]),
         (has("If-None-Match") && method == "get", &[304]),
         (has("consistency") || has("X-Request-Timeout-Ms"), &[504]),
@@ -81,20 +77,30 @@ pub fn apply(path: &str, method: &str, operation: &mut Value, common: &Value, sc
     );
 }
 
-/// Documents the minimum role in the description and for both security schemes (bearer token and cookie). Returns the role.
-fn document_security(operation: &mut Value) -> Option<String> {
-    let role = operation["security"][0]["bearer"][0].as_str();
-    let role = role.map(str::to_owned);
-    operation["security"] = match &role {
-        None => json!([]),
-        Some(role) => json!([{ "bearer": [role] }, { "cookie": [role] }]),
-    };
-    if let Some(role) = &role {
-        let existing = operation["description"].as_str().map(|it| format!("{it} "));
-        let description = format!("{}Needs the role `{role}`.", existing.unwrap_or_default());
-        operation["description"] = json!(description);
+/// Documents who may call the operation, and returns the minimum role.
+fn document_security(row: &Operation, operation: &mut Value) -> Option<&'static str> {
+    if row.permission == Permission::Public {
+        operation["security"] = json!([]);
+        return None;
     }
-    role
+    let role = row.permission.role().name();
+    operation["security"] = json!([{ "bearer": [role] }, { "cookie": [role] }]);
+    operation["x-permission"] = json!(permissions::permission_name(row.permission));
+    operation["x-scope"] = json!(permissions::scope_name(row.scope));
+    let existing = operation["description"]
+        .as_str()
+        .map(|text| format!("{text} "));
+    let grant = row
+        .permission
+        .grant()
+        .map(|grant| format!(" or the grant `{}`", grant.name()));
+    let description = format!(
+        "{}Needs the role `{role}`{}.",
+        existing.unwrap_or_default(),
+        grant.unwrap_or_default()
+    );
+    operation["description"] = json!(description);
+    Some(role)
 }
 
 /// Replaces shared parameters with `$ref`s, unless the operation defines its own parameter of that name. Returns all parameter

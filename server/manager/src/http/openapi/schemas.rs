@@ -9,7 +9,9 @@ const TIMESTAMP_SUFFIXES: [&str; 7] =
     ["at", "since", "until", "time", "start", "now", "not_before"];
 
 pub fn complete(schemas: &mut Value, paths: &Value) {
-    let bodies = request_schemas(paths);
+    let mut bodies = request_schemas(paths);
+    // The parts of an installation are only sent as such.
+    bodies.push("FleetDefinition".into());
     let schemas = schemas.as_object_mut().expect("schemas");
     let all = schemas.clone();
     for (name, schema) in schemas.iter_mut() {

@@ -290,7 +290,8 @@ pub fn level_13_steps() -> Vec<FixtureStep> {
         Command::SetBudget(Box::new(budget)),
         Command::ConfirmBudget { statistics_bytes },
     ];
-    commands.into_iter().map(fixed_step).collect()
+    let commands = commands.into_iter().chain(super::identities::commands());
+    commands.map(fixed_step).collect()
 }
 
 fn access_step(change: AccessChange) -> FixtureStep {

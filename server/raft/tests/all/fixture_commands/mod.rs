@@ -1,5 +1,6 @@
 //! The commands that build the fixtures. They create every kind of record that commands can create.
 
+mod identities;
 mod lifecycles;
 
 use krakend_domain::{
@@ -156,17 +157,21 @@ fn join_token() -> Command {
     })
 }
 
+fn actor() -> AuditActor {
+    AuditActor {
+        token_id: Some(Uuid::from_u128(5)),
+        name: "admin".into(),
+        role: Some(TokenRole::Admin),
+        address: Some("192.0.2.7".into()),
+        via: AuditChannel::Api,
+        request: "POST /v1/fleets/default/versions".into(),
+        action: None,
+    }
+}
+
 fn audited(command: Command) -> Command {
     Command::Audited {
-        actor: AuditActor {
-            token_id: Some(Uuid::from_u128(5)),
-            name: "admin".into(),
-            role: Some(TokenRole::Admin),
-            address: Some("192.0.2.7".into()),
-            via: AuditChannel::Api,
-            request: "POST /v1/fleets/default/versions".into(),
-            action: None,
-        },
+        actor: actor(),
         command: Box::new(command),
     }
 }

@@ -11,8 +11,8 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    AccessChange, AccessList, AccessRecord, AccessSubject, Digest, MAX_ACCESS_BATCH, Millis,
-    NewApiKey, WatchTopic, api_key_digest,
+    AccessChange, AccessList, AccessRecord, AccessSubject, CommandError, Digest, MAX_ACCESS_BATCH,
+    Millis, NewApiKey, WatchTopic, api_key_digest,
 };
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -23,7 +23,7 @@ use crate::{
     clock::{group_time_ms, rfc3339},
     http::{
         ApiContext,
-        auth::access::{RequireOperator, RequireViewer},
+        auth::caller::ApiCaller,
         handlers::{
             configuration::parse_fleet_name,
             tokens::{created_token, parse_json_object},
@@ -89,17 +89,14 @@ fn to_api(list: &AccessList, record: &AccessRecord, now: Millis) -> api::ApiKey 
     operation_id = "list_api_keys",
     params(common::Fleet, AccessListQuery, common::LongLimit, common::Read),
     responses((status = 200, body = api::ApiKeyList)),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn list(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(caller): RequireViewer,
     Path(fleet): Path<String>,
     Query(query): Query<AccessListQuery>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let fleet = parse_fleet_name(&fleet)?;
-    caller.authorize_personal_data(&fleet)?;
     let (name, after) = match &query.cursor {
         Some(cursor) => {
             let (name, id) = cursor.split_once('/').ok_or_else(bad_cursor)?;
@@ -174,11 +171,10 @@ fn new_key_response(
     params(common::Fleet, common::Write),
     request_body(content = api::ApiKeyRequest),
     responses((status = 201, body = api::NewApiKey)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn create(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
+    caller: ApiCaller,
     Path(fleet): Path<String>,
     headers: HeaderMap,
     body: Bytes,
@@ -213,11 +209,10 @@ pub async fn create(
     params(common::Fleet, ("name" = String, Path, example = "acme"), common::Write),
     request_body(content = api::ApiKeyRotationRequest),
     responses((status = 201, body = api::NewApiKey)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn rotate(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
+    caller: ApiCaller,
     Path((fleet, name)): Path<(String, String)>,
     headers: HeaderMap,
     body: Bytes,
@@ -261,11 +256,10 @@ pub struct RevokeKeyQuery {
     operation_id = "revoke_api_key",
     params(common::Fleet, ("name" = String, Path, example = "acme"), RevokeKeyQuery, common::Write),
     responses((status = 200, body = api::AccessRevision)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn revoke(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
+    caller: ApiCaller,
     Path((fleet, name)): Path<(String, String)>,
     Query(RevokeKeyQuery { id }): Query<RevokeKeyQuery>,
     headers: HeaderMap,
@@ -295,11 +289,10 @@ pub async fn revoke(
     params(common::Fleet, common::Write),
     request_body(content = api::ApiKeyImportRequest),
     responses((status = 200, body = api::ApiKeyImportResult)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn import(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
+    caller: ApiCaller,
     Path(fleet): Path<String>,
     headers: HeaderMap,
     body: Bytes,
@@ -343,4 +336,29 @@ pub async fn import(
         revision: list.meta().revision,
     };
     Ok(written.with_headers(Json(body).into_response()))
+}
+
+/// Get the newest API key of a name, without its text
+#[utoipa::path(
+    get,
+    path = "/v1/fleets/{fleet}/api-keys/{name}",
+    operation_id = "get_api_key",
+    params(common::Fleet, ("name" = String, Path, example = "acme"), common::Read),
+    responses((status = 200, body = api::ApiKey)),
+)]
+pub async fn show(
+    State(api): State<Arc<ApiContext>>,
+    Path((fleet, name)): Path<(String, String)>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    let view = read_state(&api, &read, &[WatchTopic::Access]).await?;
+    require_fleet(&view.state, &fleet)?;
+    let list = view.state.access_list(&fleet);
+    let newest = list.keys_named(&name).last();
+    let newest = newest.ok_or_else(|| CommandError::NoSuchApiKey(name.clone()))?;
+    Ok(json_response(
+        &view,
+        to_api(&list, newest, group_time_ms(&view.state)),
+    ))
 }

@@ -14,7 +14,7 @@ use super::configuration::parse_fleet_name;
 use crate::{
     http::{
         ApiContext,
-        auth::access::ApiCaller,
+        auth::caller::ApiCaller,
         middleware::deadline::request_deadline,
         problem::ApiError,
         read::linearizable,

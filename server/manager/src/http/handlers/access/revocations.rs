@@ -19,7 +19,7 @@ use crate::{
     clock::{group_time_ms, rfc3339},
     http::{
         ApiContext,
-        auth::access::RequireOperator,
+        auth::caller::ApiCaller,
         handlers::{configuration::parse_fleet_name, tokens::parse_json_object},
         openapi::common,
         problem::ApiError,
@@ -53,17 +53,14 @@ fn to_api(record: &AccessRecord, now: Millis) -> Option<api::Revocation> {
     operation_id = "list_revocations",
     params(common::Fleet, AccessListQuery, common::LongLimit, common::Read),
     responses((status = 200, body = api::RevocationList)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn list(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
     Path(fleet): Path<String>,
     Query(query): Query<AccessListQuery>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let fleet = parse_fleet_name(&fleet)?;
-    caller.authorize_personal_data(&fleet)?;
     let before = query
         .cursor
         .as_deref()
@@ -102,11 +99,10 @@ pub async fn list(
     params(common::Fleet, common::Write),
     request_body(content = api::RevocationRequest),
     responses((status = 201, body = api::NewRevocation)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn add(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
+    caller: ApiCaller,
     Path(fleet): Path<String>,
     headers: HeaderMap,
     body: Bytes,
@@ -147,11 +143,10 @@ pub async fn add(
     operation_id = "remove_revocation",
     params(common::Fleet, ("revocation" = String, Path, description = "The revocation's `id`"), common::Write),
     responses((status = 200, body = api::AccessRevision)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn remove(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
+    caller: ApiCaller,
     Path((fleet, id)): Path<(String, String)>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
@@ -163,4 +158,29 @@ pub async fn remove(
         .await?;
     let revision = list.meta().revision;
     Ok(written.with_headers(Json(api::AccessRevision { revision }).into_response()))
+}
+
+/// Get a revocation
+#[utoipa::path(
+    get,
+    path = "/v1/fleets/{fleet}/revocations/{revocation}",
+    operation_id = "get_revocation",
+    params(common::Fleet, ("revocation" = String, Path, description = "The revocation's `id`"), common::Read),
+    responses((status = 200, body = api::Revocation)),
+)]
+pub async fn show(
+    State(api): State<Arc<ApiContext>>,
+    Path((fleet, id)): Path<(String, String)>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    let view = read_state(&api, &read, &[WatchTopic::Access]).await?;
+    require_fleet(&view.state, &fleet)?;
+    let list = view.state.access_list(&fleet);
+    let record = id.parse().ok().and_then(|digest| list.get(&digest));
+    let revocation = record.and_then(|record| to_api(record, group_time_ms(&view.state)));
+    Ok(json_response(
+        &view,
+        revocation.ok_or(CommandError::NoSuchRevocation)?,
+    ))
 }

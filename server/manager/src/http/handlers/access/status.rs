@@ -13,11 +13,7 @@ use utoipa::IntoParams;
 use super::MAX_PAGE_SIZE;
 use crate::{
     http::{
-        ApiContext,
-        auth::access::{RequireOperator, RequireViewer},
-        handlers::configuration::parse_fleet_name,
-        openapi::common,
-        problem::ApiError,
+        ApiContext, handlers::configuration::parse_fleet_name, openapi::common, problem::ApiError,
     },
     nodes::{AccessQuery, query_access},
     publishing::require_fleet,
@@ -39,11 +35,9 @@ pub struct StatusQuery {
     operation_id = "get_access_status",
     params(common::Fleet, StatusQuery),
     responses((status = 200, body = api::AccessStatus)),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(_): RequireViewer,
     Path(fleet): Path<String>,
     Query(StatusQuery { revision }): Query<StatusQuery>,
 ) -> Result<Json<api::AccessStatus>, ApiError> {
@@ -72,16 +66,13 @@ pub struct LimitedClientsQuery {
     operation_id = "list_limited_clients",
     params(common::Fleet, LimitedClientsQuery),
     responses((status = 200, body = api::LimitedClientReport)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn limited_clients(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
     Path(fleet): Path<String>,
     Query(query): Query<LimitedClientsQuery>,
 ) -> Result<Json<api::LimitedClientReport>, ApiError> {
     let fleet = parse_fleet_name(&fleet)?;
-    caller.authorize_personal_data(&fleet)?;
     require_fleet(&api.group.stale().state, &fleet)?;
     let limit = (query.limit.unwrap_or(100) as usize).clamp(1, MAX_PAGE_SIZE);
     Ok(Json(

@@ -2,14 +2,14 @@
 
 use axum::http::HeaderMap;
 use bytes::Bytes;
-use krakend_domain::{ClusterState, Command};
+use krakend_domain::{Command, FleetName};
 use krakend_raft::{GroupHandle, StateView};
 use uuid::Uuid;
 
 use crate::{
     http::{
         ApiContext,
-        auth::access::ApiCaller,
+        auth::{caller::ApiCaller, permission::Permission},
         middleware::deadline::request_deadline,
         problem::ApiError,
         read::linearizable,
@@ -24,20 +24,21 @@ use crate::{
 /// The context of a request that checks a document. With a [`WriteIdentity`], it can also publish.
 pub struct HttpPublishContext<'a, W = ()> {
     api: &'a ApiContext,
+    caller: &'a ApiCaller,
     headers: &'a HeaderMap,
     writer: W,
 }
 
-/// Identifies a write, for authorization, the audit trail and idempotency.
+/// Identifies a write, for idempotency.
 pub struct WriteIdentity<'a> {
-    caller: &'a ApiCaller,
     fingerprint: &'a [&'a [u8]],
 }
 
 impl<'a> HttpPublishContext<'a> {
-    pub fn new(api: &'a ApiContext, headers: &'a HeaderMap) -> Self {
+    pub fn new(api: &'a ApiContext, caller: &'a ApiCaller, headers: &'a HeaderMap) -> Self {
         Self {
             api,
+            caller,
             headers,
             writer: (),
         }
@@ -45,16 +46,13 @@ impl<'a> HttpPublishContext<'a> {
 
     pub fn with_writer(
         self,
-        caller: &'a ApiCaller,
         fingerprint: &'a [&'a [u8]],
     ) -> HttpPublishContext<'a, WriteIdentity<'a>> {
         HttpPublishContext {
             api: self.api,
+            caller: self.caller,
             headers: self.headers,
-            writer: WriteIdentity {
-                caller,
-                fingerprint,
-            },
+            writer: WriteIdentity { fingerprint },
         }
     }
 }
@@ -70,26 +68,29 @@ impl<W> AdmissionContext for HttpPublishContext<'_, W> {
         &self.api.nodes
     }
 
+    fn reason_to_spare_nodes(&self, fleet: &FleetName) -> Option<&'static str> {
+        if !self.caller.may(Permission::Publish) {
+            return Some("this token may run nothing on a node");
+        }
+        let enforcement = self.api.group.inspect(|state| state.enforcement(fleet));
+        if enforcement?.needs_second_person && self.caller.override_reason.is_none() {
+            return Some(
+                "no node of this fleet gets a document before a second person has approved it",
+            );
+        }
+        None
+    }
+
     async fn latest_view(&self) -> Result<StateView, PublishError<ApiError>> {
         Ok(linearizable(self.api, request_deadline(self.headers)?).await?)
     }
 }
 
 impl PublishContext for HttpPublishContext<'_, WriteIdentity<'_>> {
-    fn authorize(
-        &self,
-        state: &ClusterState,
-        command: &Command,
-    ) -> Result<(), PublishError<ApiError>> {
-        Ok(self.writer.caller.authorize_command(state, command)?)
-    }
-
     async fn previous_result(&self) -> Result<Option<CommittedWrite>, PublishError<ApiError>> {
-        let WriteIdentity {
-            caller,
-            fingerprint,
-        } = self.writer;
-        let result = write::previous_result(self.api, caller, self.headers, fingerprint).await;
+        let result =
+            write::previous_result(self.api, self.caller, self.headers, self.writer.fingerprint)
+                .await;
         Ok(result.transpose()?)
     }
 
@@ -102,11 +103,14 @@ impl PublishContext for HttpPublishContext<'_, WriteIdentity<'_>> {
     }
 
     async fn propose(&self, command: Command) -> Result<CommittedWrite, PublishError<ApiError>> {
-        let WriteIdentity {
-            caller,
-            fingerprint,
-        } = self.writer;
-        Ok(write::submit(self.api, caller, self.headers, fingerprint, command).await?)
+        Ok(write::submit(
+            self.api,
+            self.caller,
+            self.headers,
+            self.writer.fingerprint,
+            command,
+        )
+        .await?)
     }
 }
 

@@ -14,7 +14,7 @@ use axum::{
     response::Response,
 };
 use krakend_api as api;
-use krakend_domain::{FleetName, TokenRole, VersionRecord, WatchTopic};
+use krakend_domain::{FleetName, VersionRecord, WatchTopic};
 use krakend_raft::StateView;
 use krakend_redact::{placeholder, redact_json};
 use serde::Deserialize;
@@ -31,7 +31,7 @@ use crate::{
     document::{LARGE_DOCUMENT_BYTES, MAX_UNPACKED_BYTES, parse_document},
     http::{
         ApiContext,
-        auth::access::{RequireOperator, RequireViewer},
+        auth::{caller::ApiCaller, guard::RevealsSecrets, permission::Permission},
         middleware::conditional,
         openapi::common,
         problem::ApiError,
@@ -124,11 +124,9 @@ impl HistoryPageQuery {
             headers(("ETag" = String, description = "Changes whenever the list does. Begins with the newest version's digest, so it can be used as `If-Match` when publishing. Absent if the fleet has no version.")),
         ),
     ),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn list(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(_): RequireViewer,
     Path(fleet): Path<String>,
     Query(query): Query<HistoryPageQuery>,
     read: ReadOptions,
@@ -168,11 +166,10 @@ pub async fn list(
         (status = 410),
         (status = 500),
     ),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(caller): RequireViewer,
+    caller: ApiCaller,
     Path((fleet, number)): Path<(String, u64)>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
@@ -188,21 +185,21 @@ pub async fn show(
         .version(&fleet, number)
         .ok_or_else(|| ApiError::not_found(format!("fleet {fleet} has no version {number}")))?;
     let version = version.clone();
+    let shows_secrets = caller.may(Permission::Inspect);
     if version.size_bytes < LARGE_DOCUMENT_BYTES as u64 {
-        return version_response(&view, &version, caller.role);
+        return version_response(&view, &version, shows_secrets);
     }
-    run_blocking(move || version_response(&view, &version, caller.role)).await?
+    run_blocking(move || version_response(&view, &version, shows_secrets)).await?
 }
 
 fn version_response(
     view: &StateView,
     version: &VersionRecord,
-    role: TokenRole,
+    shows_secrets: bool,
 ) -> Result<Response, ApiError> {
     let mut document = parse_document(version)?;
-    match role {
-        TokenRole::Viewer => redact_json(&mut document, &mut |_| placeholder(None)),
-        TokenRole::Operator | TokenRole::Admin => {}
+    if !shows_secrets {
+        redact_json(&mut document, &mut |_| placeholder(None));
     }
     let body = api::Version {
         summary: to_api::version(&view.state, version),
@@ -210,7 +207,10 @@ fn version_response(
         document,
         rollout: rollout::progress(&view.state, version),
     };
-    let response = json_response(view, body);
+    let mut response = json_response(view, body);
+    if shows_secrets {
+        response.extensions_mut().insert(RevealsSecrets);
+    }
     Ok(conditional::with_version_etag(
         response,
         Some(version.digest),
@@ -235,11 +235,10 @@ fn has_template(document: &serde_json::Value) -> bool {
         (status = 500),
         (status = 504),
     ),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn check(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(_): RequireOperator,
+    caller: ApiCaller,
     Path(fleet): Path<String>,
     Query(query): Query<findings::ConfigCheckQuery>,
     Query(admission): Query<ConfigAdmissionQuery>,
@@ -249,7 +248,7 @@ pub async fn check(
     let fleet = parse_fleet_name(&fleet)?;
     check_document_size(&api, &body)?;
     let expected = super::staged::judge::parse_expectations(query.expect.as_deref())?;
-    let context = HttpPublishContext::new(&api, &headers);
+    let context = HttpPublishContext::new(&api, &caller, &headers);
     let (mut report, digest) =
         publishing::admit(&context, &fleet, &body, admission.allow_warnings).await?;
     findings::warn_of_failed_content(&api, &fleet, digest, &expected, &mut report);
@@ -279,12 +278,11 @@ pub async fn check(
     ),
     request_body(content = inline(common::ConfigurationSchema), description = "A KrakenD configuration, version 3 or 4"),
     responses((status = 201, body = api::Published), (status = 428), (status = 500)),
-    security(("bearer" = ["operator"])),
 )]
 #[expect(clippy::too_many_arguments, reason = "each parameter is an extractor")]
 pub async fn publish(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
+    caller: ApiCaller,
     Path(fleet): Path<String>,
     Query(query): Query<PublishQuery>,
     Query(admission): Query<ConfigAdmissionQuery>,
@@ -295,10 +293,19 @@ pub async fn publish(
 ) -> Result<Response, ApiError> {
     let fleet = parse_fleet_name(&fleet)?;
     let parent = parse_precondition(&headers)?;
-    let (rollout_options, judge_options) = (
+    let caller = caller.with_override(rollout_options.override_reason.as_deref())?;
+    let (mut rollout_options, judge_options) = (
         rollout_options.into_options(&caller)?,
         judge_options.into_options()?,
     );
+    // Clients confirm removals also when there are none, so an enforced policy ignores that instead of refusing it.
+    if caller.override_reason.is_none()
+        && api
+            .group
+            .inspect(|state| state.enforcement(&fleet).is_some())
+    {
+        rollout_options.removals_confirmed = false;
+    }
     check_document_size(&api, &body)?;
     check_message_length(&query.message)?;
     let parent_text = parent.map(|parent| parent.to_string()).unwrap_or_default();
@@ -312,7 +319,7 @@ pub async fn publish(
         &options_fingerprint,
     ];
     let fingerprint = &fingerprint[..if options_fingerprint.is_empty() { 5 } else { 6 }];
-    let context = HttpPublishContext::new(&api, &headers).with_writer(&caller, fingerprint);
+    let context = HttpPublishContext::new(&api, &caller, &headers).with_writer(fingerprint);
     let request = PublishRequest {
         fleet: fleet.clone(),
         parent,

@@ -2,7 +2,7 @@
 
 use krakend_api::{Event, EventKind};
 
-use crate::http::problem::ApiError;
+use crate::http::{auth::caller::ApiCaller, problem::ApiError};
 
 /// Selects the events that a client wants. An event must match all given criteria.
 #[derive(Clone, Debug, Default)]
@@ -10,6 +10,8 @@ pub struct EventFilter {
     /// The kinds to include. An empty list matches every kind.
     kinds: Vec<EventKind>,
     fleet: Option<String>,
+    /// The only fleets whose events an isolated token sees.
+    visible_fleets: Option<Vec<String>>,
 }
 
 impl EventFilter {
@@ -19,15 +21,31 @@ impl EventFilter {
         Ok(Self {
             kinds: names.map(parse_kind).collect::<Result<_, _>>()?,
             fleet: fleet.map(Into::into),
+            visible_fleets: None,
         })
     }
 
+    /// Leaves out the events that the caller does not see.
+    pub fn for_caller(mut self, caller: &ApiCaller) -> Self {
+        if caller.is_isolated {
+            self.visible_fleets = Some(caller.fleets().iter().map(ToString::to_string).collect());
+        }
+        self
+    }
+
     pub fn matches_all(&self) -> bool {
-        self.kinds.is_empty() && self.fleet.is_none()
+        self.kinds.is_empty() && self.fleet.is_none() && self.visible_fleets.is_none()
     }
 
     pub fn matches(&self, event: &Event) -> bool {
-        (self.kinds.is_empty() || self.kinds.contains(&event.kind))
+        let is_visible = |fleets: &Vec<String>| {
+            event
+                .fleet
+                .as_ref()
+                .is_some_and(|fleet| fleets.contains(fleet))
+        };
+        self.visible_fleets.as_ref().is_none_or(is_visible)
+            && (self.kinds.is_empty() || self.kinds.contains(&event.kind))
             && (self.fleet.is_none() || event.fleet == self.fleet)
     }
 }

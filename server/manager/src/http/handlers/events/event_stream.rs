@@ -14,7 +14,7 @@ use crate::{
     clock, group_metrics,
     http::{
         ApiContext,
-        auth::{access::ApiCaller, ticket},
+        auth::{caller::ApiCaller, ticket},
         handlers::{group, nodes, statistics},
         read,
         shared::increment,
@@ -170,7 +170,7 @@ async fn periodic_messages(
         resume_marker(after)
     };
     if let Some(fleet) = &subscriber.live_fleet {
-        text.push_str(&live_messages(api, fleet, tick_count).await?);
+        text.push_str(&live_messages(api, &subscriber.caller, fleet, tick_count).await?);
         let now_ms = api.group.inspect(clock::group_time_ms);
         if let Some(ticket) = ticket::issue(&api.trust.ring(), &subscriber.caller, now_ms) {
             // Writing into a string cannot fail.
@@ -191,7 +191,12 @@ fn resume_marker((index, position): (u64, u32)) -> String {
 
 /// Builds the `heartbeat` and `live` messages. Returns `None` if this manager is quarantined, because its state cannot be
 /// trusted.
-async fn live_messages(api: &ApiContext, fleet: &FleetName, tick_count: u32) -> Option<String> {
+async fn live_messages(
+    api: &ApiContext,
+    caller: &ApiCaller,
+    fleet: &FleetName,
+    tick_count: u32,
+) -> Option<String> {
     let (observed, metrics) = tokio::join!(
         group::observed_status(api),
         group_metrics::current_metrics(&api.metrics)
@@ -216,7 +221,7 @@ async fn live_messages(api: &ApiContext, fleet: &FleetName, tick_count: u32) -> 
     let mut text = sse_message(
         "heartbeat",
         None,
-        &group::group_status(api, &view, &observed),
+        &group::group_status(api, caller, &view, &observed),
     );
     text.push_str(&sse_message("live", None, &update));
     Some(text)

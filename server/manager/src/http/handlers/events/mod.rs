@@ -19,7 +19,7 @@ use utoipa::IntoParams;
 use super::configuration;
 use crate::http::{
     ApiContext,
-    auth::access::RequireViewer,
+    auth::caller::ApiCaller,
     openapi::common,
     problem::ApiError,
     read::{self, ReadOptions, json_response, read_state},
@@ -79,11 +79,10 @@ pub struct EventsQuery {
         ),
         (status = 410),
     ),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn events(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(caller): RequireViewer,
+    caller: ApiCaller,
     Query(query): Query<EventsQuery>,
     read: ReadOptions,
     headers: HeaderMap,
@@ -91,8 +90,11 @@ pub async fn events(
     let has_live = !query.history && query.live.unwrap_or(true);
     let fleet = query.fleet.as_deref().map(configuration::parse_fleet_name);
     let fleet = fleet.transpose()?;
+    if fleet.is_some() {
+        caller.require_visible(fleet.as_ref())?;
+    }
     let fleet_filter = fleet.as_ref().filter(|_| !has_live).map(FleetName::as_str);
-    let filter = EventFilter::parse(query.kind.as_deref(), fleet_filter)?;
+    let filter = EventFilter::parse(query.kind.as_deref(), fleet_filter)?.for_caller(&caller);
     let before = parse_cursor(&query)?;
     if query.history {
         let view = read_state(&api, &read, &[WatchTopic::Events]).await?;
@@ -104,7 +106,7 @@ pub async fn events(
         // The fleet may just have been created through another manager.
         require_known_fleet(&read_state(&api, &read, &[]).await?.state, fleet.as_ref())?;
     }
-    let live = has_live.then(|| fleet.unwrap_or_else(FleetName::default_fleet));
+    let live = has_live.then(|| fleet.unwrap_or_else(|| first_visible_fleet(&caller)));
     let permit = api.shared.streams.try_acquire().ok_or_else(|| {
         ApiError::new(
             StatusCode::TOO_MANY_REQUESTS,
@@ -127,6 +129,13 @@ pub async fn events(
     };
     let body = Body::from_stream(stream(api, subscriber, after, permit));
     Ok((headers, body).into_response())
+}
+
+fn first_visible_fleet(caller: &ApiCaller) -> FleetName {
+    match caller.fleets().first() {
+        Some(own) if !caller.sees_fleet(&FleetName::default_fleet()) => own.clone(),
+        _ => FleetName::default_fleet(),
+    }
 }
 
 /// Rejects a fleet that neither exists nor appears in any event, because a subscriber would wait for its events forever.

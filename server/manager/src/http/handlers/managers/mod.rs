@@ -12,7 +12,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
-use krakend_domain::{Command, EventKind, FleetName, JoinRole, ManagerChange};
+use krakend_domain::{EventKind, FleetName, JoinRole, ManagerChange};
 use krakend_raft::{MemberStatus, MembershipError};
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -27,7 +27,7 @@ use crate::{
     control::change_command,
     http::{
         ApiContext,
-        auth::access::{ApiCaller, RequireAdmin},
+        auth::caller::ApiCaller,
         middleware::deadline::request_deadline,
         openapi::common,
         problem::ApiError,
@@ -60,11 +60,10 @@ struct TransferLeadershipRequest {
     params(common::Write),
     request_body(content = inline(Option<AddManagerRequest>), description = "The token's lifetime"),
     responses((status = 201, body = api::ManagerInvitation)),
-    security(("bearer" = ["admin"])),
 )]
 pub async fn add(
     State(api): State<Arc<ApiContext>>,
-    RequireAdmin(caller): RequireAdmin,
+    caller: ApiCaller,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
@@ -102,16 +101,14 @@ pub async fn add(
     operation_id = "delete_managers_manager",
     params(("manager" = String, Path, description = "The manager's id, or its name if that is unique"), common::Write),
     responses((status = 204, description = "Removed")),
-    security(("bearer" = ["admin"])),
 )]
 pub async fn remove(
     State(api): State<Arc<ApiContext>>,
-    RequireAdmin(caller): RequireAdmin,
+    caller: ApiCaller,
     Path(manager): Path<String>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    let change_request =
-        MembershipRequest::new(&api, caller, headers, ["DELETE manager", &manager])?;
+    let change_request = MembershipRequest::new(caller, headers, ["DELETE manager", &manager])?;
     if let Some(replayed) = change_request.previous_result(&api).await {
         return Ok(replayed?.no_content());
     }
@@ -130,15 +127,14 @@ pub async fn remove(
     operation_id = "post_managers_manager_promote",
     params(("manager" = String, Path, description = "The manager's id, or its name if that is unique"), common::Write),
     responses((status = 204, description = "The manager is a voter")),
-    security(("bearer" = ["admin"])),
 )]
 pub async fn promote(
     State(api): State<Arc<ApiContext>>,
-    RequireAdmin(caller): RequireAdmin,
+    caller: ApiCaller,
     Path(manager): Path<String>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    let change_request = MembershipRequest::new(&api, caller, headers, ["POST promote", &manager])?;
+    let change_request = MembershipRequest::new(caller, headers, ["POST promote", &manager])?;
     if let Some(replayed) = change_request.previous_result(&api).await {
         return Ok(replayed?.no_content());
     }
@@ -162,11 +158,10 @@ pub async fn promote(
         description = "Name or id of the new leader; defaults to the most up-to-date reachable voter",
     ),
     responses((status = 200, body = api::LeadershipTransfer), (status = 404)),
-    security(("bearer" = ["admin"])),
 )]
 pub async fn transfer(
     State(api): State<Arc<ApiContext>>,
-    RequireAdmin(caller): RequireAdmin,
+    caller: ApiCaller,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
@@ -176,8 +171,7 @@ pub async fn transfer(
         parse_json(&body, "{\"to\"?: name or id of a manager}")?
     };
     let target = to.as_deref().unwrap_or_default();
-    let change_request =
-        MembershipRequest::new(&api, caller, headers, ["POST leadership", target])?;
+    let change_request = MembershipRequest::new(caller, headers, ["POST leadership", target])?;
     if let Some(replayed) = change_request.previous_result(&api).await {
         let replayed = replayed?;
         let response = transfer_result_at(&api, replayed.index)?;
@@ -258,17 +252,12 @@ struct MembershipRequest {
 }
 
 impl MembershipRequest {
-    /// Rejects a token that is restricted to fleets, because it may not change the group. Also rejects invalid headers up front,
-    /// because they would prevent recording the change after it is made.
+    /// Rejects invalid headers up front, because they would prevent recording the change after it is made.
     fn new(
-        api: &ApiContext,
         caller: ApiCaller,
         headers: HeaderMap,
         fingerprint: [&str; 2],
     ) -> Result<Self, ApiError> {
-        // Any command that belongs to no fleet will do.
-        api.group
-            .inspect(|state| caller.authorize_command(state, &Command::Tick))?;
         write::idempotency_key(&caller, &headers)?;
         Ok(Self {
             deadline: request_deadline(&headers)?,
@@ -449,7 +438,7 @@ async fn find_member(
     }
 }
 
-fn find_member_locally(api: &ApiContext, id_or_name: &str) -> Result<MemberStatus, ApiError> {
+pub fn find_member_locally(api: &ApiContext, id_or_name: &str) -> Result<MemberStatus, ApiError> {
     let members = api.group.status().members;
     let matches: Vec<_> = members
         .into_iter()

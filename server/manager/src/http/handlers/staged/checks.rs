@@ -10,19 +10,21 @@ use axum::{
     response::Response,
 };
 use krakend_api as api;
-use krakend_domain::{CheckKind, Command, ExternalCheck, is_label_key};
+use krakend_domain::{CheckKind, Command, ExternalCheck, ResourceKey, WatchTopic, is_label_key};
 
 use super::options::bad_policy;
 use crate::{
     external_check,
     http::{
         ApiContext,
-        auth::access::RequireAdmin,
+        auth::caller::ApiCaller,
         handlers::{configuration::parse_fleet_name, tokens::parse_json_object},
         openapi::common,
+        precondition::{not_found, propose_update, resource_response},
         problem::ApiError,
-        write,
+        read::{ReadOptions, read_state},
     },
+    publishing::require_fleet,
 };
 
 pub fn to_api_check(name: &str, check: &ExternalCheck) -> api::ExternalCheck {
@@ -55,14 +57,13 @@ pub fn to_api_check(name: &str, check: &ExternalCheck) -> api::ExternalCheck {
     put,
     path = "/v1/fleets/{fleet}/policy/checks/{name}",
     operation_id = "set_external_check",
-    params(common::Fleet, ("name" = String, Path, example = "payments"), common::Write),
+    params(common::Fleet, ("name" = String, Path, example = "payments"), common::Update),
     request_body(content = api::ExternalCheckRequest),
     responses((status = 204, description = "The check is stored")),
-    security(("bearer" = ["admin"])),
 )]
 pub async fn set(
     State(api): State<Arc<ApiContext>>,
-    RequireAdmin(caller): RequireAdmin,
+    caller: ApiCaller,
     Path((fleet, name)): Path<(String, String)>,
     headers: HeaderMap,
     body: Bytes,
@@ -80,7 +81,8 @@ pub async fn set(
         by: caller.name.clone(),
     };
     let fingerprint: [&[u8]; 4] = [b"PUT check", fleet.as_bytes(), name.as_bytes(), &body];
-    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
+    let resource = ResourceKey::Check(parse_fleet_name(&fleet)?, name.clone());
+    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
     Ok(written.no_content())
 }
 
@@ -89,13 +91,12 @@ pub async fn set(
     delete,
     path = "/v1/fleets/{fleet}/policy/checks/{name}",
     operation_id = "remove_external_check",
-    params(common::Fleet, ("name" = String, Path, example = "payments"), common::Write),
+    params(common::Fleet, ("name" = String, Path, example = "payments"), common::Update),
     responses((status = 204, description = "The check is removed, or did not exist")),
-    security(("bearer" = ["admin"])),
 )]
 pub async fn remove(
     State(api): State<Arc<ApiContext>>,
-    RequireAdmin(caller): RequireAdmin,
+    caller: ApiCaller,
     Path((fleet, name)): Path<(String, String)>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
@@ -106,6 +107,35 @@ pub async fn remove(
         by: caller.name.clone(),
     };
     let fingerprint: [&[u8]; 3] = [b"DELETE check", fleet.as_bytes(), name.as_bytes()];
-    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
+    let resource = ResourceKey::Check(parse_fleet_name(&fleet)?, name.clone());
+    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
     Ok(written.no_content())
+}
+
+/// Get an external check, without its secrets
+#[utoipa::path(
+    get,
+    path = "/v1/fleets/{fleet}/policy/checks/{name}",
+    operation_id = "get_external_check",
+    params(common::Fleet, ("name" = String, Path, example = "payments"), common::Read),
+    responses((status = 200, body = api::ExternalCheck)),
+)]
+pub async fn show(
+    State(api): State<Arc<ApiContext>>,
+    Path((fleet, name)): Path<(String, String)>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    let view = read_state(&api, &read, &[WatchTopic::Fleets]).await?;
+    require_fleet(&view.state, &fleet)?;
+    let resource = ResourceKey::Check(fleet.clone(), name.clone());
+    let Some(check) = view.state.fleet_judge(&fleet).checks.get(&name) else {
+        return Err(not_found(resource));
+    };
+    Ok(resource_response(
+        &api,
+        &view,
+        &resource,
+        to_api_check(&name, check),
+    ))
 }

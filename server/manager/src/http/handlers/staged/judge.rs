@@ -9,19 +9,23 @@ use axum::{
     response::Response,
 };
 use krakend_api as api;
-use krakend_domain::{Command, ExpectedFinding, JudgeOptions, JudgeSettings, PolicyError};
+use krakend_domain::{
+    Command, ExpectedFinding, JudgeOptions, JudgeSettings, PolicyError, ResourceKey, WatchTopic,
+};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::options::bad_policy;
 use crate::http::{
     ApiContext,
-    auth::access::RequireOperator,
+    auth::caller::ApiCaller,
     handlers::{configuration::parse_fleet_name, tokens::parse_json_object},
     openapi::common,
+    precondition::{propose_update, resource_response},
     problem::ApiError,
-    write,
+    read::{ReadOptions, read_state},
 };
+use crate::publishing::require_fleet;
 
 const PPM_PER_POINT: f64 = 10_000.0;
 
@@ -94,7 +98,7 @@ fn parse_each<T: FromStr<Err = PolicyError>>(
     parsed.map_err(|error| bad_policy(format!("{name}: {error}")))
 }
 
-fn parse_settings(params: &api::JudgeSettings) -> Result<JudgeSettings, ApiError> {
+pub fn parse_settings(params: &api::JudgeSettings) -> Result<JudgeSettings, ApiError> {
     // A negative number becomes `u32::MAX`, which the validation below rejects.
     let scaled = |value: Option<f64>, scale: f64| {
         value.map(|it| {
@@ -140,14 +144,13 @@ pub fn to_api_settings(settings: &JudgeSettings) -> api::JudgeSettings {
     put,
     path = "/v1/fleets/{fleet}/policy/judge",
     operation_id = "set_judge",
-    params(common::Fleet, common::Write),
+    params(common::Fleet, common::Update),
     request_body(content = api::JudgeSettings),
     responses((status = 204, description = "The settings are stored")),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn set(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
+    caller: ApiCaller,
     Path(fleet): Path<String>,
     headers: HeaderMap,
     body: Bytes,
@@ -161,6 +164,32 @@ pub async fn set(
         by: caller.name.clone(),
     };
     let fingerprint: [&[u8]; 3] = [b"PUT judge", fleet.as_bytes(), &body];
-    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
+    let resource = ResourceKey::Judge(parse_fleet_name(&fleet)?);
+    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
     Ok(written.no_content())
+}
+
+/// Get the thresholds and exclusions of a fleet's judge
+#[utoipa::path(
+    get,
+    path = "/v1/fleets/{fleet}/policy/judge",
+    operation_id = "get_judge",
+    params(common::Fleet, common::Read),
+    responses((status = 200, body = api::JudgeSettings)),
+)]
+pub async fn show(
+    State(api): State<Arc<ApiContext>>,
+    Path(fleet): Path<String>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    let view = read_state(&api, &read, &[WatchTopic::Fleets]).await?;
+    require_fleet(&view.state, &fleet)?;
+    let body = to_api_settings(&view.state.fleet_judge(&fleet).settings);
+    Ok(resource_response(
+        &api,
+        &view,
+        &ResourceKey::Judge(fleet),
+        body,
+    ))
 }

@@ -1,6 +1,7 @@
 //! Handlers that list, show, start and control staged rollouts.
 
 pub mod checks;
+pub mod enforcement;
 pub mod judge;
 pub mod options;
 pub mod policy;
@@ -17,8 +18,7 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    Command, CommandError, CommandOutput, FleetName, GatewayKind, RolloutAction, RolloutRetry,
-    WatchTopic,
+    Command, CommandError, CommandOutput, FleetName, RolloutAction, RolloutRetry, WatchTopic,
 };
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -31,11 +31,12 @@ use crate::{
     clock::now_ms,
     http::{
         ApiContext,
-        auth::access::{ApiCaller, RequireOperator, RequireViewer},
+        auth::{caller::ApiCaller, permission::Permission},
         middleware::deadline::request_deadline,
         openapi::common,
         problem::ApiError,
         read::{ReadOptions, json_response, linearizable, read_state},
+        to_api,
         write::{self, CommittedWrite},
     },
     publishing::require_fleet,
@@ -54,11 +55,9 @@ const TOPICS: [WatchTopic; 2] = [WatchTopic::Fleets, WatchTopic::Nodes];
     operation_id = "list_rollouts",
     params(common::Fleet, HistoryPageQuery, common::Limit, common::Read),
     responses((status = 200, body = api::RolloutList)),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn list(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(_): RequireViewer,
     Path(fleet): Path<String>,
     Query(query): Query<HistoryPageQuery>,
     read: ReadOptions,
@@ -82,11 +81,9 @@ pub async fn list(
     operation_id = "show_staged_rollout",
     params(common::Fleet, ("rollout" = u64, Path, example = 1), common::Read),
     responses((status = 200, body = api::StagedRollout)),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(_): RequireViewer,
     Path((fleet, id)): Path<(String, u64)>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
@@ -111,17 +108,17 @@ pub async fn show(
     params(common::Fleet, RolloutOptionsQuery, JudgeOptionsQuery, common::Write),
     request_body(content = api::RolloutRequest),
     responses((status = 201, body = api::RolloutSummary)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn begin(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
+    caller: ApiCaller,
     Path(fleet): Path<String>,
     Query(rollout_options): Query<RolloutOptionsQuery>,
     Query(judge_options): Query<JudgeOptionsQuery>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
+    let caller = caller.with_override(rollout_options.override_reason.as_deref())?;
     let (fleet, rollout_options) = (
         parse_fleet_name(&fleet)?,
         rollout_options.into_options(&caller)?,
@@ -138,30 +135,13 @@ pub async fn begin(
     ];
     let command = Command::BeginRollout {
         fleet: fleet.clone(),
-        gateway: params.gateway.map(|kind| match kind {
-            api::GatewayKind::Krakend => GatewayKind::Krakend,
-            api::GatewayKind::Embedded => GatewayKind::Embedded,
-        }),
+        gateway: params.gateway.map(to_api::gateway_from_api),
         options: Box::new(rollout_options),
         by: caller.name.clone(),
     };
     let command = command.with_judge_options(judge_options);
     let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
     rollout_response(&api, &headers, &fleet, &written, StatusCode::CREATED).await
-}
-
-/// The query parameter that marks a request as interactive.
-#[derive(Debug, Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
-pub struct InteractiveQuery {
-    /// Marks the request as made interactively by a user, so that a freeze does not block it. Always true for a browser session
-    attended: Option<bool>,
-}
-
-impl InteractiveQuery {
-    pub fn is_interactive_caller(&self, caller: &ApiCaller) -> bool {
-        caller.origin.web || self.attended.unwrap_or(false)
-    }
 }
 
 /// Query parameters for retrying a rollout.
@@ -176,7 +156,7 @@ pub struct RetryRolloutQuery {
 ///
 /// The rollout's `actions` field lists the allowed actions; any other returns 409 `rollout-state`. If a retry starts a new rollout,
 /// the response describes the new one. Only a retry accepts rollout parameters, which override those of the failed rollout and need
-/// feature level 12.
+/// feature level 12. The grant `publish` allows only `pause` and `abort`.
 #[utoipa::path(
     post,
     path = "/v1/fleets/{fleet}/rollouts/{rollout}/{action}",
@@ -191,11 +171,10 @@ pub struct RetryRolloutQuery {
         common::Write,
     ),
     responses((status = 200, body = api::RolloutSummary)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn apply_rollout_action(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
+    caller: ApiCaller,
     Path((fleet, id, verb)): Path<(String, u64, String)>,
     Query(rollout_options): Query<RolloutOptionsQuery>,
     Query(judge_options): Query<JudgeOptionsQuery>,
@@ -207,6 +186,11 @@ pub async fn apply_rollout_action(
     let action = action.ok_or_else(|| {
         ApiError::not_found("a rollout's actions are pause, resume, approve, abort and retry")
     })?;
+    // A pipeline may stop a rollout, but only an operator lets one go on.
+    if !matches!(action, RolloutAction::Pause | RolloutAction::Abort) {
+        caller.require(Permission::Operate)?;
+    }
+    let caller = caller.with_override(rollout_options.override_reason.as_deref())?;
     let (rollout_options, judge_options) = (
         rollout_options.into_options(&caller)?,
         judge_options.into_options()?,

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use crate::http::{
-    auth::access::ApiCaller, handlers::configuration::MAX_MESSAGE_CHARS, problem::ApiError,
+    auth::caller::ApiCaller, handlers::configuration::MAX_MESSAGE_CHARS, problem::ApiError,
 };
 
 /// Query parameters that override the fleet's policy for one rollout.
@@ -42,10 +42,15 @@ pub struct RolloutOptionsQuery {
     /// Reason for an emergency rollout, which skips the canary and overrides a freeze. Nodes still run the preparation step
     #[param(min_length = 1, max_length = 500)]
     now: Option<String>,
-    /// Confirms that endpoints are removed on purpose, so that requests for them do not fail the rollout
+    /// Confirms that endpoints are removed on purpose, so that requests for them do not fail the rollout. An enforced
+    /// policy ignores it
     confirm_removals: Option<bool>,
     /// Marks the request as made interactively by a user, so that a freeze does not block it. Always true for a browser session
     attended: Option<bool>,
+    /// An admin's reason for overriding the fleet's enforced policy
+    #[param(min_length = 1, max_length = 120)]
+    #[serde(rename = "override")]
+    pub override_reason: Option<String>,
 }
 
 impl RolloutOptionsQuery {
@@ -76,7 +81,7 @@ impl RolloutOptionsQuery {
             policy,
             urgent: reason.map(Into::into),
             removals_confirmed: self.confirm_removals.unwrap_or(false),
-            attended: caller.origin.web || self.attended.unwrap_or(false),
+            attended: caller.is_attended(self.attended),
             ..RolloutOptions::default()
         })
     }

@@ -11,23 +11,27 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    ClusterState, Command, FleetName, RolloutChange, RolloutOptions, WatchTopic, plan_batches,
+    ClusterState, Command, FleetName, ResourceKey, RolloutChange, RolloutOptions, WatchTopic,
+    plan_batches,
 };
 
-use super::{checks::to_api_check, judge::to_api_settings, options, rollout_view};
+use super::{
+    checks::to_api_check, enforcement::to_api_enforcement, judge::to_api_settings, options,
+    rollout_view,
+};
 use crate::{
     http::{
         ApiContext,
-        auth::access::{RequireOperator, RequireViewer},
+        auth::caller::ApiCaller,
         handlers::{
             configuration::{MAX_MESSAGE_CHARS, parse_fleet_name},
             tokens::parse_json,
         },
         middleware::deadline::request_deadline,
         openapi::common,
+        precondition::{not_found, propose_update, resource_response},
         problem::ApiError,
-        read::{ReadOptions, json_response, linearizable, read_state},
-        write,
+        read::{ReadOptions, linearizable, read_state},
     },
     publishing::require_fleet,
 };
@@ -50,6 +54,7 @@ fn fleet_policy(state: &ClusterState, fleet: &FleetName) -> api::FleetPolicy {
         policy: policy.map(options::to_api_policy),
         judge: Some(to_api_settings(&judge.settings)),
         checks: checks.map(|(name, it)| to_api_check(name, it)).collect(),
+        enforcement: state.enforcement(fleet).map(to_api_enforcement),
         freeze: state.freeze(fleet).map(rollout_view::freeze),
         preview: plan.map(|plan| api::RolloutPreview {
             rules: options::to_api_rules(&plan.rules),
@@ -70,18 +75,22 @@ fn fleet_policy(state: &ClusterState, fleet: &FleetName) -> api::FleetPolicy {
     operation_id = "show_policy",
     params(common::Fleet, common::Read),
     responses((status = 200, body = api::FleetPolicy)),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(_): RequireViewer,
     Path(fleet): Path<String>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let fleet = parse_fleet_name(&fleet)?;
     let view = read_state(&api, &read, &[WatchTopic::Fleets, WatchTopic::Nodes]).await?;
     require_fleet(&view.state, &fleet)?;
-    Ok(json_response(&view, fleet_policy(&view.state, &fleet)))
+    let body = fleet_policy(&view.state, &fleet);
+    Ok(resource_response(
+        &api,
+        &view,
+        &ResourceKey::Policy(fleet),
+        body,
+    ))
 }
 
 /// Replace a fleet's rollout policy
@@ -91,14 +100,13 @@ pub async fn show(
     put,
     path = "/v1/fleets/{fleet}/policy",
     operation_id = "set_policy",
-    params(common::Fleet, common::Write),
+    params(common::Fleet, common::Update),
     request_body(content = api::RolloutPolicy),
     responses((status = 200, body = api::FleetPolicy)),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn set(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
+    caller: ApiCaller,
     Path(fleet): Path<String>,
     headers: HeaderMap,
     body: Bytes,
@@ -111,7 +119,8 @@ pub async fn set(
         by: caller.name.clone(),
     };
     let fingerprint: [&[u8]; 3] = [b"PUT policy", fleet.as_str().as_bytes(), &body];
-    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
+    let resource = ResourceKey::Policy(fleet.clone());
+    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
     let view = linearizable(&api, request_deadline(&headers)?).await?;
     Ok(written.with_headers(Json(fleet_policy(&view.state, &fleet)).into_response()))
 }
@@ -123,13 +132,12 @@ pub async fn set(
     delete,
     path = "/v1/fleets/{fleet}/policy",
     operation_id = "remove_policy",
-    params(common::Fleet, common::Write),
+    params(common::Fleet, common::Update),
     responses((status = 204, description = "The fleet now has no policy")),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn remove(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
+    caller: ApiCaller,
     Path(fleet): Path<String>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
@@ -139,7 +147,8 @@ pub async fn remove(
         by: caller.name.clone(),
     };
     let fingerprint: [&[u8]; 2] = [b"DELETE policy", fleet.as_bytes()];
-    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
+    let resource = ResourceKey::Policy(parse_fleet_name(&fleet)?);
+    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
     Ok(written.no_content())
 }
 
@@ -151,14 +160,13 @@ pub async fn remove(
     put,
     path = "/v1/fleets/{fleet}/freeze",
     operation_id = "freeze_fleet",
-    params(common::Fleet, common::Write),
+    params(common::Fleet, common::Update),
     request_body(content = api::FreezeRequest),
     responses((status = 204, description = "The fleet is frozen")),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn freeze(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
+    caller: ApiCaller,
     Path(fleet): Path<String>,
     headers: HeaderMap,
     body: Bytes,
@@ -174,7 +182,8 @@ pub async fn freeze(
         by: caller.name.clone(),
     };
     let fingerprint: [&[u8]; 3] = [b"PUT freeze", fleet.as_bytes(), &body];
-    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
+    let resource = ResourceKey::Freeze(parse_fleet_name(&fleet)?);
+    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
     Ok(written.no_content())
 }
 
@@ -183,13 +192,12 @@ pub async fn freeze(
     delete,
     path = "/v1/fleets/{fleet}/freeze",
     operation_id = "unfreeze_fleet",
-    params(common::Fleet, common::Write),
+    params(common::Fleet, common::Update),
     responses((status = 204, description = "The fleet is not frozen")),
-    security(("bearer" = ["operator"])),
 )]
 pub async fn unfreeze(
     State(api): State<Arc<ApiContext>>,
-    RequireOperator(caller): RequireOperator,
+    caller: ApiCaller,
     Path(fleet): Path<String>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
@@ -199,6 +207,35 @@ pub async fn unfreeze(
         by: caller.name.clone(),
     };
     let fingerprint: [&[u8]; 2] = [b"DELETE freeze", fleet.as_bytes()];
-    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
+    let resource = ResourceKey::Freeze(parse_fleet_name(&fleet)?);
+    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
     Ok(written.no_content())
+}
+
+/// Get a fleet's freeze
+#[utoipa::path(
+    get,
+    path = "/v1/fleets/{fleet}/freeze",
+    operation_id = "get_freeze",
+    params(common::Fleet, common::Read),
+    responses((status = 200, body = api::Freeze)),
+)]
+pub async fn show_freeze(
+    State(api): State<Arc<ApiContext>>,
+    Path(fleet): Path<String>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    let view = read_state(&api, &read, &[WatchTopic::Fleets]).await?;
+    require_fleet(&view.state, &fleet)?;
+    let resource = ResourceKey::Freeze(fleet.clone());
+    let Some(freeze) = view.state.freeze(&fleet) else {
+        return Err(not_found(resource));
+    };
+    Ok(resource_response(
+        &api,
+        &view,
+        &resource,
+        rollout_view::freeze(freeze),
+    ))
 }

@@ -3,8 +3,8 @@
 use krakend_api as api;
 use krakend_domain::{
     BatchMember, ClusterState, ComparisonDetails, JudgeNote, NodeRecord, NodeState,
-    ResponseMetrics, Rollout, RolloutAction, RolloutChange, RolloutFreeze, RolloutPhase,
-    TrafficComparison, plural,
+    ResponseMetrics, ReviewStatus, Rollout, RolloutAction, RolloutChange, RolloutFreeze,
+    RolloutPhase, TrafficComparison, plural,
 };
 
 use super::{judge::to_api_settings, options::to_api_rules};
@@ -22,10 +22,11 @@ pub fn freeze(freeze: &RolloutFreeze) -> api::Freeze {
     }
 }
 
-pub fn phase(rollout: &Rollout) -> api::RolloutPhase {
+pub fn phase(state: &ClusterState, rollout: &Rollout) -> api::RolloutPhase {
     use api::RolloutPhase as ApiPhase;
     match rollout.phase {
         _ if rollout.is_paused() => ApiPhase::Paused,
+        RolloutPhase::Preparing if state.awaits_review(rollout) => ApiPhase::AwaitingApproval,
         RolloutPhase::Preparing => ApiPhase::Pending,
         RolloutPhase::Switching if rollout.batch_index == 0 && rollout.rules.has_canary => {
             ApiPhase::Canary
@@ -48,9 +49,10 @@ pub fn summary(state: &ClusterState, rollout: &Rollout) -> api::RolloutSummary {
         RolloutChange::Restart => (api::RolloutChange::Restart, None),
         RolloutChange::Gateway(kind) => (api::RolloutChange::Gateway, Some(to_api::gateway(kind))),
     };
-    let actions = RolloutAction::ALL
-        .into_iter()
-        .filter(|it| rollout.allows(*it));
+    let awaits_review = state.awaits_review(rollout);
+    let actions = RolloutAction::ALL.into_iter().filter(|action| {
+        rollout.allows(*action) || (awaits_review && *action == RolloutAction::Approve)
+    });
     let actions = actions.map(|action| match action {
         RolloutAction::Pause => api::RolloutAction::Pause,
         RolloutAction::Resume => api::RolloutAction::Resume,
@@ -76,7 +78,12 @@ pub fn summary(state: &ClusterState, rollout: &Rollout) -> api::RolloutSummary {
         from_version: rollout.from,
         gateway,
         author: rollout.author.clone(),
-        phase: phase(rollout),
+        phase: phase(state, rollout),
+        awaits_review,
+        reviewed_by: match state.review(rollout).map(|review| &review.status) {
+            Some(ReviewStatus::Approved { by }) => Some(by.clone()),
+            _ => None,
+        },
         message: status_message(state, rollout, &unconfirmed),
         reason: rollout.reason.as_ref().map(|reason| api::RolloutReason {
             kind: reason.kind().into(),
@@ -145,6 +152,9 @@ fn status_message(state: &ClusterState, rollout: &Rollout, unconfirmed: &[&NodeR
     };
     match rollout.phase {
         _ if rollout.is_paused() => format!("Paused {subject} on {progress}{reason_suffix}"),
+        RolloutPhase::Preparing if state.awaits_review(rollout) => {
+            format!("Waiting for a second person to approve {subject}, which no node has yet")
+        }
         RolloutPhase::Preparing | RolloutPhase::Switching
             if nodes == 0 && rollout.change == RolloutChange::Version =>
         {

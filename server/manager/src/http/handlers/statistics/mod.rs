@@ -20,7 +20,7 @@ use crate::{
     clock::{self, rfc3339},
     http::{
         ApiContext,
-        auth::access::RequireViewer,
+        auth::caller::ApiCaller,
         openapi::common,
         problem::ApiError,
         read::{ReadOptions, json_response, read_state},
@@ -41,11 +41,10 @@ const MAX_LIVE_SAMPLE_AGE_MS: u64 = 60_000;
     operation_id = "get_statistics",
     params(StatisticsParams, common::Read),
     responses((status = 200, body = api::Statistics), (status = 500)),
-    security(("bearer" = ["viewer"])),
 )]
 pub async fn query(
     State(api): State<Arc<ApiContext>>,
-    RequireViewer(_): RequireViewer,
+    caller: ApiCaller,
     Query(mut query): Query<StatisticsParams>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
@@ -53,6 +52,10 @@ pub async fn query(
     let view = read_state(&api, &read, &[WatchTopic::Statistics]).await?;
     query.infer_fleet(&view.state);
     let mut parsed = parse_query(query.clone(), now)?;
+    caller.require_visible(Some(&parsed.fleet))?;
+    if let Some(node) = parsed.node.and_then(|id| view.state.node(id)) {
+        caller.require_visible(Some(&node.fleet))?;
+    }
     let state = view.state.clone();
     let from_leader = match parsed.fit_to_retention(&state, query.step.is_some()) {
         Ok(()) if parsed.needs_leader() => {

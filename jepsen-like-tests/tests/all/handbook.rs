@@ -1,4 +1,4 @@
-//! Runs the commands of `deploy/handbook/tutorial.md` in one shell, with reserved ports in place of the page's own.
+//! Runs the commands of a handbook page in one shell, with reserved ports in place of the page's own.
 
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
@@ -11,14 +11,17 @@ use jepsen_like_tests::ports;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
-const PAGE: &str = include_str!("../../../deploy/handbook/tutorial.md");
+use crate::group::ManagerGroup;
+
+const TUTORIAL: &str = include_str!("../../../deploy/handbook/tutorial.md");
+const API_GUIDE: &str = include_str!("../../../deploy/handbook/api.md");
 
 /// Bounds the page's `until` loops, which have no timeout of their own.
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Returns the contents of the page's fenced code blocks in `language`.
-fn code_blocks(language: &str) -> Vec<&'static str> {
-    let blocks = PAGE.split("```").skip(1).step_by(2);
+fn code_blocks(page: &'static str, language: &str) -> Vec<&'static str> {
+    let blocks = page.split("```").skip(1).step_by(2);
     blocks
         .filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n'))
         .collect()
@@ -72,14 +75,14 @@ fn run_script(script: &str, dir: &Path) -> (Option<ExitStatus>, String) {
     (status, fs::read_to_string(log_path).expect("the log"))
 }
 
-#[test]
-fn the_commands_of_the_tutorial_end_with_a_canary_that_is_rolled_back() {
+/// Runs `setup` and then the page's `sh` blocks. Their output must contain each `text` block, and `expected`.
+fn assert_page_runs(page: &'static str, setup: &str, expected: &[&'static str]) {
     if Command::new("curl").arg("--version").output().is_err() {
-        crate::common::skip("the tutorial needs curl");
+        crate::common::skip("the handbook's commands need curl");
         return;
     }
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let script = with_reserved_ports(&code_blocks("sh").concat());
+    let script = setup.to_owned() + &with_reserved_ports(&code_blocks(page, "sh").concat());
     let (status, output) = run_script(&script, dir.path());
     println!("{output}");
     assert!(
@@ -87,7 +90,29 @@ fn the_commands_of_the_tutorial_end_with_a_canary_that_is_rolled_back() {
         "the shell ended with {status:?}; files kept in {}",
         dir.keep().display()
     );
-    for expected in code_blocks("text").into_iter().chain(["v2 back to v1"]) {
-        assert!(output.contains(expected), "the output lacks {expected:?}");
+    for expected in code_blocks(page, "text").iter().chain(expected) {
+        // An ellipsis stands for what differs from run to run.
+        for part in expected.split('…').map(str::trim_end) {
+            assert!(output.contains(part), "the output lacks {part:?}");
+        }
     }
+}
+
+#[test]
+fn the_commands_of_the_tutorial_end_with_a_canary_that_is_rolled_back() {
+    assert_page_runs(TUTORIAL, "", &["v2 back to v1"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_requests_of_the_api_guide_get_the_responses_that_it_shows() -> anyhow::Result<()> {
+    let group = ManagerGroup::start(1).await?;
+    group.wait_for_newest_level().await?;
+    let token_file = group.managers[0].admin_token_path();
+    let setup = format!(
+        "KRAKEND_CM_SERVER=http://{}\nKRAKEND_CM_TOKEN_FILE={}\n",
+        group.http(0),
+        token_file.display()
+    );
+    tokio::task::block_in_place(|| assert_page_runs(API_GUIDE, &setup, &[]));
+    Ok(())
 }

@@ -1,0 +1,55 @@
+//! Tests the released command lines against a current manager.
+
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use jepsen_like_tests::http::HttpRequest;
+use serde_json::json;
+
+use super::{RELEASED_LEVELS, release};
+use crate::common;
+use crate::group::ManagerGroup;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn released_command_lines_list_tokens_with_grants_and_verify_the_audit_trail() -> Result<()> {
+    let group = ManagerGroup::start(1).await?;
+    group.wait_for_newest_level().await?;
+    for grant in ["check", "publish"] {
+        group
+            .create_token(json!({"grant": grant, "fleets": ["default"]}))
+            .await?;
+    }
+    group
+        .request(0, HttpRequest::get("/v1/snapshot"))
+        .await?
+        .ok()?;
+    group
+        .wait_for_audit_record("action=download-backup")
+        .await?;
+    for level in RELEASED_LEVELS {
+        let Some(bin_dir) = release(level) else {
+            common::report_skipped(
+                "released clients: KRAKEND_PREVIOUS_BIN names no earlier programs",
+            );
+            return Ok(());
+        };
+        for (line, expected) in [
+            ("token list", "publish"),
+            ("audit list", "create-token"),
+            ("audit verify", ""),
+        ] {
+            let output = Command::new(bin_dir.join("krakend-cluster-manager"))
+                .args(line.split(' '))
+                .env_clear()
+                .env("KRAKEND_CM_SERVER", format!("http://{}", group.http(0)))
+                .env("KRAKEND_CM_TOKEN", &group.token)
+                .output()?;
+            let is_listed = String::from_utf8_lossy(&output.stdout).contains(expected);
+            ensure!(
+                output.status.success() && is_listed,
+                "`{line}` of level {level}: {output:?}"
+            );
+        }
+    }
+    Ok(())
+}

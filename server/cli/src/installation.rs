@@ -1,0 +1,87 @@
+//! `dump`, `diff` and `apply`: the installation as a YAML file.
+
+mod changes;
+mod file;
+
+use std::{path::PathBuf, time::Duration};
+
+use http::Method;
+use krakend_api as api;
+use serde_json::Value;
+
+use super::{
+    client::{ApiClient, ApiRequest},
+    output::{EXIT_DRIFT, ExitCodeError, OutputFormat, write_to},
+};
+use changes::{Tense, format_changes};
+
+/// Each change is a write of its own, and a file may have thousands.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(300);
+
+#[derive(clap::Args)]
+pub struct DumpArgs {
+    /// File to write [default: standard output]
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Write each secret to a file in this directory, and refer to those files; needs an admin token [default: refer to variables]
+    #[arg(long, value_name = "DIR")]
+    secrets_dir: Option<PathBuf>,
+}
+
+#[derive(clap::Args)]
+pub struct InstallationFileArgs {
+    /// The installation's YAML file, or - for standard input
+    file: PathBuf,
+    /// Also delete what the file lacks, but never a fleet with nodes, API keys or revocations
+    #[arg(long)]
+    prune: bool,
+}
+
+impl DumpArgs {
+    pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
+        let mut document: Value = client.get("/v1/installation").await?;
+        if let Some(dir) = &self.secrets_dir {
+            let with_secrets = client.get("/v1/installation/secrets").await?;
+            file::store_secrets(&mut document, with_secrets, dir, self.file.as_deref())?;
+        }
+        let format = match output {
+            OutputFormat::Json => OutputFormat::Json,
+            OutputFormat::Table | OutputFormat::Yaml => OutputFormat::Yaml,
+        };
+        let text = format.render(&document, |_| String::new())? + "\n";
+        write_to(self.file.as_deref(), text.as_bytes())
+    }
+}
+
+impl InstallationFileArgs {
+    pub async fn diff(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
+        let request = ApiRequest {
+            read_only: true,
+            ..self.request("/v1/installation/diff")?
+        };
+        let changes: api::InstallationChanges =
+            serde_json::from_slice(&client.request(request).await?)?;
+        output.print(&changes, |changes| format_changes(changes, Tense::Planned))?;
+        if changes.changes.is_empty() {
+            return Ok(());
+        }
+        Err(ExitCodeError::with_code(EXIT_DRIFT, ""))
+    }
+
+    pub async fn apply(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
+        let request = ApiRequest {
+            method: Method::PUT,
+            timeout: APPLY_TIMEOUT,
+            ..self.request("/v1/installation")?
+        };
+        let changes: api::InstallationChanges =
+            serde_json::from_slice(&client.request(request).await?)?;
+        output.print(&changes, |changes| format_changes(changes, Tense::Applied))
+    }
+
+    fn request(&self, path: &str) -> anyhow::Result<ApiRequest> {
+        let installation = file::load(&self.file, &|name| std::env::var(name).ok())?;
+        let path = format!("{path}?prune={}", self.prune);
+        Ok(ApiRequest::post(path, &serde_json::to_value(installation)?))
+    }
+}

@@ -1,0 +1,136 @@
+//! The audit trails, each of which is a hash chain with a limit of its own.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    AuditActor, AuditAnchor, AuditChainError, AuditRecord, Digest, FleetName, Millis, RecordKey,
+};
+
+/// A kind of audit record. Records of one kind never displace those of another. Append variants at
+/// the end: the position is the stored format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum AuditTrail {
+    Writes,
+    /// Reads of secrets, backup downloads and sign-ins.
+    Access,
+    Refusals,
+}
+
+impl AuditTrail {
+    pub const ALL: [Self; 3] = [Self::Writes, Self::Access, Self::Refusals];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Writes => "writes",
+            Self::Access => "access",
+            Self::Refusals => "refusals",
+        }
+    }
+
+    /// The number of retained records. The oldest are pruned first.
+    pub const fn max_records(self) -> usize {
+        match self {
+            Self::Writes => 100_000,
+            Self::Access => 20_000,
+            Self::Refusals => 5_000,
+        }
+    }
+
+    pub(crate) fn record_key(self, index: u64) -> RecordKey {
+        match self {
+            Self::Writes => RecordKey::Audit(index),
+            trail => RecordKey::TrailRecord(trail, index),
+        }
+    }
+
+    pub(crate) fn anchor_key(self) -> RecordKey {
+        match self {
+            Self::Writes => RecordKey::AuditAnchor,
+            trail => RecordKey::TrailAnchor(trail),
+        }
+    }
+}
+
+/// A request that a manager has observed, and records after responding to it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ObservedRequest {
+    pub trail: AuditTrail,
+    pub time_ms: Millis,
+    pub actor: AuditActor,
+    pub action: String,
+    pub subject: String,
+    pub fleet: Option<FleetName>,
+    pub detail: Option<String>,
+}
+
+/// The retained records of one trail, by log index.
+#[derive(Clone, Debug, Default)]
+pub struct AuditChain {
+    pub(crate) records: OrdMap<u64, Arc<AuditRecord>>,
+    pub(crate) anchor: AuditAnchor,
+}
+
+impl AuditChain {
+    /// The records from a log index on, oldest first.
+    pub fn records_from(&self, index: u64) -> impl DoubleEndedIterator<Item = &Arc<AuditRecord>> {
+        self.records.range(index..).map(|(_, record)| record)
+    }
+
+    /// The records before a log index, newest first.
+    pub fn records_before(&self, index: u64) -> impl Iterator<Item = &Arc<AuditRecord>> {
+        self.records.range(..index).rev().map(|(_, record)| record)
+    }
+
+    /// Hash of the record before a log index.
+    pub fn hash_before(&self, index: u64) -> Digest {
+        let before = self.records.get_prev(&index.saturating_sub(1));
+        before.map_or(self.anchor.hash, |(_, record)| record.hash)
+    }
+
+    pub fn record_count(&self) -> usize {
+        self.records.len()
+    }
+
+    /// Hash of the newest record.
+    pub fn head(&self) -> Digest {
+        let newest = self.records.get_max();
+        newest.map_or(self.anchor.hash, |(_, record)| record.hash)
+    }
+
+    /// Recomputes the hash chain and returns its final hash.
+    ///
+    /// # Errors
+    /// Fails at the first record whose stored hash differs from the computed one.
+    pub fn verify(&self) -> Result<Digest, AuditChainError> {
+        let mut previous = self.anchor.hash;
+        for record in self.records.values() {
+            let computed = record.chain_hash(&previous);
+            if computed != record.hash {
+                return Err(AuditChainError {
+                    index: record.index,
+                    stored: record.hash,
+                    computed,
+                });
+            }
+            previous = computed;
+        }
+        Ok(previous)
+    }
+
+    /// Chains and stores a record. Returns the index of the record that it displaces.
+    pub(crate) fn append(&mut self, mut record: AuditRecord, limit: usize) -> Option<u64> {
+        record.hash = record.chain_hash(&self.head());
+        self.records.insert(record.index, Arc::new(record));
+        if self.records.len() <= limit {
+            return None;
+        }
+        let (index, oldest) = self.records.get_min().cloned()?;
+        self.records.remove(&index);
+        self.anchor.dropped += 1;
+        self.anchor.hash = oldest.hash;
+        Some(index)
+    }
+}

@@ -1,0 +1,92 @@
+//! Names the resources that operators set, and computes their revisions for conditional updates.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use crate::record::encode;
+use crate::{ClusterState, CommandError, Digest, FleetName};
+
+/// A resource that can be read and replaced as a whole. Append variants at the end: the position is
+/// the wire format.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ResourceKey {
+    AccessSettings,
+    Fleet(FleetName),
+    Policy(FleetName),
+    Judge(FleetName),
+    Check(FleetName, String),
+    Enforcement(FleetName),
+    Freeze(FleetName),
+    Destination(String),
+    SignInProvider(String),
+    SignInRule(String),
+    License,
+}
+
+impl fmt::Display for ResourceKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::AccessSettings => f.write_str("access settings"),
+            Self::Fleet(fleet) => write!(f, "fleet {fleet}"),
+            Self::Policy(fleet) => write!(f, "policy of fleet {fleet}"),
+            Self::Judge(fleet) => write!(f, "judge of fleet {fleet}"),
+            Self::Check(fleet, name) => write!(f, "check {name} of fleet {fleet}"),
+            Self::Enforcement(fleet) => write!(f, "enforcement of fleet {fleet}"),
+            Self::Freeze(fleet) => write!(f, "freeze of fleet {fleet}"),
+            Self::Destination(name) => write!(f, "destination {name}"),
+            Self::SignInProvider(name) => write!(f, "sign-in provider {name}"),
+            Self::SignInRule(name) => write!(f, "sign-in rule {name}"),
+            Self::License => f.write_str("licence"),
+        }
+    }
+}
+
+impl ClusterState {
+    /// The digest of what an operator has set for a resource, or `None` if it does not exist. The
+    /// digest covers secrets, so it must not be shown as it is.
+    pub fn revision(&self, key: &ResourceKey) -> Option<Digest> {
+        let encoded = match key {
+            ResourceKey::AccessSettings => encode(&self.access_settings),
+            ResourceKey::Fleet(fleet) => {
+                self.fleet(fleet)?;
+                // A conditional removal must notice a key that was added meanwhile.
+                encode(&(self.declared_gateway(fleet), self.has_access_entries(fleet)))
+            }
+            ResourceKey::Policy(fleet) => encode(self.policy(fleet)?),
+            ResourceKey::Judge(fleet) => {
+                self.fleet(fleet)?;
+                encode(&self.fleet_judge(fleet).settings)
+            }
+            ResourceKey::Check(fleet, name) => encode(self.fleet_judge(fleet).checks.get(name)?),
+            ResourceKey::Enforcement(fleet) => encode(&self.enforcement(fleet)?),
+            ResourceKey::Freeze(fleet) => encode(self.freeze(fleet)?),
+            ResourceKey::Destination(name) => encode(&self.destination(name)?.config),
+            ResourceKey::SignInProvider(name) => encode(self.sign_in_provider(name)?),
+            ResourceKey::SignInRule(name) => encode(self.sign_in_rule(name)?),
+            ResourceKey::License => encode(&self.license()?.token),
+        };
+        Some(Digest(Sha256::digest(encoded).into()))
+    }
+
+    /// Whether the fleet has API keys or revocations that are in force.
+    pub fn has_access_entries(&self, fleet: &FleetName) -> bool {
+        let Some(list) = self.access_lists.get(fleet) else {
+            return false;
+        };
+        let mut records = list.records.values();
+        records.any(|record| record.entry.is_active(self.meta.time_ms))
+    }
+
+    pub(crate) fn ensure_revision(
+        &self,
+        key: &ResourceKey,
+        expected: Option<Digest>,
+    ) -> Result<(), CommandError> {
+        if self.revision(key) == expected {
+            return Ok(());
+        }
+        Err(CommandError::StaleResource(key.clone()))
+    }
+}

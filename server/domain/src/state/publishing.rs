@@ -1,0 +1,245 @@
+//! Publishes a version, at once or in a rollout, and bars content that has failed one.
+
+use super::rollouts::RolloutTarget;
+use super::{ApplyTransaction, ClusterState};
+use crate::{
+    CommandError, CommandOutput, Digest, ExpectedFinding, FailureAction, FleetName, JudgeOptions,
+    Rollout, RolloutChange, RolloutOptions, RolloutPhase, RolloutReason, VersionHistory,
+    VersionPublication, VersionStatus,
+};
+
+fn failed_content_error(failed: &Rollout) -> CommandError {
+    let reason = failed.reason.as_ref().map(RolloutReason::to_string);
+    CommandError::FailedContent {
+        version: failed.version,
+        reason: reason.unwrap_or_default(),
+        retry: failed.command("retry"),
+    }
+}
+
+impl ClusterState {
+    fn barring_rollout(&self, fleet: &FleetName, digest: Digest) -> Option<&Rollout> {
+        let mut rollouts = self.rollouts(fleet);
+        rollouts
+            .find(|it| it.barred && it.digest == digest)
+            .map(|it| &**it)
+    }
+
+    /// Returns an error if the configuration with this digest failed a rollout and may not be published again, even with the
+    /// findings in `expected` declared as intended.
+    pub fn rejection_of_failed_content(
+        &self,
+        fleet: &FleetName,
+        digest: Digest,
+        expected: &[ExpectedFinding],
+    ) -> Option<CommandError> {
+        let serving = self.version(fleet, self.serving_version(fleet));
+        let is_served = serving.is_some_and(|it| it.digest == digest);
+        let failed = self.barring_rollout(fleet, digest).filter(|_| !is_served);
+        let is_barred = |failed: &&Rollout| {
+            let mut options = self.judge_options(failed).clone();
+            options.expected.extend_from_slice(expected);
+            !self.overrides_bar(failed, &failed.options, &options)
+        };
+        failed.filter(is_barred).map(failed_content_error)
+    }
+
+    /// Whether a configuration that failed its rollout may be published again, because the publisher has changed the rollout or
+    /// judge options in response. A deployment pipeline that merely reruns has the same options, and stays blocked.
+    fn overrides_bar(
+        &self,
+        failed: &Rollout,
+        options: &RolloutOptions,
+        judge_options: &JudgeOptions,
+    ) -> bool {
+        let halts = |it: &RolloutOptions| it.policy.on_failure == Some(FailureAction::Halt);
+        let (before, after) = (
+            self.judge_options(failed),
+            self.effective_judge_options(&failed.fleet, judge_options),
+        );
+        let is_judged_otherwise = after.settings != before.settings
+            || after
+                .expected
+                .iter()
+                .any(|it| !before.expected.contains(it));
+        let has_finding = failed
+            .reason
+            .as_ref()
+            .and_then(RolloutReason::finding_kind)
+            .is_some();
+        self.has_judge_options()
+            && (options.urgent.is_some()
+                || (halts(options) && !halts(&failed.options))
+                || (has_finding && is_judged_otherwise))
+    }
+}
+
+impl ApplyTransaction<'_> {
+    /// Returns whether a publication goes to all nodes at once instead of in stages, or an error if it is not allowed.
+    fn is_all_at_once(
+        &self,
+        publication: &VersionPublication,
+        options: &RolloutOptions,
+    ) -> Result<bool, CommandError> {
+        let state = &*self.state;
+        let fleet = &publication.fleet;
+        let serving = state.version(fleet, state.serving_version(fleet));
+        let has_served = |number| {
+            let rollout = state.rollout_of(fleet, number);
+            let is_untried = || {
+                let status = state.version_status(fleet, number);
+                matches!(status, VersionStatus::Staged | VersionStatus::Refused)
+            };
+            rollout.is_none_or(|it| it.phase == RolloutPhase::Complete)
+                && !(state.tracks_serving() && is_untried())
+        };
+        if (self.may_roll_back_at_once(publication) && options.rollback_to.is_some_and(has_served))
+            || serving.is_some_and(|it| it.digest == publication.digest)
+        {
+            return Ok(true);
+        }
+        // A configuration that failed because clients still requested endpoints that it removes may be published again once the
+        // publisher confirms the removals.
+        let is_overridden = |it: &Rollout| {
+            let is_new = options.removals_confirmed && !it.options.removals_confirmed;
+            (is_new && matches!(it.reason, Some(RolloutReason::ClientErrors { .. })))
+                || state.overrides_bar(it, options, &self.judge_options)
+        };
+        let failed = state.barring_rollout(fleet, publication.digest);
+        if let Some(failed) = failed.filter(|it| !is_overridden(it)) {
+            return Err(failed_content_error(failed));
+        }
+        state.ensure_unfrozen(fleet, options)?;
+        state.ensure_canary(fleet, RolloutChange::Version, options)?;
+        let is_staged = state.policy(fleet).is_some()
+            || self.is_enforced()
+            || options.wants_stages()
+            || state
+                .latest_rollout(fleet)
+                .is_some_and(|it| !it.is_finished());
+        // A fleet's first version always goes to all nodes at once, because there is no version to compare it with or to roll
+        // back to.
+        Ok(serving.is_none() || !is_staged)
+    }
+
+    pub(super) fn apply_publish(
+        &mut self,
+        publication: &VersionPublication,
+        options: &RolloutOptions,
+    ) -> Result<CommandOutput, CommandError> {
+        let fleet = &publication.fleet;
+        let at_once = self.is_all_at_once(publication, options)?;
+        self.state.ensure_parent(publication)?;
+        let mut history = VersionHistory {
+            status: VersionStatus::Staged,
+            replaces: self.state.serving_version(fleet),
+            is_rollback: options.rollback_to.is_some(),
+            from_pipeline: match options.rollback_to {
+                Some(restored) => self.state.is_from_pipeline(fleet, restored),
+                None => !options.attended,
+            },
+        };
+        if !at_once {
+            // Store the nodes' current version assignment explicitly. Otherwise they would follow the newest version before the
+            // rollout reaches them.
+            self.change_orders(fleet, |_, _| {});
+            let (number, _) = self.create_version(publication);
+            self.store_history(fleet, number, history);
+            let target = RolloutTarget {
+                change: RolloutChange::Version,
+                version: number,
+                digest: publication.digest,
+            };
+            let options = &self.inherit_options(publication, options);
+            self.lift_bars(fleet, publication.digest);
+            return Ok(CommandOutput::RollingOut {
+                number,
+                digest: publication.digest,
+                rollout: self.begin_rollout(fleet, target, options, &publication.author),
+            });
+        }
+        let (number, generation) = self.create_version(publication);
+        history.status = VersionStatus::Ordered;
+        self.store_history(fleet, number, history);
+        let replaced = self.state.version(fleet, history.replaces);
+        if history.is_rollback && replaced.is_some_and(|it| it.digest != publication.digest) {
+            self.set_version_status(fleet, history.replaces, VersionStatus::RolledBack);
+        }
+        if self.state.orders.contains_key(fleet) {
+            self.supersede_rollouts(publication, options, number);
+            self.order_all(fleet, number);
+        }
+        Ok(CommandOutput::Published {
+            number,
+            digest: publication.digest,
+            generation,
+        })
+    }
+
+    /// If the same configuration is already being rolled out, fills unset options from that rollout, so that publishing it again
+    /// cannot skip the canary, verification or approval.
+    fn inherit_options(
+        &mut self,
+        publication: &VersionPublication,
+        options: &RolloutOptions,
+    ) -> RolloutOptions {
+        let running = self.state.latest_rollout(&publication.fleet).filter(|it| {
+            it.change == RolloutChange::Version
+                && it.is_in_progress()
+                && it.digest == publication.digest
+        });
+        let running = running.filter(|_| self.state.tracks_serving() && options.urgent.is_none());
+        let Some(running) = running.cloned() else {
+            return options.clone();
+        };
+        // The running rollout may have options that an admin allowed only for that one.
+        if self.binding.is_some() {
+            return options.clone();
+        }
+        self.inherit_judge_options(&running);
+        RolloutOptions {
+            policy: options.policy.clone().or(running.options.policy.clone()),
+            ..options.clone()
+        }
+    }
+
+    /// Stops earlier failed rollouts from blocking the publication of the configuration with this digest, because the outcome of
+    /// the new attempt replaces theirs.
+    fn lift_bars(&mut self, fleet: &FleetName, digest: Digest) {
+        let barred = self.state.rollouts(fleet);
+        let barred = barred.filter(|it| it.barred && it.digest == digest);
+        let barred = barred.filter(|_| self.state.has_judge_options());
+        for mut rollout in barred.map(|it| Rollout::clone(it)).collect::<Vec<_>>() {
+            rollout.barred = false;
+            self.store_rollout(rollout);
+        }
+    }
+
+    /// Supersedes the existing rollouts when a version goes to all nodes at once. If that version is a rollback, the interrupted
+    /// rollout's configuration is blocked from being published again, so that a rerun of a deployment pipeline cannot undo the
+    /// rollback.
+    fn supersede_rollouts(
+        &mut self,
+        publication: &VersionPublication,
+        options: &RolloutOptions,
+        number: u64,
+    ) {
+        let rollouts = self.state.rollouts(&publication.fleet);
+        let affected =
+            rollouts.filter(|it| it.is_latest || (it.barred && it.digest == publication.digest));
+        for mut rollout in affected.map(|it| Rollout::clone(it)).collect::<Vec<_>>() {
+            let is_live = rollout.is_in_progress() || rollout.is_watched();
+            if rollout.digest == publication.digest {
+                rollout.barred = false;
+            } else if options.rollback_to.is_some()
+                && is_live
+                && rollout.change == RolloutChange::Version
+            {
+                rollout.barred = true;
+                let by = publication.author.clone();
+                rollout.reason = Some(RolloutReason::Aborted { by });
+            }
+            self.supersede(rollout, &format!("v{number}"));
+        }
+    }
+}

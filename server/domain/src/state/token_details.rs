@@ -1,0 +1,92 @@
+//! Stores what is known about a token besides its role and scope: its identity, grant, creation and
+//! last use.
+
+use std::sync::LazyLock;
+
+use super::{ApplyTransaction, ClusterState};
+use crate::{
+    CommandError, CommandOutput, IDENTITY_LEVEL, Identity, Millis, NewToken, RecordKey,
+    TokenDetails, TokenId, TokenScope,
+};
+
+static NO_DETAILS: LazyLock<TokenDetails> = LazyLock::new(TokenDetails::default);
+
+impl ClusterState {
+    pub fn token_details(&self, id: TokenId) -> &TokenDetails {
+        self.token_details.get(&id).unwrap_or(&NO_DETAILS)
+    }
+
+    pub fn identity(&self, id: TokenId) -> Identity {
+        let stored = self.token_details(id).identity.clone();
+        stored.unwrap_or_else(|| Identity::of_token(id))
+    }
+
+    pub fn is_bound_to_fleets(&self, id: TokenId) -> bool {
+        self.token_scope(id)
+            .is_some_and(|scope| !scope.fleets.is_empty())
+    }
+
+    /// Whether the token sees nothing of other fleets, by its own choice or by the group's setting.
+    pub fn is_isolated(&self, id: TokenId) -> bool {
+        self.is_bound_to_fleets(id)
+            && (self.token_details(id).is_isolated || self.access_settings.isolates_fleet_tokens)
+    }
+}
+
+impl ApplyTransaction<'_> {
+    pub(super) fn apply_create_restricted_token(
+        &mut self,
+        token: &NewToken,
+    ) -> Result<CommandOutput, CommandError> {
+        let created = if token.scope == TokenScope::default() {
+            self.apply_create_token(&token.record)?
+        } else {
+            self.apply_create_scoped_token(&token.record, &token.scope)?
+        };
+        let details = TokenDetails {
+            is_isolated: token.is_isolated,
+            grant: token.grant,
+            ..self.state.token_details(token.record.id).clone()
+        };
+        self.store_token_details(token.record.id, details);
+        Ok(created)
+    }
+
+    /// Records the time and the identity of a new static token.
+    pub(super) fn record_token_creation(&mut self, id: TokenId) {
+        if self.state.meta.feature_level < IDENTITY_LEVEL {
+            return;
+        }
+        let identity = self
+            .caller
+            .map(|caller| match &self.state.token_details(caller).identity {
+                Some(creator) => creator.for_created_token(id),
+                None => Identity::of_token(id),
+            });
+        let details = TokenDetails {
+            created_ms: Some(self.now),
+            identity,
+            ..TokenDetails::default()
+        };
+        self.store_token_details(id, details);
+    }
+
+    pub(super) fn apply_record_token_use(&mut self, uses: &[(TokenId, Millis)]) -> CommandOutput {
+        for &(id, used_ms) in uses {
+            if self.state.token(id).is_none() {
+                continue;
+            }
+            let mut details = self.state.token_details(id).clone();
+            details.last_used_ms = details.last_used_ms.max(Some(used_ms.min(self.now)));
+            self.state.token_details.insert(id, details);
+            // Use alone does not end a blocking read of the tokens.
+            self.mark_changed_quietly(RecordKey::TokenDetails(id));
+        }
+        CommandOutput::Done
+    }
+
+    pub(super) fn store_token_details(&mut self, id: TokenId, details: TokenDetails) {
+        self.state.token_details.insert(id, details);
+        self.mark_changed(RecordKey::TokenDetails(id));
+    }
+}

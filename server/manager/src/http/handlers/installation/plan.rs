@@ -1,0 +1,473 @@
+//! Plans the commands that make the state match an installation's document.
+//!
+//! Each command is applied to a copy of the state. So the document is validated by the rules that
+//! the group will apply, and a command that changes nothing is dropped.
+
+use std::{collections::BTreeSet, fmt::Display};
+
+use axum::http::StatusCode;
+use krakend_api as api;
+use krakend_domain::{
+    ClusterState, Command, DestinationConfig, FleetName, IdentityCommand, JudgeSettings, LogEntry,
+    NotificationCommand, ResourceKey, is_label_key,
+};
+use serde_json::Value;
+
+use super::{
+    dump,
+    secrets::{self, SecretHandling},
+};
+use crate::{
+    external_check,
+    http::{
+        handlers::{
+            configuration::parse_fleet_name,
+            sign_in::{check_name, identity_command, settings},
+            staged::{enforcement, judge, options::parse_policy},
+        },
+        precondition::Precondition,
+        problem::ApiError,
+        to_api,
+    },
+    notifications, sign_in,
+};
+
+pub struct PlanOptions {
+    pub prune: bool,
+    pub secrets: SecretHandling,
+    /// The caller's name.
+    pub by: String,
+}
+
+pub struct Plan {
+    pub steps: Vec<Step>,
+    pub changes: api::InstallationChanges,
+}
+
+pub struct Step {
+    pub precondition: Precondition,
+    pub command: Command,
+}
+
+pub fn invalid(place: &str, reason: impl Display) -> ApiError {
+    let detail = format!("{place}: {reason}; nothing was changed");
+    ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "bad-installation", detail)
+}
+
+pub fn plan(
+    state: &ClusterState,
+    mut desired: api::Installation,
+    options: &PlanOptions,
+) -> Result<Plan, ApiError> {
+    let current = dump::describe(state);
+    let unchecked_secrets = secrets::fill_in(&mut desired, current.clone(), options.secrets)?;
+    let mut planner = Planner {
+        state: state.clone(),
+        steps: Vec::new(),
+        by: &options.by,
+    };
+    planner.set_all(&desired)?;
+    let mut unlisted = Vec::new();
+    for (resource, command) in removals(&current, &desired, &options.by)? {
+        if options.prune {
+            planner.remove(resource, command)?;
+        } else {
+            unlisted.push(place(&resource).join("."));
+        }
+    }
+    planner.check_references()?;
+    let before = dump::without_secrets(state);
+    let after = dump::without_secrets(&planner.state);
+    let changes = planner.steps.iter().map(|step| {
+        let resource = &step.precondition.resource;
+        api::ResourceChange {
+            resource: place(resource).join("."),
+            before: find(&before, resource),
+            after: find(&after, resource),
+        }
+    });
+    Ok(Plan {
+        changes: api::InstallationChanges {
+            changes: changes.collect(),
+            unlisted,
+            unchecked_secrets,
+        },
+        steps: planner.steps,
+    })
+}
+
+/// The keys that lead to a resource in the document.
+fn place(resource: &ResourceKey) -> Vec<&str> {
+    match resource {
+        ResourceKey::AccessSettings => vec!["access"],
+        ResourceKey::Fleet(fleet) => vec!["fleets", fleet.as_str()],
+        ResourceKey::Policy(fleet) => vec!["fleets", fleet.as_str(), "policy"],
+        ResourceKey::Judge(fleet) => vec!["fleets", fleet.as_str(), "judge"],
+        ResourceKey::Check(fleet, name) => vec!["fleets", fleet.as_str(), "checks", name],
+        ResourceKey::Enforcement(fleet) => vec!["fleets", fleet.as_str(), "enforcement"],
+        ResourceKey::Destination(name) => vec!["destinations", name],
+        ResourceKey::SignInProvider(name) => vec!["sign_in_providers", name],
+        ResourceKey::SignInRule(name) => vec!["sign_in_rules", name],
+        // The document has neither.
+        ResourceKey::Freeze(_) | ResourceKey::License => Vec::new(),
+    }
+}
+
+fn find(document: &Value, resource: &ResourceKey) -> Option<Value> {
+    let mut keys = place(resource).into_iter();
+    let mut found = keys
+        .try_fold(document, |value, key| value.get(key))?
+        .clone();
+    // The other fields of a fleet are resources of their own.
+    if let (ResourceKey::Fleet(_), Value::Object(fields)) = (resource, &mut found) {
+        fields.retain(|field, _| field == "gateway");
+    }
+    Some(found)
+}
+
+struct Planner<'a> {
+    /// The state after the steps so far.
+    state: ClusterState,
+    steps: Vec<Step>,
+    by: &'a str,
+}
+
+impl Planner<'_> {
+    /// Plans the additions and replacements, each after what it refers to.
+    fn set_all(&mut self, desired: &api::Installation) -> Result<(), ApiError> {
+        for (name, definition) in &desired.fleets {
+            let fleet =
+                parse_fleet_name(name).map_err(|error| invalid("fleets", error.0.detail))?;
+            self.set_fleet(&fleet, definition)?;
+        }
+        for (name, request) in &desired.destinations {
+            let command = self.destination_command(name, request.clone());
+            self.add(ResourceKey::Destination(name.clone()), command)?;
+        }
+        for (name, request) in &desired.sign_in_providers {
+            self.add(
+                ResourceKey::SignInProvider(name.clone()),
+                provider_command(name, request.clone()),
+            )?;
+        }
+        for (name, request) in &desired.sign_in_rules {
+            let command = self.rule_command(name, request.clone());
+            self.add(ResourceKey::SignInRule(name.clone()), command)?;
+        }
+        if let Some(access) = desired.access {
+            self.add(
+                ResourceKey::AccessSettings,
+                Ok(settings::set_command(access)),
+            )?;
+        }
+        Ok(())
+    }
+
+    fn set_fleet(
+        &mut self,
+        fleet: &FleetName,
+        definition: &api::FleetDefinition,
+    ) -> Result<(), ApiError> {
+        let by = self.by;
+        let name = fleet.clone();
+        let creation = match definition.gateway.map(to_api::gateway_from_api) {
+            Some(gateway) => Command::DeclareFleet {
+                name,
+                gateway,
+                by: by.into(),
+            },
+            None => Command::CreateFleet {
+                name,
+                by: by.into(),
+            },
+        };
+        self.add(ResourceKey::Fleet(fleet.clone()), Ok(creation))?;
+        if let Some(policy) = &definition.policy {
+            let command = parse_policy(policy.clone()).map(|policy| Command::SetPolicy {
+                fleet: fleet.clone(),
+                policy: Some(policy),
+                by: by.into(),
+            });
+            self.add(ResourceKey::Policy(fleet.clone()), command.map_err(detail))?;
+        }
+        if let Some(settings) = &definition.judge {
+            let command =
+                judge::parse_settings(settings).map(|settings| Command::SetJudgeSettings {
+                    fleet: fleet.clone(),
+                    settings,
+                    by: by.into(),
+                });
+            self.add(ResourceKey::Judge(fleet.clone()), command.map_err(detail))?;
+        }
+        for (name, request) in &definition.checks {
+            let command = check_command(fleet, name, request.clone(), by);
+            self.add(ResourceKey::Check(fleet.clone(), name.clone()), command)?;
+        }
+        if definition.enforcement.is_some() {
+            let command = enforcement::set_command(fleet, definition.enforcement, by);
+            self.add(ResourceKey::Enforcement(fleet.clone()), Ok(command))?;
+        }
+        Ok(())
+    }
+
+    fn destination_command(
+        &self,
+        name: &str,
+        request: api::DestinationRequest,
+    ) -> Result<Command, String> {
+        check_label(name)?;
+        // A generated signing key is kept, but an authorization that the document lacks is not.
+        let previous = self
+            .state
+            .destination(name)
+            .map(|stored| DestinationConfig {
+                authorization: None,
+                ..stored.config.clone()
+            });
+        let config = notifications::validate(request, previous.as_ref())
+            .map_err(|error| error.to_string())?;
+        Ok(destination_command(name, Some(config)))
+    }
+
+    fn rule_command(&self, name: &str, request: api::SignInRuleRequest) -> Result<Command, String> {
+        check_name(name).map_err(detail)?;
+        let Some(provider) = self.state.sign_in_provider(&request.provider) else {
+            return Err(format!("`sign_in_providers` has no {}", request.provider));
+        };
+        let rule = sign_in::validate_rule(request, provider).map_err(|error| error.to_string())?;
+        Ok(identity_command(IdentityCommand::SetRule {
+            name: name.into(),
+            rule: Some(rule),
+        }))
+    }
+
+    fn remove(&mut self, resource: ResourceKey, command: Command) -> Result<(), ApiError> {
+        let command = match &resource {
+            ResourceKey::Fleet(fleet) if self.state.has_access_entries(fleet) => {
+                Err("the fleet has API keys or revocations, so it is not pruned: list it, or remove it with `fleets remove`".into())
+            }
+            _ => Ok(command),
+        };
+        self.add(resource, command)
+    }
+
+    /// Applies a command to the copy of the state, and keeps it as a step if it changes the resource.
+    fn add(
+        &mut self,
+        resource: ResourceKey,
+        command: Result<Command, String>,
+    ) -> Result<(), ApiError> {
+        let place = place(&resource).join(".");
+        let command = command.map_err(|reason| invalid(&place, reason))?;
+        let revision = self.state.revision(&resource);
+        let entry = LogEntry {
+            time_ms: self.state.meta().time_ms,
+            command,
+        };
+        let index = u64::MAX / 2 + self.steps.len() as u64;
+        self.state
+            .apply(index, &entry)
+            .result
+            .map_err(|error| invalid(&place, error))?;
+        if self.state.revision(&resource) == revision {
+            return Ok(());
+        }
+        let needed_level = entry.command.needs_level();
+        if needed_level > self.state.meta().feature_level {
+            let reason = format!(
+                "this needs feature level {needed_level}: upgrade every manager, then run `feature-level raise`"
+            );
+            return Err(invalid(&place, reason));
+        }
+        self.steps.push(Step {
+            precondition: Precondition { resource, revision },
+            command: entry.command,
+        });
+        Ok(())
+    }
+
+    /// Rejects the removal of a fleet that a remaining destination or rule names.
+    fn check_references(&self) -> Result<(), ApiError> {
+        let removed: BTreeSet<_> = self
+            .steps
+            .iter()
+            .filter_map(|step| match &step.command {
+                Command::RemoveFleet { name, .. } => Some(name.clone()),
+                _ => None,
+            })
+            .collect();
+        let destinations = self.state.destinations();
+        let destinations =
+            destinations.map(|(name, stored)| ("destinations", name, &stored.config.fleets));
+        let rules = self
+            .state
+            .sign_in_rules()
+            .map(|(name, rule)| ("sign_in_rules", name, &rule.fleets));
+        for (section, name, fleets) in destinations.chain(rules) {
+            if let Some(fleet) = fleets.intersection(&removed).next() {
+                return Err(invalid(
+                    &format!("{section}.{name}"),
+                    format!("it names the fleet {fleet}, which would be pruned"),
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn detail(error: ApiError) -> String {
+    error.0.detail
+}
+
+fn check_label(name: &str) -> Result<(), String> {
+    if is_label_key(name) {
+        return Ok(());
+    }
+    Err("a name has 1 to 63 letters, digits, dots, hyphens or underscores".into())
+}
+
+fn check_command(
+    fleet: &FleetName,
+    name: &str,
+    request: api::ExternalCheckRequest,
+    by: &str,
+) -> Result<Command, String> {
+    check_label(name)?;
+    let check = external_check::validate(request).map_err(|error| error.to_string())?;
+    Ok(Command::SetExternalCheck {
+        fleet: fleet.clone(),
+        name: name.into(),
+        check: Some(Box::new(check)),
+        by: by.into(),
+    })
+}
+
+fn provider_command(name: &str, request: api::SignInProviderRequest) -> Result<Command, String> {
+    check_name(name).map_err(detail)?;
+    let provider = sign_in::validate_provider(request).map_err(|error| error.to_string())?;
+    Ok(identity_command(IdentityCommand::SetProvider {
+        name: name.into(),
+        provider: Some(provider),
+    }))
+}
+
+fn destination_command(name: &str, config: Option<DestinationConfig>) -> Command {
+    let name = name.into();
+    Command::Notification(Box::new(NotificationCommand::SetDestination {
+        name,
+        config,
+    }))
+}
+
+/// The commands that delete what `desired` lacks, each before what it refers to.
+fn removals(
+    current: &api::Installation,
+    desired: &api::Installation,
+    by: &str,
+) -> Result<Vec<(ResourceKey, Command)>, ApiError> {
+    let mut removals = Vec::new();
+    for name in current.sign_in_rules.keys() {
+        if !desired.sign_in_rules.contains_key(name) {
+            let command = IdentityCommand::SetRule {
+                name: name.clone(),
+                rule: None,
+            };
+            removals.push((
+                ResourceKey::SignInRule(name.clone()),
+                identity_command(command),
+            ));
+        }
+    }
+    for name in current.sign_in_providers.keys() {
+        if !desired.sign_in_providers.contains_key(name) {
+            let command = IdentityCommand::SetProvider {
+                name: name.clone(),
+                provider: None,
+            };
+            removals.push((
+                ResourceKey::SignInProvider(name.clone()),
+                identity_command(command),
+            ));
+        }
+    }
+    for name in current.destinations.keys() {
+        if !desired.destinations.contains_key(name) {
+            removals.push((
+                ResourceKey::Destination(name.clone()),
+                destination_command(name, None),
+            ));
+        }
+    }
+    if current.access.is_some() && desired.access.is_none() {
+        removals.push((
+            ResourceKey::AccessSettings,
+            settings::set_command(api::AccessSettings::default()),
+        ));
+    }
+    for (name, definition) in &current.fleets {
+        let fleet = parse_fleet_name(name)?;
+        match desired.fleets.get(name) {
+            Some(desired) => removals.extend(removals_in_fleet(&fleet, definition, desired, by)),
+            // This fleet always exists.
+            None if fleet == FleetName::default_fleet() => {
+                removals.extend(removals_in_fleet(
+                    &fleet,
+                    definition,
+                    &api::FleetDefinition::default(),
+                    by,
+                ));
+            }
+            None => {
+                let command = Command::RemoveFleet {
+                    name: fleet.clone(),
+                    by: by.into(),
+                };
+                removals.push((ResourceKey::Fleet(fleet), command));
+            }
+        }
+    }
+    Ok(removals)
+}
+
+fn removals_in_fleet(
+    fleet: &FleetName,
+    current: &api::FleetDefinition,
+    desired: &api::FleetDefinition,
+    by: &str,
+) -> Vec<(ResourceKey, Command)> {
+    let mut removals = Vec::new();
+    if current.enforcement.is_some() && desired.enforcement.is_none() {
+        removals.push((
+            ResourceKey::Enforcement(fleet.clone()),
+            enforcement::set_command(fleet, None, by),
+        ));
+    }
+    if current.policy.is_some() && desired.policy.is_none() {
+        let command = Command::SetPolicy {
+            fleet: fleet.clone(),
+            policy: None,
+            by: by.into(),
+        };
+        removals.push((ResourceKey::Policy(fleet.clone()), command));
+    }
+    if current.judge.is_some() && desired.judge.is_none() {
+        let command = Command::SetJudgeSettings {
+            fleet: fleet.clone(),
+            settings: JudgeSettings::default(),
+            by: by.into(),
+        };
+        removals.push((ResourceKey::Judge(fleet.clone()), command));
+    }
+    for name in current.checks.keys() {
+        if !desired.checks.contains_key(name) {
+            let command = Command::SetExternalCheck {
+                fleet: fleet.clone(),
+                name: name.clone(),
+                check: None,
+                by: by.into(),
+            };
+            removals.push((ResourceKey::Check(fleet.clone(), name.clone()), command));
+        }
+    }
+    removals
+}

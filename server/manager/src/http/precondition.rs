@@ -1,0 +1,122 @@
+//! Conditional updates of resources: ETags that name a revision, and `If-Match` and `If-None-Match`
+//! on writes. The state machine checks the revision, so two writers cannot both pass.
+
+use axum::{
+    http::{HeaderMap, header},
+    response::Response,
+};
+use krakend_domain::{Command, CommandError, Digest, ResourceKey};
+use krakend_raft::StateView;
+use serde::Serialize;
+
+use super::{
+    ApiContext,
+    auth::caller::ApiCaller,
+    middleware::{conditional, deadline::request_deadline},
+    problem::ApiError,
+    read::{json_response, linearizable},
+    write::{self, CommittedWrite},
+};
+
+/// The revision that a write needs a resource to have. `None` means that it must not exist.
+pub struct Precondition {
+    pub resource: ResourceKey,
+    pub revision: Option<Digest>,
+}
+
+impl Precondition {
+    pub fn wrap(self, command: Command) -> Command {
+        Command::Conditional {
+            resource: self.resource,
+            revision: self.revision,
+            command: Box::new(command),
+        }
+    }
+}
+
+/// A revision covers secrets, so its tag is keyed. Otherwise a reader could test guesses offline.
+fn revision_tag(api: &ApiContext, revision: Digest) -> Digest {
+    Digest(
+        *api.trust
+            .ring()
+            .in_use()
+            .secret
+            .derive("resource-etag", &revision.0),
+    )
+}
+
+/// Responds with a resource, and with an ETag that a later update can name in `If-Match`.
+pub fn resource_response<T: Serialize>(
+    api: &ApiContext,
+    view: &StateView,
+    resource: &ResourceKey,
+    body: T,
+) -> Response {
+    let response = json_response(view, body);
+    match view.state.revision(resource) {
+        Some(revision) => {
+            conditional::with_version_etag(response, Some(revision_tag(api, revision)))
+        }
+        None => response,
+    }
+}
+
+pub fn not_found(resource: ResourceKey) -> ApiError {
+    CommandError::NoSuchResource(resource).into()
+}
+
+/// Proposes a command that sets or removes `resource`, under the request's precondition if it has one.
+pub async fn propose_update(
+    api: &ApiContext,
+    caller: &ApiCaller,
+    headers: &HeaderMap,
+    fingerprint: &[&[u8]],
+    resource: ResourceKey,
+    command: Command,
+) -> Result<CommittedWrite, ApiError> {
+    let precondition = read_precondition(api, headers, resource).await?;
+    let written = write::submit_if(api, caller, headers, fingerprint, precondition, command).await;
+    written.map_err(ApiError::from)
+}
+
+async fn read_precondition(
+    api: &ApiContext,
+    headers: &HeaderMap,
+    resource: ResourceKey,
+) -> Result<Option<Precondition>, ApiError> {
+    let text = |name| {
+        headers
+            .get(name)
+            .map(|value| value.to_str().unwrap_or_default().trim())
+    };
+    let tags = match (text(header::IF_MATCH), text(header::IF_NONE_MATCH)) {
+        (None, None) => return Ok(None),
+        (None, Some("*")) => {
+            return Ok(Some(Precondition {
+                resource,
+                revision: None,
+            }));
+        }
+        (Some(tags), None) => tags,
+        _ => {
+            let detail = "send either `If-Match` with the resource's ETag, or `If-None-Match: *` to create it";
+            return Err(ApiError::bad_request("bad-precondition", detail));
+        }
+    };
+    let state = linearizable(api, request_deadline(headers)?).await?.state;
+    let is_named = |revision: &Digest| {
+        let tag = revision_tag(api, *revision).to_string();
+        let mut named = tags.split(',').map(conditional::digest_from_etag);
+        tags == "*" || named.any(|named| named == tag)
+    };
+    // A stale tag is proposed too, with a revision that nothing has, because the request may be the
+    // retry of one that succeeded.
+    let revision = state
+        .revision(&resource)
+        .filter(is_named)
+        .unwrap_or_default();
+    Ok(Some(Precondition {
+        resource,
+        revision: Some(revision),
+    }))
+}

@@ -1,0 +1,203 @@
+//! Decides what a verified identity may do.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use krakend_domain::{FleetName, Identity, SignInProvider, SignInRule, TokenGrant, TokenRole};
+
+use super::{Claims, SignInError};
+
+const PERSON_TTL: Duration = Duration::from_secs(12 * 3600);
+const WORKLOAD_TTL: Duration = Duration::from_secs(15 * 60);
+const MAX_NAME_CHARS: usize = 100;
+/// A refusal shows at most this many values of a claim.
+const MAX_SHOWN_VALUES: usize = 8;
+
+/// The claims that say whose a workload is. Public issuers sign for everybody, so a branch or an
+/// environment alone would admit strangers.
+pub const OWNER_CLAIMS: [&str; 12] = [
+    "sub",
+    // GitHub Actions
+    "repository_id",
+    "repository",
+    "repository_owner_id",
+    "repository_owner",
+    // GitLab
+    "project_id",
+    "project_path",
+    "namespace_id",
+    "namespace_path",
+    // Kubernetes
+    "kubernetes.io.namespace",
+    "kubernetes.io.serviceaccount.uid",
+    // Buildkite and others
+    "organization_id",
+];
+
+/// The claims that every account at a provider has or can choose, and that therefore select nobody.
+const COMMON_CLAIMS: [&str; 14] = [
+    "iss",
+    "aud",
+    "azp",
+    "typ",
+    "ver",
+    "acr",
+    "amr",
+    "email_verified",
+    "locale",
+    "zoneinfo",
+    "name",
+    "given_name",
+    "family_name",
+    "nickname",
+];
+
+/// What the matching rules give to an identity.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Admission {
+    /// A person's name, or the name of a workload's rule, which stays the same from run to run.
+    pub name: String,
+    pub identity: Identity,
+    pub role: TokenRole,
+    pub grant: Option<TokenGrant>,
+    /// Empty means all.
+    pub fleets: BTreeSet<FleetName>,
+    pub ttl: Duration,
+    pub rules: Vec<String>,
+}
+
+/// Whether the rule names whom it admits, by a claim without a wildcard.
+pub fn binds_owner(rule: &SignInRule, provider: &SignInProvider) -> bool {
+    rule.claims.iter().any(|(claim, values)| {
+        let identifies = match provider.browser {
+            Some(_) => !COMMON_CLAIMS.contains(&claim.as_str()),
+            None => OWNER_CLAIMS.contains(&claim.as_str()),
+        };
+        identifies && !values.iter().any(|value| value.ends_with('*'))
+    })
+}
+
+fn matches(rule: &SignInRule, claims: &Claims) -> bool {
+    rule.claims.iter().all(|(claim, patterns)| {
+        if claim == "email" && !claims.has_verified_email() {
+            return false;
+        }
+        claims.values(claim).iter().any(|value| {
+            patterns
+                .iter()
+                .any(|pattern| match pattern.strip_suffix('*') {
+                    Some(prefix) => value.starts_with(prefix),
+                    None => value == pattern,
+                })
+        })
+    })
+}
+
+/// Orders rules by what they allow.
+fn rank(rule: &SignInRule) -> u8 {
+    match (rule.grant, rule.role) {
+        (None, TokenRole::Viewer) => 0,
+        (Some(TokenGrant::Check), _) => 1,
+        (Some(TokenGrant::Publish), _) => 2,
+        (None, TokenRole::Operator) => 3,
+        (None, TokenRole::Admin) => 4,
+    }
+}
+
+/// Applies a provider's rules. A token has one role, so the matching rules with the highest role
+/// count, and their fleets add up.
+pub fn admit<'r>(
+    provider_name: &str,
+    provider: &SignInProvider,
+    rules: impl Iterator<Item = (&'r String, &'r SignInRule)>,
+    claims: &Claims,
+) -> Result<Admission, SignInError> {
+    // The provider may have changed its kind since a rule was validated.
+    let rules: Vec<_> = rules
+        .filter(|(_, rule)| rule.provider == provider_name && binds_owner(rule, provider))
+        .collect();
+    let mut matching = rules.clone();
+    matching.retain(|(_, rule)| matches(rule, claims));
+    let highest = matching.iter().map(|(_, rule)| rank(rule)).max();
+    matching.retain(|(_, rule)| Some(rank(rule)) == highest);
+    let Some((rule_name, rule)) = matching.first() else {
+        let compared = rules.iter().flat_map(|(_, rule)| rule.claims.keys());
+        return Err(SignInError::NoRule {
+            provider: provider_name.into(),
+            name: display_name(provider, claims),
+            explanation: explain(&compared.collect(), claims),
+        });
+    };
+    let (name, default_ttl) = match provider.browser {
+        Some(_) => (display_name(provider, claims), PERSON_TTL),
+        None => (String::clone(rule_name), WORKLOAD_TTL),
+    };
+    let ttl_of = |rule: &SignInRule| rule.ttl_s.map_or(default_ttl, Duration::from_secs);
+    let mut fleets = BTreeSet::new();
+    if matching.iter().all(|(_, rule)| !rule.fleets.is_empty()) {
+        fleets.extend(
+            matching
+                .iter()
+                .flat_map(|(_, rule)| rule.fleets.iter().cloned()),
+        );
+    }
+    Ok(Admission {
+        name,
+        identity: Identity::Account {
+            issuer: provider.issuer.clone(),
+            subject: claims.first("sub").unwrap_or_default(),
+        },
+        role: rule.role,
+        grant: rule.grant,
+        fleets,
+        ttl: matching
+            .iter()
+            .map(|(_, rule)| ttl_of(rule))
+            .min()
+            .unwrap_or(default_ttl),
+        rules: matching
+            .iter()
+            .map(|(name, _)| String::clone(name))
+            .collect(),
+    })
+}
+
+fn display_name(provider: &SignInProvider, claims: &Claims) -> String {
+    let mut candidates = Vec::new();
+    if let Some(browser) = &provider.browser {
+        candidates.extend(browser.name_claim.as_deref());
+        if claims.has_verified_email() {
+            candidates.push("email");
+        }
+        candidates.push("preferred_username");
+    }
+    candidates.push("sub");
+    let name = candidates.into_iter().find_map(|claim| claims.first(claim));
+    let name = name.unwrap_or_default().replace(char::is_control, " ");
+    name.chars().take(MAX_NAME_CHARS).collect()
+}
+
+/// Shows the caller's own values of the claims that the rules compare, but not what the rules expect.
+fn explain(compared: &BTreeSet<&String>, claims: &Claims) -> String {
+    if compared.is_empty() {
+        return "the provider has no rules".into();
+    }
+    let describe = |claim: &&String| {
+        let values = claims.values(claim);
+        let is_overflowing = claims.first(&format!("_claim_names.{claim}")).is_some();
+        match values.len() {
+            0 if is_overflowing => {
+                format!("`{claim}` has too many values for the provider to send")
+            }
+            0 => format!("`{claim}` is missing"),
+            _ if *claim == "email" && !claims.has_verified_email() => {
+                "`email` is not verified".into()
+            }
+            1..=MAX_SHOWN_VALUES => format!("`{claim}` is {}", values.join(", ")),
+            count => {
+                let shown = values[..MAX_SHOWN_VALUES].join(", ");
+                format!("`{claim}` is {shown} and {} more", count - MAX_SHOWN_VALUES)
+            }
+        }
+    };
+    compared.iter().map(describe).collect::<Vec<_>>().join("; ")
+}

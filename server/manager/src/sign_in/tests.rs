@@ -1,0 +1,191 @@
+//! Tests which rules are accepted, and whom they admit.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use krakend_domain::{SignInProvider, TokenGrant, TokenRole};
+use serde_json::{Value, from_value, json};
+
+use super::*;
+
+fn provider(settings: Value) -> Result<SignInProvider, InvalidSignInError> {
+    validate_provider(from_value(settings).expect("a provider's settings"))
+}
+
+fn for_people() -> SignInProvider {
+    let settings = json!({
+        "issuer": "https://login.example.com", "client_id": "gateways",
+        "dashboard_urls": ["https://Gateways.example.com/v1/sign-in/callback"],
+    });
+    provider(settings).expect("valid")
+}
+
+fn for_workloads() -> SignInProvider {
+    provider(json!({"issuer": "https://ci.example.com", "audience": "gateways"})).expect("valid")
+}
+
+fn rule(
+    provider: &SignInProvider,
+    mut settings: Value,
+) -> Result<krakend_domain::SignInRule, InvalidSignInError> {
+    settings["provider"] = json!("company");
+    validate_rule(from_value(settings).expect("a rule's settings"), provider)
+}
+
+fn admit_by(
+    provider: &SignInProvider,
+    rules: &Value,
+    claims: Value,
+) -> Result<Admission, SignInError> {
+    let rules = rules.as_object().expect("rules by name").iter();
+    let rules: BTreeMap<_, _> = rules
+        .map(|(name, settings)| {
+            (
+                name.clone(),
+                rule(provider, settings.clone()).expect("valid"),
+            )
+        })
+        .collect();
+    admit(
+        "company",
+        provider,
+        rules.iter(),
+        &Claims(from_value(claims).expect("claims")),
+    )
+}
+
+#[test]
+fn a_provider_needs_a_secure_issuer_and_one_kind() {
+    let urls = for_people().browser.expect("a client").dashboard_urls;
+    assert_eq!(urls, ["https://gateways.example.com"]);
+    let issuer = "https://login.example.com";
+    for (settings, expected) in [
+        (
+            json!({"issuer": "http://login.example.com", "audience": "a"}),
+            "https URL",
+        ),
+        (
+            json!({"issuer": format!("{issuer}/.well-known/openid-configuration"), "audience": "a"}),
+            "leave that part out",
+        ),
+        (json!({"issuer": issuer}), "either `client_id`"),
+        (
+            json!({"issuer": issuer, "client_id": "a"}),
+            "`dashboard_urls`",
+        ),
+        (
+            json!({"issuer": issuer, "audience": "a", "client_secret": "b"}),
+            "is for people",
+        ),
+        (
+            json!({"issuer": issuer, "audience": "a", "keys": "{\"keys\": []}"}),
+            "at least one public key",
+        ),
+        (
+            json!({"issuer": issuer, "audience": "a", "ca_pem": "ca.pem"}),
+            "no usable certificate",
+        ),
+    ] {
+        let error = provider(settings).expect_err(expected).to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn a_rule_that_would_admit_strangers_is_rejected() {
+    let viewer = |claims| json!({"claims": claims, "role": "viewer"});
+    for claims in [
+        json!({}),
+        json!({"ref": "refs/heads/main", "environment": "production"}),
+        json!({"sub": "repo:acme*"}),
+        json!({"repository_id": ["17", "*"]}),
+    ] {
+        let rejected = rule(&for_workloads(), viewer(claims));
+        assert!(
+            matches!(rejected, Err(InvalidSignInError::NoOwner)),
+            "{rejected:?}"
+        );
+    }
+    for claims in [json!({"email_verified": true}), json!({"groups": "*"})] {
+        let rejected = rule(&for_people(), viewer(claims));
+        assert!(
+            matches!(rejected, Err(InvalidSignInError::NoGroup)),
+            "{rejected:?}"
+        );
+    }
+}
+
+#[test]
+fn a_workload_matches_every_claim_and_is_named_after_its_rule() {
+    let rules = json!({
+        "check": {"claims": {"project_id": 17}, "grant": "check"},
+        "deploy": {"claims": {"project_id": 17, "ref_protected": true, "ref": "release/*"}, "grant": "publish"},
+        "chart": {"claims": {"kubernetes.io.namespace": "gateways"}, "role": "admin"},
+    });
+    let admitted = |claims| {
+        admit_by(&for_workloads(), &rules, claims)
+            .ok()
+            .map(|admission| (admission.name, admission.grant))
+    };
+    let job = |project, branch| json!({"sub": "job", "project_id": project, "ref_protected": "true", "ref": branch});
+    assert_eq!(
+        admitted(job("17", "release/2")),
+        Some(("deploy".into(), Some(TokenGrant::Publish)))
+    );
+    assert_eq!(
+        admitted(job("17", "feature")),
+        Some(("check".into(), Some(TokenGrant::Check)))
+    );
+    assert_eq!(admitted(job("170", "release/2")), None);
+    let pod = json!({"sub": "pod", "kubernetes.io": {"namespace": "gateways"}});
+    assert_eq!(admitted(pod), Some(("chart".into(), None)));
+}
+
+#[test]
+fn the_highest_role_holds_only_in_the_fleets_of_its_rules() {
+    let rules = json!({
+        "everybody": {"claims": {"groups": "staff"}, "role": "viewer"},
+        "orders": {"claims": {"groups": "orders"}, "role": "operator", "fleets": ["shop"]},
+        "billing": {"claims": {"groups": "billing"}, "role": "operator", "fleets": ["pay"], "ttl_s": 60},
+    });
+    let claims = json!({"sub": "7", "preferred_username": "maria", "groups": ["staff", "orders", "billing"]});
+    let admission = admit_by(&for_people(), &rules, claims).expect("admitted");
+    let fleets: Vec<_> = admission
+        .fleets
+        .iter()
+        .map(|fleet| fleet.as_str())
+        .collect();
+    assert_eq!(fleets, ["pay", "shop"]);
+    assert_eq!(admission.role, TokenRole::Operator);
+    assert_eq!(admission.ttl, Duration::from_secs(60));
+    assert_eq!(admission.name, "maria");
+}
+
+#[test]
+fn a_refusal_explains_the_person_s_own_claims_and_no_rule() {
+    let rules = json!({
+        "admins": {"claims": {"groups": "hidden"}, "role": "admin"},
+        "maria": {"claims": {"email": "maria@example.com"}, "role": "admin"},
+    });
+    for (claims, expected) in [
+        (
+            json!({"sub": "7", "groups": ["sales"]}),
+            "`email` is missing; `groups` is sales",
+        ),
+        (
+            json!({"sub": "7", "email": "maria@example.com"}),
+            "`email` is not verified",
+        ),
+        (
+            json!({"sub": "7", "_claim_names": {"groups": "src1"}}),
+            "too many values",
+        ),
+    ] {
+        let error = admit_by(&for_people(), &rules, claims)
+            .expect_err(expected)
+            .to_string();
+        assert!(
+            error.contains(expected) && !error.contains("hidden"),
+            "{error}"
+        );
+    }
+}
