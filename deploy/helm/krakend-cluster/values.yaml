@@ -6,6 +6,17 @@
 #       replicas: 3
 fleets: {}
 
+# What `krakend-cluster-manager apply` takes: policies, destinations and sign-in. A Job applies it after each installation and upgrade.
+#
+#   installation:
+#     fleets:
+#       default: {policy: {recommended: true}, enforcement: {}}
+#     destinations:
+#       on-call: {format: slack, url: "${env:SLACK_URL}"}
+installation: {}
+# Also delete what `installation` lacks.
+pruneInstallation: false
+
 # Prefix of all object names. Default: the release's name.
 fullnameOverride: ""
 clusterDomain: cluster.local
@@ -28,6 +39,8 @@ existingSecret:
   fleetTokens: ""
   # Key: license. Never generated; three nodes run without one.
   license: ""
+  # One key for each ${env:NAME} of `installation`. Never generated.
+  installation: ""
 
 managers:
   # Fixed at the installation.
@@ -83,6 +96,8 @@ fleetDefaults:
   existingConfigMap: ""
   # How `helm upgrade` and `helm rollback` roll a changed configuration out; flags of `config publish`.
   rollout:
+    # Follow the fleet's policy instead of the values below. Implied if `installation` has a policy for the fleet.
+    usePolicy: false
     canary: 1
     batches: rest
     verify: 1m

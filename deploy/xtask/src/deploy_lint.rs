@@ -22,7 +22,8 @@ const KUBERNETES_VERSIONS: [&str; 2] = ["1.27", "1.34"];
 const VALUES_FILES: [&str; 2] = ["ci/minimal-values.yaml", "ci/full-values.yaml"];
 
 /// Invalid `--set` assignments on top of the minimal values, each with text that its error must contain.
-const INVALID_VALUES: [(&str, &str); 8] = [
+const INVALID_VALUES: [(&str, &str); 9] = [
+    ("installation.fleet.shop.gateway=embedded", "fleet"),
     ("managers.replicas=2", "replicas"),
     ("fleets.default.replica=3", "replica"),
     ("fleets.Shop.replicas=3", "Shop"),
@@ -193,6 +194,16 @@ fn check_rendering(helm: &HelmCli) -> Result<()> {
     ensure!(
         jobs.contains("hook: pre-install") && !jobs.contains("post-install,"),
         "a restore must replace a leftover publication, and make none itself"
+    );
+
+    let with_policy = [
+        "--set",
+        "installation.fleets.default.policy.recommended=true",
+    ];
+    ensure!(
+        helm.render(minimal, &[])?.contains("--canary")
+            && !helm.render(minimal, &with_policy)?.contains("--canary"),
+        "a publication must leave a declared policy alone"
     );
 
     for (assignment, expected) in INVALID_VALUES {

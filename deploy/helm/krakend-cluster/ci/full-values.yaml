@@ -4,7 +4,7 @@ image:
   registry: registry.example.org/gateways
   tag: "1.0"
   pullSecrets: [{name: registry}]
-existingSecret: {manager: own-manager, license: own-license}
+existingSecret: {manager: own-manager, license: own-license, installation: own-hooks}
 managers:
   replicas: 5
   restore: true
@@ -56,3 +56,9 @@ networkPolicy:
 serviceMonitor:
   enabled: true
   labels: {release: prometheus}
+installation:
+  fleets:
+    shop: {policy: {recommended: true}, enforcement: {}}
+  destinations:
+    on-call: {format: slack, url: "${env:SLACK_URL}"}
+pruneInstallation: true

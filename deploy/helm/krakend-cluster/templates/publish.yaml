@@ -39,7 +39,10 @@ metadata:
 spec:
   template: {{- $first | nindent 4 }}
 {{- $rollout := $values.rollout }}
-{{- $args := list "--if-changed" "--wait" "--message=From Helm"
+{{- $args := list "--if-changed" "--wait" "--message=From Helm" }}
+{{- $declared := dig "fleets" $fleet dict $.Values.installation | default dict }}
+{{- if not (or $rollout.usePolicy (hasKey $declared "policy")) }}
+{{- $args = concat $args (list
   (printf "--canary=%v" $rollout.canary)
   (printf "--batches=%v" $rollout.batches)
   (printf "--verify=%s" $rollout.verify)
@@ -47,7 +50,8 @@ spec:
   (printf "--when-quiet=%s" $rollout.whenQuiet)
   (printf "--on-failure=%s" $rollout.onFailure)
   (printf "--approval=%t" $rollout.approval)
-}}
+) }}
+{{- end }}
 {{- if and $.Values.managers.restore $.Release.IsInstall }}
 ---
 # Uninstalling leaves hooks behind. One that still waits for the managers would publish over the backup, so this Job replaces it.
@@ -97,50 +101,7 @@ spec:
 
 {{/* A pod that runs `config publish`. Takes the selector's arguments, values, source (a ConfigMap volume), args and publishArgs. */}}
 {{- define "krakend.publishPod" -}}
-{{- $container := dict "root" .root "image" .root.Values.managers.image "resources" .values.resources -}}
-metadata:
-  {{- include "krakend.podMetadata" . | nindent 2 }}
-spec:
-  {{- include "krakend.pod" . | nindent 2 }}
-  restartPolicy: Never
-  # As process 1 the command ignores SIGTERM, and a deleted Job must not publish half a minute later.
-  terminationGracePeriodSeconds: 1
-  automountServiceAccountToken: false
-  initContainers:
-    # The join secret authenticates the manager that sends the CA certificate.
-    - name: fetch-ca
-      {{- include "krakend.container" $container | nindent 6 }}
-      args:
-        - https-ca
-        - --seed={{ include "krakend.peersHost" .root }}:7000
-        - --join-secret-file=/run/secrets/krakend/join-secret
-        - --file=/tmp/https-ca.pem
-      volumeMounts:
-        - {name: secrets, mountPath: /run/secrets/krakend, readOnly: true}
-        - {name: tmp, mountPath: /tmp}
-  containers:
-    - name: publish
-      {{- include "krakend.container" $container | nindent 6 }}
-      args: {{- concat (list "config" "publish" "/etc/krakend" (printf "--fleet=%s" .fleet)) .args .publishArgs | toYaml | nindent 8 }}
-      env:
-        - name: KRAKEND_CM_SERVER
-          value: {{ include "krakend.managerAddresses" (dict "root" .root "format" "https://%s:9897") }}
-        - {name: KRAKEND_CM_CA_FILE, value: /tmp/https-ca.pem}
-        - {name: KRAKEND_CM_TOKEN_FILE, value: /run/secrets/krakend/token}
-      terminationMessagePolicy: FallbackToLogsOnError
-      volumeMounts:
-        - {name: config, mountPath: /etc/krakend, readOnly: true}
-        - {name: secrets, mountPath: /run/secrets/krakend, readOnly: true}
-        - {name: tmp, mountPath: /tmp}
-  volumes:
-    - name: config
-      configMap: {{- toYaml .source | nindent 8 }}
-    - name: secrets
-      projected:
-        defaultMode: 288 # 0440
-        sources:
-          - {{ include "krakend.fleetSecretSource" (dict "root" .root "key" "join" "fleet" .fleet "path" "join-secret") | indent 12 | trim }}
-          - {{ include "krakend.fleetSecretSource" (dict "root" .root "key" "fleetTokens" "fleet" .fleet "path" "token") | indent 12 | trim }}
-    - name: tmp
-      emptyDir: {}
+{{- $args := concat (list "config" "publish" "/etc/krakend" (printf "--fleet=%s" .fleet)) .args .publishArgs -}}
+{{- $token := include "krakend.fleetSecretSource" (dict "root" .root "key" "fleetTokens" "fleet" .fleet "path" "token") -}}
+{{- include "krakend.clientPod" (merge (dict "args" $args "token" $token "joinFleet" .fleet "container" "publish") (omit . "args")) -}}
 {{- end }}

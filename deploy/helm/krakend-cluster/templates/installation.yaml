@@ -1,0 +1,42 @@
+{{- if .Values.installation }}
+{{- $prefix := include "krakend.name" . }}
+{{- /* The network policy admits this component to the managers' API. */}}
+{{- $context := dict "root" . "component" "publish" "values" .Values.jobs }}
+{{- $fleets := include "krakend.fleets" . | fromYaml | keys | sortAlpha }}
+{{- if not $fleets }}
+{{- fail "installation needs one entry in fleets, whose join secret authenticates the managers: {replicas: 0} is enough" }}
+{{- end }}
+{{- /* The chart's own fleets belong to the installation, so that they are never pruned. */}}
+{{- $declared := deepCopy (.Values.installation.fleets | default dict) }}
+{{- range $fleets }}{{ if not (get $declared .) }}{{ $_ := set $declared . dict }}{{ end }}{{ end }}
+{{- $text := set (deepCopy .Values.installation) "fleets" $declared | toPrettyJson }}
+{{- $source := dict "name" (printf "%s-installation-%s" $prefix (sha256sum $text | trunc 8)) }}
+{{- $secret := include "krakend.secretName" (dict "root" . "key" "manager") }}
+{{- $token := dict "secret" (dict "name" $secret "items" (list (dict "key" "admin-token" "path" "token"))) | toYaml }}
+{{- $args := list "apply" "/etc/krakend/installation.json" }}
+{{- if .Values.pruneInstallation }}{{ $args = append $args "--prune" }}{{ end }}
+{{- $pod := dict "container" "apply" "args" $args "source" $source "token" $token "joinFleet" (first $fleets) "envSecret" .Values.existingSecret.installation }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $source.name }}
+  {{- include "krakend.metadata" $context | nindent 2 }}
+data: {{- toYaml (dict "installation.json" $text) | nindent 2 }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $prefix }}-apply
+  {{- include "krakend.metadata" $context | nindent 2 }}
+  annotations:
+    # An installation from a backup keeps the backup's content.
+    helm.sh/hook: {{ .Values.managers.restore | ternary "" "post-install," }}post-upgrade,post-rollback
+    # Before the publications, which follow its policies.
+    helm.sh/hook-weight: "-1"
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
+spec:
+  # Applying again changes nothing, and the managers may be restarting.
+  backoffLimit: 3
+  template: {{- include "krakend.clientPod" (merge $pod $context) | nindent 4 }}
+{{- end }}
