@@ -1,11 +1,12 @@
-//! `cargo xtask e2e`: runs what we ship on a real Kubernetes, Docker Compose or systemd.
+//! `cargo xtask e2e`: runs what we ship on a real Kubernetes, Docker Compose or systemd, or with a real Keycloak.
 //!
-//! The command fetches the tools, builds images or packages, and starts itself again inside `deploy/e2e/sandbox.sh`. There it
+//! For a platform, the command fetches the tools, builds images or packages, and starts itself again inside `deploy/e2e/sandbox.sh`. There it
 //! starts the platform and goes through the scenario. Everything ends with that process, whatever the outcome.
 
 mod compose;
 mod http;
 mod images;
+mod keycloak;
 mod kubernetes;
 mod load;
 mod report;
@@ -17,26 +18,32 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use clap::ValueEnum;
 
 use crate::build;
 use crate::run::{self, TempDir};
 use report::ScenarioReport;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DeploymentPlatform {
-    /// The Helm chart on real pods, under load
     Kubernetes,
-    /// The images and the Compose file on a Docker engine
     Compose,
-    /// The Debian packages on two machines with systemd
     Systemd,
 }
 
-/// Options of `cargo xtask e2e`.
+#[derive(Clone, Debug, clap::Subcommand)]
+pub enum E2eScenario {
+    /// The Helm chart on real pods, under load
+    Kubernetes(SandboxArgs),
+    /// The images and the Compose file on a Docker engine
+    Compose(SandboxArgs),
+    /// The Debian packages on two machines with systemd
+    Systemd(SandboxArgs),
+    /// A browser signs in at Keycloak; needs Java 17 and Maven, but not root
+    SignIn,
+}
+
 #[derive(Clone, Debug, clap::Args)]
-pub struct E2eArgs {
-    platform: DeploymentPlatform,
+pub struct SandboxArgs {
     /// Take the programs in this directory, and build none; images need them linked statically
     #[arg(long, value_name = "DIR")]
     programs: Option<PathBuf>,
@@ -51,23 +58,32 @@ pub struct E2eArgs {
     inside: bool,
 }
 
-/// Runs one platform's scenario.
+/// Runs one scenario.
 ///
 /// # Errors
 /// Not root, a tool is missing, or a step fails.
-pub fn run(args: &E2eArgs) -> Result<()> {
+pub fn run(scenario: &E2eScenario) -> Result<()> {
+    match scenario {
+        E2eScenario::Kubernetes(args) => run_in_sandbox(DeploymentPlatform::Kubernetes, args),
+        E2eScenario::Compose(args) => run_in_sandbox(DeploymentPlatform::Compose, args),
+        E2eScenario::Systemd(args) => run_in_sandbox(DeploymentPlatform::Systemd, args),
+        E2eScenario::SignIn => keycloak::run(),
+    }
+}
+
+fn run_in_sandbox(platform: DeploymentPlatform, args: &SandboxArgs) -> Result<()> {
     if args.inside {
-        return run_scenario(args);
+        return run_scenario(platform, args);
     }
     let is_root = run::try_capture("id", &["-u"]).as_deref() == Some("0");
     ensure!(is_root, "this needs root, to create namespaces and cgroups");
-    let environment = tools::environment(args.platform)?;
+    let environment = tools::environment(platform)?;
     let programs = match &args.programs {
         Some(dir) => std::path::absolute(dir)?,
         None => build::release()?,
     };
     let state = TempDir::new(&std::env::temp_dir(), "krakend-e2e")?;
-    match args.platform {
+    match platform {
         DeploymentPlatform::Kubernetes => kubernetes::prepare(&programs, state.path())?,
         DeploymentPlatform::Compose => compose::prepare(&programs, state.path())?,
         DeploymentPlatform::Systemd => systemd::prepare(&programs, state.path())?,
@@ -94,9 +110,9 @@ pub fn run(args: &E2eArgs) -> Result<()> {
     anyhow::bail!("the scenario failed; logs are in {}", logs.display())
 }
 
-fn run_scenario(args: &E2eArgs) -> Result<()> {
+fn run_scenario(platform: DeploymentPlatform, args: &SandboxArgs) -> Result<()> {
     let mut report = ScenarioReport::default();
-    let outcome = match args.platform {
+    let outcome = match platform {
         DeploymentPlatform::Kubernetes => kubernetes::run(&mut report),
         DeploymentPlatform::Compose => compose::run(&mut report),
         DeploymentPlatform::Systemd => systemd::run(&mut report),

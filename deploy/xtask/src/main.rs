@@ -64,8 +64,9 @@ enum XtaskCommand {
     Openapi,
     /// Test every crate, and a cluster from end to end; needs only what the demo needs
     Test(test::TestArgs),
-    /// Run what we ship on a real Kubernetes, Docker Compose or systemd, in namespaces of its own; needs root
-    E2e(e2e::E2eArgs),
+    /// Run what we ship on a real Kubernetes, Docker Compose or systemd, as root in namespaces of its own, or with Keycloak
+    #[command(subcommand)]
+    E2e(e2e::E2eScenario),
     /// Check the Helm chart and the shell scripts
     LintDeploy,
     /// Format all code
@@ -88,7 +89,7 @@ fn main() -> Result<()> {
         XtaskCommand::Fuzz(args) => fuzz::run(&args),
         XtaskCommand::Openapi => openapi::run(),
         XtaskCommand::Test(args) => test::run(&args),
-        XtaskCommand::E2e(args) => e2e::run(&args),
+        XtaskCommand::E2e(scenario) => e2e::run(&scenario),
         XtaskCommand::LintDeploy => deploy_lint::run(),
         XtaskCommand::Fmt => run::cargo(&["fmt", "--all"]),
         XtaskCommand::Lint => test::lint(),

@@ -2,6 +2,7 @@
 
 mod release;
 mod rollouts;
+mod sign_in;
 
 use std::path::Path;
 use std::process::Command;
@@ -108,6 +109,10 @@ fn scenario(report: &mut ScenarioReport) -> Result<()> {
     )?;
     report.measure("seconds_to_healthy_after_kill", rounded_seconds(start));
     report.step("a second fleet restarts nothing", add_fleet)?;
+    report.step(
+        "a pod signs in with its service account",
+        sign_in::service_account,
+    )?;
     report.step("a backup restores into a new installation", restore)
 }
 
