@@ -108,5 +108,10 @@ async fn a_workflow_checks_publishes_and_outwaits_its_token_while_a_person_revie
     let record = fleet.group.wait_for_audit_record("action=publish").await?;
     let after = record["after"].as_str().context("a description")?;
     ensure!(after.contains("ticket-4711"), "{record}");
+
+    // A revert in Git waits for its review, and must not stand in the way of a rollback.
+    assert_step("config publish next.json", true, "a second person").await?;
+    fleet.run("config rollback 2 --wait", 0).await?;
+    ensure!(fleet.serving_versions().await? == [5; NODES]);
     Ok(())
 }

@@ -334,6 +334,9 @@ fn format_action_result(
         Action::Retry if updated.id == id => {
             return format!("the content of {name} may be published again; no rollout began");
         }
+        Action::Retry if updated.awaits_review => {
+            format!("{name} retries rollout {id} once a second person has approved it")
+        }
         Action::Retry => format!("{name} begins, as a retry of rollout {id}"),
         Action::Resume => format!("resumed {name}"),
         Action::Approve => format!("approved {name}"),

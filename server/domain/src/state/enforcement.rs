@@ -37,6 +37,24 @@ impl ClusterState {
                 .is_some_and(|review| review.status == ReviewStatus::Pending)
     }
 
+    /// The author of an earlier rollout of the same content that nobody has approved. Otherwise that
+    /// person could approve it as soon as somebody else publishes it again.
+    fn author_of_unapproved_content(&self, rollout: &Rollout) -> Option<Identity> {
+        if rollout.change != RolloutChange::Version {
+            return None;
+        }
+        let mut earlier = self.rollouts(&rollout.fleet);
+        let earlier = earlier
+            .find(|earlier| earlier.change == rollout.change && earlier.digest == rollout.digest)?;
+        let review = self.review(earlier)?;
+        if earlier.phase == RolloutPhase::Complete
+            || matches!(review.status, ReviewStatus::Approved { .. })
+        {
+            return None;
+        }
+        Some(review.author.clone())
+    }
+
     /// The version whose content the fleet served before its current one. Versions that repeat the
     /// current content do not count, so that publishing it again leaves the way back open.
     fn previous_content(&self, fleet: &FleetName) -> Option<&Arc<VersionRecord>> {
@@ -217,12 +235,9 @@ impl ApplyTransaction<'_> {
         grant == Some(TokenGrant::Publish)
     }
 
-    /// Whether a rollback to this content may skip the policy. Under a binding one, only the previous
-    /// content may, and a pipeline does not bring back what somebody has rolled back.
-    pub(super) fn may_roll_back_at_once(&self, publication: &VersionPublication) -> bool {
-        if self.binding.is_none() {
-            return true;
-        }
+    /// Whether a rollback to this content skips a binding policy. Only the previous content does,
+    /// whichever version names it, and a pipeline does not bring back what somebody has rolled back.
+    pub(super) fn is_way_back(&self, publication: &VersionPublication) -> bool {
         let fleet = &publication.fleet;
         let Some(previous) = self.state.previous_content(fleet) else {
             return false;
@@ -240,7 +255,7 @@ impl ApplyTransaction<'_> {
         matches!(self.binding, Some(PolicyBinding::Enforced(enforcement)) if enforcement.needs_second_person)
     }
 
-    /// Records the caller as the author of a new rollout.
+    /// Records the author of a new rollout: the caller, unless it repeats somebody else's content.
     pub(super) fn store_new_review(&mut self, rollout: &Rollout) {
         if self.state.meta.feature_level < IDENTITY_LEVEL {
             return;
@@ -252,7 +267,8 @@ impl ApplyTransaction<'_> {
         } else {
             ReviewStatus::NotNeeded
         };
-        let author = self.state.identity(caller);
+        let author = self.state.author_of_unapproved_content(rollout);
+        let author = author.unwrap_or_else(|| self.state.identity(caller));
         self.store_review(rollout, RolloutReview { author, status });
     }
 

@@ -93,9 +93,12 @@ impl ApplyTransaction<'_> {
             rollout.is_none_or(|it| it.phase == RolloutPhase::Complete)
                 && !(state.tracks_serving() && is_untried())
         };
-        if (self.may_roll_back_at_once(publication) && options.rollback_to.is_some_and(has_served))
-            || serving.is_some_and(|it| it.digest == publication.digest)
-        {
+        let goes_back = match (options.rollback_to, self.binding) {
+            (None, _) => false,
+            (Some(number), None) => has_served(number),
+            (Some(_), Some(_)) => self.is_way_back(publication),
+        };
+        if goes_back || serving.is_some_and(|version| version.digest == publication.digest) {
             return Ok(true);
         }
         // A configuration that failed because clients still requested endpoints that it removes may be published again once the

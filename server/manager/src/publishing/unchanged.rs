@@ -44,7 +44,7 @@ pub fn outcome(view: &StateView, fleet: &FleetName, number: u64, digest: Digest)
 
 /// Returns the newest version if it has the same content and publishing again would have no effect. Publishing again does have an
 /// effect if a gateway refused the version, because only that makes it retry, or if the caller wants to bypass the running
-/// rollout or change the judge's options.
+/// rollout, as a rollback does, or change the judge's options.
 fn reusable_version<'a>(
     state: &'a ClusterState,
     submission: &ValidatedPublication,
@@ -56,10 +56,9 @@ fn reusable_version<'a>(
         let has_other_options = submission
             .judge_options
             .changes(state.judge_options(rollout));
-        if !rollout.is_in_progress()
-            || submission.rollout_options.urgent.is_some()
-            || has_other_options
-        {
+        let options = &submission.rollout_options;
+        let may_bypass = options.urgent.is_some() || options.rollback_to.is_some();
+        if !rollout.is_in_progress() || may_bypass || has_other_options {
             return None;
         }
     }

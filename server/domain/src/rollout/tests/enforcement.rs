@@ -414,6 +414,28 @@ fn a_retry_by_a_colleague_does_not_let_the_author_approve() {
 }
 
 #[test]
+fn content_keeps_its_author_and_its_way_back_under_another_number() {
+    let mut world = TestFleet::enforced(canary_of_one(), true);
+    for content in [2, 3] {
+        world.publish_as(MARIA, content, RolloutOptions::default());
+    }
+    world.publish_as(PIPELINE, 2, rollback_to(2));
+    let approval = world.action(RolloutAction::Approve);
+    assert_eq!(
+        world.violation(MARIA.sends(approval.clone())),
+        PolicyViolation::OwnApproval
+    );
+    world.apply_ok(JONAS.sends(approval));
+    world.run_healthy(300);
+    assert_eq!(world.serving(), [4, 4, 4]);
+    world.publish_as(MARIA, 1, rollback_to(1));
+    // v2 never served, but its content did, as v4.
+    world.publish_as(MARIA, 2, rollback_to(2));
+    world.settle();
+    assert_eq!(world.serving(), [6, 6, 6]);
+}
+
+#[test]
 fn a_token_that_the_author_has_created_is_no_second_person() {
     let mut world = TestFleet::enforced(canary_of_one(), true);
     let author = Caller(30, TokenRole::Admin);
