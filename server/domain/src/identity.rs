@@ -1,4 +1,4 @@
-//! Who holds a token, and the sign-in providers and rules under which tokens are issued.
+//! Token identities, and the sign-in providers and rules under which tokens are issued.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -96,7 +96,7 @@ pub enum TokenOrigin {
     Login { parent: TokenId },
 }
 
-/// What is known about a token from [`IDENTITY_LEVEL`] on. This is a separate record, because the
+/// The metadata of a token, stored from [`IDENTITY_LEVEL`] on. This is a separate record, because the
 /// stored format of [`TokenRecord`] cannot gain fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenDetails {

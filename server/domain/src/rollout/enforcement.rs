@@ -15,7 +15,7 @@ pub struct PolicyEnforcement {
     pub needs_second_person: bool,
 }
 
-/// Who started a rollout, and whether its content is approved.
+/// A rollout's author, and the review status of its content.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RolloutReview {
     pub author: Identity,
@@ -30,7 +30,7 @@ pub enum ReviewStatus {
     Approved { by: String },
 }
 
-/// What a request would do that a fleet's policy does not allow. Append variants at the end: the
+/// The reason why a fleet's policy rejects a request. Append variants at the end: the
 /// position is the stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum PolicyViolation {
@@ -117,7 +117,7 @@ impl PolicyViolation {
         Ok(())
     }
 
-    /// What the caller can do instead.
+    /// The remedy that the error message suggests.
     pub(crate) fn advice(&self) -> &'static str {
         match self {
             Self::PolicyChange => "",

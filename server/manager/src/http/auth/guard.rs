@@ -35,7 +35,7 @@ pub const UNAUTHENTICATED: &str = "unauthenticated";
 #[derive(Clone, Copy)]
 pub struct RevealsSecrets;
 
-/// What an operation's guard needs to know.
+/// The state of one operation's guard.
 #[derive(Clone)]
 pub struct GuardContext {
     pub api: Arc<ApiContext>,
@@ -125,7 +125,7 @@ fn check_scope(
     }
 }
 
-/// What a request names in its path or query.
+/// The resource in a request's path or query.
 enum Target {
     Nothing,
     Fleet(FleetName),

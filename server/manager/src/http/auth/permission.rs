@@ -1,4 +1,4 @@
-//! What an operation demands of a token: a permission, and a scope within which it must apply.
+//! The permission and the scope that an operation requires of a token.
 
 use krakend_domain::{TokenGrant, TokenRole};
 
