@@ -2,7 +2,7 @@
 
 pub use super::nodes::row::latency;
 use super::nodes::row::{no_data, with_unit};
-use crate::pure::series::ERROR_RATIO_OBJECTIVE;
+use crate::pure::series::HIGHLIGHTED_ERROR_RATIO;
 use crate::pure::{backend_names, event, format, route};
 use crate::ui::mark::MarkIcon;
 use krakend_api::BackendTotals;
@@ -63,7 +63,7 @@ pub fn backends_table(
     .into_any()
 }
 
-/// Renders the percentage of failed calls, highlighted if it exceeds the error objective.
+/// Renders the percentage of failed calls, highlighted above [`HIGHLIGHTED_ERROR_RATIO`].
 pub fn error_rate(errors: u64, calls: u64) -> AnyView {
     if calls == 0 {
         return no_data();
@@ -71,9 +71,9 @@ pub fn error_rate(errors: u64, calls: u64) -> AnyView {
     error_percent(errors as f64 / calls as f64)
 }
 
-/// Renders an error ratio as a percentage, highlighted if it exceeds the error objective.
+/// Renders an error ratio as a percentage, highlighted above [`HIGHLIGHTED_ERROR_RATIO`].
 pub fn error_percent(ratio: f64) -> AnyView {
-    if ratio <= ERROR_RATIO_OBJECTIVE {
+    if ratio <= HIGHLIGHTED_ERROR_RATIO {
         return with_unit(format::percent(ratio), "%");
     }
     view! { <span class="beyond"><MarkIcon mark=event::StatusMark::Unreachable /> <strong>{format::percent(ratio)}</strong> " " <span class="unit">"%"</span></span> }.into_any()

@@ -11,7 +11,7 @@ use super::format;
 const LATE_BATCH_GRACE_MS: i64 = 25_000;
 
 /// Error ratios of requests and backend calls above this value are highlighted.
-pub const ERROR_RATIO_OBJECTIVE: f64 = 0.01;
+pub const HIGHLIGHTED_ERROR_RATIO: f64 = 0.01;
 
 /// The current metrics, from the event stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -106,7 +106,7 @@ impl ChartInputs<'_> {
             |n| n.error_ratio().map(|r| r * 100.0),
         );
         ChartSpec {
-            limit: Some((ERROR_RATIO_OBJECTIVE * 100.0, "objective 1 %".to_owned())),
+            limit: Some((HIGHLIGHTED_ERROR_RATIO * 100.0, "1 %".to_owned())),
             ..self.chart(false, vec![series("s-5xx", "", true, share)])
         }
     }

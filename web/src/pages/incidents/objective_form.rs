@@ -180,7 +180,7 @@ fn preview_view(store: AppStore, preview: ObjectivePreview) -> AnyView {
     view! {
         <p><strong>{headline}</strong></p>
         <ul class="rows">{newest.collect_view()}</ul>
-        <p>"Error budget " {budget_tag(preview.budget.errors)} {preview.budget.latency.map(|used| view! { " Latency budget " {budget_tag(used)} })}</p>
+        <p>"Error budget " {budget_tag(preview.budget.errors)} {preview.budget.latency.map(|used| view! { " · Latency budget " {budget_tag(used)} })}</p>
         {unmatched.collect_view()}
     }
     .into_any()
