@@ -172,6 +172,19 @@ pub async fn start_without_version(
     wait.follow(client, fleet, started.id, output).await
 }
 
+fn format_without_nodes(staged: &api::StagedRollout) -> String {
+    let summary = &staged.summary;
+    let text = format!("{} finds no active node to change", describe::name(summary));
+    let verifies = staged.rules.verify_s > 0 || staged.rules.approval;
+    if summary.change != api::RolloutChange::Version || !verifies {
+        return text;
+    }
+    format!(
+        "{text}, and waits for one. New nodes start with v{} until it completes; publish with `--now --reason TEXT` to skip the canary",
+        summary.from_version
+    )
+}
+
 /// Describes a new rollout's batches and estimated duration. Without `--wait`, adds how to follow it.
 pub fn format_plan(staged: &api::StagedRollout, wait: WaitArgs) -> String {
     let sizes: Vec<_> = staged
@@ -180,10 +193,7 @@ pub fn format_plan(staged: &api::StagedRollout, wait: WaitArgs) -> String {
         .map(|it| it.nodes.len() as u32)
         .collect();
     if sizes.is_empty() {
-        return format!(
-            "{} finds no active node to change",
-            describe::name(&staged.summary)
-        );
+        return format_without_nodes(staged);
     }
     // With several batches, the last has no verification window: it is watched after completion instead.
     let windows = (sizes.len() - usize::from(sizes.len() > 1)) as u64;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::batches::policy;
 use super::external_check::{CheckStatus, check_status};
 use super::{
     BatchMember, CheckOutcome, CheckResult, JUDGE_LEVEL, JudgeNote, JudgeVerdict, LowTrafficAction,
@@ -146,10 +147,16 @@ impl<'a> StepPlanner<'a> {
         self.rollout.tracks_membership(self.state)
     }
 
-    /// Whether the rollout has no members and must wait for some. Completing it would give every new node a version that no node
-    /// has tried.
+    /// Whether the rollout has no members and must wait for some, because it has steps to verify or a node may return to prepare
+    /// it. Otherwise waiting would only make the first new node start with the previous version.
     fn waits_for_nodes(&self) -> bool {
-        self.tracks_membership() && self.rollout.members().next().is_none()
+        if !self.tracks_membership() || self.rollout.members().next().is_some() {
+            return false;
+        }
+        let rollout = self.rollout;
+        let policy = policy(self.state, &rollout.fleet, rollout.change, &rollout.options);
+        let mut nodes = self.state.nodes_of(&rollout.fleet);
+        policy.verifies() || nodes.any(|node| node.state == NodeState::Unreachable)
     }
 
     /// Excludes stopped nodes from the rollout immediately, and unreachable ones after their deadline. A canary taken over from a

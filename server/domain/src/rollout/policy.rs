@@ -169,6 +169,12 @@ impl RolloutPolicy {
         self.canary.clone().unwrap_or(fallback)
     }
 
+    /// Whether a version is judged or approved on some nodes before the others get it.
+    pub(super) fn verifies(&self) -> bool {
+        let rules = self.rules(0, false);
+        self.recommended || rules.verify_ms > 0 || rules.approval
+    }
+
     pub(super) fn rules(&self, nodes: usize, has_canary: bool) -> ResolvedRolloutPolicy {
         let is_staged = self.batches.as_ref().is_some_and(|it| !it.is_rest())
             || !matches!(self.canary_or_default(), CanarySelector::Size(size) if size.is_zero());

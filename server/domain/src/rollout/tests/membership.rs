@@ -92,6 +92,38 @@ fn a_rollout_waits_while_the_fleet_has_no_node_and_plans_for_those_that_come() {
 }
 
 #[test]
+fn a_rollout_that_verifies_nothing_completes_without_nodes() {
+    let bundle = RolloutOptions {
+        needs_preparing: true,
+        ..RolloutOptions::default()
+    };
+    let urgent = RolloutOptions {
+        urgent: Some("a leak".into()),
+        ..RolloutOptions::default()
+    };
+    for (policy, options) in [(None, bundle), (Some(with_approval()), urgent)] {
+        let mut world = TestFleet::new(0, policy);
+        world.publish(2, options).expect("published");
+        world.run_healthy(10);
+        assert_eq!(world.rollout().phase, RolloutPhase::Complete);
+        assert_eq!(world.state.serving_version(&fleet()), 2);
+    }
+}
+
+#[test]
+fn a_bundle_waits_for_an_unreachable_node_to_prepare_it() {
+    let mut world = TestFleet::new(1, None);
+    world.set_state(0, NodeState::Unreachable);
+    let bundle = RolloutOptions {
+        needs_preparing: true,
+        ..RolloutOptions::default()
+    };
+    world.publish(2, bundle).expect("published");
+    world.run_healthy(10);
+    assert_eq!(world.rollout().phase, RolloutPhase::Preparing);
+}
+
+#[test]
 fn nodes_that_join_during_the_window_are_the_canarys_baseline() {
     let mut world = TestFleet::with_pods(0, canary_of_one());
     world.join(FIRST_POD);
