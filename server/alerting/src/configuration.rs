@@ -107,6 +107,10 @@ impl ServedOutlines {
         Self(outlines.collect::<Option<_>>().unwrap_or_default())
     }
 
+    pub fn is_known(&self) -> bool {
+        !self.0.is_empty()
+    }
+
     pub fn contains(&self, endpoint: &EndpointName) -> bool {
         self.0.is_empty()
             || endpoint.is_pseudo()
@@ -133,6 +137,14 @@ impl ServedOutlines {
 }
 
 impl<'a> FleetContext<'a> {
+    /// Whether a recent version has the backend with these names in the statistics.
+    pub(crate) fn has_called(self, host: &str, url_pattern: &str) -> bool {
+        let versions = self.served_versions();
+        let outlines = versions.filter_map(|version| self.configurations.outline(version));
+        let outlines = ServedOutlines(outlines.collect());
+        !outlines.callers(host, url_pattern).is_empty()
+    }
+
     /// The recent versions that a node has served, newest first.
     pub(crate) fn served_versions(self) -> impl Iterator<Item = &'a VersionRecord> {
         let versions = self.state.versions(self.fleet).take(RECENT_VERSIONS);

@@ -229,8 +229,12 @@ fn check_backend(detection: &mut Detection<'_>, name: &BackendName, history: &Hi
     }
     let callers = detection.served.callers(&name.host, &name.url_pattern);
     let callers: Vec<_> = callers.into_iter().cloned().collect();
-    // Without a known caller, a version has removed the backend if its calls have stopped.
-    if callers.is_empty() && history[..2].iter().all(|counts| counts.total() == 0) {
+    // Without a known caller, the backend is gone if its calls have stopped, or if its version has.
+    if callers.is_empty()
+        && (history[..2].iter().all(|counts| counts.total() == 0)
+            || (detection.served.is_known()
+                && detection.context.has_called(&name.host, &name.url_pattern)))
+    {
         return;
     }
     // A backend's statistics count its 4xx as failed calls. Only its callers know how many.

@@ -85,6 +85,22 @@ fn a_version_is_blamed_in_the_first_minute_that_has_samples() {
 }
 
 #[test]
+fn a_backend_that_no_version_calls_any_more_raises_no_alarm() {
+    for failing_ms in [10_000, 20_000, 30_000, 40_000] {
+        let mut leader = TestLeader::new();
+        leader.serve(failing_ms, &users_fail());
+        leader.publish(TestVersion {
+            paths: PATHS[..3].into(),
+            ..changing("/users")
+        });
+        let before = leader.incidents(AlarmKind::BackendFailing).len();
+        leader.serve(5 * MINUTE_MS, &healthy()[..3]);
+        let after = leader.incidents(AlarmKind::BackendFailing).len();
+        assert_eq!(after, before, "{failing_ms}");
+    }
+}
+
+#[test]
 fn an_attempt_at_a_repair_is_not_blamed() {
     let mut leader = TestLeader::new();
     leader.serve(40_000, &users_fail());
