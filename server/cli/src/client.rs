@@ -20,6 +20,7 @@ use krakend_connect::HttpClient;
 
 use super::{
     credentials::{Credentials, ExchangedToken, IdTokenSource},
+    old_manager,
     options::ClientOptions,
     profile::ConnectionSettings,
     response_error::ApiResponseError,
@@ -110,6 +111,10 @@ impl ApiClient {
         credentials: Credentials,
     ) -> anyhow::Result<Self> {
         for server in &target.servers {
+            // Checked first, because the other messages quote the address.
+            if server.contains('@') {
+                bail!("--server takes no user or password: pass a token with --token-file");
+            }
             if !server.starts_with("http://") && !server.starts_with("https://") {
                 bail!("--server {server}: write http://HOST:PORT or https://HOST:PORT");
             }
@@ -202,11 +207,14 @@ impl ApiClient {
     /// do.
     pub async fn request(&self, request: ApiRequest) -> anyhow::Result<Vec<u8>> {
         let request = request.with_idempotency_key();
-        self.retrying(|| async {
+        let response = self.retrying(|| async {
             let token = self.token().await?;
             self.send_with_failover(&request, token.as_deref()).await
-        })
-        .await
+        });
+        match response.await {
+            Ok(body) => Ok(body),
+            Err(error) => Err(old_manager::explain(self, error).await),
+        }
     }
 
     pub async fn get<T: serde::de::DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
@@ -254,7 +262,7 @@ impl ApiClient {
         servers.skip(first).take(self.servers.len())
     }
 
-    async fn send_with_failover(
+    pub(crate) async fn send_with_failover(
         &self,
         request: &ApiRequest,
         token: Option<&str>,

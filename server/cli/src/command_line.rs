@@ -56,7 +56,13 @@ pub fn parse(
 ) -> Result<ArgMatches, clap::Error> {
     let program = help::with_grouped_commands(help::with_examples(program));
     let mut program = krakend_settings::without_empty_variables(program);
-    let line: Vec<_> = line.into_iter().collect();
+    let mut line: Vec<_> = line.into_iter().collect();
+    match &line[..] {
+        // Clap's own help is not shown if a variable sets an option.
+        [_] if program.is_subcommand_required_set() => line.push("-h".into()),
+        [_, word] if word == "version" => line[1] = "--version".into(),
+        _ => {}
+    }
     let error = match program.try_get_matches_from_mut(&line) {
         Ok(matches) => return Ok(matches),
         Err(error) => error,

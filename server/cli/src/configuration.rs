@@ -85,10 +85,10 @@ pub enum ConfigCommand {
     /// Compare two versions, or a version and a file, by endpoint and backend
     Diff {
         /// Old version number; optional with --file [default: the serving version]
-        #[arg(required_unless_present = "file")]
+        #[arg(required_unless_present = "file", value_parser = parse_compared_version)]
         from: Option<u64>,
         /// New version number [default: the newest]
-        #[arg(conflicts_with = "file")]
+        #[arg(conflicts_with = "file", value_parser = parse_compared_version)]
         to: Option<u64>,
         /// Compare with this file or directory instead of a version; `-` reads standard input
         #[arg(long, value_name = "FILE")]
@@ -124,7 +124,7 @@ pub enum ConfigCommand {
         #[command(flatten)]
         after: PostPublishArgs,
     },
-    /// Write a version's document, byte for byte as it was published
+    /// Write a version's document as the managers store it, or its whole bundle
     Export {
         /// Version number [default: the serving version]
         number: Option<u64>,
@@ -363,4 +363,9 @@ async fn fetch_diff(
         ..ApiRequest::default()
     };
     Ok(serde_json::from_slice(&client.request(request).await?)?)
+}
+
+fn parse_compared_version(text: &str) -> Result<u64, &'static str> {
+    text.parse()
+        .map_err(|_| "expected a version number; name a file or directory with --file")
 }

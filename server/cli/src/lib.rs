@@ -38,6 +38,7 @@ mod node_lookup;
 mod nodes;
 mod notifications;
 mod objectives;
+mod old_manager;
 mod options;
 pub mod output;
 mod policy;

@@ -25,6 +25,11 @@ impl ApiResponseError {
         matches!(self.kind(), "token-rate" | "token-concurrency")
     }
 
+    /// Whether the manager lacks the API path. A missing object has the same problem type, so only the message tells them apart.
+    pub fn is_unknown_route(&self) -> bool {
+        self.problem.detail.starts_with("there is no such path")
+    }
+
     /// Parses an error response. If the body is not a problem document, builds one from the status and any plain text.
     pub fn from_response(status: StatusCode, body: &[u8]) -> Self {
         let problem = serde_json::from_slice(body).unwrap_or_else(|_| Problem {

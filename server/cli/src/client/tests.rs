@@ -30,12 +30,20 @@ fn the_timeout_of_a_read_only_request_does_not_mention_a_write() {
 /// Starts a mock manager that sends the same response to every request.
 async fn mock_manager(status: &'static str, body: impl Into<Vec<u8>>) -> String {
     let body = body.into();
+    mock_manager_with(move |_| (status, body.clone())).await
+}
+
+/// Starts a mock manager that derives each response's status and body from the request.
+async fn mock_manager_with(
+    respond: impl Fn(&[u8]) -> (&'static str, Vec<u8>) + Send + 'static,
+) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             let mut request = [0; 4096];
             let _ = stream.read(&mut request).await;
+            let (status, body) = respond(&request);
             let length = body.len();
             let head = format!(
                 "HTTP/1.1 {status}\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n"
@@ -55,6 +63,51 @@ fn client(server: Vec<String>, profiles: &std::path::Path) -> ApiClient {
         ..ClientOptions::default()
     };
     ApiClient::new(&options).expect("a client")
+}
+
+#[test]
+fn a_password_in_an_address_is_refused_without_being_repeated() {
+    let profiles = tempfile::NamedTempFile::new().expect("no profiles");
+    let options = ClientOptions {
+        server: vec!["u:hunter2@127.0.0.1:1".into()],
+        config: Some(profiles.path().into()),
+        ..ClientOptions::default()
+    };
+    let error = ApiClient::new(&options).err().expect("refused").to_string();
+    assert!(error.contains("--token-file") && !error.contains("hunter2"));
+}
+
+#[tokio::test]
+async fn only_an_older_managers_refusal_suggests_an_upgrade() {
+    for (version, is_suggested) in [
+        ("0.2.0", true),
+        (env!("CARGO_PKG_VERSION"), false),
+        ("0.100.0", false),
+    ] {
+        let server = mock_manager_with(move |request| {
+            if !request.starts_with(b"GET /v1/openapi.json") {
+                return ("400 Bad Request", "unknown field".into());
+            }
+            let description = serde_json::json!({"info": {"version": version}});
+            ("200 OK", description.to_string().into())
+        });
+        let profiles = tempfile::NamedTempFile::new().expect("no profiles");
+        let client = client(vec![server.await], profiles.path());
+        let error = client.get::<serde_json::Value>("/v1/nodes").await;
+        let error = error.expect_err("refused").to_string();
+        let suggests = error.contains("upgrade the managers");
+        assert_eq!(suggests, is_suggested, "{version}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn https_to_a_plain_port_suggests_http() {
+    let server = mock_manager("200 OK", "{}").await;
+    let profiles = tempfile::NamedTempFile::new().expect("no profiles");
+    let client = client(vec![server.replace("http:", "https:")], profiles.path());
+    let error = client.get::<serde_json::Value>("/v1/nodes").await;
+    let error = error.expect_err("no TLS").to_string();
+    assert!(error.contains("write http://"), "{error}");
 }
 
 #[tokio::test]

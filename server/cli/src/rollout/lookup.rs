@@ -54,9 +54,7 @@ pub async fn explain_error<T>(
     }
 }
 
-/// Whether the manager does not know the API path. A missing rollout has the same problem type, so only the message distinguishes
-/// the two.
 fn is_unknown_route(error: &anyhow::Error) -> bool {
     let api_error = error.downcast_ref::<ApiResponseError>();
-    api_error.is_some_and(|it| it.problem.detail.starts_with("there is no such path"))
+    api_error.is_some_and(ApiResponseError::is_unknown_route)
 }

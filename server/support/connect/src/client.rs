@@ -134,11 +134,21 @@ impl Dialer for ClientConnector {
         };
         let config = self.tls.get_or_try_init(load).await?.clone();
         tls_handshake(config, stream, uri).await.map_err(|error| {
-            let setting = self.ca_setting;
-            format!("the TLS handshake failed: {error} ({setting} names the authority to trust)")
-                .into()
+            let advice = if is_not_tls(&error) {
+                "if the server has no TLS, write http://".to_owned()
+            } else {
+                format!("{} names the authority to trust", self.ca_setting)
+            };
+            format!("the TLS handshake failed: {error} ({advice})").into()
         })
     }
+}
+
+fn is_not_tls(error: &BoxError) -> bool {
+    let io_error = error.downcast_ref::<std::io::Error>();
+    let cause = io_error.and_then(std::io::Error::get_ref);
+    let tls_error = cause.and_then(|cause| cause.downcast_ref::<rustls::Error>());
+    matches!(tls_error, Some(rustls::Error::InvalidMessage(_)))
 }
 
 impl Service<Uri> for ClientConnector {
