@@ -89,6 +89,11 @@ impl Handbook {
         if let Some(source) = source_files().iter().find(|source| source.url() == url) {
             return file(source.content_type(), source.content);
         }
+        // The address of a page's source, as people copy it from the repository.
+        let page_url = url.strip_suffix(".md");
+        if let Some(page) = self.pages.iter().find(|page| Some(&*page.url) == page_url) {
+            return HandbookResponse::Redirect(page.url.clone());
+        }
         let runbook = path.strip_prefix("/runbook/");
         match runbook.and_then(|kind| self.find_runbook(kind)) {
             Some(target) => HandbookResponse::Redirect(target),

@@ -5,11 +5,26 @@ use crate::page::{Page, Section};
 /// The search needs no token, so its work is bounded.
 const MAX_TERMS: usize = 8;
 const MAX_RESULTS: usize = 30;
-const MAX_RESULTS_PER_PAGE: usize = 3;
+const MAX_RESULTS_PER_PAGE: usize = 2;
 const EXCERPT_WORDS: usize = 32;
 const WORDS_BEFORE_MATCH: usize = 8;
 const STOP_WORDS: [&str; 14] = [
     "a", "an", "do", "does", "for", "how", "i", "in", "is", "my", "of", "the", "to", "what",
+];
+
+/// Spellings that mean the same, each with the one that is searched.
+const SPELLINGS: [(&str, &str); 11] = [
+    ("_", "-"),
+    ("licence", "license"),
+    ("roll back", "rollback"),
+    ("rolled back", "rollback"),
+    ("rolls back", "rollback"),
+    ("roll out", "rollout"),
+    ("back up", "backup"),
+    ("sign in", "sign-in"),
+    ("log in", "sign-in"),
+    ("login", "sign-in"),
+    ("k8s", "kubernetes"),
 ];
 
 pub struct SearchResult<'a> {
@@ -23,11 +38,20 @@ pub struct ExcerptWord<'a> {
     pub is_match: bool,
 }
 
-/// Sections with more of the terms come first.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Relevance {
-    matched_terms: usize,
-    score: usize,
+/// A word of the query.
+struct SearchTerm<'a> {
+    stem: &'a str,
+    /// The inverse document frequency: a word that few sections have counts more.
+    weight: f64,
+}
+
+/// A section in the spelling that is searched.
+struct SearchedSection<'a> {
+    page: &'a Page,
+    section: &'a Section,
+    title: String,
+    heading: String,
+    text: String,
 }
 
 /// The best results first.
@@ -38,37 +62,55 @@ pub fn search<'a>(pages: &'a [Page], query: &str) -> Vec<SearchResult<'a>> {
         .filter(|word| !word.is_empty() && !STOP_WORDS.contains(word))
         .take(MAX_TERMS)
         .collect();
-    let mut ranked = Vec::new();
-    for page in pages {
-        let sections = page.sections.iter();
-        let mut of_page: Vec<_> = sections
-            .map(|section| (relevance(page, section, &terms), page, section))
-            .collect();
-        of_page.sort_by_key(|(relevance, ..)| std::cmp::Reverse(*relevance));
-        ranked.extend(of_page.into_iter().take(MAX_RESULTS_PER_PAGE));
+    let sections: Vec<_> = pages.iter().flat_map(searched_sections).collect();
+    let weighted: Vec<_> = terms.iter().map(|stem| weigh(stem, &sections)).collect();
+    let scored = sections
+        .iter()
+        .map(|found| (score(found, &weighted), found));
+    let mut ranked: Vec<_> = scored.filter(|(score, _)| *score > 0.0).collect();
+    ranked.sort_by(|(first, _), (second, _)| second.total_cmp(first));
+    let mut results: Vec<SearchResult<'_>> = Vec::new();
+    for (_, found) in ranked {
+        let of_page = results
+            .iter()
+            .filter(|result| result.page.url == found.page.url);
+        if of_page.count() < MAX_RESULTS_PER_PAGE && results.len() < MAX_RESULTS {
+            results.push(SearchResult {
+                page: found.page,
+                section: found.section,
+                excerpt: excerpt(&found.section.text, &terms),
+            });
+        }
     }
-    ranked.sort_by_key(|(relevance, ..)| std::cmp::Reverse(*relevance));
-    let most_terms = ranked
-        .first()
-        .map_or(0, |(best, ..)| best.matched_terms)
-        .max(1);
-    ranked
-        .into_iter()
-        .take_while(|(relevance, ..)| relevance.matched_terms == most_terms)
-        .take(MAX_RESULTS)
-        .map(|(_, page, section)| SearchResult {
-            page,
-            section,
-            excerpt: excerpt(&section.text, &terms),
-        })
-        .collect()
+    results
 }
 
-/// Settings are written with hyphens or underscores, and "licence" in two ways.
+fn searched_sections(page: &Page) -> impl Iterator<Item = SearchedSection<'_>> {
+    page.sections.iter().map(move |section| SearchedSection {
+        page,
+        section,
+        title: normalise(page.title()),
+        heading: normalise(&section.heading),
+        text: normalise(&section.text),
+    })
+}
+
+fn weigh<'a>(stem: &'a str, sections: &[SearchedSection<'_>]) -> SearchTerm<'a> {
+    let containing = sections
+        .iter()
+        .filter(|section| section.text.contains(stem));
+    let weight = (1.0 + sections.len() as f64 / (1 + containing.count()) as f64).ln();
+    SearchTerm { stem, weight }
+}
+
 fn normalise(text: &str) -> String {
-    text.to_lowercase()
-        .replace('_', "-")
-        .replace("licence", "license")
+    let mut text = text.to_lowercase();
+    for (spelling, usual) in SPELLINGS {
+        if text.contains(spelling) {
+            text = text.replace(spelling, usual);
+        }
+    }
+    text
 }
 
 /// Terms match within words, so a word without its ending also finds its other forms.
@@ -79,19 +121,17 @@ fn stem(word: &str) -> &str {
     stem.unwrap_or(word)
 }
 
-fn relevance(page: &Page, section: &Section, terms: &[&str]) -> Relevance {
-    let title = normalise(page.title());
-    let heading = normalise(&section.heading);
-    let text = normalise(&section.text);
-    let mut relevance = Relevance::default();
-    for term in terms {
-        let score = 10 * usize::from(title.contains(term))
-            + 10 * usize::from(heading.contains(term))
-            + text.matches(term).take(4).count();
-        relevance.matched_terms += usize::from(score > 0);
-        relevance.score += score;
-    }
-    relevance
+/// Repetitions count less and less, as in BM25, so that a section with more of the terms wins.
+fn score(section: &SearchedSection<'_>, terms: &[SearchTerm<'_>]) -> f64 {
+    let scores = terms.iter().map(|term| {
+        let frequency = 4 * usize::from(section.title.contains(term.stem))
+            + 4 * usize::from(section.heading.contains(term.stem))
+            + section.text.matches(term.stem).take(3).count();
+        term.weight * frequency as f64 / (frequency as f64 + 2.0)
+    });
+    // Most searches are for a task.
+    let is_guide = section.page.url.contains("/guides/");
+    scores.sum::<f64>() * if is_guide { 1.2 } else { 1.0 }
 }
 
 fn excerpt<'a>(text: &'a str, terms: &[&str]) -> Vec<ExcerptWord<'a>> {

@@ -144,6 +144,9 @@ fn a_task_in_a_reader_s_words_finds_its_guide_among_the_first_three_results() {
         ("install license", "/docs/guides/license"),
         ("endpoint-failing", "/docs/runbooks/traffic"),
         ("websocket", "/docs/guides/websockets"),
+        ("rollback", "/docs/guides/roll-back"),
+        ("how do I roll back a bad config?", "/docs/guides/roll-back"),
+        ("private registry", "/docs/guides/kubernetes-platforms"),
     ] {
         let results = search::search(&HANDBOOK.pages, query);
         let best: Vec<_> = results
