@@ -4,6 +4,9 @@
 {{- if gt (len $name) 40 -}}
 {{- fail (printf "the name %q has more than 40 characters: set fullnameOverride" $name) -}}
 {{- end -}}
+{{- if not (regexMatch "^[a-z]([a-z0-9-]*[a-z0-9])?$" $name) -}}
+{{- fail (printf "the name %q cannot begin a Service's name, which starts with a letter and has no dots: set fullnameOverride" $name) -}}
+{{- end -}}
 {{- $name -}}
 {{- end }}
 
@@ -42,6 +45,7 @@ annotations: {{- toYaml . | nindent 2 }}
 {{/* Each fleet's values on top of fleetDefaults, as YAML. */}}
 {{- define "krakend-cluster.fleets" -}}
 {{- $fleets := dict -}}
+{{- $accounts := dict -}}
 {{- range $name, $values := .Values.fleets -}}
 {{- if not (kindIs "invalid" $values) -}}
 {{- /* The longest name is that of the Job `start`, and must fit into a label. */ -}}
@@ -54,6 +58,13 @@ annotations: {{- toYaml . | nindent 2 }}
 {{- end -}}
 {{- if and $fleet.files (not $fleet.config) -}}
 {{- fail (printf "fleets.%s: files need a config" $name) -}}
+{{- end -}}
+{{- $account := $fleet.serviceAccount | default dict -}}
+{{- if and $account.create $account.name -}}
+{{- if hasKey $accounts $account.name -}}
+{{- fail (printf "fleets.%s: another fleet creates the service account %s too: leave its name out, or set create for one fleet only" $name $account.name) -}}
+{{- end -}}
+{{- $_ := set $accounts $account.name true -}}
 {{- end -}}
 {{- $_ := set $fleets $name $fleet -}}
 {{- end -}}

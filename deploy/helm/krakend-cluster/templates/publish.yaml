@@ -17,6 +17,9 @@
 {{- $_ := set $data $key $content }}
 {{- $items = append $items (dict "key" $key "path" $path) }}
 {{- end }}
+{{- if gt (values $data | join "" | len) 1048576 }}
+{{- fail (printf "fleets.%s: config and files have more than the 1 MiB of a ConfigMap: leave them out, and publish with krakendctl" $fleet) }}
+{{- end }}
 {{- /* Named after its content, so that no Job mounts a kubelet's cached copy of the previous one. */}}
 {{- $source = dict "name" (printf "%s-config-%s-%s" $prefix $fleet (toJson $data | sha256sum | trunc 8)) "items" $items }}
 ---
