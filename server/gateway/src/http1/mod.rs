@@ -1,8 +1,8 @@
 //! The HTTP/1 implementation on the hot path of every request, for both client and backend connections.
 //!
-//! It is written for the gateway, because a general-purpose server and client parse and copy more than the gateway needs;
-//! `server/tools/bench/FIGURES.md` compares the two. Heads are parsed by `httparse`. HTTP/2, which few clients of a gateway use, is
-//! left to hyper.
+//! It is written for the gateway, because a general-purpose server and client parse and copy more than the gateway needs. It is
+//! worth its code only while it saves a tenth of a request's CPU time against hyper; `bench gateway --other-node` compares two
+//! builds. Heads are parsed by `httparse`. HTTP/2, which few clients of a gateway use, is left to hyper.
 
 mod body_channel;
 mod body_decoder;
