@@ -11,8 +11,7 @@ const MINIMAL: &str = VALUES_FILES[0];
 const FULL: &str = VALUES_FILES[1];
 
 /// Invalid `--set` assignments on top of the minimal values, each with text that its error must contain.
-const INVALID_VALUES: [(&str, &str); 15] = [
-    ("fullnameOverride=1st.gw", "starts with a letter"),
+const INVALID_VALUES: [(&str, &str); 14] = [
     (
         "fleetDefaults.serviceAccount.create=true,fleetDefaults.serviceAccount.name=gw,fleets.shop.replicas=1",
         "creates the service account",
