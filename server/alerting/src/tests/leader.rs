@@ -22,6 +22,8 @@ pub struct TestLeader {
     /// The titles of the critical pages so far.
     pub pages: Vec<String>,
     pub monitor: TrafficMonitor,
+    /// What each node reports about its backends in each sample.
+    pub backends: Vec<BackendSample>,
     index: u64,
     tracker: IncidentTracker,
     versions: TestVersions,
@@ -74,6 +76,7 @@ impl TestLeader {
             limits: AlarmLimits::default(),
             pages: Vec::new(),
             monitor: TrafficMonitor::default(),
+            backends: Vec::new(),
             index: 0,
             tracker: IncidentTracker::new(START_MS),
             versions: TestVersions(Vec::new()),
@@ -267,7 +270,7 @@ impl TestLeader {
                 start_ms: self.now - STEP_MS,
                 end_ms: self.now,
                 endpoints: endpoints.collect(),
-                backends: Vec::new(),
+                backends: self.backends.clone(),
                 connections: 1,
                 memory_bytes: 1,
                 cpu_ms: 1,

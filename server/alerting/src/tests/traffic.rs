@@ -58,7 +58,7 @@ pub fn orders_are_down() -> Vec<Load> {
     except(PATHS[..3].iter().map(|path| refused(path)))
 }
 
-fn host_of(path: &str) -> String {
+pub fn host_of(path: &str) -> String {
     format!("{}:8000", path.split('/').nth(1).unwrap_or_default())
 }
 

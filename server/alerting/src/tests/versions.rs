@@ -1,8 +1,8 @@
 //! Tests which version is blamed, and which is offered for a rollback.
 
 use krakend_domain::{
-    CanarySelector, Command, ExpectedFinding, FindingKind, JudgeOptions, MINUTE_MS, NO_ROUTE,
-    NodeCountOrPercent, RolloutOptions, RolloutStep,
+    BackendSample, CanarySelector, Command, ExpectedFinding, FindingKind, JudgeOptions,
+    LatencySketch, MINUTE_MS, NO_ROUTE, NodeCountOrPercent, RolloutOptions, RolloutStep,
 };
 
 use super::leader::*;
@@ -86,18 +86,31 @@ fn a_version_is_blamed_in_the_first_minute_that_has_samples() {
 
 #[test]
 fn a_backend_that_no_version_calls_any_more_raises_no_alarm() {
-    for failing_ms in [10_000, 20_000, 30_000, 40_000] {
-        let mut leader = TestLeader::new();
-        leader.serve(failing_ms, &users_fail());
-        leader.publish(TestVersion {
-            paths: PATHS[..3].into(),
-            ..changing("/users")
-        });
-        let before = leader.incidents(AlarmKind::BackendFailing).len();
-        leader.serve(5 * MINUTE_MS, &healthy()[..3]);
-        let after = leader.incidents(AlarmKind::BackendFailing).len();
-        assert_eq!(after, before, "{failing_ms}");
-    }
+    let mut leader = TestLeader::new();
+    leader.backends = vec![BackendSample {
+        host: host_of("/users"),
+        url_pattern: "/users".into(),
+        calls: 20,
+        errors: 20,
+        timeouts: 0,
+        latency: LatencySketch::default(),
+    }];
+    let has_alarm = |leader: &mut TestLeader| {
+        let alarms = leader.alarms();
+        alarms
+            .iter()
+            .any(|alarm| AlarmKind::BackendFailing.is_kind_of(&alarm.observation.key))
+    };
+    leader.serve(3 * MINUTE_MS, &users_fail());
+    assert!(has_alarm(&mut leader));
+
+    leader.publish(TestVersion {
+        paths: PATHS[..3].into(),
+        ..changing("/users")
+    });
+    leader.backends.clear();
+    leader.serve(STEP_MS, &healthy()[..3]);
+    assert!(!has_alarm(&mut leader));
 }
 
 #[test]
