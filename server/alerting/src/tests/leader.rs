@@ -22,7 +22,7 @@ pub struct TestLeader {
     /// The titles of the critical pages so far.
     pub pages: Vec<String>,
     pub monitor: TrafficMonitor,
-    /// What each node reports about its backends in each sample.
+    /// The backend statistics to include in every sample.
     pub backends: Vec<BackendSample>,
     index: u64,
     tracker: IncidentTracker,
