@@ -1,9 +1,10 @@
 //! Logging and console output for all binaries. [`console`] prints the output of commands. Log lines go to standard error, in the
-//! format of the 2017 design documents. The newest lines are also retained in memory for remote readers, and the log level can be
+//! format of the 2017 design documents, and a gateway's lines to standard output. The newest lines are also retained in memory for remote readers, and the log level can be
 //! changed at run time.
 
 pub mod console;
 mod cursor;
+mod gateway_output;
 mod level;
 mod queue;
 mod redaction;
@@ -17,6 +18,7 @@ use tracing_subscriber::{
     EnvFilter, Layer, Registry, layer::SubscriberExt, reload, util::SubscriberInitExt,
 };
 
+use gateway_output::GatewayLineFormatter;
 use level::LogLevelControl;
 use queue::LogQueue;
 use ring::{LogRingBuffer, RingBufferLayer};
@@ -29,6 +31,8 @@ pub use ring::{ApplyTag, BufferedLogLine};
 
 /// The tracing target for lines that another process wrote, such as a supervised gateway.
 pub const GATEWAY_OUTPUT_TARGET: &str = "gateway::output";
+/// The name of the events that are lines of an access log.
+pub const ACCESS_LINE_EVENT: &str = "access line";
 
 /// How log lines are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Deserialize)]
@@ -79,19 +83,25 @@ pub fn init(options: LoggerOptions, format: LogFormat, level: &str) {
     }
     let queue = (options.is_queued && spawn_writer()).then_some(&QUEUE);
     // Internal errors are not logged: the subscriber would report a failed write to standard error on standard error, and panic.
-    let stderr_layer = tracing_subscriber::fmt::layer()
-        .with_writer(move || redaction::RedactingStderr(queue))
+    let output_layer = tracing_subscriber::fmt::layer()
+        .with_writer(redaction::RedactingOutput(queue))
         .log_internal_errors(false);
-    let stderr_layer = match format {
-        LogFormat::Text => stderr_layer
-            .event_format(TextLogFormatter(options.prefix))
+    let output_layer = match format {
+        LogFormat::Text => output_layer
+            .event_format(GatewayLineFormatter {
+                inner: TextLogFormatter(options.prefix),
+                format,
+            })
             .boxed(),
-        LogFormat::Json => stderr_layer.json().boxed(),
+        LogFormat::Json => output_layer
+            .json()
+            .map_event_format(|inner| GatewayLineFormatter { inner, format })
+            .boxed(),
     };
     let ring_layer = LOG.get().map(|log| RingBufferLayer(&log.ring));
     tracing_subscriber::registry()
         .with(filter)
-        .with(stderr_layer)
+        .with(output_layer)
         .with(ring_layer)
         .init();
 }
@@ -99,11 +109,12 @@ pub fn init(options: LoggerOptions, format: LogFormat, level: &str) {
 fn spawn_writer() -> bool {
     let report = |count| {
         tracing::warn!(
-            "{count} log lines were dropped, because standard error was not read fast enough"
+            "{count} log lines were dropped, because standard output or error was not read fast enough"
         );
     };
     let thread = std::thread::Builder::new().name("log".into());
-    let spawned = thread.spawn(move || QUEUE.write_to(std::io::stderr(), report));
+    let spawned =
+        thread.spawn(move || QUEUE.write_to(std::io::stdout(), std::io::stderr(), report));
     spawned.is_ok()
 }
 

@@ -5,12 +5,19 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-/// While this many bytes are queued, further lines are dropped and counted.
+/// While this many bytes are queued for a stream, its further lines are dropped and counted.
 const MAX_QUEUED_BYTES: usize = 4 << 20;
 /// The pause between writes. It batches lines, so that a busy gateway wakes the writer a few hundred times a second instead of
 /// for each request.
 const WRITE_INTERVAL: Duration = Duration::from_millis(2);
 
+#[derive(Clone, Copy)]
+pub enum LogStream {
+    Stdout,
+    Stderr,
+}
+
+/// One thread writes both streams, so that their lines stay whole if they are the same pipe.
 pub struct LogQueue {
     state: Mutex<LogQueueState>,
     has_lines: Condvar,
@@ -18,7 +25,8 @@ pub struct LogQueue {
 }
 
 struct LogQueueState {
-    lines: Vec<u8>,
+    /// Indexed by [`LogStream`].
+    lines: [Vec<u8>; 2],
     is_writing: bool,
     dropped: u64,
 }
@@ -27,7 +35,7 @@ impl LogQueue {
     pub const fn new() -> Self {
         Self {
             state: Mutex::new(LogQueueState {
-                lines: Vec::new(),
+                lines: [Vec::new(), Vec::new()],
                 is_writing: false,
                 dropped: 0,
             }),
@@ -36,13 +44,13 @@ impl LogQueue {
         }
     }
 
-    pub fn push(&self, line: &[u8]) {
+    pub fn push(&self, stream: LogStream, line: &[u8]) {
         let mut state = self.state.lock();
-        if state.lines.len() >= MAX_QUEUED_BYTES {
+        if state.lines[stream as usize].len() >= MAX_QUEUED_BYTES {
             state.dropped += 1;
             return;
         }
-        state.lines.extend_from_slice(line);
+        state.lines[stream as usize].extend_from_slice(line);
         if !std::mem::replace(&mut state.is_writing, true) {
             self.has_lines.notify_one();
         }
@@ -58,13 +66,18 @@ impl LogQueue {
             .wait_while_for(&mut self.state.lock(), |state| state.is_writing, timeout);
     }
 
-    /// Writes queued lines to `output`, and never returns. Once the queue has room again, `report` is called with the number of
+    /// Writes queued lines, and never returns. Once the queue has room again, `report` is called with the number of
     /// lines dropped since its last call.
-    pub fn write_to(&self, mut output: impl Write, mut report: impl FnMut(u64)) -> ! {
+    pub fn write_to(
+        &self,
+        mut stdout: impl Write,
+        mut stderr: impl Write,
+        mut report: impl FnMut(u64),
+    ) -> ! {
         let mut reported = 0;
         loop {
             let mut state = self.state.lock();
-            if state.lines.is_empty() {
+            if state.lines.iter().all(Vec::is_empty) {
                 state.is_writing = false;
                 self.is_drained.notify_all();
                 self.has_lines
@@ -76,7 +89,8 @@ impl LogQueue {
                 report(dropped - std::mem::replace(&mut reported, dropped));
             }
             // Ignore a failed write, because there is nowhere to report it.
-            let _: io::Result<()> = output.write_all(&lines);
+            let _: io::Result<()> = stderr.write_all(&lines[LogStream::Stderr as usize]);
+            let _: io::Result<()> = stdout.write_all(&lines[LogStream::Stdout as usize]);
             std::thread::sleep(WRITE_INTERVAL);
         }
     }
@@ -95,8 +109,10 @@ mod tests {
         const LINES: usize = 20_000;
         let (mut reader, writer) = io::pipe().expect("a pipe");
         let (reports, reported) = mpsc::channel();
-        std::thread::spawn(move || QUEUE.write_to(writer, |it| reports.send(it).expect("open")));
-        (0..LINES).for_each(|_| QUEUE.push(&[b'x'; 1_000]));
+        std::thread::spawn(move || {
+            QUEUE.write_to(writer, io::sink(), |it| reports.send(it).expect("open"))
+        });
+        (0..LINES).for_each(|_| QUEUE.push(LogStream::Stdout, &[b'x'; 1_000]));
         QUEUE.flush(Duration::from_millis(10));
 
         let dropped = QUEUE.dropped();

@@ -5,8 +5,11 @@ use std::borrow::Cow;
 use std::io::{self, Write};
 
 use parking_lot::RwLock;
+use tracing::Metadata;
+use tracing_subscriber::fmt::MakeWriter;
 
-use crate::queue::LogQueue;
+use crate::GATEWAY_OUTPUT_TARGET;
+use crate::queue::{LogQueue, LogStream};
 
 /// Shorter secrets are not redacted, because they would match in almost every line.
 const MIN_SECRET_BYTES: usize = 4;
@@ -66,6 +69,9 @@ fn placeholder_pieces(secret: &str) -> impl Iterator<Item = &str> {
 /// Returns the text with all registered secrets replaced.
 pub fn redact(text: &str) -> Cow<'_, str> {
     let secrets = SECRETS.read();
+    if secrets.is_empty() {
+        return text.into();
+    }
     let decoded = text.contains('%').then(|| percent_decoded(text).0);
     let decoded = String::from_utf8_lossy(decoded.as_deref().unwrap_or_default());
     let is_found = |secret: &str| text.contains(secret) || decoded.contains(secret);
@@ -112,15 +118,42 @@ fn replace_encoded(text: &str, secret: &str, replacement: &str) -> String {
     String::from_utf8_lossy(&result).into_owned()
 }
 
-/// A writer to standard error that redacts the registered secrets. Each line must arrive in a single write.
-pub struct RedactingStderr(pub Option<&'static LogQueue>);
+/// Chooses the stream for each event, and redacts the registered secrets.
+pub struct RedactingOutput(pub Option<&'static LogQueue>);
 
-impl Write for RedactingStderr {
+/// Each line must arrive in a single write.
+pub struct RedactingWriter {
+    queue: Option<&'static LogQueue>,
+    stream: LogStream,
+}
+
+impl MakeWriter<'_> for RedactingOutput {
+    type Writer = RedactingWriter;
+
+    fn make_writer(&self) -> RedactingWriter {
+        RedactingWriter {
+            queue: self.0,
+            stream: LogStream::Stderr,
+        }
+    }
+
+    fn make_writer_for(&self, event: &Metadata<'_>) -> RedactingWriter {
+        let mut writer = self.make_writer();
+        if event.target() == GATEWAY_OUTPUT_TARGET {
+            writer.stream = LogStream::Stdout;
+        }
+        writer
+    }
+}
+
+impl Write for RedactingWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(line);
-        match self.0 {
-            Some(queue) => queue.push(redact(&text).as_bytes()),
-            None => io::stderr().write_all(redact(&text).as_bytes())?,
+        let text = redact(&text);
+        match (self.queue, self.stream) {
+            (Some(queue), stream) => queue.push(stream, text.as_bytes()),
+            (None, LogStream::Stdout) => io::stdout().write_all(text.as_bytes())?,
+            (None, LogStream::Stderr) => io::stderr().write_all(text.as_bytes())?,
         }
         Ok(line.len())
     }

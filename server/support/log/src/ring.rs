@@ -161,10 +161,14 @@ pub struct RingBufferLayer(pub &'static LogRingBuffer);
 impl<S: Subscriber> Layer<S> for RingBufferLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let metadata = event.metadata();
+        // An access log would evict all other lines within seconds.
+        if metadata.name() == crate::ACCESS_LINE_EVENT {
+            return;
+        }
         let is_from_gateway = metadata.target() == GATEWAY_OUTPUT_TARGET;
         let text = EventText::from_event(event);
         let message = crate::redact(&text.to_string()).into_owned();
-        // Skip KrakenD's access log, which would evict all other lines within seconds.
+        // A real KrakenD's access log can be recognised only by its text.
         if is_from_gateway && message.starts_with("[GIN]") {
             return;
         }

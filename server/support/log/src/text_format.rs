@@ -38,7 +38,7 @@ where
 /// The message and fields of an event, on a single line.
 #[derive(Default)]
 pub struct EventText {
-    message: String,
+    pub message: String,
     fields: String,
     pub apply_tag: ApplyTag,
 }
@@ -74,7 +74,10 @@ impl Visit for EventText {
 
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         // Keep each event on one line, so that untrusted text cannot forge further log lines.
-        let text = format!("{value:?}").replace(['\n', '\r'], " ");
+        let mut text = format!("{value:?}");
+        if text.as_bytes().contains(&b'\n') || text.as_bytes().contains(&b'\r') {
+            text = text.replace(['\n', '\r'], " ");
+        }
         match field.name() {
             "message" => self.message = text,
             name if name.starts_with("log.") => {}
