@@ -93,6 +93,9 @@ seed: 192.168.1.100:7000
 # Memory for the buffers of all requests; beyond it they get 503. Default: this, or a third of a container's memory if that is less.
 #max_buffer_bytes: 536870912
 
+# Memory for all caches of the embedded gateway together. Default: a sixth of a container's memory; elsewhere each cache has only its own limit.
+#max_cache_bytes: 268435456
+
 # Seconds for which a client may read nothing of its response, or send nothing of its body.
 #send_timeout_s: 60
 

@@ -97,6 +97,7 @@ alarm_kinds! {
     CertificateExpiring "certificate-expiring" Nodes Warning 0 "certificate expiring{on}";
     DuplicateId "duplicate-id" Nodes Warning 0 "duplicate id{on}";
     Drift "drift" Drift Warning 0 "changed gateway files";
+    ApiKeyExpiring "api-key-expiring" Access Warning 0 "API key {subject} {expires soon|was about to expire}";
     RevocationsRecovered "revocations-recovered" Access Warning 0 "a restore had lost revocations";
     LicenseExpiring "license-expiring" License Warning 0 "licence expiring";
     LicenseExceeded "license-exceeded" License Warning 0 "licence exceeded";

@@ -18,6 +18,7 @@ pub fn subject_name(state: &ClusterState, key: &IncidentKey) -> String {
         IncidentSubject::Fleet => key.fleet.iter().map(ToString::to_string).collect(),
         IncidentSubject::Manager(name)
         | IncidentSubject::Destination(name)
+        | IncidentSubject::ApiKey(name)
         | IncidentSubject::Objective(name) => name.clone(),
         IncidentSubject::Node(id) => {
             let name = state.node_name(*id);

@@ -188,7 +188,7 @@ impl IncidentRequestFilter {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct IncidentSubject {
-    /// `group`, `fleet`, `manager`, `node`, `endpoint`, `backend`, `objective`, `rollout` or `destination`. Later releases add kinds.
+    /// `group`, `fleet`, `manager`, `node`, `endpoint`, `backend`, `objective`, `api-key`, `rollout` or `destination`. Later releases add kinds.
     pub kind: String,
     /// A name for people, such as `GET /users/{id}`.
     pub name: String,

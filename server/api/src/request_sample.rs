@@ -73,6 +73,9 @@ pub struct RequestSample {
     pub client: Option<String>,
     pub request_id: Option<String>,
     pub trace_id: Option<String>,
+    /// The name of the request's API key, also if that has ended or lacks a role.
+    #[serde(default)]
+    pub key_name: Option<String>,
     /// The failed calls, then the slow ones; at most four.
     pub backends: Vec<BackendCall>,
     /// Null if a backend is to blame, or the gateway did not reject the request.

@@ -135,6 +135,7 @@ fn format_request(request: &api::RequestSample) -> String {
     text.extend(request.version.map(|it| format!(", v{it}")));
     for (label, value) in [
         ("client", &request.client),
+        ("key", &request.key_name),
         ("request id", &request.request_id),
         ("trace id", &request.trace_id),
     ] {

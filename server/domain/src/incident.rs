@@ -61,6 +61,8 @@ pub enum IncidentSubject {
     Destination(String),
     /// An objective of the fleet, by name, from feature level 13 on.
     Objective(String),
+    /// An API key of the fleet, by name, from feature level 13 on.
+    ApiKey(String),
 }
 
 /// The identity of a problem. At most one incident with a given key is open.

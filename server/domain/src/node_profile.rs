@@ -100,10 +100,26 @@ pub enum NodeCapability {
     ApiKeys,
     /// The embedded gateway supports the rate limits that a fleet shares, and tiers.
     SharedLimits,
+    /// The embedded gateway supports `krakend-node/forward-auth`.
+    ForwardAuth,
+    /// The embedded gateway supports `krakend-node/auth`.
+    AuthAlternatives,
+    /// The embedded gateway supports `krakend-node/ip-filter`.
+    IpFilter,
+    /// The embedded gateway reads the sections of KrakenD Enterprise's plugin `ip-filter`.
+    IpFilterPlugin,
+    /// The embedded gateway supports `auth/basic`.
+    BasicAuth,
+    /// The embedded gateway gives backends an API key's name.
+    KeyNames,
+    /// The embedded gateway supports `access_log_format`.
+    AccessLogFormats,
+    /// The embedded gateway takes any number of parameters in a path.
+    ManyParameters,
 }
 
 impl NodeCapability {
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 18] = [
         Self::Syntax4,
         Self::Templates,
         Self::GraphQl,
@@ -114,6 +130,14 @@ impl NodeCapability {
         Self::Failover,
         Self::ApiKeys,
         Self::SharedLimits,
+        Self::ForwardAuth,
+        Self::AuthAlternatives,
+        Self::IpFilter,
+        Self::IpFilterPlugin,
+        Self::BasicAuth,
+        Self::KeyNames,
+        Self::AccessLogFormats,
+        Self::ManyParameters,
     ];
 
     /// The stable name in sessions and in the API.
@@ -129,6 +153,14 @@ impl NodeCapability {
             Self::Failover => "failover",
             Self::ApiKeys => "api-keys",
             Self::SharedLimits => "shared-limits",
+            Self::ForwardAuth => "forward-auth",
+            Self::AuthAlternatives => "auth-alternatives",
+            Self::IpFilter => "ip-filter",
+            Self::IpFilterPlugin => "ip-filter-plugin",
+            Self::BasicAuth => "basic-auth",
+            Self::KeyNames => "key-names",
+            Self::AccessLogFormats => "access-log-formats",
+            Self::ManyParameters => "many-parameters",
         }
     }
 
@@ -145,12 +177,35 @@ impl NodeCapability {
             Self::Failover => "krakend-node/failover",
             Self::ApiKeys => "auth/api-keys",
             Self::SharedLimits => "a shared or tiered rate limit",
+            Self::ForwardAuth => "krakend-node/forward-auth",
+            Self::AuthAlternatives => "krakend-node/auth",
+            Self::IpFilter => "krakend-node/ip-filter",
+            Self::IpFilterPlugin => "the plugin ip-filter",
+            Self::BasicAuth => "auth/basic",
+            Self::KeyNames => "propagate_name of auth/api-keys",
+            Self::AccessLogFormats => "access_log_format",
+            Self::ManyParameters => "a path with more than 25 parameters",
         }
     }
 
     /// Whether KrakenD CE ignores the feature, and so leaves endpoints open or unlimited.
     pub fn is_ignored_by_community_edition(self) -> bool {
-        matches!(self, Self::ApiKeys | Self::SharedLimits)
+        matches!(self, Self::ApiKeys | Self::SharedLimits | Self::BasicAuth)
+    }
+
+    /// Whether every edition of KrakenD ignores the feature, and so leaves endpoints open or lets
+    /// clients claim an identity.
+    pub fn is_ignored_by_krakend(self) -> bool {
+        matches!(
+            self,
+            Self::ForwardAuth | Self::AuthAlternatives | Self::IpFilter | Self::KeyNames
+        )
+    }
+
+    /// Whether a node of this release has the capability. The variants are in the order of their
+    /// releases.
+    pub fn is_in_release(self, version: &str) -> bool {
+        !(version.starts_with("0.1.") || (version.starts_with("0.2.") && self > Self::SharedLimits))
     }
 
     /// Whether the capability matters only for the embedded gateway. A real KrakenD provides such a feature without the node's

@@ -20,11 +20,13 @@ const MAX_HEADERS: usize = 1_024;
 mod access;
 mod backend_labels;
 mod body_buffer;
+mod cache_budget;
 mod client;
 mod client_wait;
 mod config;
 mod content_coding;
 mod cores;
+mod dns;
 mod encoding;
 mod engine;
 mod error_chain;
@@ -53,6 +55,7 @@ pub use access::{
     AccessStore, KeyDigest, KeyUsage, RevocationWatch, TokenRevokedError, TokenScreen,
 };
 pub use backend_labels::{host_label, url_pattern_label};
+pub use cache_budget::cached_bytes;
 pub use client::{ConnectionPool, HttpExchangeError, RequestBody, ResponseBody};
 pub use config::{
     AllowList, BackendConfig, BackendEncoding, CATCH_ALL, CheckStrictness, ClientIpRules,
@@ -69,6 +72,7 @@ pub use exchange::upload::{OverdueUploadListener, UploadMonitor};
 pub use exchange::{BodyError, GatewayBody};
 pub use header_values::is_event_stream;
 pub use krakend_document::SyntaxVersion;
+pub use layers::security::ip_filter::in_plugin_section as ip_filter_plugin;
 pub use layers::{LOG_TARGET, RevokeError};
 pub use limits::{LimitedClient, LimitedClients, SharedLimiter};
 pub use memory_budget::{BufferLimits, buffered_bytes};

@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
 
+use crate::cache_budget::CACHE_BUDGET;
+
 /// Buffers up to this size do not count against the budget, so that ordinary requests do not contend on a shared counter. The
 /// connection limit bounds their total.
 pub const UNCOUNTED_BYTES: usize = 16 * 1024;
@@ -21,6 +23,8 @@ pub struct BufferLimits {
     pub max_body_bytes: usize,
     /// The maximum size of the buffers of all requests together.
     pub max_buffer_bytes: usize,
+    /// The maximum size of all caches together. Each also has a limit of its own.
+    pub max_cache_bytes: usize,
 }
 
 impl BufferLimits {
@@ -28,18 +32,24 @@ impl BufferLimits {
     pub const DEFAULT: Self = Self {
         max_body_bytes: 64 << 20,
         max_buffer_bytes: 512 << 20,
+        max_cache_bytes: usize::MAX,
     };
 
     /// Applies these limits to every gateway of this process.
     pub fn install(self) {
         BUDGET.max_body_bytes.store(self.max_body_bytes, Relaxed);
         BUDGET.max_bytes.store(self.max_buffer_bytes, Relaxed);
+        CACHE_BUDGET.set_max_bytes(self.max_cache_bytes);
     }
 }
 
 /// The bytes that are counted against `max_buffer_bytes` at the moment.
 pub fn buffered_bytes() -> usize {
     BUDGET.used_bytes.load(Relaxed)
+}
+
+pub(crate) fn max_buffer_bytes() -> usize {
+    BUDGET.max_bytes.load(Relaxed)
 }
 
 /// The name and value of a size limit that a single message exceeds.

@@ -32,6 +32,8 @@ pub struct NamespaceSpec {
     pub inherits_options: bool,
     /// The options that hold a guard's rules. Without one, or with fewer items, more requests pass.
     pub rule_options: &'static [&'static str],
+    /// The options that admit more requests when they are set.
+    pub widening_options: &'static [&'static str],
     /// The options that hold public URLs, in which a random-looking path is no secret.
     pub public_url_options: &'static [&'static str],
     /// The options, at any depth, that hold paths of files.
@@ -52,6 +54,16 @@ impl NamespaceSpec {
     /// Finds a namespace by its short or long name.
     pub fn find(name: &str) -> Option<&'static Self> {
         BY_NAME.get(name).copied()
+    }
+
+    /// Whether it protects endpoints on the embedded gateway, and every edition of KrakenD ignores it.
+    pub fn is_unsafe_on_krakend(&self) -> bool {
+        self.edition == Edition::Embedded && self.effect.protects()
+    }
+
+    /// Whether it protects endpoints on the embedded gateway, and KrakenD CE must not serve it.
+    pub fn is_unsafe_on_community_edition(&self) -> bool {
+        self.is_fleet_wide || self.name == "auth/basic"
     }
 }
 

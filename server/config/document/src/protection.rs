@@ -137,6 +137,21 @@ pub(crate) fn compare(
             None => format!("{:?} of {location}", protection.name),
         });
     }
+    for (name, options) in namespaces_of(rendering) {
+        let before = namespace(preview, name).unwrap_or(&Value::Null);
+        let widening = NamespaceSpec::find(name).map_or(&[][..], |spec| spec.widening_options);
+        // A check that is new as a whole takes nothing away.
+        let had_check = namespace(preview, "auth/validator")
+            .or(namespace(preview, "auth/api-keys"))
+            .is_some();
+        for option in widening {
+            if had_check && is_set(&options[option]) && !is_set(&before[option]) {
+                missing.push(format!(
+                    "the restriction that {option:?} in {name:?} lifts from {location}"
+                ));
+            }
+        }
+    }
     let deleted = deleted_fields(rendering);
     for field in deleted_fields(preview) {
         if !deleted.iter().any(|it| matches(field, it)) {
@@ -288,6 +303,45 @@ mod tests {
             let missing =
                 missing_protections(&service("/a", before.clone()), &service("/a", after));
             assert_eq!(missing.len(), 1, "{before}");
+        }
+    }
+
+    #[test]
+    fn the_checks_of_the_embedded_gateway_are_lost_by_removal_or_by_an_alternative() {
+        let token = json!({"auth/validator": {"alg": "RS256"}});
+        let with = |name: &str, options: Value| {
+            let mut extra = token.clone();
+            extra[name] = options;
+            service("/a", extra)
+        };
+        let plain = service("/a", token.clone());
+        for (before, after) in [
+            (
+                &with("krakend-node/forward-auth", json!({"url": "http://a"})),
+                &plain,
+            ),
+            (
+                &with("krakend-node/ip-filter", json!({"CIDR": ["::1"]})),
+                &plain,
+            ),
+            (
+                &with("krakend-node/auth", json!({"audiences": ["web"]})),
+                &plain,
+            ),
+            (
+                &plain,
+                &with("krakend-node/auth", json!({"key_or_token": true})),
+            ),
+            (
+                &plain,
+                &with("krakend-node/auth", json!({"issuers": [{"issuer": "b"}]})),
+            ),
+        ] {
+            assert_eq!(
+                missing_protections(before, after).len(),
+                1,
+                "{before} {after}"
+            );
         }
     }
 

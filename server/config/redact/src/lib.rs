@@ -11,7 +11,7 @@ mod tests;
 mod text;
 
 pub use json::{find_placeholders, push_token, redact_json};
-pub use names::{is_secret_name, may_name_secret};
+pub use names::{is_secret_name, is_secret_parameter, may_name_secret};
 pub use text::redact_text;
 
 /// A callback that returns the replacement text for a secret.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-use super::{AccessRecord, ApiKeyUsage};
+use super::{AccessRecord, ApiKeyUsage, ENDED_KEY_RETENTION_MS};
 use crate::{Digest, Millis};
 
 /// Cloning is cheap.
@@ -89,6 +89,24 @@ impl AccessList {
     pub fn keys_named(&self, name: &str) -> impl Iterator<Item = &Arc<AccessRecord>> {
         let keys = self.keys_from(name, 0);
         keys.take_while(move |it| it.entry.key_name() == Some(name))
+    }
+
+    /// The valid keys that expire within `period_ms` after `now`, the first one first.
+    pub fn keys_expiring(
+        &self,
+        now: Millis,
+        period_ms: u64,
+    ) -> impl Iterator<Item = &Arc<AccessRecord>> {
+        let [_, keys] = &self.by_prune_time;
+        let bound = |time_ms: Millis| {
+            (
+                time_ms.saturating_add(ENDED_KEY_RETENTION_MS),
+                Digest([0; 32]),
+            )
+        };
+        let ending = keys.range(bound(now)..bound(now.saturating_add(period_ms)));
+        let records = ending.filter_map(|(_, digest)| self.records.get(digest));
+        records.filter(move |record| record.entry.is_active(now))
     }
 
     /// The revocations before this id, newest first.

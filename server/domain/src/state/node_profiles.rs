@@ -28,7 +28,7 @@ impl ClusterState {
     pub fn has_capability(&self, node: &NodeRecord, capability: NodeCapability) -> bool {
         match self.node_profile(node.id) {
             Some(profile) => profile.capabilities.contains(capability.name()),
-            None => !node.version.starts_with("0.1."),
+            None => capability.is_in_release(&node.version),
         }
     }
 

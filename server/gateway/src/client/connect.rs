@@ -1,23 +1,21 @@
 //! Opens connections to backends, directly or through a proxy, with or without TLS.
 
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::task::{Context, Poll};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use futures::FutureExt as _;
-use futures::future::BoxFuture;
 use http::Uri;
-use hyper_util::client::legacy::connect::HttpConnector;
+use http::uri::Scheme;
 use hyper_util::rt::TokioIo;
 use krakend_connect::{BoxError, Dialer, ForwardProxies, OutboundStream, tls_handshake};
 use rustls::ClientConfig;
 use tokio::net::TcpStream;
 use tokio::sync::OnceCell;
-use tower_service::Service;
 
-use super::resolve::TimedDnsResolver;
+use super::tcp::{ResolvedAddress, TcpDialer};
 use super::tls;
 use crate::config::{ClientTlsConfig, TransportConfig};
+use crate::dns::{self, Destination, DnsLookupError};
 use crate::layers::BackendCallContext;
 
 /// TLS could not be set up on a connection.
@@ -28,7 +26,8 @@ pub(super) struct TlsHandshakeError(#[source] BoxError);
 /// Opens connections to backends. Clones share the TLS configuration.
 #[derive(Clone)]
 pub struct BackendConnector {
-    tcp: HttpConnector<TimedDnsResolver>,
+    tcp: TcpDialer,
+    dns_max_age: Duration,
     tls: Arc<LazyTlsConfig>,
     proxies: Arc<ForwardProxies>,
 }
@@ -41,15 +40,9 @@ struct LazyTlsConfig {
 
 impl BackendConnector {
     pub fn new(transport: &TransportConfig, proxies: Arc<ForwardProxies>) -> Self {
-        let mut tcp = HttpConnector::new_with_resolver(TimedDnsResolver::new());
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        tcp.set_connect_timeout(transport.dialer_timeout);
-        tcp.set_happy_eyeballs_timeout(transport.dialer_fallback_delay);
-        tcp.set_keepalive(transport.dialer_keep_alive);
-        tcp.set_keepalive_interval(transport.dialer_keep_alive);
         BackendConnector {
-            tcp,
+            tcp: TcpDialer::new(transport),
+            dns_max_age: transport.dns_max_age,
             tls: Arc::new(LazyTlsConfig {
                 settings: transport.tls.clone(),
                 config: OnceCell::new(),
@@ -58,8 +51,58 @@ impl BackendConnector {
         }
     }
 
-    async fn connect(self, uri: Uri) -> Result<OutboundStream, BoxError> {
-        krakend_connect::open(&self, &self.proxies, uri).await
+    /// The addresses behind a URL. `None` if its host is an address, or a proxy resolves it.
+    pub fn destination(&self, uri: &Uri) -> Option<Arc<Destination>> {
+        if self.proxies.for_uri(uri).is_some() {
+            return None;
+        }
+        dns::destination(uri)
+    }
+
+    pub async fn choose_address(
+        &self,
+        destination: Arc<Destination>,
+        preferred: Option<IpAddr>,
+    ) -> Result<ResolvedAddress, DnsLookupError> {
+        let timing = BackendCallContext::current().map(|call| (call, Instant::now()));
+        let ip = destination.choose(preferred, self.dns_max_age).await;
+        if let Some((call, started)) = timing {
+            call.record_dns(started.elapsed());
+        }
+        Ok(ResolvedAddress {
+            destination,
+            ip: ip?,
+        })
+    }
+
+    /// Opens a connection for `uri`. If its name has been resolved, `address` is tried first, and
+    /// becomes the one that has accepted.
+    pub async fn connect(
+        &self,
+        uri: &Uri,
+        address: Option<&mut ResolvedAddress>,
+    ) -> Result<OutboundStream, BoxError> {
+        let started = Instant::now();
+        let stream = match address {
+            Some(address) => self.connect_directly(uri, address).await,
+            None => krakend_connect::open(self, &self.proxies, uri.clone()).await,
+        };
+        if let Some(call) = BackendCallContext::current() {
+            call.record_connect(started.elapsed());
+        }
+        stream
+    }
+
+    async fn connect_directly(
+        &self,
+        uri: &Uri,
+        address: &mut ResolvedAddress,
+    ) -> Result<OutboundStream, BoxError> {
+        let stream = OutboundStream::Tcp(TokioIo::new(self.tcp.connect_any(address).await?));
+        if uri.scheme() != Some(&Scheme::HTTPS) {
+            return Ok(stream);
+        }
+        self.start_tls(stream, uri).await
     }
 
     async fn handshake(
@@ -78,11 +121,22 @@ impl BackendConnector {
 }
 
 impl Dialer for BackendConnector {
+    /// Connects to a proxy, or to a host that is written as an address.
     async fn connect_tcp(&self, uri: Uri) -> Result<TokioIo<TcpStream>, BoxError> {
-        let stream = self.tcp.clone().call(uri).await?;
-        // Ignore a failure: the connection also works without this socket option.
-        let _ = crate::send_buffer::limit_unsent(stream.inner());
-        Ok(stream)
+        let stream = match dns::destination(&uri) {
+            Some(destination) => {
+                let mut address = self.choose_address(destination, None).await?;
+                self.tcp.connect_any(&mut address).await?
+            }
+            None => {
+                let ip = uri.host().and_then(dns::literal_address);
+                let ip = ip.ok_or("the URL has no host")?;
+                self.tcp
+                    .connect(SocketAddr::new(ip, dns::port(&uri)))
+                    .await?
+            }
+        };
+        Ok(TokioIo::new(stream))
     }
 
     async fn start_tls(
@@ -106,25 +160,5 @@ impl LazyTlsConfig {
             Ok::<_, BoxError>(Arc::new(reading.await??))
         };
         self.config.get_or_try_init(read).await.cloned()
-    }
-}
-
-impl Service<Uri> for BackendConnector {
-    type Response = OutboundStream;
-    type Error = BoxError;
-    type Future = BoxFuture<'static, Result<OutboundStream, BoxError>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, uri: Uri) -> Self::Future {
-        let (timings, started) = (BackendCallContext::current(), Instant::now());
-        let connected = self.clone().connect(uri).inspect(move |_| {
-            if let Some(timings) = timings {
-                timings.record_connect(started.elapsed());
-            }
-        });
-        connected.boxed()
     }
 }

@@ -3,6 +3,7 @@
 
 use std::future::poll_fn;
 use std::io::{self, ErrorKind};
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Weak;
 use std::task::{Context, Poll, Waker, ready};
@@ -16,17 +17,20 @@ use hyper_util::rt::TokioIo;
 use krakend_connect::OutboundStream;
 
 use super::pool::{PoolShard, RequestBody};
+use super::tcp::ResolvedAddress;
 use crate::http1::{self, BodyDecoder, BodyFraming, BodyWriter, ResponseHead, WriteBuffer};
 use crate::server::UpgradedConnection;
 
 /// The maximum size of a response head. As in Go, it is ten times the limit for a request head.
 const MAX_HEAD_BYTES: usize = 10 * 1024 * 1024;
 
-/// The scheme and authority that a connection leads to.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The scheme, authority and address that a connection leads to.
+#[derive(Clone)]
 pub struct BackendOrigin {
     pub is_tls: bool,
     pub authority: Authority,
+    /// `None` if the host is an address, or a proxy resolves it.
+    pub address: Option<ResolvedAddress>,
 }
 
 impl BackendOrigin {
@@ -34,7 +38,18 @@ impl BackendOrigin {
         Some(BackendOrigin {
             is_tls: *uri.scheme()? == Scheme::HTTPS,
             authority: uri.authority()?.clone(),
+            address: None,
         })
+    }
+
+    pub fn ip(&self) -> Option<IpAddr> {
+        self.address.as_ref().map(|address| address.ip)
+    }
+
+    /// Whether DNS no longer lists the address.
+    pub fn is_gone(&self) -> bool {
+        let address = self.address.as_ref();
+        address.is_some_and(|address| !address.destination.has_address(address.ip))
     }
 }
 

@@ -6,8 +6,8 @@ use std::io;
 use http::StatusCode;
 
 use super::connect::TlsHandshakeError;
-use super::resolve::DnsLookupError;
 use super::{BackendCallError, HttpExchangeError, format_with_causes};
+use crate::dns::DnsLookupError;
 use crate::error_chain::find_cause;
 use crate::exchange::RejectionError;
 use crate::samples::{BackendCall, FailureKind, MAX_ERROR_BYTES, RejectionReason, printable};

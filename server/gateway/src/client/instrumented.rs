@@ -58,11 +58,7 @@ impl HttpClient {
         headers: HeaderMap,
         body: ClientBody,
     ) -> Result<Response<BackendBody>, BackendCallError> {
-        let mut hop = RequestHop {
-            method,
-            uri,
-            headers,
-        };
+        let mut hop = RequestHop::new(method, uri, headers);
         self.dispatch(&mut hop, body).await
     }
 }

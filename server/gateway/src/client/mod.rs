@@ -12,12 +12,13 @@ mod outgoing;
 mod pins;
 mod pool;
 mod redirect;
-mod resolve;
+mod tcp;
 mod tls;
 
 #[cfg(test)]
 mod tests;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,12 +32,14 @@ pub use cached::ServedByCache;
 pub use connection::ResponseBody;
 pub use credentials::without_credentials;
 pub use pool::{ConnectionPool, HttpExchangeError, RequestBody};
+pub use redirect::RequestHop;
 
 use self::connect::BackendConnector;
 use self::outgoing::OutgoingBody;
-use self::redirect::{MAX_REQUESTS, RequestHop};
+use self::redirect::MAX_REQUESTS;
 use crate::config::TransportConfig;
 use crate::content_coding;
+use crate::dns::Destination;
 use crate::exchange::{ClientBody, RejectionError};
 use crate::layers::HttpClientTelemetry;
 use crate::layers::qos::http_cache::BackendCache;
@@ -251,6 +254,15 @@ impl HttpClient {
         self.state.pool.close_idle();
     }
 
+    /// The addresses behind a URL. `None` if its host is an address, or a proxy resolves it.
+    pub fn destination(&self, uri: &Uri) -> Option<Arc<Destination>> {
+        self.state.pool.connector.destination(uri)
+    }
+
+    pub fn dns_max_age(&self) -> Duration {
+        self.state.transport.dns_max_age
+    }
+
     /// Identifies the versions of the `client_tls` files that this client uses.
     pub fn tls_files(&self) -> &FileChangeStamps {
         &self.state.tls_file_stamps
@@ -286,9 +298,12 @@ impl HttpClient {
         let response = loop {
             let body = std::mem::replace(&mut body, ClientBody::Empty);
             let request = self.request(hop, body, requests_gzip);
+            let address = hop.preferred_address;
             let result = match self.state.transport.response_header_timeout {
-                None => self.state.pool.request(request).await,
-                Some(timeout) => Box::pin(self.send_with_header_timeout(timeout, request)).await?,
+                None => self.state.pool.request_at(request, address).await,
+                Some(timeout) => {
+                    Box::pin(self.send_with_header_timeout(timeout, request, address)).await?
+                }
             };
             // Retry if the backend closed a pooled connection while the request was in transit. The loop ends, because each
             // attempt uses up one pooled connection.
@@ -310,6 +325,7 @@ impl HttpClient {
         &self,
         timeout: Duration,
         mut request: Request<OutgoingBody>,
+        preferred_address: Option<IpAddr>,
     ) -> Result<Result<Response<ResponseBody<OutgoingBody>>, HttpExchangeError>, BackendCallError>
     {
         let (sent, was_sent) = oneshot::channel();
@@ -319,7 +335,7 @@ impl HttpClient {
             tokio::time::sleep(timeout).await;
         };
         tokio::select! {
-            response = self.state.pool.request(request) => Ok(response),
+            response = self.state.pool.request_at(request, preferred_address) => Ok(response),
             () = timed_out => Err(BackendCallError::Timeout),
         }
     }
@@ -377,11 +393,20 @@ impl HttpClient {
 /// itself requested gzip.
 ///
 /// A `Host` header replaces the host of `uri` in the request.
-pub async fn exchange(
+pub fn exchange(
     client: &HttpClient,
     method: Method,
     uri: Uri,
     headers: HeaderMap,
+    body: ClientBody,
+) -> impl Future<Output = Result<Response<BackendBody>, BackendCallError>> {
+    exchange_hop(client, RequestHop::new(method, uri, headers), body)
+}
+
+/// Like [`exchange`], for a request that may prefer one of its host's addresses.
+pub async fn exchange_hop(
+    client: &HttpClient,
+    mut hop: RequestHop,
     body: ClientBody,
 ) -> Result<Response<BackendBody>, BackendCallError> {
     let body_copy = if client.resends_body_on_redirect {
@@ -390,11 +415,6 @@ pub async fn exchange(
         ClientBody::Empty
     };
     let is_body_consumed = !body.is_none() && body_copy.is_none();
-    let mut hop = RequestHop {
-        method,
-        uri,
-        headers,
-    };
     let response = client.dispatch(&mut hop, body).await?;
     match redirect::location(response.status(), response.headers(), is_body_consumed) {
         Some(_) if client.follows_redirects => {

@@ -1,6 +1,7 @@
 //! The pool of idle backend connections. Each core has its own shard.
 
 use std::io;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -11,7 +12,6 @@ use hyper::body::Body;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use tokio::runtime::Handle;
-use tower_service::Service as _;
 
 use super::connect::BackendConnector;
 use super::connection::{BackendConnection, BackendOrigin, ResponseBody, SendRequestError};
@@ -76,7 +76,7 @@ impl HttpExchangeError {
 
 /// Sends HTTP/1.1 requests to other servers, and reuses the connections.
 pub struct ConnectionPool<B: RequestBody> {
-    connector: BackendConnector,
+    pub(super) connector: BackendConnector,
     /// One shard for each core, and one for all other threads.
     shards: Box<[Arc<PoolShard<B>>]>,
 }
@@ -84,14 +84,15 @@ pub struct ConnectionPool<B: RequestBody> {
 /// The idle connections of one core.
 pub struct PoolShard<B: RequestBody> {
     connections: Mutex<IdleConnections<B>>,
-    /// The maximum number of idle connections to each origin in this shard.
+    /// The maximum number of idle connections to each address of an origin in this shard.
     max_idle_per_host: AtomicUsize,
     idle_timeout: Duration,
     has_reaper: AtomicBool,
 }
 
 /// Idle connections by authority. Index 0 has those without TLS, index 1 those with TLS.
-type IdleConnections<B> = [FxHashMap<String, Vec<IdleConnection<B>>>; 2];
+type IdleConnections<B> = [FxHashMap<String, IdleByAddress<B>>; 2];
+type IdleByAddress<B> = FxHashMap<Option<IpAddr>, Vec<IdleConnection<B>>>;
 
 struct IdleConnection<B: RequestBody> {
     connection: Box<BackendConnection<B>>,
@@ -131,14 +132,30 @@ impl<B: RequestBody> ConnectionPool<B> {
 
     /// Sends a request, and waits for the response head. If a pooled connection turns out to be closed before the request is
     /// sent, another one is used.
-    pub async fn request(
+    pub fn request(
         &self,
         request: Request<B>,
+    ) -> impl Future<Output = Result<Response<ResponseBody<B>>, HttpExchangeError>> {
+        self.request_at(request, None)
+    }
+
+    /// Like [`Self::request`]. The addresses of a name take turns, unless one of them is preferred.
+    pub(super) async fn request_at(
+        &self,
+        request: Request<B>,
+        preferred_address: Option<IpAddr>,
     ) -> Result<Response<ResponseBody<B>>, HttpExchangeError> {
         let (parts, mut body) = request.into_parts();
-        let Some(origin) = BackendOrigin::from_uri(&parts.uri) else {
+        let Some(mut origin) = BackendOrigin::from_uri(&parts.uri) else {
             return Err(HttpExchangeError::NoAddress(parts.uri));
         };
+        if let Some(destination) = self.connector.destination(&parts.uri) {
+            let chosen = self
+                .connector
+                .choose_address(destination, preferred_address)
+                .await;
+            origin.address = Some(chosen.map_err(|cause| connect_error(&parts.uri, cause.into()))?);
+        }
         let shard = &self.shards[cores::current().unwrap_or(self.shards.len() - 1)];
         loop {
             let pooled = shard.take(&origin);
@@ -169,22 +186,12 @@ impl<B: RequestBody> ConnectionPool<B> {
     async fn connect(
         &self,
         uri: &Uri,
-        origin: BackendOrigin,
+        mut origin: BackendOrigin,
         shard: &Arc<PoolShard<B>>,
     ) -> Result<Box<BackendConnection<B>>, HttpExchangeError> {
         let host = host(uri).ok_or_else(|| HttpExchangeError::NoAddress(uri.clone()))?;
-        let connecting = self.connector.clone().call(uri.clone());
-        let stream = connecting
-            .await
-            .inspect_err(|cause| {
-                find_cause(&**cause)
-                    .into_iter()
-                    .for_each(open_files::record_error)
-            })
-            .map_err(|cause| HttpExchangeError::Connect {
-                to: String::from_utf8_lossy(host.as_bytes()).into_owned(),
-                cause,
-            })?;
+        let stream = self.connector.connect(uri, origin.address.as_mut()).await;
+        let stream = stream.map_err(|cause| connect_error(uri, cause))?;
         let shard = Arc::downgrade(shard);
         Ok(Box::new(BackendConnection::new(
             origin, host, shard, stream,
@@ -218,7 +225,8 @@ impl<B: RequestBody> PoolShard<B> {
     fn take(&self, origin: &BackendOrigin) -> Option<Box<BackendConnection<B>>> {
         loop {
             let by_authority = &mut self.connections.lock()[usize::from(origin.is_tls)];
-            let mut newest = by_authority.get_mut(origin.authority.as_str())?.pop()?;
+            let by_address = by_authority.get_mut(origin.authority.as_str())?;
+            let mut newest = by_address.get_mut(&origin.ip())?.pop()?;
             let idle = newest.idle_since.elapsed();
             if !self.is_expired(idle)
                 && newest.connection.is_open()
@@ -236,25 +244,25 @@ impl<B: RequestBody> PoolShard<B> {
         // Read the limit under the lock. `disable_reuse` sets it to 0 before it empties the shard, so no connection can be added
         // afterwards.
         let max_idle_per_host = self.max_idle_per_host.load(Ordering::Relaxed);
-        let BackendOrigin { is_tls, authority } = &connection.origin;
-        let by_authority = &mut connections[usize::from(*is_tls)];
-        match by_authority.get_mut(authority.as_str()) {
-            Some(idle) if idle.len() < max_idle_per_host => idle.push(IdleConnection {
-                connection,
-                idle_since,
-            }),
-            None if max_idle_per_host > 0 => {
-                let authority = authority.as_str().to_owned();
-                by_authority.insert(
-                    authority,
-                    vec![IdleConnection {
-                        connection,
-                        idle_since,
-                    }],
-                );
-            }
-            _ => return drop(connections),
+        if max_idle_per_host == 0 {
+            return drop(connections);
         }
+        let origin = &connection.origin;
+        let by_authority = &mut connections[usize::from(origin.is_tls)];
+        let by_address = match by_authority.get_mut(origin.authority.as_str()) {
+            Some(by_address) => by_address,
+            None => by_authority
+                .entry(origin.authority.to_string())
+                .or_default(),
+        };
+        let idle = by_address.entry(origin.ip()).or_default();
+        if idle.len() >= max_idle_per_host {
+            return drop(connections);
+        }
+        idle.push(IdleConnection {
+            connection,
+            idle_since,
+        });
         let has_reaper = self.has_reaper.swap(true, Ordering::Relaxed);
         drop(connections);
         if !has_reaper {
@@ -266,16 +274,25 @@ impl<B: RequestBody> PoolShard<B> {
         }
     }
 
-    /// Drops the idle connections that have expired or that the backend has closed. Returns false if none are left.
+    fn is_reusable(&self, idle: &mut IdleConnection<B>) -> bool {
+        let connection = &mut idle.connection;
+        connection.release_large_buffer();
+        !self.is_expired(idle.idle_since.elapsed())
+            && !connection.origin.is_gone()
+            && connection.is_open()
+    }
+
+    /// Drops the idle connections that have expired, that the backend has closed, or whose address is
+    /// gone. Returns false if none are left.
     fn reap_idle(&self) -> bool {
         let mut connections = self.connections.lock();
         for by_authority in &mut *connections {
-            by_authority.retain(|_, idle| {
-                idle.retain_mut(|it| {
-                    it.connection.release_large_buffer();
-                    !self.is_expired(it.idle_since.elapsed()) && it.connection.is_open()
+            by_authority.retain(|_, by_address| {
+                by_address.retain(|_, idle| {
+                    idle.retain_mut(|idle| self.is_reusable(idle));
+                    !idle.is_empty()
                 });
-                !idle.is_empty()
+                !by_address.is_empty()
             });
         }
         let has_idle = connections
@@ -310,6 +327,19 @@ async fn run_reaper<B: RequestBody>(mut guard: IdleReaperGuard<B>) {
             guard.0 = Weak::new();
             return;
         }
+    }
+}
+
+fn connect_error(uri: &Uri, cause: BoxError) -> HttpExchangeError {
+    if let Some(error) = find_cause(&*cause) {
+        open_files::record_error(error);
+    }
+    match host(uri) {
+        Some(host) => HttpExchangeError::Connect {
+            to: String::from_utf8_lossy(host.as_bytes()).into_owned(),
+            cause,
+        },
+        None => HttpExchangeError::NoAddress(uri.clone()),
     }
 }
 

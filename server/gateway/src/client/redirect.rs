@@ -1,5 +1,7 @@
 //! Follows redirects by the rules of Go's client.
 
+use std::net::IpAddr;
+
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{Method, StatusCode, Uri};
 use percent_encoding::{AsciiSet, percent_encode};
@@ -34,6 +36,8 @@ pub struct RequestHop {
     pub method: Method,
     pub uri: Uri,
     pub headers: HeaderMap,
+    /// Takes the request if it is one of the host's addresses.
+    pub preferred_address: Option<IpAddr>,
 }
 
 /// Whether a redirect with this status repeats the request with its body. Otherwise the body is dropped for all later hops too.
@@ -55,6 +59,15 @@ pub fn location(
 }
 
 impl RequestHop {
+    pub fn new(method: Method, uri: Uri, headers: HeaderMap) -> Self {
+        Self {
+            method,
+            uri,
+            headers,
+            preferred_address: None,
+        }
+    }
+
     /// Builds the request that follows a redirect. `original_uri` is the URI of the call's first request.
     pub fn follow(
         mut self,
@@ -139,6 +152,7 @@ mod tests {
         }
         let uri: Uri = from.parse().expect("an address");
         let hop = RequestHop {
+            preferred_address: None,
             method: Method::POST,
             uri: uri.clone(),
             headers,

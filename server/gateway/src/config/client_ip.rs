@@ -77,6 +77,28 @@ impl ClientIpRules {
         }
     }
 
+    /// The rules for deciding about access. Unlike the router's, they trust no proxy by default.
+    pub(crate) fn for_access_check(&self) -> Self {
+        Self {
+            headers: self.headers.clone(),
+            trusted: Some(self.trusted.clone().unwrap_or_default()),
+            app_engine: false,
+            accepts_ports: true,
+        }
+    }
+
+    pub(crate) fn with_overrides(
+        self,
+        trusted: Option<Vec<IpNet>>,
+        headers: Option<Vec<HeaderName>>,
+    ) -> Self {
+        Self {
+            trusted: trusted.or(self.trusted),
+            headers: headers.unwrap_or(self.headers),
+            ..self
+        }
+    }
+
     /// Returns the client's address for a request that arrived from `peer`.
     pub fn resolve(&self, headers: &HeaderMap, peer: SocketAddr) -> IpAddr {
         if self.app_engine
@@ -129,7 +151,7 @@ pub(super) fn first_invalid_proxy(router: &Map<String, Value>) -> Option<&str> {
 }
 
 fn proxies(router: &Map<String, Value>) -> impl Iterator<Item = (&str, Option<IpNet>)> {
-    strings(router, "trusted_proxies").map(|text| (text, network(text)))
+    strings(router, "trusted_proxies").map(|text| (text, parse_network(text)))
 }
 
 fn strings<'a>(router: &'a Map<String, Value>, key: &'static str) -> impl Iterator<Item = &'a str> {
@@ -138,7 +160,7 @@ fn strings<'a>(router: &'a Map<String, Value>, key: &'static str) -> impl Iterat
 }
 
 /// Parses a CIDR network, or a single address as a one-host network.
-fn network(text: &str) -> Option<IpNet> {
+pub(crate) fn parse_network(text: &str) -> Option<IpNet> {
     if text.contains('/') {
         text.parse().ok()
     } else {

@@ -8,7 +8,9 @@ use super::paths::{EndpointPathProblem, path_problem};
 use super::schema::ENDPOINT;
 use super::service::ServiceDefaults;
 use super::severity_rules::FindingMessage;
-use super::{backend, client_limits, extra, response_filters, routes, token_rules, websocket};
+use super::{
+    access_checks, backend, client_limits, extra, response_filters, routes, token_rules, websocket,
+};
 use crate::layers::{ConfigLevel, proxy};
 
 pub const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
@@ -34,6 +36,7 @@ pub fn read(
     linter.check_keys(object, &ENDPOINT);
     let extra = extra::read_endpoint_or_backend(linter, object, ConfigLevel::Endpoint);
     token_rules::check_endpoint(linter, object);
+    access_checks::check_endpoint(linter, object, &extra);
     check_signer(linter, object);
     let method = read_method(linter, object);
     let is_routed = METHODS.contains(&method.as_str());
@@ -80,6 +83,7 @@ pub fn read(
         }
     }
     websocket::adapt_endpoint(linter, object, &mut endpoint);
+    access_checks::forward_identity_headers(&mut endpoint);
     read_backends(linter, object, inherited, &mut endpoint);
     response_filters::check_endpoint(linter, object, &endpoint);
     is_routed.then_some(endpoint)

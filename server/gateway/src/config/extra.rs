@@ -11,7 +11,7 @@ use super::namespaces::{
     check_edition, check_long_name, check_options, check_unhandled_namespace, is_overridden,
     is_read_at,
 };
-use super::{protections, router};
+use super::{access_checks, protections, router};
 use crate::layers::{self, ConfigLevel, Diagnostic, DiagnosticSeverity, Diagnostics};
 
 /// Reads the service's `extra_config`.
@@ -72,6 +72,9 @@ fn read_layer(
     level: ConfigLevel,
     layers: &mut ExtraConfig,
 ) {
+    if access_checks::read_ip_filter_plugin(linter, extra, name, level, layers) {
+        return;
+    }
     let found = layers::find_checks(level, short_namespace(name));
     let (Some((namespace, checks)), Some(options)) = (found, extra.map.get(name)) else {
         // No layer reads these, but a wildcard is compared with the protections that only KrakenD has, too.
@@ -102,6 +105,17 @@ fn read_layer(
         }
     }
     layers.0.push((namespace, options.clone()));
+}
+
+/// Reports the diagnostics about the options at `pointer`.
+pub fn report_all(linter: &mut ConfigLinter, pointer: &str, diagnostics: Diagnostics) {
+    for diagnostic in diagnostics.entries {
+        report(
+            linter,
+            format!("{pointer}{}", diagnostic.pointer),
+            diagnostic,
+        );
+    }
 }
 
 fn report(linter: &mut ConfigLinter, pointer: String, diagnostic: Diagnostic) {

@@ -1,5 +1,6 @@
 //! The options of the most common namespaces. The check takes its known option names from here, and forms take their fields.
 
+use super::access_schemas::{API_KEYS, AUTH_ALTERNATIVES, BASIC_AUTH, FORWARD_AUTH, IP_FILTER};
 use super::schema::ConfigValueType::{Any, Duration, Flag, Number, Numbers, Text, Texts};
 use super::schema::{ConfigValueType, KeySchema, KeySupportLevel, SectionSchema, key};
 use crate::layers::{ConfigLevel, JWS_ALGORITHM_NAMES};
@@ -16,7 +17,7 @@ pub struct FeatureSchema {
     pub options: &'static SectionSchema,
 }
 
-pub static FEATURES: [FeatureSchema; 6] = [
+pub static FEATURES: [FeatureSchema; 13] = [
     FeatureSchema {
         level: ConfigLevel::Endpoint,
         namespace: "auth/validator",
@@ -32,6 +33,62 @@ pub static FEATURES: [FeatureSchema; 6] = [
         help: "Requests beyond the limit are rejected. Each node counts by itself.",
         initial_options: r#"{"max_rate": 100}"#,
         options: &ENDPOINT_RATE_LIMIT,
+    },
+    FeatureSchema {
+        level: ConfigLevel::Endpoint,
+        namespace: "qos/ratelimit/router/redis",
+        label: "Shared rate limit",
+        help: "Requests beyond the limit are rejected. All nodes of the fleet count together. Needs the embedded gateway.",
+        initial_options: r#"{"max_rate": 100}"#,
+        options: &ENDPOINT_RATE_LIMIT,
+    },
+    FeatureSchema {
+        level: ConfigLevel::Endpoint,
+        namespace: "auth/api-keys",
+        label: "API keys",
+        help: "Requests without one of the keys on the Access page get 401. Needs the embedded gateway.",
+        initial_options: r#"{"roles": []}"#,
+        options: &API_KEYS,
+    },
+    FeatureSchema {
+        level: ConfigLevel::Endpoint,
+        namespace: "krakend-node/auth",
+        label: "Key or token, audiences",
+        help: "Extends the token check. Further issuers are added in the editor. Needs the embedded gateway.",
+        initial_options: r#"{"audiences": []}"#,
+        options: &AUTH_ALTERNATIVES,
+    },
+    FeatureSchema {
+        level: ConfigLevel::Endpoint,
+        namespace: "krakend-node/forward-auth",
+        label: "Forward authentication",
+        help: "A service of yours admits or refuses each request. Needs the embedded gateway.",
+        initial_options: r#"{"url": ""}"#,
+        options: &FORWARD_AUTH,
+    },
+    FeatureSchema {
+        level: ConfigLevel::Endpoint,
+        namespace: "auth/basic",
+        label: "Password",
+        help: "Requests without a user name and its password get 401. Needs the embedded gateway.",
+        initial_options: r#"{}"#,
+        options: &BASIC_AUTH,
+    },
+    FeatureSchema {
+        level: ConfigLevel::Endpoint,
+        namespace: "krakend-node/ip-filter",
+        label: "IP filter",
+        help: "Admits or rejects clients by their address, with 403. Needs the embedded gateway.",
+        initial_options: r#"{"allow": true, "CIDR": []}"#,
+        options: &IP_FILTER,
+    },
+    FeatureSchema {
+        level: ConfigLevel::Service,
+        namespace: "krakend-node/ip-filter",
+        label: "IP filter",
+        help: "Admits or rejects the clients of all endpoints by their address, with 403. Needs the embedded gateway.",
+        initial_options: r#"{"allow": false, "CIDR": []}"#,
+        options: &IP_FILTER,
     },
     FeatureSchema {
         level: ConfigLevel::Service,
@@ -67,7 +124,7 @@ pub static FEATURES: [FeatureSchema; 6] = [
     },
 ];
 
-const fn option(name: &'static str, kind: ConfigValueType) -> KeySchema {
+pub(super) const fn option(name: &'static str, kind: ConfigValueType) -> KeySchema {
     key(name, kind, KeySupportLevel::Full)
 }
 

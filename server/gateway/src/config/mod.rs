@@ -1,5 +1,7 @@
 //! KrakenD configuration, syntax versions 3 and 4: parsing and linting.
 
+mod access_checks;
+mod access_schemas;
 mod backend;
 mod client_ip;
 mod client_limits;
@@ -42,11 +44,12 @@ mod tests;
 
 pub(crate) use linter::is_zero_value;
 pub(crate) use paths::{UrlPattern, UrlPatternPart, placeholder};
-pub(crate) use routes::{MAX_PARAMETERS, parameter_count, route as route_of_path};
+pub(crate) use routes::{parameter_count, route as route_of_path};
 pub(crate) use suggest::did_you_mean;
 pub(crate) use transport::{ClientTlsConfig, TransportConfig};
 
 pub use client_ip::ClientIpRules;
+pub(crate) use client_ip::parse_network;
 pub use coerce::coerce_like_krakend;
 pub use duration::{GoDurationError, parse_duration, parse_nanoseconds};
 pub(crate) use endpoint::METHODS;

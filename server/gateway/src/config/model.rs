@@ -40,6 +40,13 @@ pub struct ServiceConfig {
     pub unsupported: Vec<String>,
 }
 
+impl ServiceConfig {
+    /// The scheme with which clients connect.
+    pub fn scheme(&self) -> &'static str {
+        if self.is_secure { "https" } else { "http" }
+    }
+}
+
 /// The options of the service's `router` namespace.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RouterOptions {

@@ -15,6 +15,8 @@ use super::suggest::did_you_mean;
 use super::{old_names, protections, synonyms, tls_keys};
 use crate::layers::ignored_by_community_edition;
 
+const PLUGIN_ADVICE: &str = "it names a Go plugin, which only KrakenD loads. Use what is built in: \"krakend-node/forward-auth\" to ask an authentication service, \"auth/api-keys\", \"auth/basic\", \"krakend-node/ip-filter\", \"no_redirect\" in \"backend/http/client\", or Lua (/docs/guides/replace-plugins). Or run this fleet on KrakenD (nodes use it once it is installed)";
+
 /// The short and long names of all protections.
 static PROTECTIONS: LazyLock<Vec<&str>> = LazyLock::new(|| {
     let names = known_names().chain(aliases().map(|(_, long)| long));
@@ -145,9 +147,12 @@ pub fn check_unhandled_namespace(
     let level = level.name();
     let is_named = is_community(short) || is_enterprise(short) && !linter.is_lenient();
     if is_named && short.starts_with("telemetry/") {
-        let message = format!(
+        let mut message = format!(
             "the embedded gateway does not support {name:?} in {level} and sends nothing there; requests are still served"
         );
+        if short == "telemetry/opencensus" {
+            message.push_str(". Replace it with \"telemetry/opentelemetry\" (/docs/guides/traces#replace-opencensus)");
+        }
         linter.warn_if_embedded("no-telemetry", pointer, message);
     } else if short.starts_with("documentation/") {
         let message = format!("{name:?} only documents the API, and has no effect on requests");
@@ -168,7 +173,7 @@ pub fn check_unhandled_namespace(
         warn_ignored(linter, code, pointer, short, message);
     } else if is_community(short) {
         let advice = if short.starts_with("plugin/") {
-            "it names a Go plugin, which only KrakenD loads: run this fleet on KrakenD (nodes use it once it is installed)"
+            PLUGIN_ADVICE
         } else {
             "remove it, or run this fleet on KrakenD (nodes use it once it is installed)"
         };

@@ -3,8 +3,6 @@
 use http::uri::PathAndQuery;
 use percent_encoding::percent_decode_str;
 
-use super::routes::MAX_PARAMETERS;
-
 /// Returns the parameter names in an endpoint path, as KrakenD finds them. A parameter must be a whole segment unless `anywhere` is
 /// set (`disable_rest`).
 pub fn parameters(path: &str, anywhere: bool) -> Vec<&str> {
@@ -100,8 +98,6 @@ fn routing_problem(route: &str, has_suspicious_segment: bool) -> Option<Endpoint
         "has an escaped colon, which the embedded gateway cannot route; remove it".to_owned()
     } else if has_suspicious_segment && route.split('/').any(is_invalid) {
         "has a parameter without a name, or two in one segment (a colon begins one too), so KrakenD exits at startup; write parameters as /{name}".to_owned()
-    } else if route.matches([':', '*']).count() > MAX_PARAMETERS {
-        format!("has more parameters than the embedded gateway's limit of {MAX_PARAMETERS}")
     } else {
         return None;
     };

@@ -2,13 +2,12 @@
 
 use std::collections::{HashMap, HashSet};
 
+use sha2::{Digest as _, Sha256};
+
 use super::linter::{ConfigLinter, ConfigObject};
 use super::model::EndpointConfig;
 use super::paths::{parameters, to_gin_path};
 use crate::exchange::escape::clean_path;
-
-/// The route table's library panics on a route with more parameters.
-pub const MAX_PARAMETERS: usize = 25;
 
 /// An endpoint's path in the syntax of the route table. As in gin, a parameter extends to the end of its segment, and braces
 /// that KrakenD does not take for a parameter are text.
@@ -49,23 +48,26 @@ pub fn clean_routes(endpoints: &mut [EndpointConfig], conflicts: &RouteConflictD
     }
 }
 
+/// Stands for a shape's beginning, because a copy for each parameter would take quadratic memory.
+type ShapeDigest = [u8; 32];
+
 /// A gin path without the names of its parameters.
 struct RouteShape {
     text: String,
     /// For each parameter, the shape of the path before it and the parameter's name.
-    parameters: Vec<(String, String)>,
+    parameters: Vec<(ShapeDigest, String)>,
 }
 
 impl RouteShape {
     fn from_gin_path(gin_path: &str) -> Self {
         let (mut text, mut rest) = (String::new(), gin_path);
         let mut parameters = Vec::new();
+        let mut before = Sha256::new();
         while let Some(offset) = rest.find(':') {
             text.push_str(&rest[..offset]);
             let name = rest[offset + 1..].split('/').next().unwrap_or_default();
-            if parameters.len() <= MAX_PARAMETERS {
-                parameters.push((text.clone(), name.to_owned()));
-            }
+            before.update(&rest[..=offset]);
+            parameters.push((before.clone().finalize().into(), name.to_owned()));
             text.push(':');
             rest = &rest[offset + 1 + name.len()..];
         }
@@ -91,7 +93,7 @@ struct GinRouteRegistry {
     paths: HashMap<(String, String), String>,
     counts: HashMap<(String, String), usize>,
     /// The name of the parameter that follows each shape.
-    names: HashMap<(String, String), String>,
+    names: HashMap<(String, ShapeDigest), String>,
 }
 
 impl GinRouteRegistry {

@@ -51,11 +51,7 @@ pub fn read(linter: &mut ConfigLinter, value: &Value) -> Option<ServiceConfig> {
         cache_ttl: linter.duration(&root, "cache_ttl").unwrap_or_default(),
         output_encoding: root.non_empty_string("output_encoding"),
         hosts: backend::read_hosts(linter, &root),
-        dns_cache_ttl: root
-            .string("dns_cache_ttl")
-            .and_then(|text| parse_duration(&text).ok())
-            .filter(|ttl| *ttl >= MIN_DNS_CACHE_TTL)
-            .unwrap_or(DEFAULT_DNS_CACHE_TTL),
+        dns_cache_ttl: dns_cache_ttl(&root).unwrap_or(DEFAULT_DNS_CACHE_TTL),
         parameters_anywhere: root.boolean("disable_rest"),
     };
     let (endpoints, pointers) = read_endpoints(linter, &root, &inherited, &router);
@@ -83,8 +79,14 @@ pub fn read(linter: &mut ConfigLinter, value: &Value) -> Option<ServiceConfig> {
     };
     check_route_table(linter, &config);
     super::client_limits::check_service(linter, &root, &config);
+    super::access_checks::check_service(linter, &root, &config);
     exposed_routes::check_other_methods(linter, &config, &pointers);
     Some(config)
+}
+
+pub fn dns_cache_ttl(root: &ConfigObject<'_>) -> Option<Duration> {
+    let ttl = parse_duration(&root.string("dns_cache_ttl")?).ok();
+    ttl.filter(|ttl| *ttl >= MIN_DNS_CACHE_TTL)
 }
 
 /// Checks the `version` of the uncoerced document. Returns false if it is an unsupported number, in which case no other finding

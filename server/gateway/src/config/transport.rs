@@ -18,6 +18,8 @@ const MAX_IDLE_PER_HOST: usize = 250;
 /// disappeared from DNS.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 const FALLBACK_DELAY: Duration = Duration::from_millis(300);
+/// The TTL that the DNS of Kubernetes gives by default.
+const DNS_MAX_AGE: Duration = Duration::from_secs(5);
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 /// All settings for connections to backends. Configurations with equal settings share their connections.
@@ -34,10 +36,12 @@ pub struct TransportConfig {
     /// Limit on the time from the request's last byte to the response's head.
     pub response_header_timeout: Option<Duration>,
     pub dialer_timeout: Option<Duration>,
-    /// How long IPv6 is tried before IPv4 is tried in parallel. `None` tries them one after the other.
+    /// How long an address is tried before the next is tried in parallel. `None` tries them one after the other.
     pub dialer_fallback_delay: Option<Duration>,
     /// The interval of TCP keep-alive probes.
     pub dialer_keep_alive: Option<Duration>,
+    /// The age at which a name's addresses are looked up again.
+    pub dns_max_age: Duration,
 }
 
 /// The TLS settings for connections to backends (`client_tls`).
@@ -67,6 +71,7 @@ impl Default for TransportConfig {
             dialer_timeout: None,
             dialer_fallback_delay: Some(FALLBACK_DELAY),
             dialer_keep_alive: Some(KEEP_ALIVE),
+            dns_max_age: DNS_MAX_AGE,
         }
     }
 }
@@ -94,6 +99,7 @@ pub fn read(linter: &mut ConfigLinter, root: &ConfigObject<'_>) -> TransportConf
         dialer_timeout: positive("dialer_timeout"),
         dialer_fallback_delay: unless_disabled("dialer_fallback_delay", FALLBACK_DELAY),
         dialer_keep_alive: unless_disabled("dialer_keep_alive", KEEP_ALIVE),
+        dns_max_age: super::service::dns_cache_ttl(root).unwrap_or(DNS_MAX_AGE),
     }
 }
 

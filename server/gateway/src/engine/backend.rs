@@ -8,7 +8,7 @@ use http::{Method, StatusCode, Uri};
 use tokio::time::timeout_at;
 
 use super::call_recorder::BackendCallRecorder;
-use super::failover::{HostPool, PeakResponseTime, RetryState};
+use super::failover::{HostPool, PeakResponseTime, RetryState, TargetList};
 use super::hosts::{BackendHost, BackendHosts};
 use super::wildcards::REST_PARAM;
 use crate::client::BackendCallError;
@@ -110,29 +110,26 @@ impl BackendProxy {
         if !hosts.as_ref().is_ok_and(|it| !it.is_empty()) {
             self.hosts.trace_missing_hosts(&request);
         }
-        let hosts = hosts?;
+        let hosts = TargetList::resolve(&hosts?, &pool.client, deadline).await;
         let request = RetryableRequest::new(request);
         let is_repeatable = is_safe && !request.has_streamed_body();
         let mut retries =
             RetryState::new(pool, &hosts, &self.response_time, deadline, is_repeatable);
         let first = pool.choose(&hosts, &[], self.hosts.advance_cursor());
-        let mut host = first.ok_or(BackendCallError::NoAddress)?;
+        let mut target = first.ok_or(BackendCallError::NoAddress)?;
         loop {
-            let (progress, deadline) = retries.begin_attempt(&host);
+            let (progress, deadline) = retries.begin_attempt(target);
+            let mut attempt = request.attempt(&progress);
+            attempt.preferred_address = target.ip;
             let result = self
-                .attempt(
-                    &host,
-                    request.attempt(&progress),
-                    deadline,
-                    Some(&mut retries),
-                )
+                .attempt(target.host, attempt, deadline, Some(&mut retries))
                 .await;
             let Some(failure) = progress.failure(&result, &pool.options.failure_statuses) else {
-                retries.finish(&host);
+                retries.finish(target);
                 return result;
             };
-            match retries.next_host(&host, failure, request.has_whole_body()) {
-                Some(next) => host = next,
+            match retries.next_host(target, failure, request.has_whole_body()) {
+                Some(next) => target = next,
                 None => return result,
             }
         }

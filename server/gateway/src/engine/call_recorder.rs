@@ -20,6 +20,9 @@ pub(super) struct BackendCallRecorder<'t> {
 
 impl<'t> BackendCallRecorder<'t> {
     pub fn new(series: &'t Arc<BackendSeries>, trace: Option<Arc<RequestTrace>>) -> Self {
+        if let Some(trace) = &trace {
+            trace.set_last_backend(series);
+        }
         BackendCallRecorder {
             series,
             trace,

@@ -11,7 +11,7 @@ use super::manipulate::ResponseManipulation;
 use super::websocket;
 use crate::body_buffer::{ReadBodyError, read_body};
 use crate::client::{
-    BackendBody, BackendCallError, HttpClient, ServedByCache, exchange, is_gzip,
+    BackendBody, BackendCallError, HttpClient, RequestHop, ServedByCache, exchange_hop, is_gzip,
     without_credentials,
 };
 use crate::config::{BackendConfig, BackendEncoding, EndpointConfig, UrlPattern};
@@ -87,6 +87,7 @@ impl BackendFetcher {
             mut headers,
             mut body,
             progress,
+            preferred_address,
             ..
         } = *request;
         let request_url = url.clone();
@@ -98,14 +99,18 @@ impl BackendFetcher {
         if headers.remove(header::CONTENT_LENGTH).is_none() && !body.is_none() && !is_buffered {
             headers.insert(header::TRANSFER_ENCODING, CHUNKED);
         }
-        if self.is_websocket {
+        if self.is_websocket && headers.contains_key(header::SEC_WEBSOCKET_KEY) {
             websocket::request_upgrade(&mut headers);
         }
         let set_stage = |stage| progress.iter().for_each(|it| it.set(stage));
         if let Some(progress) = &progress {
             progress.begin_exchange(&method, &body);
         }
-        let mut response = match exchange(&self.client, method, url, headers, body).await {
+        let hop = RequestHop {
+            preferred_address,
+            ..RequestHop::new(method, url, headers)
+        };
+        let mut response = match exchange_hop(&self.client, hop, body).await {
             Ok(response) => response,
             Err(error) => {
                 let error = payload_limit::attribute_to_client(error);

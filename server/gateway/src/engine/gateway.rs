@@ -10,11 +10,12 @@ use std::time::Instant;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
-use http::header::{ALLOW, HeaderMap, HeaderValue};
+use http::header::{ALLOW, HeaderValue};
 use http::{Method, Response, StatusCode};
 
 use super::builtin_routes::{self, BuiltinHandler};
 use super::failover::HostPool;
+use super::redirects::{redirect, trailing_slash_target};
 use super::route::{RouteLookup, RouteTable};
 use super::wildcards::REST_PARAM;
 use super::{ApplyError, EngineState, pipeline, with_recorder};
@@ -29,8 +30,8 @@ use crate::header_values;
 use crate::json::LazyJson;
 use crate::layers::qos::http_cache::SharedCaches;
 use crate::layers::{
-    self, BuildContext, GatewayLog, RetainedLayerStates, ServiceAuthentication, ServiceTelemetry,
-    SkipAccessLog,
+    self, BuildContext, FormattedAccessLog, GatewayLog, RetainedLayerStates, ServiceAuthentication,
+    ServiceTelemetry,
 };
 use crate::samples::BackendErrorSource;
 use crate::statistics::{EndpointSeries, GatewayStatistics, RequestRecorder};
@@ -47,6 +48,7 @@ pub struct Gateway {
     statistics: Arc<GatewayStatistics>,
     /// The entry point for requests: the router, wrapped in the layers that run before routing.
     entry: NextResponder,
+    access_log: Option<Arc<FormattedAccessLog>>,
 }
 
 /// Finds the route of a request.
@@ -191,6 +193,7 @@ impl Gateway {
             .map_err(|error| ApplyError::Service(error.to_string()))?;
         let entry = gzip::wrap(config.router.gzip, entry);
         Ok(Gateway {
+            access_log: FormattedAccessLog::for_service(&context),
             client,
             states: states.finish(),
             statistics: statistics.clone(),
@@ -221,10 +224,13 @@ impl Gateway {
             .router
             .client_ip
             .resolve(&request.parts.headers, peer);
-        let trace = self.statistics.sampler().begin_trace(
+        let trace = self.statistics.sampler().begin_observed_trace(
             &request.parts,
             request.client_ip,
             BackendErrorSource::Engine,
+            self.access_log
+                .as_ref()
+                .and_then(|log| log.begin(&request.parts)),
         );
         let response = match escape::decode(uri.path()) {
             // `OPTIONS *` refers to the server as a whole, not to a resource (RFC 9110, 9.3.7).
@@ -435,36 +441,4 @@ fn parameter_error(value: &str) -> Option<String> {
             Some(format!("error: invalid URL escape {invalid:?}"))
         }
     }
-}
-
-/// The redirect target for a path with a missing or superfluous trailing slash. It restores the prefix that a proxy has stripped
-/// and reported in `X-Forwarded-Prefix`.
-fn trailing_slash_target(path: &str, headers: &HeaderMap) -> String {
-    let prefix = header_values::first_text(headers, "x-forwarded-prefix");
-    let is_plain = |c: &char| c.is_ascii_alphanumeric() || matches!(c, '/' | '-');
-    let prefix: String = prefix.chars().filter(is_plain).collect();
-    match path.strip_suffix('/') {
-        Some(shorter) => format!("{prefix}{shorter}"),
-        None => format!("{prefix}{path}/"),
-    }
-}
-
-fn redirect(method: &Method, path: &str, query: Option<&str>) -> Response<GatewayBody> {
-    let status = match *method {
-        Method::GET => StatusCode::MOVED_PERMANENTLY,
-        _ => StatusCode::TEMPORARY_REDIRECT,
-    };
-    // Clean the path, because a location with two leading slashes would redirect to another host.
-    let mut location = String::with_capacity(path.len() + 16);
-    escape::push_path(&mut location, &escape::clean_path(path));
-    if let Some(query) = query {
-        location.push('?');
-        location.push_str(query);
-    }
-    let mut response = match HeaderValue::from_str(&location) {
-        Ok(location) => render::redirect(status, location, method),
-        Err(_) => render::empty(StatusCode::NOT_FOUND),
-    };
-    response.extensions_mut().insert(SkipAccessLog);
-    response
 }

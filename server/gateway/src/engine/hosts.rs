@@ -8,19 +8,21 @@ use std::sync::{
 use http::{Uri, uri::InvalidUri};
 use tokio::time::{Instant, timeout_at};
 
-use super::discovery::{DiscoveredHosts, system_srv_lookup};
+use super::discovery::DiscoveredHosts;
+use super::failover::HostAddresses;
 use crate::backend_labels::{host_label, url_pattern_label};
 use crate::client::BackendCallError;
-use crate::config;
 use crate::exchange::ProxyRequest;
 use crate::samples::{BackendCall, FailureKind};
 use crate::statistics::{BackendSeries, GatewayStatistics};
+use crate::{config, dns};
 
 /// One host with its statistics.
 pub struct BackendHost {
     /// The part of the URL before the path. It comes from the configuration, and need not be a valid URL.
     pub address: String,
     pub series: Arc<BackendSeries>,
+    pub addresses: HostAddresses,
     /// The cached request URL, for a backend whose URL is the same for every request.
     url: OnceLock<Uri>,
 }
@@ -28,6 +30,7 @@ pub struct BackendHost {
 impl BackendHost {
     pub fn new(address: String, series: Arc<BackendSeries>) -> Arc<Self> {
         Arc::new(BackendHost {
+            addresses: HostAddresses::default(),
             address,
             series,
             url: OnceLock::new(),
@@ -56,7 +59,7 @@ pub struct BackendHosts {
 
 enum HostSource {
     Static(Arc<[Arc<BackendHost>]>),
-    Discovered(Arc<DiscoveredHosts>),
+    Discovered(DiscoveredHosts),
 }
 
 impl BackendHosts {
@@ -69,7 +72,7 @@ impl BackendHosts {
                     discovery.clone(),
                     pattern.clone(),
                     statistics,
-                    system_srv_lookup(),
+                    dns::service(&discovery.name),
                 ))
             }
             None => {
@@ -91,7 +94,7 @@ impl BackendHosts {
     pub async fn next(&self, deadline: Instant) -> Result<Arc<BackendHost>, BackendCallError> {
         match &self.source {
             HostSource::Static(hosts) => self.choose(hosts),
-            HostSource::Discovered(_) => self.choose(&self.all(deadline).await?),
+            HostSource::Discovered(_) => self.choose(&Box::pin(self.all(deadline)).await?),
         }
     }
 
@@ -105,6 +108,14 @@ impl BackendHosts {
             HostSource::Discovered(discovered) => timeout_at(deadline, discovered.hosts())
                 .await
                 .map_err(|_| BackendCallError::Timeout),
+        }
+    }
+
+    /// Like [`Self::all`], without a lookup.
+    pub fn known(&self) -> Arc<[Arc<BackendHost>]> {
+        match &self.source {
+            HostSource::Static(hosts) => hosts.clone(),
+            HostSource::Discovered(discovered) => discovered.known_hosts(),
         }
     }
 

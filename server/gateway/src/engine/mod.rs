@@ -9,12 +9,16 @@ mod fetch;
 mod gateway;
 mod hosts;
 mod manipulate;
+mod path_tree;
 mod pipeline;
+mod redirects;
 mod responder;
 mod route;
 mod websocket;
 mod wildcards;
 
+#[cfg(test)]
+mod dns_tests;
 #[cfg(test)]
 mod tests;
 

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use http::{Response, StatusCode};
 
-use super::websocket::{self, WebSocketHandshake};
+use super::websocket::WebSocketHandshake;
 use crate::access::{AccessStore, Credentials};
 use crate::client::{BackendCallError, client_message, error_message};
 use crate::config::{AllowList, EndpointConfig, OutputEncoding};
@@ -21,7 +21,7 @@ use crate::exchange::{
 };
 use crate::json::LazyJson;
 use crate::layers::websocket::WebSocketOptions;
-use crate::layers::{AccessLogErrors, BuildContext, GatewayLog, log_prefix};
+use crate::layers::{AccessLogErrors, BuildContext, GatewayLog, PrefixedLog, log_prefix};
 use crate::offload::Workers;
 use crate::samples::RequestTrace;
 
@@ -79,13 +79,12 @@ impl EndpointResponder {
     }
 
     async fn handle(&self, mut client_request: Box<ClientRequest>) -> Response<GatewayBody> {
-        let handshake = match self
-            .websocket
-            .as_ref()
-            .map(|it| WebSocketHandshake::from_request(&mut client_request, it))
-        {
-            Some(None) => return websocket::upgrade_required(),
-            handshake => handshake.flatten().map(Box::new),
+        let handshake = match &self.websocket {
+            Some(options) => match WebSocketHandshake::from_request(&mut client_request, options) {
+                Ok(handshake) => handshake,
+                Err(error) => return error.response(),
+            },
+            None => None,
         };
         let encoding = match self.encoding {
             OutputEncoding::Negotiate => render::negotiate_encoding(&client_request.parts.headers),
@@ -108,6 +107,7 @@ impl EndpointResponder {
             query,
             body: self.monitor_upload(client_request.body, client_request.trace.as_deref()),
             url: None,
+            preferred_address: None,
             deadline: tokio::time::Instant::now() + self.timeout,
             progress: None,
             trace: client_request.trace,
@@ -176,8 +176,9 @@ impl EndpointResponder {
         mut proxy_response: ProxyResponse,
         credentials: Credentials,
     ) -> Response<GatewayBody> {
+        let log = PrefixedLog::new(&self.log, format!("{}[WebSocket]", self.log_prefix));
         let on_upgrade =
-            match handshake.accept(&mut proxy_response, credentials.watch(&self.access)) {
+            match handshake.accept(&mut proxy_response, credentials.watch(&self.access), log) {
                 Ok(on_upgrade) => on_upgrade,
                 Err(error) => return self.error_response(&error),
             };

@@ -4,13 +4,10 @@ use std::borrow::Cow;
 use std::collections::HashSet;
 use std::time::Duration;
 
-use matchit::Router;
-
 use super::builtin_routes::{self, BuiltinRoute};
+use super::path_tree::PathTree;
 use super::wildcards::{WildcardMatch, WildcardMiss, WildcardRoutes, is_wildcard};
-use crate::config::{
-    MAX_PARAMETERS, OutputEncoding, RouterOptions, ServiceConfig, parameter_count, route_of_path,
-};
+use crate::config::{OutputEncoding, RouterOptions, ServiceConfig, parameter_count, route_of_path};
 use crate::exchange::PathParams;
 use crate::exchange::escape::{EMPTY_SEGMENT, clean_path, decode};
 
@@ -55,9 +52,9 @@ struct RouteEntry {
 
 #[derive(Default)]
 struct RouteTree {
-    exact: Router<usize>,
+    exact: PathTree<usize>,
     /// The same routes in lower case. Filled only if paths in the wrong case are redirected.
-    lowercase: Router<usize>,
+    lowercase: PathTree<usize>,
 }
 
 /// The result of looking a request up in the route table.
@@ -171,10 +168,6 @@ impl RouteTable {
         else {
             return;
         };
-        if parameter_count(path) + usize::from(path.ends_with('*')) > MAX_PARAMETERS {
-            self.first_rejected.get_or_insert(index);
-            return;
-        }
         let existing = self.methods.iter().position(|(name, _)| name == method);
         let method_index = existing.unwrap_or_else(|| {
             self.methods.push((method.clone(), RouteTree::default()));
@@ -193,10 +186,10 @@ impl RouteTable {
         for route in to_routes(path) {
             if self.redirects_fixed_path {
                 // If two routes differ only in case, paths are corrected to the first one.
-                let _ = tree.lowercase.insert(route.to_lowercase(), index);
+                tree.lowercase.insert(&route.to_lowercase(), index);
             }
-            if let Err(error) = tree.exact.insert(route, index) {
-                tracing::debug!(%path, %error, "endpoint left out of the route table");
+            if !tree.exact.insert(&route, index) {
+                tracing::debug!(%path, "endpoint left out of the route table");
                 if index < self.endpoint_count {
                     self.first_rejected.get_or_insert(index);
                 }
@@ -253,8 +246,8 @@ impl RouteTable {
         } else {
             Cow::Borrowed(&*decoded)
         };
-        match self.tree(method).and_then(|it| it.exact.at(&routed).ok()) {
-            Some(found) => Some(*found.value),
+        match self.tree(method).and_then(|tree| tree.exact.find(&routed)) {
+            Some(found) => Some(found.value),
             None => Some(self.wildcard(method, path).ok()?.index),
         }
     }
@@ -267,7 +260,7 @@ impl RouteTable {
         }
         let decoded = decode(path)?;
         let exact =
-            (self.methods.iter()).filter_map(|it| Some(*it.1.exact.at(&decoded).ok()?.value));
+            (self.methods.iter()).filter_map(|(_, tree)| Some(tree.exact.find(&decoded)?.value));
         let wildcard =
             (self.methods.iter()).filter_map(|it| Some(self.wildcard(&it.0, path).ok()?.index));
         let index = exact.chain(wildcard).find(|it| *it < self.endpoint_count)?;
@@ -305,7 +298,7 @@ impl RouteTable {
             if path != "/" && method != "CONNECT" {
                 let is_prefix = |it: &WildcardRoutes| it.lacks_only_slash(method, &path);
                 if self.redirects_trailing_slash
-                    && (tree.exact.at(&toggle_trailing_slash(&path)).is_ok()
+                    && (tree.exact.contains(&toggle_trailing_slash(&path))
                         || self.wildcards.as_ref().is_some_and(is_prefix))
                 {
                     return RouteLookup::TrailingSlash;
@@ -340,13 +333,9 @@ impl RouteTable {
         }
         let path = clean_path(path);
         let lower = path.to_lowercase();
-        let found = tree.lowercase.at(&lower).map(|found| *found.value);
-        let found = found.or_else(|_| {
-            tree.lowercase
-                .at(&toggle_trailing_slash(&lower))
-                .map(|it| *it.value)
-        });
-        let entry = self.routes.get(found.ok()?)?;
+        let found = tree.lowercase.find(&lower);
+        let found = found.or_else(|| tree.lowercase.find(&toggle_trailing_slash(&lower)));
+        let entry = self.routes.get(found?.value)?;
         Some(fill_pattern(&entry.route, &path))
     }
 
@@ -385,12 +374,12 @@ fn to_routes(path: &str) -> impl Iterator<Item = String> {
 
 /// Returns the index of the route that matches a path, and its parameters.
 fn match_route(tree: &RouteTree, path: &str) -> Option<(usize, PathParams)> {
-    let found = tree.exact.at(path).ok()?;
-    let params = found.params.iter().map(|(name, value)| {
+    let found = tree.exact.find(path)?;
+    let params = found.parameters(path).map(|(name, value)| {
         let value = if value == EMPTY_SEGMENT { "" } else { value };
         (name.to_owned(), value.to_owned())
     });
-    Some((*found.value, params.collect()))
+    Some((found.value, params.collect()))
 }
 
 /// Replaces the empty segments inside a path with a placeholder. The leading and trailing slashes are unchanged.

@@ -6,9 +6,9 @@
 
 use std::borrow::Cow;
 
-use matchit::Router;
 use percent_encoding::percent_decode_str;
 
+use super::path_tree::PathTree;
 use crate::config::{CATCH_ALL, METHODS};
 use crate::exchange::PathParams;
 use crate::exchange::escape::decode;
@@ -32,9 +32,9 @@ pub(super) struct WildcardRoutes {
 #[derive(Default)]
 struct MethodRoutes {
     /// Maps each wildcard prefix to the index of its route and to its folded form.
-    prefixes: Router<(usize, String)>,
-    folded_prefixes: Router<String>,
-    folded_exact: Router<()>,
+    prefixes: PathTree<(usize, String)>,
+    folded_prefixes: PathTree<String>,
+    folded_exact: PathTree<()>,
 }
 
 /// A wildcard route that matches a request.
@@ -71,18 +71,15 @@ impl WildcardRoutes {
         self.max_depth = self.max_depth.max(prefix.matches('/').count());
         let routes = self.routes_mut(method);
         // Two prefixes with the same folded form share one entry, so a conflict is not an error.
-        let _ = routes
-            .folded_prefixes
-            .insert(folded.clone(), folded.clone());
-        routes.prefixes.insert(prefix, (index, folded)).is_ok()
+        routes.folded_prefixes.insert(&folded, folded.clone());
+        routes.prefixes.insert(prefix, (index, folded))
     }
 
     /// Registers an exact route, so that no wildcard matches any other spelling of it.
     pub fn reserve(&mut self, method: &str, route: &str) {
-        let _ = self
-            .routes_mut(method)
+        self.routes_mut(method)
             .folded_exact
-            .insert(fold_route(route), ());
+            .insert(&fold_route(route), ());
     }
 
     fn routes_mut(&mut self, method: &str) -> &mut MethodRoutes {
@@ -105,7 +102,7 @@ impl WildcardRoutes {
     /// Whether the decoded `path` equals a wildcard prefix except for the prefix's trailing slash.
     pub fn lacks_only_slash(&self, method: &str, path: &str) -> bool {
         self.routes(method)
-            .is_some_and(|it| it.prefixes.at(&format!("{path}/")).is_ok())
+            .is_some_and(|routes| routes.prefixes.contains(&format!("{path}/")))
     }
 
     /// Finds the wildcard that matches a request. `path` is as the client sent it, still percent-encoded.
@@ -119,12 +116,10 @@ impl WildcardRoutes {
             .filter(|it| may_run_handler(method, &it.0));
         for folded in fold_path(path)? {
             for (_, routes) in competing_methods.clone() {
-                let prefixes = prefix_ends(&folded, self.max_depth).into_iter();
-                let winner = prefixes
-                    .filter_map(|end| routes.folded_prefixes.at(&folded[..end]).ok())
-                    .next();
+                let mut prefixes = prefix_ends(&folded, self.max_depth).into_iter();
+                let winner = prefixes.find_map(|end| routes.folded_prefixes.find(&folded[..end]));
                 let is_another = winner.is_some_and(|it| Some(it.value.as_str()) != folded_prefix);
-                if is_another || routes.folded_exact.at(&folded).is_ok() {
+                if is_another || routes.folded_exact.contains(&folded) {
                     return Err(WildcardMiss::NoRoute);
                 }
             }
@@ -141,12 +136,11 @@ impl WildcardRoutes {
             if prefix.matches('/').count() != path[..end].matches('/').count() {
                 return None;
             }
-            let found = self.routes(method)?.prefixes.at(&prefix).ok()?;
+            let found = self.routes(method)?.prefixes.find(&prefix)?;
             let params = found
-                .params
-                .iter()
+                .parameters(&prefix)
                 .map(|(name, value)| (name.to_owned(), value.to_owned()));
-            let (index, folded) = found.value;
+            let (index, folded) = &found.value;
             let (params, rest) = (params.collect(), path[end..].to_owned());
             Some((
                 WildcardMatch {

@@ -99,6 +99,8 @@ pub struct ProxyRequest {
     pub body: ClientBody,
     /// The URL of the backend request, set once a host has been chosen.
     pub url: Option<Uri>,
+    /// The address of the URL's host that failover has chosen.
+    pub preferred_address: Option<IpAddr>,
     /// The time at which the request times out.
     pub deadline: Instant,
     /// Tracks how far the backend call has got. Set only if the backend uses failover, or for an upload behind a circuit breaker.
@@ -123,6 +125,7 @@ impl ProxyRequest {
             headers: self.headers.clone(),
             body: self.body.copy(),
             url: self.url.clone(),
+            preferred_address: self.preferred_address,
             deadline: self.deadline,
             progress: self.progress.clone(),
             trace: self.trace.clone(),

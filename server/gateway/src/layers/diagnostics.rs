@@ -220,6 +220,15 @@ impl Diagnostics {
         }
     }
 
+    /// Returns the options that `parse` reads, unless it reports an error.
+    pub fn require<T>(parse: impl FnOnce(&mut Self) -> Option<T>) -> Result<T, LayerBuildError> {
+        let mut diagnostics = Self::default();
+        let options = parse(&mut diagnostics);
+        diagnostics.ensure_no_errors()?;
+        options
+            .ok_or_else(|| LayerBuildError::InvalidOptions("its options are incomplete".to_owned()))
+    }
+
     pub(crate) fn push(&mut self, severity: DiagnosticSeverity, pointer: String, message: String) {
         self.entries.push(Diagnostic {
             severity,

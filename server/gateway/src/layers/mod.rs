@@ -3,7 +3,7 @@
 //! Each module has a parser for its options, which is the only part that configuration validation calls, and a layer that wraps the
 //! next one. To add a feature, copy the smallest file and add an entry to the table for its level in `order.rs`.
 
-mod auth;
+pub mod auth;
 pub mod backend;
 mod build_error;
 mod diagnostics;
@@ -16,7 +16,7 @@ mod order;
 pub mod proxy;
 pub mod qos;
 mod retained;
-mod security;
+pub mod security;
 mod telemetry;
 mod url_query;
 pub mod validation;
@@ -38,6 +38,7 @@ pub use option_reader::lowercased;
 pub use order::{BACKEND, ENTRY, PIPE, SERVICE};
 use order::{ENDPOINT, ENDPOINT_CHECKS, SERVICE_IN_ENDPOINT};
 pub use retained::RetainedLayerStates;
+pub use telemetry::access_format::FormattedAccessLog;
 pub use telemetry::access_log::{AccessLogErrors, SkipAccessLog};
 pub use telemetry::listeners::TelemetryListeners;
 pub use telemetry::logging::{GatewayLog, LOG_TARGET, PrefixedLog};
@@ -205,6 +206,7 @@ pub fn check_files(
     diagnostics: &mut Diagnostics,
 ) {
     match namespace {
+        auth::basic::NAMESPACE => auth::basic::check_files(options, read_file, diagnostics),
         "auth/signer" => auth::signer::check_files(options, read_file, diagnostics),
         "auth/validator" => auth::validator::check_files(options, read_file, diagnostics),
         backend::graphql::NAMESPACE => {

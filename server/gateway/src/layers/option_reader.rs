@@ -31,6 +31,19 @@ impl<'o, 'd> OptionReader<'o, 'd> {
         }
     }
 
+    /// Like [`OptionReader::new`], for a protection that KrakenD CE does not have. Its options must
+    /// be an object.
+    pub fn strict(options: &'o Value, diagnostics: &'d mut Diagnostics) -> Self {
+        if !options.is_object() {
+            diagnostics.error("", "the options must be an object");
+        }
+        OptionReader {
+            options,
+            diagnostics,
+            known: Vec::new(),
+        }
+    }
+
     fn read<T>(
         &mut self,
         key: &'static str,
@@ -124,6 +137,36 @@ impl<'o, 'd> OptionReader<'o, 'd> {
             self.error(key, format!("{key:?} must be {expected}"));
         }
         read
+    }
+
+    /// Like [`OptionReader::read_strictly`], and also reports an error if the option is not set.
+    pub fn require<T>(
+        &mut self,
+        key: &'static str,
+        expected: &str,
+        read: impl FnOnce(&'o Value) -> Option<T>,
+    ) -> Option<T> {
+        if self.options[key].is_null() {
+            self.diagnostics
+                .error("", format!("{key:?} is missing; it must be {expected}"));
+        }
+        self.read_strictly(key, expected, read)
+    }
+
+    /// Reads a list of strings. Any other value, or an item that `parse` rejects, is an error.
+    pub fn list<T>(
+        &mut self,
+        key: &'static str,
+        expected: &str,
+        parse: impl Fn(&str) -> Option<T>,
+    ) -> Option<Vec<T>> {
+        self.read_strictly(key, expected, |value| {
+            value
+                .as_array()?
+                .iter()
+                .map(|item| parse(item.as_str()?))
+                .collect()
+        })
     }
 
     /// Marks an option that is read elsewhere, so that it is not reported as unknown.

@@ -44,6 +44,11 @@ pub static ENTRY: &[LayerFeature<WrapFn<NextResponder>>] = &[
         wrap: telemetry::logging::wrap,
     },
     LayerFeature {
+        namespace: telemetry::logging::LOGSTASH_NAMESPACE,
+        check: telemetry::logging::check_logstash,
+        wrap: no_layer,
+    },
+    LayerFeature {
         namespace: "telemetry/metrics",
         check: telemetry::metrics::check,
         wrap: telemetry::metrics::wrap,
@@ -98,6 +103,16 @@ pub static SERVICE: &[LayerFeature<WrapFn<NextResponder>>] = &[
         namespace: auth::api_keys::NAMESPACE,
         check: auth::api_keys::check_service,
         wrap: auth::api_keys::wrap_service,
+    },
+    LayerFeature {
+        namespace: auth::basic::NAMESPACE,
+        check: auth::basic::check,
+        wrap: no_layer,
+    },
+    LayerFeature {
+        namespace: security::ip_filter::NAMESPACE,
+        check: security::ip_filter::check,
+        wrap: security::ip_filter::wrap,
     },
 ];
 
@@ -156,6 +171,17 @@ pub static ENDPOINT_CHECKS: &[LayerFeature<WrapFn<NextResponder>>] = &[
         check: modifier::lua::check_endpoint,
         wrap: modifier::lua::wrap_responder,
     },
+    // The gateway's own checks come first, because they cost no call.
+    LayerFeature {
+        namespace: auth::forward::NAMESPACE,
+        check: auth::forward::check,
+        wrap: auth::forward::wrap,
+    },
+    LayerFeature {
+        namespace: auth::alternatives::NAMESPACE,
+        check: auth::alternatives::check,
+        wrap: no_layer,
+    },
     LayerFeature {
         namespace: "auth/validator",
         check: auth::validator::check,
@@ -167,9 +193,19 @@ pub static ENDPOINT_CHECKS: &[LayerFeature<WrapFn<NextResponder>>] = &[
         wrap: auth::api_keys::wrap,
     },
     LayerFeature {
+        namespace: auth::basic::NAMESPACE,
+        check: auth::basic::check,
+        wrap: auth::basic::wrap,
+    },
+    LayerFeature {
         namespace: "security/bot-detector",
         check: security::bot_detector::check,
         wrap: security::bot_detector::wrap,
+    },
+    LayerFeature {
+        namespace: security::ip_filter::NAMESPACE,
+        check: security::ip_filter::check,
+        wrap: security::ip_filter::wrap,
     },
 ];
 

@@ -6,6 +6,7 @@ mod buffer;
 mod failure_counter;
 mod log_matcher;
 mod masked;
+mod observer;
 mod rejection;
 mod search;
 mod trace;
@@ -16,6 +17,7 @@ mod tests;
 
 pub use failure_counter::{FailureCause, FailureCount};
 pub use log_matcher::LoggedFailure;
+pub(crate) use observer::{FinishedRequest, RequestObserver};
 pub use rejection::{Rejection, RejectionReason};
 pub use search::{SampleArchive, SampleQuery, SampleSearchResult};
 pub use trace::{BackendErrorSource, RequestTrace};

@@ -35,7 +35,7 @@ pub struct SampleQuery {
     pub only_slow: bool,
     /// A request id or a trace id, matched in any case.
     pub request_id: Option<String>,
-    /// A part of the path, the endpoint or an id, matched in any case, or the client's whole address.
+    /// A part of the path, the endpoint, an id or the key's name, matched in any case, or the client's whole address.
     pub text: Option<String>,
     /// The maximum number of samples.
     pub limit: usize,
@@ -126,7 +126,10 @@ impl SampleQuery {
         let ids = || [&sample.request_id, &sample.trace_id].into_iter().flatten();
         let contains = |text: &String| {
             let part = text.to_lowercase();
-            let mut fields = ids().chain(&sample.path).chain([&sample.endpoint]);
+            let mut fields = ids()
+                .chain(&sample.path)
+                .chain(&sample.key_name)
+                .chain([&sample.endpoint]);
             fields.any(|it| it.to_lowercase().contains(&part))
                 || text
                     .parse::<IpAddr>()

@@ -8,12 +8,17 @@ use std::time::Duration;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use parking_lot::Mutex;
+use serde_json::{Map, Value};
 
 use super::types::{BackendCall, FailureKind, RequestSample, printable};
-use super::{RejectionReason, RequestSampler, SampleDetail, SampleOptions, wall_clock_ms};
+use super::{
+    FinishedRequest, RejectionReason, RequestObserver, RequestSampler, SampleDetail, SampleOptions,
+    wall_clock_ms,
+};
+use crate::access::ApiKey;
 use crate::exchange::escape;
 use crate::exchange::upload::UploadMonitor;
-use crate::statistics::{BackendSeries, EndpointSeries};
+use crate::statistics::{BackendSeries, EndpointSeries, NO_ROUTE};
 
 pub(super) const MAX_CALLS_PER_SAMPLE: usize = 4;
 /// The limit for the calls that one request contributes to the failure counts.
@@ -34,7 +39,11 @@ pub enum BackendErrorSource {
 /// How a request ended.
 #[derive(Clone, Copy)]
 pub(crate) struct RequestOutcome {
+    /// The status in the statistics.
     pub status: u16,
+    /// `None` if the client has received no head.
+    pub head_status: Option<u16>,
+    pub bytes_sent: u64,
     pub is_incomplete: bool,
     /// Whether the status replaces that of the head, because the body broke (502) or timed out (504).
     pub is_cut_off: bool,
@@ -45,7 +54,9 @@ pub(crate) struct RequestOutcome {
 #[derive(Debug)]
 pub struct RequestTrace {
     sampler: Arc<RequestSampler>,
-    options: SampleOptions,
+    /// `None` if the sampler is not enabled, and the trace exists only for its observer.
+    options: Option<SampleOptions>,
+    observer: Option<Box<dyn RequestObserver>>,
     source: BackendErrorSource,
     version: u64,
     method: Method,
@@ -63,6 +74,12 @@ struct Findings {
     response_request_id: Option<HeaderValue>,
     /// The backend whose body is passed through to the client.
     streaming_backend: Option<Arc<BackendSeries>>,
+    /// Set only for an observer, like `claims`.
+    last_backend: Option<Arc<BackendSeries>>,
+    claims: Option<Map<String, Value>>,
+    api_key: Option<Arc<ApiKey>>,
+    /// The trace of the gateway's own span.
+    trace_id: Option<u128>,
     upload: Option<UploadMonitor>,
     rejection: Option<RejectionReason>,
 }
@@ -84,7 +101,7 @@ impl RequestIds {
                     ids.request = Some(value.clone())
                 }
                 "traceparent" => ids.trace = Some(value.clone()),
-                "x-b3-traceid" if ids.trace.is_none() => ids.trace = Some(value.clone()),
+                "x-b3-traceid" | "b3" if ids.trace.is_none() => ids.trace = Some(value.clone()),
                 _ => {}
             }
         }
@@ -124,8 +141,24 @@ impl RequestSampler {
         client: IpAddr,
         source: BackendErrorSource,
     ) -> Option<Arc<RequestTrace>> {
+        self.begin_observed_trace(head, client, source, None)
+    }
+
+    /// Like [`Self::begin_trace`]. A request with an observer always has a trace.
+    pub(crate) fn begin_observed_trace(
+        self: &Arc<Self>,
+        head: &http::request::Parts,
+        client: IpAddr,
+        source: BackendErrorSource,
+        observer: Option<Box<dyn RequestObserver>>,
+    ) -> Option<Arc<RequestTrace>> {
+        let options = self.options.get().copied();
+        if options.is_none() && observer.is_none() {
+            return None;
+        }
         Some(Arc::new(RequestTrace {
-            options: *self.options.get()?,
+            options,
+            observer,
             sampler: self.clone(),
             source,
             version: self.version(),
@@ -142,7 +175,37 @@ impl RequestSampler {
 impl RequestTrace {
     /// Whether a successful call took long enough to explain a slow request.
     pub(crate) fn is_slow_call(&self, duration: Duration) -> bool {
-        duration.saturating_add(duration) >= self.options.slow_threshold
+        self.is_slow(duration.saturating_add(duration))
+    }
+
+    fn is_slow(&self, duration: Duration) -> bool {
+        self.options
+            .is_some_and(|options| duration >= options.slow_threshold)
+    }
+
+    pub(crate) fn set_last_backend(&self, series: &Arc<BackendSeries>) {
+        if self.observer.is_some() {
+            self.findings.lock().last_backend = Some(series.clone());
+        }
+    }
+
+    pub(crate) fn set_claims(&self, claims: &Map<String, Value>) {
+        if self
+            .observer
+            .as_ref()
+            .is_some_and(|observer| observer.needs_claims())
+        {
+            self.findings.lock().claims = Some(claims.clone());
+        }
+    }
+
+    /// Records the request's key, also one that is rejected.
+    pub(crate) fn set_api_key(&self, key: &Arc<ApiKey>) {
+        self.findings.lock().api_key = Some(key.clone());
+    }
+
+    pub(crate) fn set_trace_id(&self, id: u128) {
+        self.findings.lock().trace_id = Some(id);
     }
 
     pub(crate) fn add_call(&self, call: BackendCall) {
@@ -189,26 +252,98 @@ impl RequestTrace {
             .then_some(StatusCode::BAD_REQUEST)
     }
 
-    /// Takes the request id from an error response, for backends that assign it themselves.
-    pub(crate) fn read_response_headers(&self, headers: &HeaderMap) {
-        self.findings.lock().response_request_id = RequestIds::from_headers(headers).request;
+    /// Takes the request id from a response that is sampled or logged, for backends that assign it
+    /// themselves.
+    pub(crate) fn read_response_headers(&self, status: StatusCode, headers: &HeaderMap) {
+        if self.ids.request.is_none() && (status.as_u16() >= 400 || self.observer.is_some()) {
+            self.findings.lock().response_request_id = RequestIds::from_headers(headers).request;
+        }
     }
 
-    /// Passes the request to the sampler, unless it was fast and nothing failed.
+    /// Passes the request to its observer, and to the sampler unless it was fast and nothing failed.
     #[inline]
     pub(crate) fn finish(&self, series: &EndpointSeries, outcome: RequestOutcome) {
-        let is_slow = outcome.latency >= self.options.slow_threshold;
+        if let Some(observer) = &self.observer {
+            self.notify(observer.as_ref(), series, outcome);
+        }
+        let Some(options) = self.options else {
+            return;
+        };
         if outcome.status >= 400
             || outcome.is_incomplete
-            || is_slow
+            || self.is_slow(outcome.latency)
             || self.has_calls.load(Ordering::Relaxed)
         {
-            self.record_sample(series, outcome, is_slow);
+            self.record_sample(series, outcome, options.detail);
+        }
+    }
+
+    fn notify(
+        &self,
+        observer: &dyn RequestObserver,
+        series: &EndpointSeries,
+        outcome: RequestOutcome,
+    ) {
+        let findings = self.findings.lock();
+        let cut_off;
+        let failed_call = if outcome.is_cut_off {
+            cut_off = cut_off_call(findings.streaming_backend.as_deref(), outcome);
+            Some(&cut_off)
+        } else if outcome.status >= 400 || outcome.is_incomplete {
+            findings.calls.iter().rfind(|call| call.failure.is_some())
+        } else {
+            None
+        };
+        let rejection = findings
+            .rejection
+            .filter(|reason| reason.precedes_failed_call() || failed_call.is_none());
+        let rejection = rejection.map(RejectionReason::name);
+        let failure = failed_call.and_then(|call| call.failure);
+        let backend = match failed_call {
+            Some(call) => Some(call.host.clone()),
+            None => findings
+                .last_backend
+                .as_ref()
+                .map(|backend| backend.first_label()),
+        };
+        let route = series.first_label();
+        observer.on_finish(&FinishedRequest {
+            method: &self.method,
+            path: self.target.as_ref().map_or("", PathAndQuery::path),
+            query: self.target.as_ref().and_then(PathAndQuery::query),
+            client: self.client,
+            route: Some(route.as_str()).filter(|route| *route != NO_ROUTE),
+            status: outcome.head_status.unwrap_or(outcome.status),
+            latency: outcome.latency,
+            bytes_sent: outcome.bytes_sent,
+            backend: backend.as_deref().filter(|host| !host.is_empty()),
+            cause: rejection.as_deref().or(failure.map(FailureKind::name)),
+            version: Some(self.version).filter(|number| *number > 0),
+            request_id: self
+                .ids
+                .request
+                .as_ref()
+                .or(findings.response_request_id.as_ref()),
+            trace_id: self.trace_id(findings.trace_id).as_deref(),
+            key_name: findings.api_key.as_ref().map(|key| key.name.as_str()),
+            claims: findings.claims.as_ref(),
+        });
+    }
+
+    fn trace_id(&self, own: Option<u128>) -> Option<String> {
+        match own {
+            Some(id) => Some(format!("{id:032x}")),
+            None => trace_id(self.ids.trace.as_ref()?),
         }
     }
 
     #[cold]
-    fn record_sample(&self, series: &EndpointSeries, outcome: RequestOutcome, is_slow: bool) {
+    fn record_sample(
+        &self,
+        series: &EndpointSeries,
+        outcome: RequestOutcome,
+        detail: SampleDetail,
+    ) {
         // A 504 without a head is a 500 that came after `write_timeout`.
         let is_error = matches!(outcome.status, 500 | 504) && !outcome.is_cut_off;
         let may_be_logged =
@@ -217,8 +352,10 @@ impl RequestTrace {
             mut calls,
             response_request_id,
             streaming_backend,
-            upload: _,
             rejection,
+            api_key,
+            trace_id,
+            ..
         } = std::mem::take(&mut *self.findings.lock());
         if outcome.is_cut_off
             && (streaming_backend.is_some() || self.source == BackendErrorSource::KrakendLog)
@@ -226,7 +363,7 @@ impl RequestTrace {
             calls.push(cut_off_call(streaming_backend.as_deref(), outcome));
         }
         calls.sort_by_key(|it| it.failure.is_none());
-        let is_full = self.options.detail == SampleDetail::Full;
+        let is_full = detail == SampleDetail::Full;
         let request_id = self.ids.request.as_ref().or(response_request_id.as_ref());
         let sample = RequestSample {
             time_ms: wall_clock_ms(),
@@ -240,12 +377,13 @@ impl RequestTrace {
                 .map(|it| printable(it.path(), MAX_PATH_BYTES)),
             status: outcome.status,
             is_incomplete: outcome.is_incomplete,
-            is_slow,
+            is_slow: self.is_slow(outcome.latency),
             duration_us: outcome.latency.as_micros() as u64,
             client: is_full.then(|| self.client.to_canonical()),
             request_id: request_id
                 .map(|it| printable(&String::from_utf8_lossy(it.as_bytes()), MAX_ID_BYTES)),
-            trace_id: self.ids.trace.as_ref().and_then(trace_id),
+            trace_id: self.trace_id(trace_id),
+            key_name: api_key.map(|key| key.name.clone()),
             rejection: rejection.filter(|it| {
                 it.precedes_failed_call() || calls.iter().all(|it| it.failure.is_none())
             }),
@@ -274,10 +412,14 @@ fn cut_off_call(backend: Option<&BackendSeries>, outcome: RequestOutcome) -> Bac
     }
 }
 
-/// Extracts the trace id from a W3C `traceparent` or an `X-B3-TraceId` header.
+/// Extracts the trace id from a W3C `traceparent`, or from the headers of B3.
 fn trace_id(header: &HeaderValue) -> Option<String> {
-    let text = header.to_str().ok()?;
-    let id = text.split('-').nth(1).unwrap_or(text);
+    // Only `traceparent` has a version of two digits before the id.
+    let id = header
+        .to_str()
+        .ok()?
+        .split('-')
+        .find(|part| part.len() != 2)?;
     (matches!(id.len(), 16 | 32) && id.bytes().all(|it| it.is_ascii_hexdigit()))
         .then(|| id.to_ascii_lowercase())
 }

@@ -101,8 +101,10 @@ pub struct RequestSample {
     pub client: Option<IpAddr>,
     /// From the request's headers, or else from the response's.
     pub request_id: Option<String>,
-    /// From the request's headers.
+    /// From the gateway's span, or else from the request's headers.
     pub trace_id: Option<String>,
+    /// The name of the request's API key, also if that has ended or lacks a role.
+    pub key_name: Option<String>,
     /// The failed calls, then the slow ones.
     pub backends: Vec<BackendCall>,
     /// Why the gateway itself rejected the request. `None` if a backend is to blame.

@@ -73,8 +73,8 @@ impl RequestRecorder {
     pub fn set_head(&mut self, status: StatusCode, headers: &HeaderMap) {
         self.set_status(status);
         self.head_status = Some(self.status);
-        if let Some(trace) = self.trace.as_ref().filter(|_| self.status >= 400) {
-            trace.read_response_headers(headers);
+        if let Some(trace) = &self.trace {
+            trace.read_response_headers(status, headers);
         }
     }
 
@@ -147,6 +147,8 @@ impl RequestRecorder {
                 &self.series,
                 RequestOutcome {
                     status: self.status,
+                    head_status: self.head_status,
+                    bytes_sent: self.bytes_sent,
                     is_incomplete: self.is_partial(),
                     is_cut_off: matches!(self.status, 502 | 504)
                         && self.head_status.is_some_and(|it| it != self.status),

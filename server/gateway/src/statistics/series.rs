@@ -107,6 +107,13 @@ impl<R: StatisticsRow> MetricSeries<R> {
         }
     }
 
+    pub fn first_label(&self) -> String {
+        match &*self.0.lock() {
+            SeriesStorage::Dedicated { row, .. } => row.labels().0.to_owned(),
+            SeriesStorage::Overflow(other) => other.first_label(),
+        }
+    }
+
     pub fn has_slot(&self) -> bool {
         matches!(*self.0.lock(), SeriesStorage::Dedicated { .. })
     }

@@ -1,5 +1,7 @@
 //! Tests the gateway over real sockets, between mock backends and plain HTTP clients.
 
+mod access_checks;
+mod access_log;
 mod aggregation;
 mod api_keys;
 mod backend_errors;
@@ -13,11 +15,13 @@ mod costly_rules;
 mod documents;
 mod event_streams;
 mod failover;
+mod forward_auth;
 mod header_bytes;
 mod http2_heads;
 mod https;
 mod key_servers;
 mod limits;
+mod log_capture;
 mod lua_parity;
 mod malformed_requests;
 mod many_headers;

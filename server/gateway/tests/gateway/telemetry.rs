@@ -6,8 +6,8 @@ use std::sync::Arc;
 use hyper::Request;
 use krakend_gateway::{CheckStrictness, Engine, GatewayStatistics, parse};
 use krakend_test_tools::wait_until;
-use parking_lot::Mutex;
 
+use crate::log_capture::LogCapture;
 use crate::support::{MockBackend, TestGateway, client, send};
 
 const ENDPOINTS: &str = r#"
@@ -112,50 +112,9 @@ async fn prometheus_reads_the_metrics_of_krakend_otel() {
     assert!(text.contains(read), "{read} in {text}");
 }
 
-/// Captures the log output that a node would write. The subscriber is global, so the output includes lines from all tests.
-#[derive(Clone, Default)]
-struct LogCapture(Arc<Mutex<Vec<u8>>>);
-
-impl std::io::Write for LogCapture {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.lock().extend_from_slice(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
-    }
-}
-
-impl LogCapture {
-    /// Returns the lines that contain `marker`, with every digit replaced by zero.
-    fn lines_containing(&self, marker: &str) -> Vec<String> {
-        let bytes = self.0.lock().clone();
-        let text = String::from_utf8(bytes).expect("text");
-        let matching = text.lines().filter(|line| line.contains(marker));
-        let mask_digit = |character: char| {
-            if character.is_ascii_digit() {
-                '0'
-            } else {
-                character
-            }
-        };
-        matching
-            .map(|line| line.chars().map(mask_digit).collect())
-            .collect()
-    }
-}
-
 #[tokio::test]
 async fn the_access_log_and_errors_are_written_as_the_configuration_says() {
-    let log = LogCapture::default();
-    let writer = log.clone();
-    let subscriber = tracing_subscriber::fmt()
-        .with_writer(move || writer.clone())
-        .without_time()
-        .with_ansi(false)
-        .finish();
-    tracing::subscriber::set_global_default(subscriber).expect("the only one");
+    let log = LogCapture::global();
     let backend = MockBackend::start().await;
     let gateway = TestGateway::unconfigured();
     let log_lines_for = async |marker: &str, extra: &str| {
@@ -164,7 +123,7 @@ async fn the_access_log_and_errors_are_written_as_the_configuration_says() {
         );
         gateway.apply_service(&backend, extra, &endpoint);
         assert_eq!(gateway.get(&format!("/{marker}?a=b")).await.status, 500);
-        log.lines_containing(marker)
+        log.masked_lines(marker)
     };
 
     let extra = r#""telemetry/logging": {"level": "ERROR", "prefix": "[K]", "stdout": true}"#;
@@ -206,8 +165,7 @@ async fn the_access_log_and_errors_are_written_as_the_configuration_says() {
         gateway.apply_service(&backend, &extra, cel_endpoint);
         assert_eq!(gateway.get("/judged").await.status, 500);
         assert_eq!(
-            log.lines_containing("▶ INFO [ENDPOINT: /judged][CEL] ")
-                .len(),
+            log.masked_lines("▶ INFO [ENDPOINT: /judged][CEL] ").len(),
             lines
         );
     }

@@ -5,8 +5,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use hyper::Request;
+use krakend_gateway::{CheckStrictness, check};
 use krakend_test_tools::wait_until;
 use parking_lot::Mutex;
+use serde_json::Value;
 use tokio::net::TcpListener;
 
 use crate::collector::{CollectedSpan, OtlpCollector};
@@ -269,4 +271,49 @@ async fn an_export_outlasts_a_busy_collector_and_a_partial_rejection_is_logged()
         log().contains(r#"rejected 2 items: "over quota""#)
     })
     .await;
+}
+
+#[tokio::test]
+async fn the_handbooks_replacement_of_opencensus_exports_traces_and_metrics() {
+    let guide = include_str!("../../../../deploy/handbook/guides/traces.md");
+    let section = guide.split_once("## Replace OpenCensus").unwrap().1;
+    let blocks = section.split("```json").skip(1);
+    let examples: Vec<_> = blocks
+        .filter_map(|block| block.split("```").next())
+        .collect();
+    let [before, after] = examples[..] else {
+        panic!("{examples:?}");
+    };
+    let report = check(before.as_bytes(), CheckStrictness::Strict).to_string();
+    assert!(
+        report.contains("/docs/guides/traces#replace-opencensus"),
+        "{report}"
+    );
+
+    let (collector, address) = OtlpCollector::over_grpc().await;
+    let backend = MockBackend::start().await;
+    let metrics_port = crate::port::free();
+    let mut document: Value = serde_json::from_str(after).unwrap();
+    let exporters = &mut document["extra_config"]["telemetry/opentelemetry"]["exporters"];
+    exporters["otlp"][0]["host"] = "127.0.0.1".into();
+    exporters["otlp"][0]["port"] = address.port().into();
+    exporters["prometheus"][0]["host"] = "127.0.0.1".into();
+    exporters["prometheus"][0]["port"] = metrics_port.into();
+    let members = format!(
+        r#""extra_config": {}, "endpoints": [{ENDPOINTS}]"#,
+        document["extra_config"]
+    );
+    let gateway = TestGateway::unconfigured();
+    gateway.apply_members(&backend, &members);
+    assert_eq!(send_traced(&gateway, "/users/7", true).await.status, 200);
+
+    let page = send(
+        &client(),
+        Request::get(format!("http://127.0.0.1:{metrics_port}/metrics")),
+    )
+    .await;
+    assert!(String::from_utf8_lossy(&page.body).contains("http_server_duration_count"));
+    gateway.apply(&backend, ENDPOINTS);
+    wait_until("the spans are there", || !collector.spans().is_empty()).await;
+    assert_eq!(collector.spans()[0].resource["service.name"], "gateway");
 }

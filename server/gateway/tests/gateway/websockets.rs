@@ -20,8 +20,9 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
 use tokio_tungstenite::tungstenite::{Error, Message};
 use tokio_tungstenite::{WebSocketStream, accept_hdr_async, client_async};
 
+use crate::log_capture::LogCapture;
 use crate::raw::{self, TEST_TIMEOUT, status};
-use crate::support::TestGateway;
+use crate::support::{MockBackend, TestGateway};
 use crate::{api_keys, tokens};
 
 type TestWebSocket = WebSocketStream<TcpStream>;
@@ -174,7 +175,10 @@ async fn the_handshake_passes_the_token_check_and_the_limit() {
     assert_eq!(
         status(
             &gateway
-                .exchange("GET /a", &format!("Authorization: {token}\r\n"))
+                .exchange(
+                    "GET /a",
+                    &format!("Authorization: {token}\r\nUpgrade: websocket\r\n")
+                )
                 .await
         ),
         426
@@ -186,6 +190,26 @@ async fn the_handshake_passes_the_token_check_and_the_limit() {
     assert_eq!(received, [Some("ada"), Some("chat"), None]);
     assert_eq!(request.uri(), "/chat?room=1");
     assert_eq!(connect(&gateway, &headers).await.err(), Some(429));
+}
+
+/// socket.io's client polls like this before it upgrades.
+#[tokio::test]
+async fn a_plain_request_is_passed_on_without_an_upgrade() {
+    let backend = MockBackend::start().await;
+    let host = format!("ws://{}", backend.address);
+    let endpoint = json!({
+        "input_query_strings": ["transport"],
+        "backend": [{"url_pattern": "/text", "host": [host], "disable_host_sanitize": true}],
+        "extra_config": {"websocket": {"enable_direct_communication": true}},
+    });
+    let gateway = TestGateway::with_endpoint(backend.address, endpoint);
+    assert_eq!(
+        gateway.get("/a?transport=polling").await.body,
+        "plain words"
+    );
+    let received = backend.last_request();
+    assert_eq!(received.uri, "/text?transport=polling");
+    assert!(!received.headers.contains_key("upgrade"));
 }
 
 #[tokio::test]
@@ -212,6 +236,7 @@ async fn revoking_a_key_or_a_token_closes_its_websocket_on_both_sides() {
 
 #[tokio::test]
 async fn the_gateway_closes_with_a_code_that_names_the_cause() {
+    let log = LogCapture::global();
     let mut server = WebSocketServer::start().await;
     let gateway = server.gateway(json!({}), json!({}));
 
@@ -227,6 +252,8 @@ async fn the_gateway_closes_with_a_code_that_names_the_cause() {
         ],
         [1_009; 2]
     );
+    log.wait_for_line("at least 600 bytes, and max_message_size is 512")
+        .await;
 
     let (mut client, backend) = server.open(&gateway).await;
     drop(backend);

@@ -7,6 +7,7 @@ pub mod duplicate_ids;
 pub mod ejected_hosts;
 mod empty_fleets;
 mod evidence;
+mod expiring_keys;
 pub mod health;
 
 mod node_certificates;
@@ -108,6 +109,7 @@ pub fn all_alarms(context: &AlarmContext, view: &StateView) -> Vec<ActiveAlarm> 
     alarms.extend(ejected_hosts::alarms(&view.state));
 
     alarms.extend(access::alarms(state, clock::group_time_ms(state)));
+    alarms.extend(expiring_keys::alarms(state, clock::group_time_ms(state)));
     alarms.extend(not_serving_alarms(&view.state, |id| {
         context.nodes.sessions.info(id).is_some_and(|it| !it.ready)
     }));

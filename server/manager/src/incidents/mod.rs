@@ -172,6 +172,7 @@ impl<'a> IncidentView<'a> {
             IncidentSubject::Fleet => named("fleet"),
             IncidentSubject::Manager(_) => named("manager"),
             IncidentSubject::Destination(_) => named("destination"),
+            IncidentSubject::ApiKey(_) => named("api-key"),
             IncidentSubject::Objective(_) => named("objective"),
             IncidentSubject::Node(id) => api::IncidentSubject {
                 node_id: Some(id.0.to_string()),

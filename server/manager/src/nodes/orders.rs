@@ -90,7 +90,8 @@ impl ResolvedOrder {
             return None;
         }
         // Embedded-only capabilities are skipped, because the embedded gateway itself refuses features that it lacks. A
-        // node with the capability refuses KrakenD CE by itself.
+        // node with the capability refuses KrakenD CE by itself. Protections that no KrakenD has are unknown
+        // to an older node, which would serve without them on either gateway.
         let documents = &context.sessions.rollouts.documents;
         let required = documents
             .get(self.source.as_ref()?)
@@ -101,6 +102,7 @@ impl ResolvedOrder {
         let mut required = required.into_iter().filter(|it| {
             !it.is_embedded_only()
                 || (self.is_on_forbidden_edition && it.is_ignored_by_community_edition())
+                || it.is_ignored_by_krakend()
         });
         let missing = required.find(|it| !announced.contains(&Some(*it)))?;
         Some(format!(

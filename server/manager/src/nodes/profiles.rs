@@ -8,6 +8,7 @@ use krakend_domain::{
     CertificateValidity, Command, EjectedHost, LimiterStatus, MAX_EJECTED_HOSTS, NodeCapability,
     NodeId, NodeProfile, PROFILE_LEVEL,
 };
+use krakend_gateway::ip_filter_plugin;
 use krakend_proto::node::{self as wire, Heartbeat, Hello};
 use serde_json::Value;
 
@@ -18,6 +19,7 @@ use crate::propose::propose;
 const MAX_ENTRIES: usize = 64;
 const MAX_NAME_CHARS: usize = 100;
 const MAX_VALUE_CHARS: usize = 255;
+const MAX_PARAMETERS_OF_OLDER_NODES: usize = 25;
 
 pub fn from_hello(hello: &Hello) -> NodeProfile {
     let capabilities = hello.capabilities.iter().take(MAX_ENTRIES);
@@ -103,18 +105,43 @@ pub fn required_capabilities(document: &[u8]) -> BTreeSet<NodeCapability> {
         }
         "modifier/response-headers" => drop(required.insert(NodeCapability::ResponseHeaders)),
         "krakend-node/failover" => drop(required.insert(NodeCapability::Failover)),
-        "auth/api-keys" => drop(required.insert(NodeCapability::ApiKeys)),
+        "auth/api-keys" => {
+            required.insert(NodeCapability::ApiKeys);
+            if has_text(options, "propagate_name") {
+                required.insert(NodeCapability::KeyNames);
+            }
+        }
+        "auth/basic" => drop(required.insert(NodeCapability::BasicAuth)),
+        "krakend-node/auth" => drop(required.insert(NodeCapability::AuthAlternatives)),
+        "krakend-node/forward-auth" => drop(required.insert(NodeCapability::ForwardAuth)),
+        "krakend-node/ip-filter" => drop(required.insert(NodeCapability::IpFilter)),
+        "plugin/http-server" | "plugin/req-resp-modifier"
+            if ip_filter_plugin(options).is_some() =>
+        {
+            required.insert(NodeCapability::IpFilterPlugin);
+        }
+        "telemetry/logging" if has_text(options, "access_log_format") => {
+            required.insert(NodeCapability::AccessLogFormats);
+        }
         _ if is_fleet_wide(name) => {
             required.insert(NodeCapability::SharedLimits);
         }
         _ => {}
     });
     let endpoints = document["endpoints"].as_array().into_iter().flatten();
-    let mut paths = endpoints.filter_map(|it| it["endpoint"].as_str());
-    if paths.any(|it| it.ends_with("/*") || it == krakend_gateway::CATCH_ALL) {
-        required.insert(NodeCapability::Wildcards);
+    for path in endpoints.filter_map(|endpoint| endpoint["endpoint"].as_str()) {
+        if path.ends_with("/*") || path == krakend_gateway::CATCH_ALL {
+            required.insert(NodeCapability::Wildcards);
+        }
+        if path.matches(['{', ':', '*']).count() > MAX_PARAMETERS_OF_OLDER_NODES {
+            required.insert(NodeCapability::ManyParameters);
+        }
     }
     required
+}
+
+fn has_text(options: &Value, key: &str) -> bool {
+    options[key].as_str().is_some_and(|text| !text.is_empty())
 }
 
 fn has_key(value: &Value, key: &str) -> bool {
@@ -139,10 +166,16 @@ mod tests {
             "websocket": {"enable_direct_communication": true},
             "modifier/response-headers": {},
             "krakend-node/failover": {},
-            "auth/api-keys": {},
+            "auth/api-keys": {"propagate_name": "X-Customer"},
+            "auth/basic": {},
+            "krakend-node/auth": {},
+            "krakend-node/forward-auth": {},
+            "krakend-node/ip-filter": {},
+            "plugin/http-server": {"name": ["ip-filter"]},
+            "telemetry/logging": {"access_log_format": "json"},
             "qos/ratelimit/tiered": {},
         });
-        let all = json!({"version": "4", MANIFEST_KEY: {"render": {}}, "endpoints": [{"endpoint": "/a/*", "backend": [{"extra_config": extra}]}]});
+        let all = json!({"version": "4", MANIFEST_KEY: {"render": {}}, "endpoints": [{"endpoint": "/{a}".repeat(26) + "/*", "backend": [{"extra_config": extra}]}]});
         assert_eq!(
             required_capabilities(all.to_string().as_bytes()),
             NodeCapability::ALL.into()

@@ -14,7 +14,9 @@ use krakend_gateway::{
 };
 
 use super::{
-    AdmissionContext, AdmissionError, PublishError, edition::require_enforcement, validate_document,
+    AdmissionContext, AdmissionError, PublishError,
+    edition::{require_embedded_gateway, require_enforcement},
+    validate_document,
 };
 use crate::{
     bundled_certificates::warn_of_invalid_certificates,
@@ -38,6 +40,7 @@ pub async fn admit<C: AdmissionContext>(
 ) -> Result<(ConfigReport, Digest), PublishError<C::Error>> {
     // Check capabilities first, because an outdated node would reject the document with a misleading message.
     Box::pin(require_capabilities(context, fleet, body)).await?;
+    Box::pin(require_embedded_gateway(context, fleet, body)).await?;
     Box::pin(require_enforcement(context, fleet, body)).await?;
     let (mut report, digest) = validate_document(context, fleet, body).await?;
     require_unedited_preview(body).await?;
@@ -83,7 +86,7 @@ fn with_removed_routes(
     }
 }
 
-fn running_nodes<'s>(
+pub(super) fn running_nodes<'s>(
     state: &'s ClusterState,
     fleet: &'s FleetName,
 ) -> impl Iterator<Item = &'s NodeRecord> {

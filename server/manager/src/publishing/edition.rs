@@ -1,11 +1,45 @@
-//! Keeps API keys and shared limits away from KrakenD CE, which ignores them and would leave endpoints open.
+//! Keeps protections away from a KrakenD that ignores them, and would leave endpoints open.
 
 use bytes::Bytes;
-use krakend_domain::{ACCESS_LEVEL, ClusterState, FleetName, NodeRecord, NodeState};
+use krakend_domain::{ACCESS_LEVEL, ClusterState, FleetName, GatewayKind, NodeRecord, NodeState};
 
-use super::{AdmissionContext, AdmissionError, PublishError, admission::list_names};
+use super::{
+    AdmissionContext, AdmissionError, PublishError,
+    admission::{list_names, running_nodes},
+};
 use crate::memory::GENERAL_QUEUE;
 use crate::nodes::{required_capabilities, unenforced_features};
+
+/// Refuses the embedded gateway's own protections for a fleet with a KrakenD of any edition.
+pub(super) async fn require_embedded_gateway<C: AdmissionContext>(
+    context: &C,
+    fleet: &FleetName,
+    body: &Bytes,
+) -> Result<(), PublishError<C::Error>> {
+    let krakend_nodes = |state: &ClusterState| -> Option<String> {
+        let nodes = running_nodes(state, fleet).filter(|node| node.gateway == GatewayKind::Krakend);
+        let names: Vec<_> = nodes.map(|node| node.name.as_str()).collect();
+        (!names.is_empty()).then(|| list_names(names))
+    };
+    if context.group().inspect(krakend_nodes).is_none() {
+        return Ok(());
+    }
+    let body = body.clone();
+    let features = GENERAL_QUEUE
+        .run(move || required_capabilities(&body))
+        .await?;
+    let Some(feature) = features
+        .into_iter()
+        .find(|feature| feature.is_ignored_by_krakend())
+    else {
+        return Ok(());
+    };
+    let feature = feature.description();
+    match krakend_nodes(&context.latest_view().await?.state) {
+        Some(nodes) => Err(AdmissionError::IgnoredByKrakend { feature, nodes }.into()),
+        None => Ok(()),
+    }
+}
 
 fn community_nodes<'s>(
     state: &'s ClusterState,

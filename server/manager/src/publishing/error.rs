@@ -54,6 +54,13 @@ pub enum AdmissionError {
         nodes: String,
     },
     #[error(
+        "the version uses {feature}, which KrakenD on {nodes} ignores, so endpoints would lose that protection: change the engine first with `fleets gateway embedded`"
+    )]
+    IgnoredByKrakend {
+        feature: &'static str,
+        nodes: String,
+    },
+    #[error(
         "this document is only the preview of a template that each node renders, so an edit here would have no effect: edit the template (`config export --dir DIR`), and publish that"
     )]
     EditedPreview,

@@ -1,4 +1,4 @@
-//! Refuses to run API keys or shared rate limits on KrakenD CE, which ignores them and would leave endpoints open.
+//! Refuses to run API keys, passwords or shared rate limits on KrakenD CE, which ignores them and would leave endpoints open.
 
 use std::collections::BTreeSet;
 
@@ -44,7 +44,7 @@ impl OrderApplier {
         if engine == EngineKind::Embedded {
             return Ok(());
         }
-        let ignored = run_blocking(|| fleet_protections(document));
+        let ignored = run_blocking(|| ignored_protections(document));
         if ignored.is_empty() || is_enterprise_version(&self.runtime.krakend_version().await?) {
             return Ok(());
         }
@@ -57,12 +57,13 @@ impl OrderApplier {
     }
 }
 
-fn fleet_protections(document: &[u8]) -> BTreeSet<&'static str> {
+fn ignored_protections(document: &[u8]) -> BTreeSet<&'static str> {
     let mut found = BTreeSet::new();
     for_each_namespace(
         &serde_json::from_slice(document).unwrap_or_default(),
         &mut |name, _| {
-            let spec = NamespaceSpec::find(name).filter(|spec| spec.is_fleet_wide);
+            let spec =
+                NamespaceSpec::find(name).filter(|spec| spec.is_unsafe_on_community_edition());
             found.extend(spec.map(|spec| spec.name));
         },
     );

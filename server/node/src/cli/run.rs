@@ -60,8 +60,23 @@ pub struct RunArgs {
         env = "KRAKEND_NODE_PROXY_PROTOCOL_FROM"
     )]
     proxy_protocol_from: Vec<String>,
+    /// Log format: text or json [default: text]
+    #[arg(long, ignore_case = true, env = "KRAKEND_NODE_LOG_FORMAT")]
+    log_format: Option<LogFormat>,
+    /// Log level: error, warn, info, debug (or KrakenD's level names), or a list of target=level [default: info]
+    #[arg(long, value_name = "LEVEL", env = "KRAKEND_NODE_LOG_LEVEL", value_parser = krakend_log::parse_level)]
+    log_level: Option<String>,
     #[command(flatten)]
     limits: LimitSettings,
+}
+
+impl RunArgs {
+    fn effective_log_level(&self) -> Option<String> {
+        if self.debug > 0 {
+            return Some("debug".to_owned());
+        }
+        self.log_level.clone()
+    }
 }
 
 /// Runs one gateway from a file until a signal stops it.
@@ -97,8 +112,8 @@ pub async fn run(arguments: RunArgs) -> ExitCode {
         return report_parse_error(path, &reasons.join("\n"));
     }
     log::init(
-        LogFormat::Text,
-        if arguments.debug > 0 { "debug" } else { "info" },
+        arguments.log_format.unwrap_or(LogFormat::Text),
+        arguments.effective_log_level().as_deref().unwrap_or("info"),
     );
     for name in ["KRAKEND_NODE_LISTEN", "KRAKEND_NODE_API_LISTEN"] {
         if std::env::var_os(name).is_some() {
@@ -125,6 +140,8 @@ pub async fn run(arguments: RunArgs) -> ExitCode {
 /// Runs as a node with the file as its `config`, so that a container image can keep its command when it joins a fleet.
 async fn join_fleet(arguments: RunArgs) -> ExitCode {
     let flags = PartialSettings {
+        log_level: arguments.effective_log_level(),
+        log_format: arguments.log_format,
         config: arguments.config,
         gateway: Some(arguments.gateway),
         krakend_bin: arguments.krakend_bin,
@@ -132,9 +149,9 @@ async fn join_fleet(arguments: RunArgs) -> ExitCode {
         max_connections: arguments.limits.max_connections,
         max_body_bytes: arguments.limits.max_body_bytes,
         max_buffer_bytes: arguments.limits.max_buffer_bytes,
+        max_cache_bytes: arguments.limits.max_cache_bytes,
         send_timeout_s: arguments.limits.send_timeout_s,
         proxy_protocol_from: Some(arguments.proxy_protocol_from).filter(|it| !it.is_empty()),
-        log_level: (arguments.debug > 0).then(|| "debug".into()),
         ..PartialSettings::default()
     };
     let file = std::env::var_os("KRAKEND_NODE_SETTINGS").filter(|it| !it.is_empty());

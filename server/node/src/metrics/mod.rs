@@ -38,13 +38,18 @@ pub fn render(reporter: &StatusReporter) -> String {
     );
     page.counter(
         "log_lines_dropped_total",
-        "Log lines that were dropped because standard error was not read fast enough.",
+        "Log lines that were dropped because standard output or error was not read fast enough.",
         krakend_log::dropped_lines(),
     );
     page.gauge(
         "buffered_bytes",
         "Memory of requests that counts against max_buffer_bytes.",
         krakend_gateway::buffered_bytes() as u64,
+    );
+    page.gauge(
+        "cached_bytes",
+        "Memory of caches that counts against max_cache_bytes.",
+        krakend_gateway::cached_bytes() as u64,
     );
     page.gauge(
         "open_websockets",

@@ -21,6 +21,9 @@ pub struct LimitSettings {
     /// Memory limit for the buffers of all requests [default: 536870912, at most a third of a container's memory]
     #[arg(long, value_name = "BYTES", env = "KRAKEND_NODE_MAX_BUFFER_BYTES")]
     pub max_buffer_bytes: Option<NonZeroUsize>,
+    /// Memory limit for all caches together [default: a sixth of a container's memory]
+    #[arg(long, value_name = "BYTES", env = "KRAKEND_NODE_MAX_CACHE_BYTES")]
+    pub max_cache_bytes: Option<NonZeroUsize>,
     /// Timeout in seconds for a client that stops reading its response or sending its request body [default: 60]
     #[arg(long, value_name = "SECONDS", env = "KRAKEND_NODE_SEND_TIMEOUT_S")]
     pub send_timeout_s: Option<NonZeroU32>,
@@ -48,11 +51,14 @@ impl LimitSettings {
         limits
     }
 
-    /// By default, buffers get at most a third of a container's memory. The allocator, caches and connections need the rest.
+    /// By default, buffers get at most a third of a container's memory, and caches a sixth. The
+    /// allocator and the connections need the other half.
     fn buffers(&self, memory_bytes: Option<usize>) -> BufferLimits {
         let default = BufferLimits::DEFAULT;
         let available = memory_bytes.map_or(usize::MAX, |it| it / 3);
+        let for_caches = memory_bytes.map_or(default.max_cache_bytes, |bytes| bytes / 6);
         BufferLimits {
+            max_cache_bytes: self.max_cache_bytes.map_or(for_caches, NonZeroUsize::get),
             max_body_bytes: self
                 .max_body_bytes
                 .map_or(default.max_body_bytes, NonZeroUsize::get),
@@ -107,6 +113,7 @@ mod tests {
             settings.buffers(Some(300 << 20)).max_buffer_bytes,
             100 << 20
         );
+        assert_eq!(settings.buffers(Some(300 << 20)).max_cache_bytes, 50 << 20);
         settings.max_buffer_bytes = NonZeroUsize::new(200 << 20);
         assert_eq!(
             settings.buffers(Some(300 << 20)).max_buffer_bytes,

@@ -99,6 +99,7 @@ impl PartialSettings {
             max_connections: self.max_connections.or(other.max_connections),
             max_body_bytes: self.max_body_bytes.or(other.max_body_bytes),
             max_buffer_bytes: self.max_buffer_bytes.or(other.max_buffer_bytes),
+            max_cache_bytes: self.max_cache_bytes.or(other.max_cache_bytes),
             send_timeout_s: self.send_timeout_s.or(other.send_timeout_s),
             proxy_protocol_from: self.proxy_protocol_from.or(other.proxy_protocol_from),
             request_samples: self.request_samples.or(other.request_samples),
@@ -170,6 +171,7 @@ impl PartialSettings {
                 max_connections: self.max_connections,
                 max_body_bytes: self.max_body_bytes,
                 max_buffer_bytes: self.max_buffer_bytes,
+                max_cache_bytes: self.max_cache_bytes,
                 send_timeout_s: self.send_timeout_s,
             },
             proxy_protocol_from: diagnostics.value_or_default(super::parse_networks(

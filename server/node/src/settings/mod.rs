@@ -191,6 +191,9 @@ pub struct PartialSettings {
     /// container's memory]
     #[arg(long, value_name = "BYTES")]
     pub max_buffer_bytes: Option<NonZeroUsize>,
+    /// Memory limit for all caches together; beyond it the largest evicts [default: a sixth of a container's memory]
+    #[arg(long, value_name = "BYTES")]
+    pub max_cache_bytes: Option<NonZeroUsize>,
     /// Timeout in seconds for a client that stops reading its response or sending its request body [default: 60]
     #[arg(long, value_name = "SECONDS")]
     pub send_timeout_s: Option<NonZeroU32>,

@@ -54,6 +54,7 @@ pub(super) fn panel(
                 .map(|it| link(format!("/configuration/{it}"), format!("v{it}"))),
         ),
         ("Client", text(request.client.clone())),
+        ("API key", text(request.key_name.clone())),
         ("Request id", text(request.request_id.clone())),
         ("Trace id", text(request.trace_id.clone())),
     ];

@@ -3,11 +3,12 @@
 use super::NamespaceSpec;
 
 /// Options without which a token check, a host check or a rate limit admits more requests.
-pub const RESTRICTING_OPTIONS: [&str; 7] = [
+pub const RESTRICTING_OPTIONS: [&str; 8] = [
     "allowed_hosts",
     "roles",
     "scopes",
     "audience",
+    "audiences",
     "issuer",
     "max_rate",
     "client_max_rate",

@@ -138,6 +138,8 @@ pub static NAMESPACES: &[NamespaceSpec] = &[
     enterprise("auth/aws-sigv4", BackendCredentials),
     enterprise("auth/basic", Access)
         .inheriting()
+        .at(&[Service, Endpoint])
+        .files(&["htpasswd_path"])
         .secrets(&["users"]),
     enterprise("auth/gcp", BackendCredentials),
     enterprise("auth/ntlm", BackendCredentials),
@@ -186,6 +188,15 @@ pub static NAMESPACES: &[NamespaceSpec] = &[
     enterprise("github_com/devopsfaith/krakend-instana", Passive),
     enterprise("github.com/devopsfaith/krakend-websocket", Traffic),
     embedded("krakend-node/failover", Traffic).at(&[Service, Backend]),
+    embedded("krakend-node/auth", Access)
+        .at(&[Endpoint])
+        .widening(&["issuers", "key_or_token"])
+        .files(JWK_FILE_OPTIONS)
+        .public_urls(&["jwk_url"]),
+    embedded("krakend-node/forward-auth", Access)
+        .at(&[Endpoint])
+        .rules(&["response_headers"]),
+    embedded("krakend-node/ip-filter", Access).at(&[Service, Endpoint]),
 ];
 
 const fn community(name: &'static str, effect: NamespaceEffect) -> NamespaceSpec {
@@ -198,6 +209,7 @@ const fn community(name: &'static str, effect: NamespaceEffect) -> NamespaceSpec
         is_fleet_wide: false,
         inherits_options: false,
         rule_options: &[],
+        widening_options: &[],
         public_url_options: &[],
         file_options: &[],
         secret_options: &[],
@@ -236,6 +248,11 @@ impl NamespaceSpec {
 
     const fn rules(mut self, options: &'static [&'static str]) -> Self {
         self.rule_options = options;
+        self
+    }
+
+    const fn widening(mut self, options: &'static [&'static str]) -> Self {
+        self.widening_options = options;
         self
     }
 

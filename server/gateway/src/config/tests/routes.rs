@@ -13,12 +13,16 @@ fn a_document_with_errors_still_has_routes() {
 }
 
 #[test]
-fn a_path_with_too_many_parameters_is_refused_and_left_out_of_the_routes() {
-    let path: String = (0..30).map(|index| format!("/{{p{index}}}")).collect();
+fn a_path_may_have_any_number_of_parameters() {
+    let path: String = (0..5_000).map(|index| format!("/{{p{index}}}")).collect();
     let text = in_one_endpoint("").replace("/a/{id}", &path);
-    assert_eq!(single_finding(&text, CheckStrictness::Strict).0, "bad-path");
+    assert!(parse(text.as_bytes(), CheckStrictness::Strict).is_ok());
     let routes = parse_routes(text.as_bytes()).unwrap();
-    assert_eq!(routes.endpoint_of("GET", &"/x".repeat(30)), None);
+    assert_eq!(
+        routes.endpoint_of("GET", &"/x".repeat(5_000)),
+        Some(path.as_str())
+    );
+    assert_eq!(routes.endpoint_of("GET", &"/x".repeat(4_999)), None);
 }
 
 fn in_one_endpoint(members: &str) -> String {

@@ -9,9 +9,8 @@ use http::header::{HeaderMap, HeaderValue, USER_AGENT};
 use http_body_util::{BodyExt as _, Limited};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{HostPool, log_recovery};
-use crate::client::exchange;
-use crate::engine::hosts::BackendHost;
+use super::{HostPool, Target, TargetList, log_recovery};
+use crate::client::{RequestHop, exchange_hop};
 use crate::exchange::ClientBody;
 use crate::exchange::attempt::HostFailure;
 use crate::open_files;
@@ -31,29 +30,17 @@ pub async fn run(pool: Weak<HostPool>) {
 }
 
 async fn check_all(pool: &HostPool) {
-    let Ok(hosts) = pool
-        .hosts
-        .all(Instant::now() + pool.options.health_timeout)
-        .await
-    else {
+    let deadline = Instant::now() + pool.options.health_timeout;
+    let Ok(hosts) = pool.hosts.all(deadline).await else {
         return;
     };
-    // Deduplicate the hosts, because DNS discovery repeats each in proportion to its weight.
-    let distinct: BTreeMap<_, _> = hosts.iter().map(|it| (it.address.as_str(), it)).collect();
-    pool.state
-        .lock()
-        .retain(&distinct.keys().copied().collect());
-    let checks = distinct.into_values().map(|host| async {
-        let shortages = open_files::shortage_count();
-        if !is_healthy(pool, host).await {
-            // The gateway's own lack of open files is no failure of the host.
-            if open_files::shortage_count() == shortages {
-                pool.record_failure(host, HostFailure::HealthCheck, &hosts);
-            }
-        } else if pool.state.lock().record_passed_check(&host.address) {
-            log_recovery(host);
-        }
-    });
+    let targets = TargetList::resolve(&hosts, &pool.client, deadline).await;
+    pool.state.lock().retain(&targets.keys());
+    // Deduplicate the targets, because DNS discovery repeats each in proportion to its weight.
+    let distinct: BTreeMap<_, _> = targets.iter().map(|target| (target.key, target)).collect();
+    let checks = distinct
+        .into_values()
+        .map(|target| check(pool, target, &targets));
     let checks: Vec<_> = checks.collect();
     stream::iter(checks)
         .buffer_unordered(MAX_CONCURRENT_CHECKS)
@@ -61,17 +48,33 @@ async fn check_all(pool: &HostPool) {
         .await;
 }
 
+async fn check(pool: &HostPool, target: Target<'_>, targets: &TargetList) {
+    let shortages = open_files::shortage_count();
+    if !is_healthy(pool, target).await {
+        // The gateway's own lack of open files is no failure of the host.
+        if open_files::shortage_count() == shortages {
+            pool.record_failure(target, HostFailure::HealthCheck, targets);
+        }
+    } else if pool.state.lock().record_passed_check(target.key) {
+        log_recovery(target);
+    }
+}
+
 /// As in Kubernetes, a status below 400 passes.
-async fn is_healthy(pool: &HostPool, host: &BackendHost) -> bool {
+async fn is_healthy(pool: &HostPool, target: Target<'_>) -> bool {
     let path = pool.options.health_path.as_deref().unwrap_or_default();
-    let Ok(url) = format!("{}{path}", host.address.trim_end_matches('/')).parse() else {
+    let Ok(url) = format!("{}{path}", target.host.address.trim_end_matches('/')).parse() else {
         return false;
     };
     let headers = HeaderMap::from_iter([(
         USER_AGENT,
         HeaderValue::from_static("krakend-node health check"),
     )]);
-    let sending = exchange(&pool.client, Method::GET, url, headers, ClientBody::Empty);
+    let hop = RequestHop {
+        preferred_address: target.ip,
+        ..RequestHop::new(Method::GET, url, headers)
+    };
+    let sending = exchange_hop(&pool.client, hop, ClientBody::Empty);
     let Ok(Ok(response)) = timeout(pool.options.health_timeout, sending).await else {
         return false;
     };

@@ -6,6 +6,7 @@ mod health_check;
 mod pool_state;
 mod response_time;
 mod retry;
+mod targets;
 
 use std::sync::{Arc, Once};
 use std::time::SystemTime;
@@ -15,8 +16,9 @@ use tokio::time::Instant;
 
 pub use response_time::PeakResponseTime;
 pub use retry::RetryState;
+pub use targets::{HostAddresses, Target, TargetList};
 
-use super::hosts::{BackendHost, BackendHosts};
+use super::hosts::BackendHosts;
 use crate::backend_labels::host_label;
 use crate::client::HttpClient;
 use crate::config::BackendConfig;
@@ -28,7 +30,8 @@ use pool_state::PoolState;
 /// A backend host that gets no requests because it fails.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EjectedHost {
-    /// The host's address as it appears in the statistics, such as `http://10.0.0.1:8000`.
+    /// The host's address as it appears in the statistics, such as `http://10.0.0.1:8000`. For one of
+    /// several addresses of a name it is like `http://orders:8000 (10.0.0.1)`.
     pub host: String,
     /// A description of the failure that caused the ejection.
     pub reason: String,
@@ -41,7 +44,7 @@ pub struct HostPool {
     pub options: FailoverOptions,
     /// The hosts that the health checks probe.
     hosts: BackendHosts,
-    client: HttpClient,
+    pub client: HttpClient,
     state: Mutex<PoolState>,
     checks_started: Once,
 }
@@ -85,23 +88,22 @@ impl HostPool {
     /// Chooses the next host by round robin, excluding those in `tried`. An ejected host is chosen only if no other is left, or
     /// if all hosts are failing: one that was ejected earlier may have recovered, and the last host could not handle all requests
     /// alone.
-    pub fn choose(
+    pub fn choose<'l>(
         &self,
-        hosts: &[Arc<BackendHost>],
-        tried: &[Arc<BackendHost>],
+        targets: &'l TargetList,
+        tried: &[Target<'_>],
         cursor: usize,
-    ) -> Option<Arc<BackendHost>> {
-        let (state, now) = (self.state.lock(), Instant::now());
-        let untried = hosts
+    ) -> Option<Target<'l>> {
+        let state = self.state.lock();
+        let now = Instant::now();
+        let is_untried = |target: &Target<'_>| tried.iter().all(|other| other.key != target.key);
+        let do_all_fail = targets
             .iter()
-            .filter(|it| !tried.iter().any(|other| other.address == it.address));
-        let do_all_fail = hosts.iter().all(|it| state.is_failing(&it.address, now));
-        let available = untried
-            .clone()
-            .filter(|it| do_all_fail || !state.is_ejected(&it.address, now));
-        round_robin(available, cursor)
-            .or_else(|| round_robin(untried, cursor))
-            .cloned()
+            .all(|target| state.is_failing(target.key, now));
+        let available = targets.round_robin(cursor, |target| {
+            is_untried(target) && (do_all_fail || !state.is_ejected(target.key, now))
+        });
+        available.or_else(|| targets.round_robin(cursor, is_untried))
     }
 
     /// Adds one request's share to the retry budget, and returns whether that allows a retry.
@@ -110,53 +112,66 @@ impl HostPool {
     }
 
     /// Charges a retry after this failure to the retry budget, and returns whether the budget allowed it.
-    fn withdraw(&self, host: &BackendHost, failure: HostFailure) -> bool {
+    fn withdraw(&self, target: Target<'_>, failure: HostFailure) -> bool {
         self.state
             .lock()
-            .withdraw(&host.address, failure, Instant::now())
+            .withdraw(target.key, failure, Instant::now())
     }
 
-    fn record_success(&self, host: &BackendHost, sent_at: Instant) {
-        if self.state.lock().record_success(&host.address, sent_at) {
-            log_recovery(host);
+    fn record_success(&self, target: Target<'_>, sent_at: Instant) {
+        if self.state.lock().record_success(target.key, sent_at) {
+            log_recovery(target);
         }
     }
 
-    fn record_failure(&self, host: &BackendHost, failure: HostFailure, hosts: &[Arc<BackendHost>]) {
-        let addresses = hosts.iter().map(|it| it.address.as_str()).collect();
+    fn record_failure(&self, target: Target<'_>, failure: HostFailure, targets: &TargetList) {
+        let keys = targets.keys();
         if self
             .state
             .lock()
-            .record_failure(&host.address, failure, &addresses, Instant::now())
+            .record_failure(target.key, failure, &keys, Instant::now())
         {
             tracing::warn!(
                 "the backend host {} is ejected: {failure}",
-                host_label(&host.address)
+                host_label(target.key)
             );
         }
     }
 
+    /// The ejected targets that DNS still lists, and the addresses that accept no connection.
     pub fn ejected_hosts(&self) -> Vec<EjectedHost> {
-        let state = self.state.lock();
-        let ejected = state
-            .ejections(Instant::now())
-            .map(|(address, ejection)| EjectedHost {
-                host: host_label(address),
-                reason: ejection.cause.to_string(),
-                since: ejection.since,
-            });
-        ejected.collect()
+        let hosts = self.hosts.known();
+        let targets = TargetList::known(&hosts, &self.client);
+        let keys = targets.keys();
+        let mut ejected = Vec::new();
+        for (key, ejection) in self.state.lock().ejections(Instant::now()) {
+            if keys.contains(key) {
+                ejected.push(EjectedHost {
+                    host: host_label(key),
+                    reason: ejection.cause.to_string(),
+                    since: ejection.since,
+                });
+            }
+        }
+        for host in hosts.iter() {
+            let Some(destination) = host.destination(&self.client) else {
+                continue;
+            };
+            ejected.extend(
+                destination
+                    .unreachable()
+                    .iter()
+                    .map(|unreachable| EjectedHost {
+                        host: host.address_label(unreachable.address),
+                        reason: HostFailure::Unreachable.to_string(),
+                        since: unreachable.since,
+                    }),
+            );
+        }
+        ejected
     }
 }
 
-fn round_robin<T>(mut items: impl Iterator<Item = T> + Clone, cursor: usize) -> Option<T> {
-    let count = items.clone().count();
-    items.nth(cursor.checked_rem(count)?)
-}
-
-fn log_recovery(host: &BackendHost) {
-    tracing::info!(
-        "the backend host {} has recovered",
-        host_label(&host.address)
-    );
+fn log_recovery(target: Target<'_>) {
+    tracing::info!("the backend host {} has recovered", host_label(target.key));
 }

@@ -1,17 +1,14 @@
 //! The hosts that one request has tried, and whether it may try another.
 
-use std::sync::Arc;
-
 use tokio::time::Instant;
 
-use super::{HostPool, PeakResponseTime};
-use crate::engine::hosts::BackendHost;
+use super::{HostPool, PeakResponseTime, Target, TargetList};
 use crate::exchange::attempt::{AttemptProgress, AttemptStage, HostFailure, RetryConditions};
 
 /// The attempts of one request.
 pub struct RetryState<'p> {
     pool: &'p HostPool,
-    hosts: &'p [Arc<BackendHost>],
+    hosts: &'p TargetList,
     response_time: &'p PeakResponseTime,
     deadline: Instant,
     /// Whether the request may be sent again after a host has received it.
@@ -22,15 +19,15 @@ pub struct RetryState<'p> {
     attempt_began: Instant,
     /// The attempt at the last host of `tried`, until it has a result.
     in_flight: Option<AttemptProgress>,
-    tried: Vec<Arc<BackendHost>>,
+    tried: Vec<Target<'p>>,
     /// Failures that the request itself may have caused. They count against their hosts once another host has served the request.
-    suspects: Vec<(Arc<BackendHost>, HostFailure)>,
+    suspects: Vec<(Target<'p>, HostFailure)>,
 }
 
 impl<'p> RetryState<'p> {
     pub fn new(
         pool: &'p HostPool,
-        hosts: &'p [Arc<BackendHost>],
+        hosts: &'p TargetList,
         response_time: &'p PeakResponseTime,
         deadline: Instant,
         is_repeatable: bool,
@@ -55,8 +52,8 @@ impl<'p> RetryState<'p> {
     }
 
     /// Returns the attempt's progress and deadline. The last possible attempt gets all of the request's time.
-    pub fn begin_attempt(&mut self, host: &Arc<BackendHost>) -> (AttemptProgress, Instant) {
-        self.tried.push(host.clone());
+    pub fn begin_attempt(&mut self, host: Target<'p>) -> (AttemptProgress, Instant) {
+        self.tried.push(host);
         self.attempt_began = Instant::now();
         let options = &self.pool.options;
         let if_unsent =
@@ -81,7 +78,7 @@ impl<'p> RetryState<'p> {
     /// giving up would only fail the request sooner.
     pub fn extend_attempt(&mut self) -> Option<Instant> {
         let (now, timeout) = (Instant::now(), self.pool.options.attempt_timeout?);
-        let (attempt, host) = (self.in_flight.as_ref()?, self.tried.last()?);
+        let (attempt, host) = (self.in_flight.as_ref()?, *self.tried.last()?);
         if now >= self.deadline {
             return None;
         }
@@ -92,27 +89,27 @@ impl<'p> RetryState<'p> {
     }
 
     /// Ends the request after an attempt in which the host did not fail.
-    pub fn finish(mut self, host: &BackendHost) {
+    pub fn finish(mut self, host: Target<'_>) {
         if let Some(AttemptStage::Responded(_)) = self.in_flight.take().map(|it| it.stage()) {
             self.pool.record_success(host, self.attempt_began);
             self.response_time.record(self.attempt_began.elapsed());
         }
         for (suspect, failure) in &self.suspects {
-            self.pool.record_failure(suspect, *failure, self.hosts);
+            self.pool.record_failure(*suspect, *failure, self.hosts);
         }
     }
 
     /// Records a failure, and returns the host for the next attempt if one is safe and within the budget.
     pub fn next_host(
         &mut self,
-        failed: &Arc<BackendHost>,
+        failed: Target<'p>,
         failure: HostFailure,
         has_whole_body: bool,
-    ) -> Option<Arc<BackendHost>> {
+    ) -> Option<Target<'p>> {
         let pool = self.pool;
         self.is_repeatable &= !self.in_flight.take().is_some_and(|it| it.is_unsafe());
         if failure.may_be_overload() {
-            self.suspects.push((failed.clone(), failure));
+            self.suspects.push((failed, failure));
         } else {
             pool.record_failure(failed, failure, self.hosts);
         }
@@ -126,7 +123,7 @@ impl<'p> RetryState<'p> {
         // Count the failure against the host only if it is the sole suspect. If several hosts failed, the request is the likely
         // cause.
         if let (None, [(suspect, failure)]) = (&next, &self.suspects[..]) {
-            pool.record_failure(suspect, *failure, self.hosts);
+            pool.record_failure(*suspect, *failure, self.hosts);
         }
         next
     }
@@ -143,7 +140,7 @@ impl Drop for RetryState<'_> {
             && self.response_time.is_overdue(self.attempt_began.elapsed())
         {
             self.pool
-                .record_failure(host, HostFailure::Timeout, self.hosts);
+                .record_failure(*host, HostFailure::Timeout, self.hosts);
         }
     }
 }

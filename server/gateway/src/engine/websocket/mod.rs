@@ -14,6 +14,7 @@ use crate::client::BackendCallError;
 use crate::encoding::render;
 use crate::exchange::{ClientRequest, GatewayBody, ProxyResponse};
 use crate::header_values::{has_token, items};
+use crate::layers::PrefixedLog;
 use crate::layers::websocket::WebSocketOptions;
 use crate::server::OnUpgrade;
 
@@ -51,17 +52,27 @@ pub struct WebSocketHandshake {
 }
 
 impl WebSocketHandshake {
-    /// Returns `None` if the request is not a valid handshake. Removes the subprotocols that are not allowed from the request.
-    pub fn from_request(request: &mut ClientRequest, options: &WebSocketOptions) -> Option<Self> {
+    /// Returns `None` for a plain request, which is passed on like any other: socket.io polls the
+    /// same path before it upgrades. Removes the subprotocols that are not allowed from a handshake.
+    pub fn from_request(
+        request: &mut ClientRequest,
+        options: &WebSocketOptions,
+    ) -> Result<Option<Box<Self>>, InvalidHandshakeError> {
         let headers = &mut request.parts.headers;
-        let is_upgrade = request.parts.version == Version::HTTP_11
+        let Some(key) = headers.get(header::SEC_WEBSOCKET_KEY) else {
+            if has_token(headers, header::UPGRADE, "websocket") {
+                return Err(InvalidHandshakeError);
+            }
+            return Ok(None);
+        };
+        let is_valid = request.parts.version == Version::HTTP_11
             && request.body.is_none()
             && has_token(headers, header::CONNECTION, "upgrade")
             && has_token(headers, header::UPGRADE, "websocket")
             && headers.get(header::SEC_WEBSOCKET_VERSION) == Some(&VERSION);
-        let key = headers
-            .get(header::SEC_WEBSOCKET_KEY)
-            .filter(|_| is_upgrade)?;
+        if !is_valid {
+            return Err(InvalidHandshakeError);
+        }
         let accept_key = derive_accept_key(key.as_bytes());
         if !options.subprotocols.is_empty() {
             let offered = items(headers, header::SEC_WEBSOCKET_PROTOCOL, b',');
@@ -77,10 +88,10 @@ impl WebSocketHandshake {
                 headers.insert(header::SEC_WEBSOCKET_PROTOCOL, allowed);
             }
         }
-        Some(Self {
+        Ok(Some(Box::new(Self {
             accept_key,
             options: options.clone(),
-        })
+        })))
     }
 
     /// Takes the connection out of a backend's 101, and returns the task that relays it once the client has the response.
@@ -88,6 +99,7 @@ impl WebSocketHandshake {
         self,
         response: &mut ProxyResponse,
         revocation: Option<Box<RevocationWatch>>,
+        log: PrefixedLog,
     ) -> Result<OnUpgrade, BackendCallError> {
         let is_accepted = response
             .headers
@@ -102,21 +114,25 @@ impl WebSocketHandshake {
         Ok(OnUpgrade::new(move |client, shutdown| {
             let relaying = async move {
                 let _open = open;
-                relay::run(client, backend, &self.options, shutdown, revocation).await;
+                relay::run(client, backend, &self.options, shutdown, revocation, &log).await;
             };
             relaying.boxed()
         }))
     }
 }
 
-/// The 426 response for a request to a WebSocket endpoint that is not a handshake.
-pub fn upgrade_required() -> Response<GatewayBody> {
-    let message = "this endpoint takes WebSocket connections, of version 13 over HTTP/1.1";
-    let mut response = render::rejection(StatusCode::UPGRADE_REQUIRED, message);
-    response
-        .headers_mut()
-        .insert(header::SEC_WEBSOCKET_VERSION, VERSION);
-    response
+/// A request has only some of a handshake's headers, or another version of a protocol.
+pub struct InvalidHandshakeError;
+
+impl InvalidHandshakeError {
+    pub fn response(&self) -> Response<GatewayBody> {
+        let message = "this endpoint takes WebSocket connections, of version 13 over HTTP/1.1";
+        let mut response = render::rejection(StatusCode::UPGRADE_REQUIRED, message);
+        response
+            .headers_mut()
+            .insert(header::SEC_WEBSOCKET_VERSION, VERSION);
+        response
+    }
 }
 
 /// Turns a backend request into a WebSocket handshake. It offers no compression, which would hide the size of messages.

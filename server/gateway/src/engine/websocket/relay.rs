@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::access::RevocationWatch;
 use crate::http1;
+use crate::layers::PrefixedLog;
 use crate::layers::websocket::WebSocketOptions;
 use crate::server::{UpgradedConnection, UpgradedStream};
 
@@ -72,6 +73,7 @@ struct FrameRelay<'r> {
     is_inside_frame: bool,
     options: &'r WebSocketOptions,
     close: &'r CloseSignal,
+    log: &'r PrefixedLog,
 }
 
 /// Returns when both connections are closed.
@@ -81,6 +83,7 @@ pub async fn run(
     options: &WebSocketOptions,
     shutdown: CancellationToken,
     mut revocation: Option<Box<RevocationWatch>>,
+    log: &PrefixedLog,
 ) {
     let revoked = poll_fn(|cx| {
         revocation
@@ -102,6 +105,7 @@ pub async fn run(
         is_inside_frame: false,
         options,
         close: &close,
+        log,
     };
     let mut upstream = pump(client_reader, client.buffer, backend_writer, true);
     let mut downstream = pump(backend_reader, backend.buffer, client_writer, false);
@@ -260,6 +264,10 @@ impl FrameRelay<'_> {
         if self.is_from_client && matches!(head.header.opcode, OpCode::Data(_)) {
             let message_bytes = self.message_bytes.saturating_add(head.payload_bytes);
             if message_bytes > self.options.max_message_bytes {
+                self.log.warning(format_args!(
+                    "closing a socket: the client's message has at least {message_bytes} bytes, and max_message_size is {}",
+                    self.options.max_message_bytes
+                ));
                 return Err(CloseReason::MessageTooLarge);
             }
             self.message_bytes = if head.header.is_final {
@@ -414,8 +422,18 @@ mod tests {
                 backend_timeout: hour,
                 write_timeout: hour,
             };
-            let relay =
-                async move { run(client, backend, &options, CancellationToken::new(), None).await };
+            let log = PrefixedLog::new(&crate::layers::GatewayLog::disabled().into(), "");
+            let relay = async move {
+                run(
+                    client,
+                    backend,
+                    &options,
+                    CancellationToken::new(),
+                    None,
+                    &log,
+                )
+                .await
+            };
             let relay = tokio::spawn(relay);
             let mut relayed = vec![0; flood.len()];
             let first_read = peer.read(&mut relayed).await.unwrap();

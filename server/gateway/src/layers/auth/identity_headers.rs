@@ -3,10 +3,10 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use http::{HeaderMap, HeaderName};
+use http::header::{AUTHORIZATION, COOKIE, HeaderMap, HeaderName};
 
 use super::api_keys::{self, ApiKeyOptions, QueryRedactor};
-use super::validator;
+use super::{forward, validator};
 use crate::config::{EndpointConfig, ServiceConfig};
 use crate::layers::{Diagnostics, FeatureError};
 
@@ -35,8 +35,10 @@ impl ServiceAuthentication {
             })?;
         let api_keys = Arc::new(options.unwrap_or_default());
         let (key_headers, key_redactor) = api_keys.sources(service);
-        let claims = service.endpoints.iter().flat_map(validator::claim_headers);
-        let mut identity_headers: Vec<_> = claims.chain(api_keys.role_header.clone()).collect();
+        let claims = service.endpoints.iter().flat_map(headers_set_by_checks);
+        let mut identity_headers: Vec<_> = claims
+            .chain(api_keys.propagated_headers().cloned())
+            .collect();
         identity_headers.sort_unstable_by(|a, b| a.as_str().cmp(b.as_str()));
         identity_headers.dedup();
         Ok(Self {
@@ -77,12 +79,24 @@ impl ServiceAuthentication {
     /// Whether other endpoints set this header and `endpoint` does not, so that there it comes from the client.
     pub fn is_forgeable(&self, name: &HeaderName, endpoint: Option<&EndpointConfig>) -> bool {
         let sets_header = |it: &EndpointConfig| {
-            let sets_role = self.api_keys.role_header.as_ref() == Some(name)
+            let sets_role = self
+                .api_keys
+                .propagated_headers()
+                .any(|header| header == name)
                 && it.extra.get(api_keys::NAMESPACE).is_some();
-            sets_role || validator::claim_headers(it).contains(name)
+            sets_role || headers_set_by_checks(it).contains(name)
         };
         self.is_identity_header(name) && !endpoint.is_some_and(sets_header)
     }
+}
+
+/// The headers that an endpoint fills from a token or from its authentication service. Credentials
+/// that the service exchanges are left out, because elsewhere they still identify their client.
+fn headers_set_by_checks(endpoint: &EndpointConfig) -> Vec<HeaderName> {
+    let mut headers = forward::response_headers(endpoint);
+    headers.retain(|name| ![AUTHORIZATION, COOKIE].contains(name));
+    headers.extend(validator::claim_headers(endpoint));
+    headers
 }
 
 /// Removes a header whether it is spelled with hyphens or underscores, because CGI, PHP and WSGI backends read `X_Role` as

@@ -1,7 +1,10 @@
-//! The `auth/*` namespaces: API keys, token validation, signing and revocation, and credentials for backends.
+//! The `auth/*` namespaces: API keys, passwords, forward authentication, token validation, signing and revocation, and credentials for backends.
 
+pub mod alternatives;
 pub mod api_keys;
+pub mod basic;
 pub mod client_credentials;
+pub mod forward;
 pub mod identity_headers;
 pub mod keys;
 pub mod refresh;

@@ -11,7 +11,8 @@ use http::{Method, Response};
 use jiff::Zoned;
 use serde_json::Value;
 
-use super::logging::LOG_TARGET;
+use super::access_format::FormattedAccessLog;
+use super::logging::{LOG_TARGET, is_access_log_enabled, write_access_line};
 use crate::exchange::escape::decode;
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
 use crate::layers::auth::api_keys::QueryRedactor;
@@ -41,8 +42,35 @@ impl AccessLogErrors {
 #[derive(Clone, Copy, Debug)]
 pub struct SkipAccessLog;
 
-struct AccessLogLayer {
+/// The router's options about which requests are logged, in any format.
+#[derive(Debug)]
+pub struct AccessLogFilter {
     skipped_paths: Vec<String>,
+}
+
+impl AccessLogFilter {
+    /// `None` if the service has no access log.
+    pub fn for_service(context: &BuildContext<'_>) -> Option<Self> {
+        let options = context.service.extra.get("router")?;
+        if options["disable_access_log"] == true || !context.log.has_access_log {
+            return None;
+        }
+        let paths = options["logger_skip_paths"]
+            .as_array()
+            .into_iter()
+            .flatten();
+        let skipped_paths = paths.filter_map(Value::as_str).map(str::to_owned).collect();
+        Some(Self { skipped_paths })
+    }
+
+    pub fn skips(&self, encoded_path: &str) -> bool {
+        let is_path = |skipped: &String| decode(encoded_path).is_some_and(|path| path == *skipped);
+        self.skipped_paths.iter().any(is_path)
+    }
+}
+
+struct AccessLogLayer {
+    filter: AccessLogFilter,
     key_redactor: QueryRedactor,
     next: NextResponder,
 }
@@ -50,22 +78,18 @@ struct AccessLogLayer {
 pub fn check(_: &Value, _: &mut Diagnostics) {}
 
 pub fn wrap(
-    options: &Value,
+    _: &Value,
     next: NextResponder,
     context: &BuildContext<'_>,
 ) -> Result<NextResponder, LayerBuildError> {
-    let is_off = options.get("disable_access_log").and_then(Value::as_bool) == Some(true);
-    if is_off || !context.log.has_access_log {
+    if FormattedAccessLog::for_service(context).is_some() {
         return Ok(next);
     }
-    let skipped_paths = options.get("logger_skip_paths").and_then(Value::as_array);
-    let skipped_paths = skipped_paths
-        .into_iter()
-        .flatten()
-        .filter_map(Value::as_str);
-    let skipped_paths = skipped_paths.map(str::to_owned).collect();
+    let Some(filter) = AccessLogFilter::for_service(context) else {
+        return Ok(next);
+    };
     Ok(Arc::new(AccessLogLayer {
-        skipped_paths,
+        filter,
         key_redactor: context.auth.key_redactor.clone(),
         next,
     }))
@@ -85,10 +109,10 @@ impl AccessLogLayer {
             method,
             client,
         };
-        let is_skipped = response.extensions().get::<SkipAccessLog>().is_some()
-            || self.skipped_paths.iter().any(|path| *path == line.path);
+        let is_skipped =
+            response.extensions().get::<SkipAccessLog>().is_some() || self.filter.skips(uri.path());
         if !is_skipped {
-            tracing::info!(target: LOG_TARGET, "{line}");
+            write_access_line(line);
             let errors = response.extensions().get::<AccessLogErrors>();
             for (index, error) in errors.iter().flat_map(|it| it.0.iter()).enumerate() {
                 tracing::info!(target: LOG_TARGET, "Error #{:02}: {error}", index + 1);
@@ -100,7 +124,7 @@ impl AccessLogLayer {
 
 impl Responder for AccessLogLayer {
     fn respond(&self, request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
-        if tracing::enabled!(target: LOG_TARGET, tracing::Level::INFO) {
+        if is_access_log_enabled() {
             self.respond_and_log(request).boxed()
         } else {
             self.next.respond(request)

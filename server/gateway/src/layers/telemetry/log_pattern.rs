@@ -14,7 +14,11 @@ pub struct LogRecord {
 }
 
 #[derive(Clone, Debug)]
-pub struct LogPattern(Vec<LogPatternSegment>);
+pub struct LogPattern {
+    segments: Vec<LogPatternSegment>,
+    /// Whether messages are escaped. KrakenD's JSON breaks on a message with a quote.
+    is_json: bool,
+}
 
 #[derive(Clone, Debug)]
 enum LogPatternSegment {
@@ -39,11 +43,11 @@ enum LogVariable {
 
 /// The padding and truncation of a Go format verb such as `%-8.4s` or `%04d`.
 #[derive(Clone, Copy, Debug, Default)]
-struct LogFieldWidth {
+pub struct LogFieldWidth {
     is_left_aligned: bool,
     is_zero_padded: bool,
     min: usize,
-    max: Option<usize>,
+    pub max: Option<usize>,
 }
 
 /// A Go time layout, translated to `strftime` syntax.
@@ -166,12 +170,15 @@ impl LogPattern {
         }
         literal.push_str(rest);
         segments.push(LogPatternSegment::Text(literal));
-        Ok(LogPattern(segments))
+        Ok(LogPattern {
+            segments,
+            is_json: text.trim_start().starts_with('{'),
+        })
     }
 
     pub fn format(&self, record: &LogRecord) -> String {
         let mut line = String::with_capacity(64 + record.message.len());
-        for segment in &self.0 {
+        for segment in &self.segments {
             match segment {
                 LogPatternSegment::Text(text) => line.push_str(text),
                 LogPatternSegment::Time(time_format) => {
@@ -192,6 +199,9 @@ impl LogPattern {
                         }
                         LogVariable::Level => width.append(&mut line, record.level),
                         LogVariable::Module => width.append(&mut line, "KRAKEND"),
+                        LogVariable::Message if self.is_json => {
+                            push_escaped(&mut line, width.truncate(&record.message))
+                        }
                         LogVariable::Message => width.append(&mut line, &record.message),
                         LogVariable::Unknown => width.append(&mut line, "???"),
                         LogVariable::Color => {}
@@ -229,7 +239,7 @@ fn parse_variable(name: &str, layout: &str) -> Result<LogPatternSegment, LogPatt
 }
 
 impl LogFieldWidth {
-    fn parse(layout: &str) -> Self {
+    pub fn parse(layout: &str) -> Self {
         let verb = |it: char| it.is_ascii_alphabetic();
         let flags = layout.trim_end_matches(verb);
         let numbers = flags.trim_start_matches('-');
@@ -246,16 +256,40 @@ impl LogFieldWidth {
     }
 
     fn append(self, line: &mut String, text: &str) {
-        let cut = self.max.and_then(|max| text.char_indices().nth(max));
-        let text = cut.map_or(text, |(offset, _)| text.get(..offset).unwrap_or(text));
-        let min = self.min;
-        // Writing to a String cannot fail.
-        let _ = match (self.is_left_aligned, self.is_zero_padded) {
-            (true, _) => write!(line, "{text:<min$}"),
-            (false, true) => write!(line, "{text:0>min$}"),
-            (false, false) => write!(line, "{text:>min$}"),
-        };
+        let start = line.len();
+        line.push_str(self.truncate(text));
+        self.pad(line, start);
     }
+
+    pub fn truncate(self, text: &str) -> &str {
+        let cut = self.max.and_then(|max| text.char_indices().nth(max));
+        cut.map_or(text, |(offset, _)| &text[..offset])
+    }
+
+    /// Pads the end of `line`, from the offset `start`.
+    pub fn pad(self, line: &mut String, start: usize) {
+        if self.min == 0 {
+            return;
+        }
+        let missing = self.min.saturating_sub(line[start..].chars().count());
+        match (self.is_left_aligned, self.is_zero_padded) {
+            (true, _) => line.push_str(&" ".repeat(missing)),
+            (false, true) => line.insert_str(start, &"0".repeat(missing)),
+            (false, false) => line.insert_str(start, &" ".repeat(missing)),
+        }
+    }
+}
+
+/// Appends text as the content of a JSON string, so that it can end neither a field nor a line.
+pub fn push_escaped(line: &mut String, text: &str) {
+    if text
+        .bytes()
+        .all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\')
+    {
+        return line.push_str(text);
+    }
+    let quoted = serde_json::Value::from(text).to_string();
+    line.push_str(&quoted[1..quoted.len() - 1]);
 }
 
 #[cfg(test)]

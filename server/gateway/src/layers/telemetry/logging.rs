@@ -20,6 +20,8 @@ use crate::truncated_message::TruncatedMessage;
 /// Target of the lines that a KrakenD would write to its standard output.
 pub const LOG_TARGET: &str = "gateway::output";
 pub const NAMESPACE: &str = "telemetry/logging";
+/// Selects the format `logstash`, whatever its options are.
+pub const LOGSTASH_NAMESPACE: &str = "telemetry/logstash";
 
 const DEFAULT_PATTERN: &str =
     " %{time:2006/01/02 - 15:04:05.000} %{color}▶ %{level}%{color:reset} %{message}";
@@ -85,7 +87,15 @@ impl GatewayLog {
     pub fn new(extra: &ExtraConfig) -> Self {
         let options = extra.get(NAMESPACE);
         match options.and_then(|it| parse_options(it, &mut Diagnostics::default())) {
-            Some(options) => Self::from_options(&options),
+            Some(mut options) => {
+                if extra.get(LOGSTASH_NAMESPACE).is_some()
+                    && let Ok(pattern) = LogPattern::parse(LOGSTASH_PATTERN)
+                {
+                    options.pattern = pattern;
+                    options.has_prefix = false;
+                }
+                Self::from_options(&options)
+            }
             None => Self::fallback(),
         }
     }
@@ -208,6 +218,14 @@ fn is_enabled(level: LogLevel) -> bool {
     }
 }
 
+pub fn is_access_log_enabled() -> bool {
+    is_enabled(LogLevel::Info)
+}
+
+pub fn write_access_line(line: impl Display) {
+    tracing::info!(name: krakend_log::ACCESS_LINE_EVENT, target: LOG_TARGET, "{line}");
+}
+
 fn emit(level: LogLevel, line: fmt::Arguments<'_>) {
     match level {
         LogLevel::Critical | LogLevel::Error => tracing::error!(target: LOG_TARGET, "{line}"),
@@ -229,7 +247,10 @@ struct LoggingOptions {
 
 pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
     parse_options(options, diagnostics);
+    super::access_format::check(options, diagnostics);
 }
+
+pub fn check_logstash(_: &Value, _: &mut Diagnostics) {}
 
 /// Adds no layer, because the other layers get the log from their build context.
 pub fn wrap(

@@ -1,5 +1,6 @@
 //! The `telemetry/*` namespaces: logs, metrics and traces.
 
+pub mod access_format;
 pub mod access_log;
 pub mod listeners;
 pub mod log_pattern;

@@ -150,7 +150,7 @@ mod tests {
     }
 
     fn findings(document: &Value) -> Vec<String> {
-        let report = check(document.to_string().as_bytes(), CheckStrictness::Mixed);
+        let report = check(document.to_string().as_bytes(), CheckStrictness::Strict);
         let findings = report.findings.iter();
         findings
             .map(|it| format!("{}: {}", it.pointer, it.message))
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_feature_passes_the_check_except_for_a_token_check_without_keys() {
+    fn a_new_feature_passes_the_check_unless_it_needs_a_url_or_users() {
         for feature in &FEATURES {
             let owner = match feature.level {
                 ConfigLevel::Service => "",
@@ -175,7 +175,8 @@ mod tests {
             document.pointer_mut(owner).expect(owner)["extra_config"][feature.namespace] =
                 feature.initial_options.parse().expect("JSON");
             let findings = findings(&document);
-            let needs_input = feature.namespace == "auth/validator";
+            let needs_input = ["auth/validator", "auth/basic", "krakend-node/forward-auth"]
+                .contains(&feature.namespace);
             assert_eq!(!findings.is_empty(), needs_input, "{findings:?}");
         }
     }

@@ -207,6 +207,7 @@ fn request_to_api(origin: SampleOrigin, sample: RequestSample) -> api::RequestSa
         client: sample.client.map(|it| it.to_string()),
         request_id: sample.request_id,
         trace_id: sample.trace_id,
+        key_name: sample.key_name,
         backends: sample.backends.into_iter().map(call_to_api).collect(),
         rejection: sample.rejection.map(rejection_to_api),
     }

@@ -55,6 +55,24 @@ impl KrakendDocument {
         Ok(Self { root })
     }
 
+    /// Refuses the embedded gateway's own protections, because KrakenD would serve without them.
+    pub(super) fn refuse_ignored_protections(&self) -> Result<(), ConfigRefusedError> {
+        let mut ignored = None;
+        krakend_document::for_each_namespace(&self.root, &mut |name, _| {
+            let spec = krakend_document::NamespaceSpec::find(name);
+            ignored = ignored.or(spec.filter(|spec| spec.is_unsafe_on_krakend()));
+        });
+        let Some(spec) = ignored else {
+            return Ok(());
+        };
+        Err(ConfigRefusedError {
+            text: format!(
+                "KrakenD ignores {}, and would leave endpoints open: run the embedded gateway (`fleets gateway embedded`, or `gateway: embedded` on this node)",
+                spec.name
+            ),
+        })
+    }
+
     /// Translates the configuration into the syntax of this KrakenD release.
     pub(super) fn translated_for(
         &self,

@@ -98,7 +98,9 @@ impl KrakendSupervisor {
     pub(crate) async fn check(&self, source: &[u8]) -> Result<KrakendDocument, ApplyError> {
         let binary = self.launcher.installed_binary().await?;
         binary.check_source(source, &self.launcher.work_dir).await?;
-        Ok(KrakendDocument::parse(source)?)
+        let document = KrakendDocument::parse(source)?;
+        document.refuse_ignored_protections()?;
+        Ok(document)
     }
 
     /// Applies the configuration. `on_ready` is called after the last step that can fail, and before the first request reaches

@@ -15,6 +15,7 @@ use http::{HeaderName, HeaderValue, Response, StatusCode};
 use serde_json::Value;
 
 use super::identity_headers::remove_in_any_spelling;
+use super::validator::{self, TokenLocation};
 use crate::access::{AccessStore, ApiKey, KeyDigest};
 use crate::config::{EndpointConfig, ServiceConfig};
 use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder};
@@ -69,12 +70,14 @@ struct ApiKeyLayer {
     keys: KnownKeys,
     /// The accepted roles, each with its value for the role header. If there are none, every key is accepted.
     roles: Vec<(String, HeaderValue)>,
+    /// Set if a token may take the key's place.
+    token: Option<TokenLocation>,
     next: NextResponder,
 }
 
-/// Removes a client's own role header on every endpoint, because a backend cannot tell which ones check keys.
-struct RoleHeaderFilter {
-    header: HeaderName,
+/// Removes a client's own headers for a key's role and name on every endpoint, because a backend cannot tell which ones check keys.
+struct PropagatedHeaderFilter {
+    headers: Vec<HeaderName>,
     next: NextResponder,
 }
 
@@ -91,10 +94,16 @@ pub fn wrap_service(
     next: NextResponder,
     context: &BuildContext<'_>,
 ) -> Result<NextResponder, LayerBuildError> {
-    Ok(match context.auth.api_keys.role_header.clone() {
-        Some(header) => Arc::new(RoleHeaderFilter { header, next }),
-        None => next,
-    })
+    let headers: Vec<_> = context
+        .auth
+        .api_keys
+        .propagated_headers()
+        .cloned()
+        .collect();
+    if headers.is_empty() {
+        return Ok(next);
+    }
+    Ok(Arc::new(PropagatedHeaderFilter { headers, next }))
 }
 
 pub fn wrap(
@@ -112,6 +121,7 @@ pub fn wrap(
         source,
         keys: KnownKeys::new(context),
         roles: options.roles,
+        token: context.endpoint.and_then(validator::optional_token),
         next: shared::limit_each_api_key(options.client_max_rate, every, next, context),
     }))
 }
@@ -149,7 +159,30 @@ impl ServiceOptions {
 impl ApiKeyLayer {
     fn find_key(&self, request: &mut ClientRequest, now_ms: u64) -> Option<FoundKey> {
         let text = self.source.take_key(&mut request.parts)?;
-        self.keys.find(&text).filter(|it| now_ms < it.key.end_ms())
+        let found = self.keys.find(&text)?;
+        if let Some(trace) = &request.trace {
+            trace.set_api_key(&found.key);
+        }
+        (now_ms < found.key.end_ms()).then_some(found)
+    }
+
+    /// Whether the token check decides instead. It does for every request with a token, and the key
+    /// is then removed, so that no backend gets a credential that was not checked.
+    fn yields_to_token(&self, request: &mut ClientRequest) -> bool {
+        let Some(token) = &self.token else {
+            return false;
+        };
+        let headers = &mut request.parts.headers;
+        let is_shared = matches!(&self.source, KeySource::Header(name) if *name == token.header);
+        if !token.has_token(headers, is_shared) {
+            return false;
+        }
+        match &self.source {
+            KeySource::Header(_) if is_shared => {}
+            KeySource::Header(name) => remove_in_any_spelling(headers, name),
+            KeySource::Query(_) => drop(self.source.take_key(&mut request.parts)),
+        }
+        true
     }
 
     /// The key's first role that the endpoint accepts.
@@ -164,6 +197,9 @@ impl ApiKeyLayer {
 
 impl Responder for ApiKeyLayer {
     fn respond(&self, mut request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
+        if self.yields_to_token(&mut request) {
+            return self.next.respond(request);
+        }
         let now_ms = wall_clock_ms();
         let Some(FoundKey { key, configured }) = self.find_key(&mut request, now_ms) else {
             return unauthorized(RejectionReason::ApiKey);
@@ -174,6 +210,11 @@ impl Responder for ApiKeyLayer {
         };
         if let Some(header) = &self.keys.service.role_header {
             request.parts.headers.insert(header, role);
+        }
+        if let Some(header) = &self.keys.service.name_header
+            && let Ok(name) = HeaderValue::from_str(&key.name)
+        {
+            request.parts.headers.insert(header, name);
         }
         request.credentials.api_key = Some(key.clone());
         request.credentials.configured_key = configured;
@@ -191,9 +232,11 @@ fn unauthorized(reason: RejectionReason) -> BoxFuture<'static, Response<GatewayB
     ready(reason.mark(response)).boxed()
 }
 
-impl Responder for RoleHeaderFilter {
+impl Responder for PropagatedHeaderFilter {
     fn respond(&self, mut request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
-        remove_in_any_spelling(&mut request.parts.headers, &self.header);
+        for header in &self.headers {
+            remove_in_any_spelling(&mut request.parts.headers, header);
+        }
         self.next.respond(request)
     }
 }

@@ -27,6 +27,7 @@ enum KeyHash {
 pub struct ServiceOptions {
     pub(super) location: KeyLocation,
     pub role_header: Option<HeaderName>,
+    pub(super) name_header: Option<HeaderName>,
     hash: KeyHash,
     salt: String,
     /// By [`KeyHash::digest`], so that the time of a lookup reveals nothing about a key.
@@ -76,7 +77,19 @@ fn strings(value: &Value) -> Option<Vec<String>> {
     items.map(|it| it.as_str().map(str::to_owned)).collect()
 }
 
+fn read_header(reader: &mut OptionReader<'_, '_>, key: &'static str) -> Option<HeaderName> {
+    reader.read_strictly(key, "a header's name", |value| match value.as_str()? {
+        "" => Some(None),
+        name => name.parse().ok().map(Some),
+    })?
+}
+
 impl ServiceOptions {
+    /// The headers in which backends get a key's role and its name.
+    pub fn propagated_headers(&self) -> impl Iterator<Item = &HeaderName> {
+        self.role_header.iter().chain(&self.name_header)
+    }
+
     pub fn parse(options: &Value, diagnostics: &mut Diagnostics) -> Self {
         if options.get("roles").is_some() {
             let message = "in the service, \"auth/api-keys\" only lists keys and checks none; add it with its \"roles\" to each endpoint";
@@ -87,15 +100,12 @@ impl ServiceOptions {
         let hash = reader.read_strictly("hash", r#""plain", "fnv128", "sha1" or "sha256""#, |it| {
             KeyHash::from_name(it.as_str()?)
         });
-        let role_header = reader.read_strictly("propagate_role", "a header's name", |it| match it
-            .as_str()?
-        {
-            "" => Some(None),
-            name => name.parse().ok().map(Some),
-        });
+        let role_header = read_header(&mut reader, "propagate_role");
+        let name_header = read_header(&mut reader, "propagate_name");
         let mut parsed = Self {
             location: KeyLocation::read(&mut reader),
-            role_header: role_header.flatten(),
+            role_header,
+            name_header,
             hash: hash.unwrap_or_default(),
             salt: reader
                 .read_strictly("salt", "a string", Value::as_str)
@@ -107,7 +117,7 @@ impl ServiceOptions {
         for (index, key) in keys.into_iter().flatten().enumerate() {
             parsed.add_key(index, key, &mut reader);
         }
-        reader.finish_with_restricting(&["hash", "propagate_role"]);
+        reader.finish_with_restricting(&["hash", "propagate_name", "propagate_role"]);
         parsed
     }
 

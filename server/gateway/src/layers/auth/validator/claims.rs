@@ -93,6 +93,8 @@ pub struct ExpectedClaims {
     pub issuer: String,
     /// The token must list all of these audiences.
     pub audience: Vec<String>,
+    /// The token must also list one of these, unless there are none.
+    pub any_audience: Vec<String>,
     /// The tolerated clock skew.
     pub leeway: Duration,
 }
@@ -118,11 +120,9 @@ impl ExpectedClaims {
         if !self.issuer.is_empty() && issuer != self.issuer {
             return Err(TokenError::Issuer);
         }
-        if self
-            .audience
-            .iter()
-            .any(|it| !audience.contains(&it.as_str()))
-        {
+        let is_listed = |name: &String| audience.contains(&name.as_str());
+        let has_any = self.any_audience.is_empty() || self.any_audience.iter().any(is_listed);
+        if !has_any || !self.audience.iter().all(is_listed) {
             return Err(TokenError::Audience);
         }
         let nanos = |time: Duration| i128::try_from(time.as_nanos()).unwrap_or(i128::MAX);

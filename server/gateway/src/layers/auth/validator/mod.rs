@@ -10,6 +10,7 @@ mod token;
 mod tests;
 
 pub use json::parse_object as parse_claims;
+pub use token::TokenLocation;
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -19,6 +20,7 @@ use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
 use serde_json::Value;
 
+use super::alternatives::AuthAlternatives;
 use super::identity_headers::remove_in_any_spelling;
 use super::keys::KeySource;
 use super::revoker::RevocationChecker;
@@ -33,12 +35,25 @@ use error::TokenError;
 use options::ValidatorSettings;
 use token::UnverifiedToken;
 
+pub const NAMESPACE: &str = "auth/validator";
+
 /// The prefix of URL parameters that are filled from a token's claims.
 const CLAIM_PARAM_PREFIX: &str = "JWT.";
 
-struct JwtValidator {
+/// The rules and the keys for one issuer's tokens.
+struct TokenIssuer {
     settings: ValidatorSettings,
     keys: KeySource,
+}
+
+struct JwtValidator {
+    /// The issuer of `auth/validator`. It gets every token that names no further issuer.
+    issuer: TokenIssuer,
+    further_issuers: Vec<TokenIssuer>,
+    /// The headers that any issuer fills from claims.
+    claim_headers: Vec<HeaderName>,
+    /// Whether a request that an API key has admitted needs no token.
+    accepts_key: bool,
     revoker: Option<RevocationChecker>,
     access: Arc<AccessStore>,
     /// The `validation/cel` expressions that refer to the token.
@@ -64,10 +79,28 @@ pub fn wrap(
     next: NextResponder,
     context: &BuildContext<'_>,
 ) -> Result<NextResponder, LayerBuildError> {
-    let mut diagnostics = Diagnostics::for_syntax(context.service.syntax);
-    let settings = ValidatorSettings::parse(options, &mut diagnostics);
-    diagnostics.ensure_no_errors()?;
-    let settings = settings.ok_or(LayerBuildError::NoAlgorithm)?;
+    let alternatives = context
+        .endpoint
+        .map(|endpoint| AuthAlternatives::of(&endpoint.extra))
+        .unwrap_or_default();
+    let open = |options: &Value| {
+        let mut diagnostics = Diagnostics::for_syntax(context.service.syntax);
+        let settings = ValidatorSettings::parse(options, &mut diagnostics);
+        diagnostics.ensure_no_errors()?;
+        let mut settings = settings.ok_or(LayerBuildError::NoAlgorithm)?;
+        settings
+            .expected
+            .any_audience
+            .clone_from(&alternatives.audiences);
+        let keys = settings.keys.open(context)?;
+        Ok::<_, LayerBuildError>(TokenIssuer { settings, keys })
+    };
+    let issuer = open(options)?;
+    let further_issuers = alternatives
+        .issuer_options(options)
+        .iter()
+        .map(open)
+        .collect::<Result<_, _>>()?;
     let expressions = context
         .endpoint
         .and_then(|it| it.extra.get("validation/cel"));
@@ -79,9 +112,11 @@ pub fn wrap(
             .map(|it| CelTokenRules::from_options(it, context.layer_log("CEL")))
             .transpose()?
             .flatten(),
-        keys: settings.keys.open(context)?,
+        issuer,
+        further_issuers,
+        claim_headers: context.endpoint.map(claim_headers).unwrap_or_default(),
+        accepts_key: alternatives.key_or_token,
         claim_params: context.endpoint.map(claim_params).unwrap_or_default(),
-        settings,
         next,
     }))
 }
@@ -108,18 +143,25 @@ pub fn wrap_service(
 }
 
 fn settings_of(endpoint: &EndpointConfig) -> Option<ValidatorSettings> {
-    ValidatorSettings::parse(
-        endpoint.extra.get("auth/validator")?,
-        &mut Diagnostics::default(),
-    )
+    ValidatorSettings::parse(endpoint.extra.get(NAMESPACE)?, &mut Diagnostics::default())
 }
 
 /// The headers that an endpoint fills from its token's claims.
 pub fn claim_headers(endpoint: &EndpointConfig) -> Vec<HeaderName> {
-    let claims = settings_of(endpoint)
-        .into_iter()
-        .flat_map(|it| it.propagated_claims);
-    claims.map(|(_, header)| header).collect()
+    let Some(options) = endpoint.extra.get(NAMESPACE) else {
+        return Vec::new();
+    };
+    let further = AuthAlternatives::of(&endpoint.extra).issuer_options(options);
+    let issuers = [options].into_iter().chain(&further);
+    let settings = issuers
+        .filter_map(|options| ValidatorSettings::parse(options, &mut Diagnostics::default()));
+    let mut headers = Vec::new();
+    for (_, header) in settings.flat_map(|settings| settings.propagated_claims) {
+        if !headers.contains(&header) {
+            headers.push(header);
+        }
+    }
+    headers
 }
 
 /// The headers in which an endpoint's token, or its claims, can reach a backend.
@@ -132,6 +174,15 @@ pub fn token_headers(endpoint: &EndpointConfig) -> Vec<HeaderName> {
 /// The header from which an endpoint takes its token.
 pub fn token_header(endpoint: &EndpointConfig) -> Option<HeaderName> {
     settings_of(endpoint).map(|it| it.header)
+}
+
+/// Where an endpoint takes its token from, if an API key may take the token's place.
+pub fn optional_token(endpoint: &EndpointConfig) -> Option<TokenLocation> {
+    if !AuthAlternatives::of(&endpoint.extra).key_or_token {
+        return None;
+    }
+    let ValidatorSettings { header, cookie, .. } = settings_of(endpoint)?;
+    Some(TokenLocation { header, cookie })
 }
 
 fn claim_params(endpoint: &EndpointConfig) -> Vec<(ClaimPath, String)> {
@@ -150,18 +201,30 @@ fn claim_params(endpoint: &EndpointConfig) -> Vec<(ClaimPath, String)> {
 }
 
 impl JwtValidator {
+    fn issuer_of(&self, token: &str) -> &TokenIssuer {
+        if self.further_issuers.is_empty() {
+            return &self.issuer;
+        }
+        let name = token::unverified_issuer(token).unwrap_or_default();
+        let mut further = self.further_issuers.iter();
+        further
+            .find(|issuer| name == issuer.settings.expected.issuer)
+            .unwrap_or(&self.issuer)
+    }
+
     async fn authorize(
         &self,
         headers: &HeaderMap,
         trace: Option<&RequestTrace>,
-    ) -> Result<JwtClaims, TokenError> {
-        let settings = &self.settings;
-        let text = token::from_headers(headers, &settings.header, &settings.cookie)?;
+    ) -> Result<(JwtClaims, &ValidatorSettings), TokenError> {
+        let location = &self.issuer.settings;
+        let text = token::from_headers(headers, &location.header, &location.cookie)?;
+        let TokenIssuer { settings, keys } = self.issuer_of(text);
         let token = UnverifiedToken::parse(text, settings.algorithm)?;
         let strategy = settings.key_id_strategy;
         let key_id = strategy.id_in_header(&token.header);
         let wait = ServerWait::begin(trace, RejectionReason::KeyServer);
-        let key = self.keys.verifying_key(strategy, &key_id).await;
+        let key = keys.verifying_key(strategy, &key_id).await;
         wait.end();
         let key = key.ok_or_else(|| TokenError::UnknownKey(key_id.into_owned()))?;
         if !key.verify(settings.algorithm, token.signing_input, &token.signature) {
@@ -198,24 +261,29 @@ impl JwtValidator {
             }
         };
         if settings.scopes.as_ref().is_none_or(has_scopes) {
-            Ok(claims)
+            Ok((claims, settings))
         } else {
             Err(TokenError::Scope)
+        }
+    }
+
+    fn remove_claim_headers(&self, headers: &mut HeaderMap) {
+        for header in &self.claim_headers {
+            remove_in_any_spelling(headers, header);
         }
     }
 
     /// Copies claims into their configured headers, replacing any values that the client sent.
     fn propagate_to_headers(
         &self,
+        settings: &ValidatorSettings,
         claims: &JwtClaims,
         headers: &mut HeaderMap,
     ) -> Result<(), TokenError> {
-        for (_, header) in &self.settings.propagated_claims {
-            remove_in_any_spelling(headers, header);
-        }
-        for (path, header) in &self.settings.propagated_claims {
+        self.remove_claim_headers(headers);
+        for (path, header) in &settings.propagated_claims {
             headers.remove(header);
-            let values = if self.settings.preserves_arrays {
+            let values = if settings.preserves_arrays {
                 claims::header_values(claims, path)
             } else {
                 vec![claims::claim_text(claims, path).unwrap_or_default()]
@@ -239,14 +307,22 @@ impl JwtValidator {
     }
 
     async fn handle(&self, mut request: Box<ClientRequest>) -> Response<GatewayBody> {
+        if self.accepts_key && request.credentials.api_key.is_some() {
+            self.remove_claim_headers(&mut request.parts.headers);
+            return self.next.respond(request).await;
+        }
         let generation = self.access.generation();
         let result = match self
             .authorize(&request.parts.headers, request.trace.as_deref())
             .await
         {
-            Ok(claims) => {
+            Ok((claims, settings)) => {
+                if let Some(trace) = &request.trace {
+                    trace.set_claims(&claims);
+                }
                 self.propagate_to_params(&claims, &mut request.params);
-                let propagated = self.propagate_to_headers(&claims, &mut request.parts.headers);
+                let propagated =
+                    self.propagate_to_headers(settings, &claims, &mut request.parts.headers);
                 request.credentials.set_claims(claims, generation);
                 propagated
             }
@@ -255,7 +331,7 @@ impl JwtValidator {
         match result {
             Ok(()) => self.next.respond(request).await,
             Err(error) => {
-                if self.settings.logs_rejections {
+                if self.issuer.settings.logs_rejections {
                     self.log
                         .error(format_args!("Unable to validate the token: {error}"));
                 }

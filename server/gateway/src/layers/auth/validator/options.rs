@@ -95,6 +95,7 @@ impl ValidatorSettings {
             expected: ExpectedClaims {
                 issuer: raw.issuer,
                 audience: raw.audience,
+                any_audience: Vec::new(),
                 leeway: parse_duration(&raw.leeway)
                     .unwrap_or(MIN_LEEWAY)
                     .max(MIN_LEEWAY),

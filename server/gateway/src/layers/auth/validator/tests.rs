@@ -24,6 +24,7 @@ fn registered_claims_are_validated_as_in_krakend() {
         let expected = ExpectedClaims {
             issuer: "me".into(),
             audience: vec!["a".into(), "b".into()],
+            any_audience: Vec::new(),
             leeway: Duration::from_secs(leeway),
         };
         let base = claims(r#"{"iss": "me", "aud": ["b", "a", "c"]}"#);

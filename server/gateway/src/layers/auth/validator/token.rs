@@ -48,6 +48,29 @@ impl<'t> UnverifiedToken<'t> {
     }
 }
 
+/// The issuer that a token claims to have. It only selects the keys that must verify the token.
+pub fn unverified_issuer(text: &str) -> Option<Value> {
+    let payload = decode(text.split('.').nth(1)?)?;
+    parse_object(&payload).ok()?.remove("iss")
+}
+
+/// Where an endpoint takes its token from.
+pub struct TokenLocation {
+    pub header: HeaderName,
+    pub(super) cookie: String,
+}
+
+impl TokenLocation {
+    /// Whether a request has a token, valid or not. In a header that may have an API key instead,
+    /// only text in the form of a token counts.
+    pub fn has_token(&self, headers: &HeaderMap, is_shared_with_keys: bool) -> bool {
+        match from_headers(headers, &self.header, &self.cookie) {
+            Ok(text) => !is_shared_with_keys || text.matches('.').count() == 2,
+            Err(error) => !matches!(error, TokenError::NoToken),
+        }
+    }
+}
+
 /// Extracts the client's token from the header, or from the cookie if the header has none.
 pub fn from_headers<'h>(
     headers: &'h HeaderMap,

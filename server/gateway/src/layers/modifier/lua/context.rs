@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::http_response::ScriptHttpResponse;
 use super::script_error;
 use super::value_tree::{ValueNode, ValueTree, ValueTreeError};
-use super::vm::{MAX_REUSABLE_VM_BYTES, timeout_error};
+use super::vm::timeout_error;
 use crate::client::{BackendCallError, HttpClient};
 use crate::exchange::{ClientRequest, GatewayBody, ProxyRequest, ProxyResponse, RejectionError};
 use crate::json::LazyJson;
@@ -48,10 +48,9 @@ impl ScriptContext {
         Instant::now() >= self.deadline
     }
 
-    /// Counts the memory of the script's Lua values against the buffer budget, except what an idle VM may retain.
+    /// Counts the memory of the script's Lua values against the buffer budget.
     pub fn count_vm_memory(&mut self, lua: &Lua) -> Result<(), ValueTreeError> {
-        let bytes = lua.used_memory().saturating_sub(MAX_REUSABLE_VM_BYTES);
-        Ok(self.vm_memory.grow_gradually_to(bytes)?)
+        Ok(self.vm_memory.grow_gradually_to(lua.used_memory())?)
     }
 
     /// Writes the script's changes back to the response's data, and frees the tree. Both take long for a large response, so this

@@ -8,6 +8,7 @@ mod context;
 mod errors;
 mod headers;
 mod http_response;
+mod idle_vms;
 mod load_error;
 mod messages;
 mod options;

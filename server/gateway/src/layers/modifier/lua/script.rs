@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::timeout_at;
@@ -11,18 +10,16 @@ use super::ScriptLoadError;
 use super::concurrency::{MAX_RUNNING, ScriptSlotGuard};
 use super::context::ScriptContext;
 use super::errors::rejection;
+use super::idle_vms::IdleVms;
 use super::options::LuaScriptOptions;
 use super::vm::{LuaVm, ScriptLayerKind};
 use crate::client::BackendCallError;
 use crate::exchange::RejectionError;
 
-/// Maximum number of idle VMs in a script's pool.
-const MAX_IDLE_VMS: usize = 64;
-
 pub struct LuaScript {
     pub options: LuaScriptOptions,
     kind: ScriptLayerKind,
-    idle: Mutex<Vec<LuaVm>>,
+    idle: Arc<IdleVms>,
     slots: Arc<Semaphore>,
 }
 
@@ -46,11 +43,12 @@ impl LuaScript {
         kind: ScriptLayerKind,
     ) -> Result<Arc<Self>, ScriptLoadError> {
         let options = LuaScriptOptions::load(options)?;
-        let first = LuaVm::new(&options, kind)?;
+        let idle = IdleVms::new();
+        idle.put(LuaVm::new(&options, kind)?);
         Ok(Arc::new(LuaScript {
             options,
             kind,
-            idle: Mutex::new(vec![first]),
+            idle,
             slots: Arc::new(Semaphore::new(MAX_RUNNING)),
         }))
     }
@@ -86,8 +84,7 @@ impl LuaScript {
     }
 
     fn acquire_vm(self: &Arc<Self>) -> Result<PooledLuaVm, BackendCallError> {
-        let idle = self.idle.lock().pop();
-        let vm = match idle {
+        let vm = match self.idle.take() {
             Some(vm) => vm,
             None => LuaVm::new(&self.options, self.kind)
                 .map_err(|error| internal_error(error.to_string()))?,
@@ -141,9 +138,6 @@ impl Drop for PooledLuaVm {
             }
             return;
         }
-        let mut idle = self.script.idle.lock();
-        if idle.len() < MAX_IDLE_VMS {
-            idle.push(vm);
-        }
+        self.script.idle.put(vm);
     }
 }

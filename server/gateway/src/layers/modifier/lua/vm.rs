@@ -12,12 +12,13 @@ use super::{
     ScriptLoadError, http_response, messages, random, script_error, string_library, values,
 };
 use crate::layers::LOG_TARGET;
+use crate::memory_budget;
 use crate::truncated_message::TruncatedMessage;
 
 /// The memory limit for one VM's values. A body of the maximum size fits several times.
 pub const MAX_MEMORY_BYTES: usize = 256 * 1024 * 1024;
 /// A VM that has grown beyond this size is not returned to the pool.
-pub const MAX_REUSABLE_VM_BYTES: usize = 8 * 1024 * 1024;
+const MAX_REUSABLE_VM_BYTES: usize = 8 * 1024 * 1024;
 /// Checks the deadline often enough to stop a script in time, and rarely enough to cost almost nothing.
 const INSTRUCTIONS_PER_DEADLINE_CHECK: u32 = 10_000;
 
@@ -66,7 +67,7 @@ impl LuaVm {
         let create_vm = || {
             let lua = Lua::new_with(libraries, LuaOptions::default())?;
             let new_globals = install_api(&lua, kind, options.opens_libraries)?;
-            lua.set_memory_limit(MAX_MEMORY_BYTES)?;
+            lua.set_memory_limit(MAX_MEMORY_BYTES.min(memory_budget::max_buffer_bytes()))?;
             let triggers =
                 HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_DEADLINE_CHECK);
             lua.set_global_hook(triggers, |lua, _| {
@@ -159,6 +160,10 @@ impl LuaVm {
         let result = work(self);
         *context = self.lua.remove_app_data();
         result
+    }
+
+    pub fn used_memory(&self) -> usize {
+        self.lua.used_memory()
     }
 
     /// Drops the request's globals, and returns whether the VM is small enough to be reused.

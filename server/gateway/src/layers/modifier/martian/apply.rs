@@ -293,6 +293,7 @@ mod tests {
             headers,
             body: ClientBody::Empty,
             url: url.parse().ok(),
+            preferred_address: None,
             deadline: tokio::time::Instant::now(),
             progress: None,
             trace: None,

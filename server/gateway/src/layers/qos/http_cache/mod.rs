@@ -11,14 +11,13 @@ use std::sync::{Arc, OnceLock};
 
 use http::header::{self, HeaderMap, HeaderName};
 use http::{Method, Uri};
-use quick_cache::Weighter;
-use quick_cache::sync::Cache;
 use serde_json::Value;
 
 pub use self::cache_control::has_directive;
 pub use self::response::{CacheFreshness, CachedResponse, CredentialSource};
+use crate::cache_budget::{BudgetedCache, CACHE_BUDGET};
 use crate::config::{BackendConfig, ServiceConfig};
-use crate::layers::auth::validator;
+use crate::layers::auth::{forward, validator};
 use crate::layers::modifier::lua;
 use crate::layers::{BuildContext, Diagnostics, RetainedLayerStates};
 
@@ -85,13 +84,17 @@ pub fn backend_cache(context: &BuildContext<'_>) -> Option<BackendCache> {
     };
     let store = store(context)?;
     let mut identity_headers = validator::token_headers(context.endpoint?);
+    if let Some(options) = forward::options_of(context.endpoint?) {
+        identity_headers.extend(options.request_headers);
+        identity_headers.extend(options.response_headers);
+    }
     identity_headers.extend(CREDENTIAL_HEADERS.map(HeaderName::from_static));
     identity_headers.extend(
         context
             .auth
             .key_headers
             .iter()
-            .chain(&context.auth.api_keys.role_header)
+            .chain(context.auth.api_keys.propagated_headers())
             .cloned(),
     );
     identity_headers.sort_by(|a, b| a.as_str().cmp(b.as_str()));
@@ -147,8 +150,7 @@ pub struct BackendCache {
 
 /// Cached responses, keyed by method and URL.
 pub struct HttpCache {
-    responses: Cache<String, Arc<CachedResponse>, CacheEntryWeighter>,
-    max_bytes: u64,
+    responses: Arc<BudgetedCache<String, Arc<CachedResponse>>>,
     invalidations: Box<[AtomicU32]>,
 }
 
@@ -158,24 +160,11 @@ pub struct CacheKey {
     invalidations: u32,
 }
 
-/// Weighs an entry by its size. Each counts for at least this many bytes, which bounds their number.
-#[derive(Clone)]
-struct CacheEntryWeighter(u64);
-
-impl Weighter<String, Arc<CachedResponse>> for CacheEntryWeighter {
-    fn weight(&self, key: &String, response: &Arc<CachedResponse>) -> u64 {
-        ((key.len() + response.size()) as u64).max(self.0)
-    }
-}
-
 impl HttpCache {
     fn new(size: Option<(u64, u64)>) -> Self {
         let (max_bytes, max_items) = size.unwrap_or((DEFAULT_MAX_BYTES, DEFAULT_MAX_BYTES));
-        let weighter = CacheEntryWeighter((max_bytes / max_items).max(1));
         HttpCache {
-            // A higher estimate of the entries would shard the cache, and no shard would take a large response.
-            responses: Cache::with_weighter(1, max_bytes, weighter),
-            max_bytes,
+            responses: BudgetedCache::new(&CACHE_BUDGET, max_bytes, max_items),
             invalidations: (0..INVALIDATION_COUNTERS)
                 .map(|_| AtomicU32::new(0))
                 .collect(),
@@ -222,7 +211,8 @@ impl HttpCache {
     pub fn insert(&self, key: CacheKey, response: Arc<CachedResponse>) {
         let is_current = || self.invalidations(&key.text).load(SeqCst) == key.invalidations;
         if is_current() {
-            self.responses.insert(key.text.clone(), response);
+            let bytes = key.text.len() + response.size();
+            self.responses.insert(key.text.clone(), response, bytes);
             // Another core may have invalidated the key in between.
             if !is_current() {
                 self.remove(&key);
@@ -232,7 +222,7 @@ impl HttpCache {
 
     /// Whether a body of this length can be stored.
     pub fn has_room(&self, bytes: usize) -> bool {
-        (bytes as u64) < self.max_bytes
+        self.responses.has_room(bytes)
     }
 }
 

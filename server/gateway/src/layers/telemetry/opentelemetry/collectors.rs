@@ -21,6 +21,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::environment::{OtelEnvironment, Signal};
 use super::export::{ExportError, ExportWatcher, retry_policy};
 use super::metric_store::MetricStore;
 use super::options::{CollectorOptions, OtelOptions};
@@ -28,11 +29,11 @@ use super::otlp_http::OtlpHttpClient;
 use crate::layers::GatewayLog;
 use crate::layers::telemetry::logging::LogLevel;
 
-/// The queue size for each collector and the batch size are the same as in KrakenD.
+/// The defaults of the `OTEL_BSP_*` variables.
 const MAX_QUEUED_SPANS: usize = 2_048;
 const MAX_BATCH_SPANS: usize = 512;
 const BATCH_DELAY: Duration = Duration::from_secs(5);
-/// The timeout for one export, including its retries.
+/// The default timeout for one export, including its retries.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for flushing the remaining data when a configuration is dropped.
 pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -43,25 +44,42 @@ const SPANS: u8 = 2;
 /// Builds the exporter for a collector. This is a macro because the builders for metrics and spans have the same methods but no
 /// common trait.
 macro_rules! exporter {
-    ($kind:ident, $collector:ident, $path:literal) => {
-        if $collector.use_http {
+    ($kind:ident, $target:ident, $timeout:ident) => {
+        if $target.uses_http {
             $kind::builder()
                 .with_http()
                 .with_http_client(OtlpHttpClient::default())
                 .with_protocol(Protocol::HttpBinary)
-                .with_endpoint($collector.address() + $path)
-                .with_timeout(EXPORT_TIMEOUT)
+                .with_endpoint($target.url)
+                .with_timeout($timeout)
                 .with_retry_policy(retry_policy())
                 .build()
         } else {
             $kind::builder()
                 .with_tonic()
-                .with_endpoint($collector.address())
-                .with_timeout(EXPORT_TIMEOUT)
+                .with_endpoint($target.url)
+                .with_timeout($timeout)
                 .with_retry_policy(retry_policy())
                 .build()
         }
     };
+}
+
+/// What the export tasks of one configuration share.
+pub struct CollectorContext<'c> {
+    pub options: &'c OtelOptions,
+    pub environment: &'c OtelEnvironment,
+    pub resource: &'c Resource,
+    pub shutdown: &'c watch::Sender<()>,
+    pub log: &'c Arc<GatewayLog>,
+}
+
+impl CollectorContext<'_> {
+    fn export_timeout(&self, signal: Signal) -> Duration {
+        self.environment
+            .export_timeout(signal)
+            .unwrap_or(EXPORT_TIMEOUT)
+    }
 }
 
 /// Tracks whether a collector accepts exports, so that each outage is logged only once.
@@ -74,11 +92,12 @@ struct CollectorHealth {
 }
 
 impl CollectorHealth {
-    fn new(collector: &CollectorOptions, log: &Arc<GatewayLog>) -> Arc<Self> {
+    fn new(collector: &CollectorOptions, context: &CollectorContext<'_>) -> Arc<Self> {
+        let url = collector.target(Signal::Traces, context.environment).url;
         Arc::new(CollectorHealth {
             name: collector.name.clone(),
-            address: collector.address(),
-            log: log.clone(),
+            address: crate::host_label(url.trim_end_matches(Signal::Traces.path())),
+            log: context.log.clone(),
             failing_signals: AtomicU8::new(0),
         })
     }
@@ -113,25 +132,17 @@ impl CollectorHealth {
 }
 
 /// Starts the export tasks for every collector. Returns the span queues of the collectors that have traces enabled.
-pub fn start(
-    options: &OtelOptions,
-    store: Option<&MetricStore>,
-    resource: &Resource,
-    shutdown: &watch::Sender<()>,
-    log: &Arc<GatewayLog>,
-) -> Vec<SpanQueue> {
+pub fn start(context: &CollectorContext<'_>, store: Option<&MetricStore>) -> Vec<SpanQueue> {
     let mut queues = Vec::new();
     // The export tasks cannot be spawned without a Tokio runtime.
     let can_send = Handle::try_current().is_ok();
-    for collector in options.exporters.otlp.iter().filter(|_| can_send) {
-        let health = CollectorHealth::new(collector, log);
+    for collector in context.options.exporters.otlp.iter().filter(|_| can_send) {
+        let health = CollectorHealth::new(collector, context);
         let exported = store.filter(|_| !collector.disable_metrics);
-        let metrics = exported.map(|store| {
-            let (period, receiver) = (options.reporting_period(collector), shutdown.subscribe());
-            spawn_metric_export(collector, period, store.clone(), receiver, health.clone())
-        });
-        let spans = (!collector.disable_traces)
-            .then(|| spawn_span_export(collector, resource, shutdown.subscribe(), &health));
+        let metrics = exported
+            .map(|store| spawn_metric_export(collector, context, store.clone(), health.clone()));
+        let spans =
+            (!collector.disable_traces).then(|| spawn_span_export(collector, context, &health));
         let failed = metrics.and_then(Result::err);
         let failed = match spans {
             Some(Ok(queue)) => {
@@ -148,15 +159,21 @@ pub fn start(
     queues
 }
 
-/// Exports the recorded metrics once per `period`, and a final time when `shutdown` is signalled.
+/// Exports the recorded metrics periodically, and a final time at shutdown.
 fn spawn_metric_export(
     collector: &CollectorOptions,
-    period: Duration,
+    context: &CollectorContext<'_>,
     store: MetricStore,
-    mut shutdown: watch::Receiver<()>,
     health: Arc<CollectorHealth>,
 ) -> Result<(), ExporterBuildError> {
-    let exporter = exporter!(MetricExporter, collector, "/v1/metrics")?;
+    let default_period = context
+        .environment
+        .milliseconds("OTEL_METRIC_EXPORT_INTERVAL");
+    let period = context.options.reporting_period(collector, default_period);
+    let usual_timeout = context.export_timeout(Signal::Metrics);
+    let target = collector.target(Signal::Metrics, context.environment);
+    let exporter = exporter!(MetricExporter, target, usual_timeout)?;
+    let mut shutdown = context.shutdown.subscribe();
     let watcher = ExportWatcher::new();
     tokio::spawn(async move {
         loop {
@@ -166,7 +183,7 @@ fn spawn_metric_export(
                 let export_timeout = if is_shutting_down {
                     SHUTDOWN_TIMEOUT
                 } else {
-                    EXPORT_TIMEOUT
+                    usual_timeout
                 };
                 let result = watcher.run(exporter.export(&metrics), export_timeout).await;
                 health.record_result(METRICS, result);
@@ -210,6 +227,9 @@ struct SpanExportTask {
     spans: mpsc::Receiver<SpanData>,
     dropped: Arc<AtomicU64>,
     exporter: SpanExporter,
+    export_timeout: Duration,
+    batch_delay: Duration,
+    max_batch_spans: usize,
     watcher: ExportWatcher,
     health: Arc<CollectorHealth>,
     /// Held until the task ends, so that shutdown waits for the remaining spans.
@@ -218,21 +238,29 @@ struct SpanExportTask {
 
 fn spawn_span_export(
     collector: &CollectorOptions,
-    resource: &Resource,
-    shutdown: watch::Receiver<()>,
+    context: &CollectorContext<'_>,
     health: &Arc<CollectorHealth>,
 ) -> Result<SpanQueue, ExporterBuildError> {
-    let mut exporter = exporter!(SpanExporter, collector, "/v1/traces")?;
-    exporter.set_resource(resource);
-    let (spans, receiver) = mpsc::channel(MAX_QUEUED_SPANS);
+    let environment = context.environment;
+    let export_timeout = context.export_timeout(Signal::Traces);
+    let target = collector.target(Signal::Traces, environment);
+    let mut exporter = exporter!(SpanExporter, target, export_timeout)?;
+    exporter.set_resource(context.resource);
+    let queue_size = environment.positive_number("OTEL_BSP_MAX_QUEUE_SIZE");
+    let batch_size = environment.positive_number("OTEL_BSP_MAX_EXPORT_BATCH_SIZE");
+    let batch_delay = environment.milliseconds("OTEL_BSP_SCHEDULE_DELAY");
+    let (spans, receiver) = mpsc::channel(queue_size.unwrap_or(MAX_QUEUED_SPANS));
     let dropped = Arc::<AtomicU64>::default();
     let task = SpanExportTask {
         spans: receiver,
         dropped: dropped.clone(),
         exporter,
+        export_timeout,
+        batch_delay: batch_delay.unwrap_or(BATCH_DELAY),
+        max_batch_spans: batch_size.unwrap_or(MAX_BATCH_SPANS),
         watcher: ExportWatcher::new(),
         health: health.clone(),
-        _shutdown: shutdown,
+        _shutdown: context.shutdown.subscribe(),
     };
     tokio::spawn(task.run());
     Ok(SpanQueue { spans, dropped })
@@ -242,7 +270,7 @@ impl SpanExportTask {
     async fn run(mut self) {
         let mut last = Vec::new();
         while !self.spans.is_closed() {
-            last = self.next_batch(Instant::now() + BATCH_DELAY).await;
+            last = self.next_batch(Instant::now() + self.batch_delay).await;
             if !self.spans.is_closed() {
                 self.send(std::mem::take(&mut last)).await;
             }
@@ -263,8 +291,8 @@ impl SpanExportTask {
     /// Collects spans until the batch is full or the deadline has passed.
     async fn next_batch(&mut self, deadline: Instant) -> Vec<SpanData> {
         let mut batch = Vec::new();
-        while batch.len() < MAX_BATCH_SPANS {
-            let free = MAX_BATCH_SPANS - batch.len();
+        while batch.len() < self.max_batch_spans {
+            let free = self.max_batch_spans - batch.len();
             match timeout_at(deadline, self.spans.recv_many(&mut batch, free)).await {
                 Ok(1..) => {}
                 Ok(0) | Err(_) => break,
@@ -278,7 +306,7 @@ impl SpanExportTask {
             return;
         }
         let export = self.exporter.export(batch);
-        let result = self.watcher.run(export, EXPORT_TIMEOUT).await;
+        let result = self.watcher.run(export, self.export_timeout).await;
         match self.dropped.swap(0, Ordering::Relaxed) {
             0 => self.health.record_result(SPANS, result),
             dropped => self.health.record_failure(

@@ -8,6 +8,7 @@ mod body_read;
 mod call_context;
 mod client;
 mod collectors;
+mod environment;
 mod export;
 mod instruments;
 mod metric_store;
@@ -29,6 +30,8 @@ pub use self::call_context::BackendCallContext;
 pub use self::client::HttpClientTelemetry;
 
 use self::client::{HttpClientMetrics, HttpClientTracing};
+use self::collectors::CollectorContext;
+use self::environment::{OtelEnvironment, Signal};
 use self::instruments::{OtelInstruments, SeriesCache};
 use self::metric_store::{MetricStore, PrometheusPage};
 use self::options::{BackendTelemetrySelection, OtelOptions, StaticAttribute};
@@ -41,7 +44,7 @@ use crate::config::{BackendConfig, EndpointConfig, ServiceConfig};
 use crate::exchange::headers::gateway_version;
 use crate::exchange::{NextProxy, NextResponder};
 use crate::layers::{
-    BuildContext, Diagnostics, GatewayLog, LayerBuildError, ServiceAuthentication,
+    BuildContext, Diagnostics, GatewayLog, LayerBuildError, PrefixedLog, ServiceAuthentication,
 };
 
 pub const NAMESPACE: &str = "telemetry/opentelemetry";
@@ -78,24 +81,42 @@ pub fn wrap(
 impl OpenTelemetry {
     /// Returns `None` if neither metrics nor traces are exported.
     pub fn new(service: &ServiceConfig, log: &Arc<GatewayLog>) -> Option<Arc<Self>> {
-        let options = options::parse(service.extra.get(NAMESPACE)?, &mut Diagnostics::default())?;
-        let resource = resource(&options, service);
+        let mut options =
+            options::parse(service.extra.get(NAMESPACE)?, &mut Diagnostics::default())?;
+        let environment =
+            OtelEnvironment::of_process(PrefixedLog::new(log, "[SERVICE: OpenTelemetry]"));
+        if environment.is_disabled() {
+            return None;
+        }
+        for collector in &mut options.exporters.otlp {
+            collector.disable_metrics |= !environment.exports(Signal::Metrics);
+            collector.disable_traces |= !environment.exports(Signal::Traces);
+        }
+        let resource = resource(&options, service, &environment);
         let (shutdown, _) = watch::channel(());
         let metric_store = create_metric_store(service, &options, &resource);
-        let queues = collectors::start(&options, metric_store.as_ref(), &resource, &shutdown, log);
+        let context = CollectorContext {
+            options: &options,
+            environment: &environment,
+            resource: &resource,
+            shutdown: &shutdown,
+            log,
+        };
+        let queues = collectors::start(&context, metric_store.as_ref());
         let uses_semconv = options.layers.global.semantic_convention == "1.27";
         let instruments = metric_store.as_ref();
         let instruments = instruments.map(|it| OtelInstruments::new(&it.meter(), uses_semconv));
         let tracing = (!queues.is_empty()).then(|| {
-            let sampler = match options.sample_rate() {
-                Some(rate) => Sampler::ParentBased(Box::new(Sampler::TraceIdRatioBased(rate))),
-                None => Sampler::AlwaysOn,
-            };
-            let provider = SdkTracerProvider::builder().with_sampler(sampler);
+            let sampler = options.sampler().or_else(|| environment.sampler());
+            let provider =
+                SdkTracerProvider::builder().with_sampler(sampler.unwrap_or(Sampler::AlwaysOn));
             let provider = queues
                 .into_iter()
                 .fold(provider, |it, queue| it.with_span_processor(queue));
-            Arc::new(RequestTracer::new(&provider.build()))
+            Arc::new(RequestTracer::new(
+                &provider.build(),
+                environment.propagator(),
+            ))
         });
         if instruments.is_none() && tracing.is_none() {
             return None;
@@ -290,21 +311,31 @@ impl OpenTelemetry {
 }
 
 /// Builds the OpenTelemetry resource that identifies this service.
-fn resource(options: &OtelOptions, service: &ServiceConfig) -> Resource {
-    let names = [options.service_name.as_str(), &service.name, "KrakenD"];
-    let name = names.into_iter().find(|name| !name.is_empty());
-    let version = match options.service_version.as_str() {
-        "" => gateway_version(service.syntax),
-        version => version,
-    };
-    let environment = Some(&options.deploy_env).filter(|it| !it.is_empty());
-    let environment = environment.map(|it| KeyValue::new("deployment.environment", it.to_owned()));
-    let service_attributes = [
-        KeyValue::new("service.name", name.unwrap_or_default().to_owned()),
-        KeyValue::new("service.version", version.to_owned()),
+fn resource(
+    options: &OtelOptions,
+    service: &ServiceConfig,
+    environment: &OtelEnvironment,
+) -> Resource {
+    let attribute = |key: &'static str, value: &str| KeyValue::new(key, value.to_owned());
+    let mut attributes = vec![
+        attribute("service.name", "KrakenD"),
+        attribute("service.name", &service.name),
+        attribute("service.version", gateway_version(service.syntax)),
     ];
+    attributes.extend(environment.resource_attributes());
+    attributes.extend([
+        attribute(
+            "service.name",
+            environment.service_name().unwrap_or_default(),
+        ),
+        attribute("service.name", &options.service_name),
+        attribute("service.version", &options.service_version),
+        attribute("deployment.environment", &options.deploy_env),
+    ]);
+    // Of the remaining values for one key, the last wins.
+    attributes.retain(|attribute| !attribute.value.as_str().is_empty());
     Resource::builder_empty()
-        .with_attributes(service_attributes.into_iter().chain(environment))
+        .with_attributes(attributes)
         .build()
 }
 

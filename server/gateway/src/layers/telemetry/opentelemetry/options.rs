@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use opentelemetry_sdk::trace::Sampler;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
+use super::environment::{OtelEnvironment, Signal};
 use crate::layers::Diagnostics;
 
 const DEFAULT_PROMETHEUS_PORT: u16 = 9090;
@@ -144,12 +146,16 @@ impl BackendTelemetrySelection {
 }
 
 impl OtelOptions {
-    pub fn reporting_period(&self, collector: &CollectorOptions) -> Duration {
+    pub fn reporting_period(
+        &self,
+        collector: &CollectorOptions,
+        default: Option<Duration>,
+    ) -> Duration {
         let seconds = |seconds: f64| Duration::from_secs(seconds as u64);
         let custom = seconds(collector.custom_metric_reporting_period);
         let general = self
             .metric_reporting_period
-            .map_or(DEFAULT_REPORTING_PERIOD, seconds);
+            .map_or(default.unwrap_or(DEFAULT_REPORTING_PERIOD), seconds);
         // If neither period is positive, Go's periodic reader uses its default of 60 seconds.
         match (custom.is_zero(), general.is_zero()) {
             (false, _) => custom,
@@ -158,10 +164,15 @@ impl OtelOptions {
         }
     }
 
-    /// The fraction of traces that is sampled, or `None` if all are, regardless of the client's sampling decision.
-    pub fn sample_rate(&self) -> Option<f64> {
-        self.trace_sample_rate
-            .filter(|rate| *rate > 0.0 && *rate < 1.0)
+    /// Without a rate between 0 and 1, every trace is sampled whatever the client has decided.
+    pub fn sampler(&self) -> Option<Sampler> {
+        let rate = self.trace_sample_rate?;
+        if rate <= 0.0 || rate >= 1.0 {
+            return Some(Sampler::AlwaysOn);
+        }
+        Some(Sampler::ParentBased(Box::new(Sampler::TraceIdRatioBased(
+            rate,
+        ))))
     }
 
     pub fn skips(&self, path: &str) -> bool {
@@ -173,7 +184,28 @@ impl OtelOptions {
     }
 }
 
+/// Where one signal is exported to.
+pub struct CollectorTarget {
+    pub url: String,
+    pub uses_http: bool,
+}
+
 impl CollectorOptions {
+    /// The variables apply only to a collector without a host and a port.
+    pub fn target(&self, signal: Signal, environment: &OtelEnvironment) -> CollectorTarget {
+        if self.host.is_empty() && self.port == 0 {
+            let uses_http = self.use_http || environment.uses_http(signal);
+            if let Some(url) = environment.endpoint(signal, uses_http) {
+                return CollectorTarget { url, uses_http };
+            }
+        }
+        let path = if self.use_http { signal.path() } else { "" };
+        CollectorTarget {
+            url: self.address() + path,
+            uses_http: self.use_http,
+        }
+    }
+
     /// Returns the collector's URL. An `https://` prefix in `host` takes effect only with `use_http`.
     pub fn address(&self) -> String {
         let port = if self.port == 0 {
@@ -322,7 +354,7 @@ mod tests {
             .exporters
             .otlp
             .iter()
-            .map(|it| all.reporting_period(it).as_secs());
+            .map(|it| all.reporting_period(it, None).as_secs());
         assert_eq!(periods.collect::<Vec<_>>(), [5, 2]);
     }
 

@@ -110,7 +110,14 @@ impl ServerTelemetryLayer {
         }
         let attributes = || request_attributes(request, self);
         let name = path.to_owned();
-        Some(tracing.start(name, SpanKind::Server, &parent, attributes))
+        let context = tracing.start(name, SpanKind::Server, &parent, attributes);
+        if let Some(trace) = &request.trace
+            && context.span().is_recording()
+        {
+            let id = context.span().span_context().trace_id();
+            trace.set_trace_id(u128::from_be_bytes(id.to_bytes()));
+        }
+        Some(context)
     }
 
     async fn observe(

@@ -10,7 +10,6 @@ use opentelemetry::trace::{
 };
 use opentelemetry::{Context, KeyValue};
 use opentelemetry_http::{HeaderExtractor, HeaderInjector};
-use opentelemetry_sdk::propagation::{BaggagePropagator, TraceContextPropagator};
 use opentelemetry_sdk::trace::{SdkTracer, SdkTracerProvider};
 
 use super::metric_store::SCOPE;
@@ -20,18 +19,14 @@ const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
 /// Creates the spans that are exported to the collectors, and propagates their context.
 pub struct RequestTracer {
     tracer: SdkTracer,
-    /// Propagates the W3C headers `traceparent`, `tracestate` and `baggage`.
     propagator: TextMapCompositePropagator,
 }
 
 impl RequestTracer {
-    pub fn new(provider: &SdkTracerProvider) -> Self {
+    pub fn new(provider: &SdkTracerProvider, propagator: TextMapCompositePropagator) -> Self {
         RequestTracer {
             tracer: provider.tracer(SCOPE),
-            propagator: TextMapCompositePropagator::new(vec![
-                Box::new(TraceContextPropagator::new()),
-                Box::new(BaggagePropagator::new()),
-            ]),
+            propagator,
         }
     }
 

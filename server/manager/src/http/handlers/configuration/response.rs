@@ -48,6 +48,7 @@ impl From<PublishError<Self>> for ApiError {
                 let (status, kind) = match error {
                     AdmissionError::FeatureLevel { .. } => (StatusCode::CONFLICT, "feature-level"),
                     AdmissionError::MissingCapability { .. }
+                    | AdmissionError::IgnoredByKrakend { .. }
                     | AdmissionError::CommunityEdition { .. } => {
                         (StatusCode::CONFLICT, "not-supported")
                     }

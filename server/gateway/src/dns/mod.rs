@@ -1,0 +1,114 @@
+//! The process's DNS cache. It belongs to no configuration, so known records outlive a new version.
+//!
+//! Addresses come from the system's resolver, which knows the hosts file, the search domains and
+//! the order of address families. It reports no TTL, so callers say how old a record may be.
+
+mod cached_name;
+mod destination;
+mod srv;
+
+use std::io;
+use std::net::IpAddr;
+use std::sync::{Arc, LazyLock};
+
+use dns_lookup::LookupErrorKind;
+use futures::FutureExt as _;
+use http::Uri;
+use http::uri::Scheme;
+use quick_cache::Equivalent;
+use quick_cache::sync::Cache;
+use tokio::sync::Semaphore;
+
+pub use cached_name::{CachedName, DnsLookupError};
+pub use destination::Destination;
+pub use srv::{SrvRecord, service};
+
+/// The least recently used names beyond this number are forgotten.
+const MAX_NAMES: usize = 10_000;
+/// Each lookup of addresses blocks a thread, for seconds while DNS is down.
+const MAX_CONCURRENT_LOOKUPS: usize = 64;
+
+static NAMES: LazyLock<Cache<String, Arc<CachedName<IpAddr>>>> =
+    LazyLock::new(|| Cache::new(MAX_NAMES));
+static DESTINATIONS: LazyLock<Cache<DestinationKey<String>, Arc<Destination>>> =
+    LazyLock::new(|| Cache::new(MAX_NAMES));
+static LOOKUP_PERMITS: Semaphore = Semaphore::const_new(MAX_CONCURRENT_LOOKUPS);
+
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct DestinationKey<N> {
+    name: N,
+    port: u16,
+}
+
+impl Equivalent<DestinationKey<String>> for DestinationKey<&str> {
+    fn equivalent(&self, key: &DestinationKey<String>) -> bool {
+        self.name == key.name && self.port == key.port
+    }
+}
+
+pub fn port(uri: &Uri) -> u16 {
+    let is_tls = uri.scheme() == Some(&Scheme::HTTPS);
+    uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 })
+}
+
+/// The address that a URL has in place of a name.
+pub fn literal_address(host: &str) -> Option<IpAddr> {
+    let bracketed = host
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'));
+    bracketed.unwrap_or(host).parse().ok()
+}
+
+/// The addresses behind a URL's name and port. `None` if its host is an address.
+pub fn destination(uri: &Uri) -> Option<Arc<Destination>> {
+    let name = uri.host()?;
+    if literal_address(name).is_some() {
+        return None;
+    }
+    let port = port(uri);
+    if let Some(destination) = DESTINATIONS.get(&DestinationKey { name, port }) {
+        return Some(destination);
+    }
+    let key = DestinationKey {
+        name: name.to_owned(),
+        port,
+    };
+    let addresses = get_or_insert(&NAMES, &key.name, || {
+        CachedName::new(name, Box::new(|name| lookup_addresses(name).boxed()))
+    });
+    Some(get_or_insert(&DESTINATIONS, &key, || {
+        Destination::new(addresses, port)
+    }))
+}
+
+fn get_or_insert<K: Clone + Eq + std::hash::Hash, V: Clone>(
+    cache: &Cache<K, V>,
+    key: &K,
+    new: impl FnOnce() -> V,
+) -> V {
+    let Ok(value) = cache.get_or_insert_with(key, || Ok::<_, std::convert::Infallible>(new()));
+    value
+}
+
+async fn lookup_addresses(name: String) -> Result<Vec<IpAddr>, DnsLookupError> {
+    let _permit = LOOKUP_PERMITS.acquire().await;
+    let lookup = move || dns_lookup::lookup_host(&name).map(Vec::from_iter);
+    match tokio::task::spawn_blocking(lookup).await {
+        Ok(Ok(addresses)) => Ok(addresses),
+        Ok(Err(error)) => match error.kind() {
+            LookupErrorKind::NoName | LookupErrorKind::NoData => Err(DnsLookupError::NoSuchName),
+            _ => Err(DnsLookupError::unavailable(error.into())),
+        },
+        Err(aborted) => Err(DnsLookupError::unavailable(io::Error::other(aborted))),
+    }
+}
+
+/// Makes this process resolve `name` with `lookup`.
+#[cfg(test)]
+pub fn stub(
+    name: &str,
+    lookup: impl Fn() -> Result<Vec<IpAddr>, DnsLookupError> + Send + Sync + 'static,
+) {
+    let lookup = move |_| std::future::ready(lookup()).boxed();
+    NAMES.insert(name.to_owned(), CachedName::new(name, Box::new(lookup)));
+}

@@ -1,0 +1,253 @@
+//! `krakend-node/forward-auth`: a service decides about each request, as with Traefik's ForwardAuth
+//! and Envoy's external authorization. Only its 2xx admits a request.
+
+mod cache;
+mod options;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use http::header::{self, HeaderMap, HeaderName, HeaderValue};
+use http::{Response, StatusCode};
+use http_body_util::{BodyExt as _, Limited};
+use serde_json::Value;
+use tokio::time::timeout;
+
+use super::identity_headers::remove_in_any_spelling;
+use crate::client::{BackendCallError, HttpClient};
+use crate::config::{ClientIpRules, EndpointConfig};
+use crate::encoding::render;
+use crate::exchange::{
+    ClientBody, ClientRequest, GatewayBody, NextResponder, Responder, escape, headers,
+};
+use crate::header_values::detached;
+use crate::layers::{BuildContext, Diagnostics, LayerBuildError, PrefixedLog};
+use crate::samples::{RejectionReason, RequestTrace, ServerWait};
+use cache::{AdmissionCache, AdmissionKey, IdentityHeaders};
+pub use options::ForwardAuthOptions;
+use options::ForwardedDetail;
+
+pub const NAMESPACE: &str = "krakend-node/forward-auth";
+
+/// Enough for a sign-in page. A longer body is replaced by an empty one.
+const MAX_BODY_BYTES: usize = 256 * 1024;
+
+struct ForwardAuthLayer {
+    options: ForwardAuthOptions,
+    client: HttpClient,
+    cache: Option<Arc<AdmissionCache>>,
+    client_ip: ClientIpRules,
+    scheme: &'static str,
+    log: PrefixedLog,
+    next: NextResponder,
+}
+
+struct Admission {
+    identity: IdentityHeaders,
+    /// The `Set-Cookie` values for the client.
+    cookies: Vec<HeaderValue>,
+}
+
+/// The service has neither admitted nor refused a request.
+#[derive(Debug, thiserror::Error)]
+enum AuthServiceError {
+    #[error(transparent)]
+    Call(#[from] BackendCallError),
+    #[error("it did not respond within the timeout")]
+    Timeout,
+    #[error("it responded with status {}", .0.as_u16())]
+    Status(StatusCode),
+}
+
+pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
+    ForwardAuthOptions::parse(options, diagnostics);
+}
+
+pub fn options_of(endpoint: &EndpointConfig) -> Option<ForwardAuthOptions> {
+    ForwardAuthOptions::parse(endpoint.extra.get(NAMESPACE)?, &mut Diagnostics::default())
+}
+
+/// The headers that an endpoint takes from its service.
+pub fn response_headers(endpoint: &EndpointConfig) -> Vec<HeaderName> {
+    options_of(endpoint).map_or_else(Vec::new, |options| options.response_headers)
+}
+
+pub fn wrap(
+    options: &Value,
+    next: NextResponder,
+    context: &BuildContext<'_>,
+) -> Result<NextResponder, LayerBuildError> {
+    let options =
+        Diagnostics::require(|diagnostics| ForwardAuthOptions::parse(options, diagnostics))?;
+    let service = context.service;
+    let cache = options.cache_ttl.map(|ttl| {
+        let settings = (&options, &service.transport);
+        context.states.share(settings, || AdmissionCache::new(ttl))
+    });
+    Ok(Arc::new(ForwardAuthLayer {
+        options,
+        client: context.client.clone(),
+        cache,
+        client_ip: service.router.client_ip.for_access_check(),
+        scheme: service.scheme(),
+        log: context.layer_log("ForwardAuth"),
+        next,
+    }))
+}
+
+impl ForwardAuthLayer {
+    async fn handle(&self, mut request: Box<ClientRequest>) -> Response<GatewayBody> {
+        let sent = self.headers_for_service(&request);
+        let admission = match self.authorize(sent, request.trace.as_deref()).await {
+            Ok(admission) => admission,
+            Err(rejection) => return *rejection,
+        };
+        let headers = &mut request.parts.headers;
+        for name in &self.options.response_headers {
+            remove_in_any_spelling(headers, name);
+        }
+        for (name, value) in admission.identity.iter() {
+            headers.append(name, value.clone());
+        }
+        let mut response = self.next.respond(request).await;
+        for cookie in admission.cookies {
+            response.headers_mut().append(header::SET_COOKIE, cookie);
+        }
+        response
+    }
+
+    fn headers_for_service(&self, request: &ClientRequest) -> HeaderMap {
+        let mut sent = HeaderMap::new();
+        for name in &self.options.request_headers {
+            for value in request.parts.headers.get_all(name) {
+                sent.append(name, value.clone());
+            }
+        }
+        for detail in &self.options.details {
+            sent.extend(
+                self.describe(*detail, request)
+                    .map(|value| (detail.header(), value)),
+            );
+        }
+        sent
+    }
+
+    fn describe(&self, detail: ForwardedDetail, request: &ClientRequest) -> Option<HeaderValue> {
+        let head = &request.parts;
+        let from_proxy = || {
+            if !self.client_ip.is_listed_proxy(request.peer) {
+                return None;
+            }
+            head.headers.get(detail.header()).cloned()
+        };
+        match detail {
+            ForwardedDetail::Method => head.method.as_str().parse().ok(),
+            ForwardedDetail::Scheme => from_proxy().or(Some(HeaderValue::from_static(self.scheme))),
+            // Many balancers pass a client's `X-Forwarded-Host` on, and `allowed_hosts` checks `Host`.
+            ForwardedDetail::Host => head.headers.get(header::HOST).cloned(),
+            ForwardedDetail::Uri => canonical_target(&head.uri).try_into().ok(),
+            ForwardedDetail::Client => {
+                let address = self.client_ip.resolve(&head.headers, request.peer);
+                address.to_string().try_into().ok()
+            }
+        }
+    }
+
+    async fn authorize(
+        &self,
+        sent: HeaderMap,
+        trace: Option<&RequestTrace>,
+    ) -> Result<Admission, Box<Response<GatewayBody>>> {
+        let cache = self
+            .cache
+            .as_ref()
+            .map(|cache| (cache, AdmissionKey::new(&sent)));
+        if let Some(identity) = cache.as_ref().and_then(|(cache, key)| cache.get(key)) {
+            let cookies = Vec::new();
+            return Ok(Admission { identity, cookies });
+        }
+        let wait = ServerWait::begin(trace, RejectionReason::AuthServer);
+        let result = timeout(self.options.timeout, Box::pin(self.call_service(sent))).await;
+        wait.end();
+        let response = match result.unwrap_or(Err(AuthServiceError::Timeout)) {
+            Ok(response) if response.status().is_success() => response,
+            Ok(refusal) => return Err(Box::new(pass_on(refusal))),
+            Err(error) => {
+                self.log.error(format_args!(
+                    "the authentication service has failed: {error}"
+                ));
+                let response = render::empty(StatusCode::SERVICE_UNAVAILABLE);
+                return Err(Box::new(RejectionReason::AuthServer.mark(response)));
+            }
+        };
+        let admission = self.admission(response.headers());
+        // A cookie may replace the session that the key stands for.
+        if let Some((cache, key)) = cache
+            && admission.cookies.is_empty()
+        {
+            cache.insert(&key, admission.identity.clone());
+        }
+        Ok(admission)
+    }
+
+    async fn call_service(&self, sent: HeaderMap) -> Result<Response<Bytes>, AuthServiceError> {
+        let method = self.options.method.clone();
+        let url = self.options.url.clone();
+        let response = self
+            .client
+            .send_once(method, url, sent, ClientBody::Empty)
+            .await?;
+        let (head, body) = response.into_parts();
+        if !(200..500).contains(&head.status.as_u16()) {
+            return Err(AuthServiceError::Status(head.status));
+        }
+        let body = Limited::new(body, MAX_BODY_BYTES).collect().await;
+        let body = body.map(|body| body.to_bytes()).unwrap_or_default();
+        Ok(Response::from_parts(head, body))
+    }
+
+    fn admission(&self, received: &HeaderMap) -> Admission {
+        let identity = self.options.response_headers.iter().flat_map(|name| {
+            let values = received.get_all(name).into_iter();
+            values.map(move |value| (name.clone(), detached(value)))
+        });
+        let mut cookies = Vec::new();
+        if self.options.passes_cookies {
+            cookies.extend(received.get_all(header::SET_COOKIE).iter().cloned());
+        }
+        Admission {
+            identity: identity.collect(),
+            cookies,
+        }
+    }
+}
+
+impl Responder for ForwardAuthLayer {
+    fn respond(&self, request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
+        self.handle(request).boxed()
+    }
+}
+
+fn pass_on(refusal: Response<Bytes>) -> Response<GatewayBody> {
+    let mut response = refusal.map(GatewayBody::full);
+    let received = response.headers_mut();
+    headers::remove_connection_options(received);
+    headers::remove_hop_by_hop(received);
+    received.remove(header::CONTENT_LENGTH);
+    RejectionReason::AuthRefused.mark(response)
+}
+
+/// Spells the path as the router has read it, so that `/%61dmin` or `/public/../admin` cannot escape
+/// the service's rule for `/admin`.
+fn canonical_target(uri: &http::Uri) -> String {
+    let decoded = escape::decode(uri.path()).unwrap_or(uri.path().into());
+    let mut target = String::new();
+    escape::push_path(&mut target, &escape::clean_path(&decoded));
+    if let Some(query) = uri.query() {
+        target.push('?');
+        target.push_str(query);
+    }
+    target
+}
