@@ -3,9 +3,15 @@
 use anyhow::{Result, bail};
 
 use crate::{
+    conda::CondaEnvironment,
     contract,
     debian::{ALERTMANAGER, HAPROXY, PROMETHEUS},
     krakend, nextest, npm, prerequisites, run,
+};
+
+const OAUTH2_PROXY: CondaEnvironment = CondaEnvironment {
+    name: "oauth2-proxy",
+    packages: &["oauth2-proxy=7.15"],
 };
 
 /// Installs all missing dependencies.
@@ -40,6 +46,9 @@ pub fn ensure(require_all: bool) -> Result<()> {
     match HAPROXY.ensure()? {
         Some(path) => eprintln!("setup: HAProxy {}", path.display()),
         None => eprintln!("setup: no haproxy on the PATH and no apt-get; its test is left out"),
+    }
+    if OAUTH2_PROXY.ensure()?.is_none() {
+        eprintln!("setup: no micromamba to install oauth2-proxy; its test is left out");
     }
     match krakend::ensure()? {
         Some(path) => eprintln!("setup: KrakenD {}", path.display()),

@@ -154,6 +154,19 @@ async fn a_change_reaches_every_node_and_holds_without_managers() -> Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_key_in_use_is_announced_before_it_expires_and_named_afterwards() -> Result<()> {
+    let fleet = start_fleet().await?;
+    new_key(&fleet.group, "create idle --roles gold --ttl 45s")?;
+    let key = new_key(&fleet.group, "create acme --roles gold --ttl 45s")?;
+    assert_all_respond(&fleet.pool, ("/users/1", &key), 200).await?;
+    let incidents = wait_for_output(&fleet, "incidents --all", "API key acme").await?;
+    ensure!(!incidents.contains("idle"), "{incidents}");
+    wait_for_status(&fleet.pool, 0, ("/users/1", &key), 401).await?;
+    wait_for_output(&fleet, "requests --search acme", "key acme").await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_restore_revives_neither_a_key_nor_a_token_and_an_incident_says_so() -> Result<()> {
     let mut fleet = start_fleet().await?;
     let leaked = new_key(&fleet.group, "create leaked --roles gold")?;
@@ -259,7 +272,8 @@ async fn a_node_without_a_seat_gets_changes_too() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn krakend_ce_gets_revocations_from_its_front_door_and_never_api_keys() -> Result<()> {
+async fn krakend_ce_gets_revocations_from_its_front_door_and_no_check_that_it_ignores() -> Result<()>
+{
     let Some(krakend) = find_krakend() else {
         return Ok(());
     };
@@ -287,16 +301,30 @@ async fn krakend_ce_gets_revocations_from_its_front_door_and_never_api_keys() ->
     cli_line(&group, "revocations remove sub eve --wait")?;
     ensure!(status(&pool, 0, ("/a", &eve)).await? == 200);
 
-    document["endpoints"][0]["extra_config"] = json!({"auth/api-keys": {}});
     let file = dir.join("krakend.json");
-    std::fs::write(&file, document.to_string())?;
-    let file = file.to_str().context("a path")?;
-    let output = cli(&group, &["config", "publish", file, "--allow-warnings"])?;
-    let error = String::from_utf8_lossy(&output.stderr);
-    ensure!(
-        !output.status.success() && error.contains("KrakenD CE") && error.contains("node-1"),
-        "{error}"
-    );
+    let hash = "$2y$04$abcdefghijklmnopqrstuuqREtd3VJD2QVZbuFskFSLk6eRIrQoOS";
+    for protection in [
+        json!({"auth/api-keys": {}}),
+        json!({"auth/basic": {"users": {"ada": hash}}}),
+        json!({"krakend-node/forward-auth": {"url": backend.url()}}),
+        json!({"krakend-node/ip-filter": {"CIDR": ["10.0.0.0/8"]}}),
+        json!({"auth/validator": tokens::validator(dir), "krakend-node/auth": {"audiences": ["web"]}}),
+    ] {
+        document["endpoints"][0]["extra_config"] = protection;
+        std::fs::write(&file, document.to_string())?;
+        let output = cli(
+            &group,
+            &[
+                "config",
+                "publish",
+                &file.to_string_lossy(),
+                "--allow-warnings",
+            ],
+        )?;
+        let error = String::from_utf8_lossy(&output.stderr);
+        let is_named = error.contains("fleets gateway embedded") && error.contains("node-1");
+        ensure!(!output.status.success() && is_named, "{document}: {error}");
+    }
     Ok(())
 }
 

@@ -51,6 +51,7 @@ mod faults;
 mod full_disk;
 mod gateway_certificates;
 mod gateway_comparison;
+mod gateway_integrations;
 mod gateway_process;
 mod generated_clients;
 mod handbook;

@@ -1,5 +1,6 @@
 //! The Helm chart on real pods: pods are replaced, scaled and reconfigured under load, and no request may fail.
 
+mod headless;
 mod release;
 mod rollouts;
 mod sign_in;
@@ -149,6 +150,7 @@ fn scenario(report: &mut ScenarioReport) -> Result<()> {
         "a pod signs in with its service account",
         sign_in::service_account,
     )?;
+    headless::run(report)?;
     report.step("a backup restores into a new installation", restore)
 }
 
