@@ -111,6 +111,16 @@ async fn an_invalid_field_resets_only_its_stream() {
         let in_several_frames = [&*head, &padding].concat();
         assert_eq!(connection.send(&in_several_frames).await, RESET);
     }
+    let self_dependent = [b"\0\0\0\xff\x10", REQUEST_HEAD].concat();
+    write_frame(
+        &mut connection.socket,
+        HEADERS,
+        END_HEADERS | PRIORITY,
+        0xff,
+        &self_dependent,
+    )
+    .await;
+    assert_eq!(await_stream(&mut connection.socket, 0xff).await, RESET);
     connection.finish_upload().await;
 }
 

@@ -14,6 +14,7 @@ pub const GOAWAY: u8 = 7;
 pub const CONTINUATION: u8 = 9;
 pub const END_STREAM: u8 = 1;
 pub const END_HEADERS: u8 = 4;
+pub const PRIORITY: u8 = 0x20;
 pub const NO_ERROR: [u8; 4] = [0; 4];
 pub const PROTOCOL_ERROR: [u8; 4] = [0, 0, 0, 1];
 /// `POST http://x/a` in HPACK.

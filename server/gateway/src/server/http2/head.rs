@@ -68,6 +68,10 @@ impl HeadEncoder {
         self.block = Vec::new();
     }
 
+    pub fn mark_malformed(&mut self) {
+        self.error = Some(HeadError::Malformed);
+    }
+
     fn try_add(&mut self, name: &[u8], value: &[u8]) -> Result<(), HeadError> {
         let escaped = (name == b":path").then(|| escape_target(value)).flatten();
         let value = escaped.as_deref().unwrap_or(value);

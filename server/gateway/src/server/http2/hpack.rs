@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::{BufMut as _, Bytes};
 use httlib_huffman::DecoderSpeed;
+use httlib_huffman::encoder::table::ENCODE_TABLE;
 
 /// The protocol's default for `SETTINGS_HEADER_TABLE_SIZE`, which the server does not change.
 const MAX_TABLE_BYTES: usize = 4_096;
@@ -272,9 +273,23 @@ impl<'a> EncodedString<'a> {
         }
         buffer.clear();
         let decoded = httlib_huffman::decode(self.bytes, buffer, DecoderSpeed::FourBits);
-        decoded.map_err(|_| CompressionError::Invalid)?;
+        if decoded.is_err() || !has_valid_padding(self.bytes, buffer) {
+            return Err(CompressionError::Invalid);
+        }
         Ok(buffer)
     }
+}
+
+/// The padding must be fewer than eight bits, all set (RFC 7541, 5.2). The library also accepts zeros.
+fn has_valid_padding(encoded: &[u8], decoded: &[u8]) -> bool {
+    let code_bits = decoded
+        .iter()
+        .map(|byte| usize::from(ENCODE_TABLE[usize::from(*byte)].0));
+    let padding_bits = (encoded.len() * 8).wrapping_sub(code_bits.sum());
+    let set_bits = encoded
+        .last()
+        .map_or(0, |byte| byte.trailing_ones() as usize);
+    padding_bits < 8 && padding_bits <= set_bits
 }
 
 /// Appends a field as a literal that leaves the receiver's table unchanged.

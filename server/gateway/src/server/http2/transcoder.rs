@@ -18,6 +18,7 @@ const MAX_EXCESS_BYTES: usize = 1 << 20;
 const PREFACE_BYTES: usize = 24;
 const FRAME_HEADER_BYTES: usize = 9;
 const PRIORITY_BYTES: usize = 5;
+const STREAM_ID_MASK: u32 = 0x7fff_ffff;
 
 const HEADERS: u8 = 0x1;
 const CONTINUATION: u8 = 0x9;
@@ -54,6 +55,8 @@ struct FrameHeader {
     kind: u8,
     flags: u8,
     stream_id: u32,
+    /// A stream error (RFC 7540, 5.3.1). It is known once the payload has arrived.
+    depends_on_itself: bool,
 }
 
 impl FrameHeader {
@@ -63,7 +66,8 @@ impl FrameHeader {
             length: header.get_uint(3) as usize,
             kind: header.get_u8(),
             flags: header.get_u8(),
-            stream_id: header.get_u32() & 0x7fff_ffff,
+            stream_id: header.get_u32() & STREAM_ID_MASK,
+            depends_on_itself: false,
         })
     }
 
@@ -75,13 +79,14 @@ impl FrameHeader {
     }
 
     /// Returns the part of a header block that this frame's payload carries.
-    fn block_fragment(self, mut payload: &[u8]) -> Option<&[u8]> {
+    fn block_fragment<'p>(&mut self, mut payload: &'p [u8]) -> Option<&'p [u8]> {
         if self.kind == HEADERS && self.flags & PADDED != 0 {
             let padding = usize::from(*payload.split_off_first()?);
             payload = &payload[..payload.len().checked_sub(padding)?];
         }
         if self.kind == HEADERS && self.flags & PRIORITY != 0 {
-            payload = payload.get(PRIORITY_BYTES..)?;
+            let dependency = payload.split_off(..PRIORITY_BYTES)?.get_u32();
+            self.depends_on_itself = dependency & STREAM_ID_MASK == self.stream_id;
         }
         Some(payload)
     }
@@ -139,6 +144,7 @@ impl HeadTranscoder {
                     kind: CONTINUATION,
                     flags: END_HEADERS,
                     stream_id: 1,
+                    depends_on_itself: false,
                 };
                 unexpected.write(output);
                 TranscodeStep::Advanced
@@ -183,7 +189,7 @@ impl HeadTranscoder {
 
     fn receive_fragment(
         &mut self,
-        frame: FrameHeader,
+        mut frame: FrameHeader,
         payload: &[u8],
         output: &mut BytesMut,
     ) -> Result<TranscodeStep, ConnectionError> {
@@ -250,6 +256,9 @@ impl HeadTranscoder {
     ) -> Result<TranscodeStep, ConnectionError> {
         let opens_stream = first_frame.stream_id > self.last_stream_id;
         self.last_stream_id = self.last_stream_id.max(first_frame.stream_id);
+        if first_frame.depends_on_itself {
+            head.mark_malformed();
+        }
         self.hpack
             .decode(block, |name, value| head.add(name, value))?;
         let processed_bytes = head.encoded_bytes().max(block.len());

@@ -101,7 +101,8 @@ fn a_drained_block_needs_little_memory_and_leaves_the_same_table() {
 
 #[test]
 fn invalid_blocks_are_rejected() {
-    let blocks: [&[u8]; 7] = [
+    let blocks: [&[u8]; 8] = [
+        b"\x04\x81\x18",
         b"\x80",
         b"\xbe",
         b"\x82\x20",
