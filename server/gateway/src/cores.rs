@@ -10,6 +10,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Handle};
 
+use crate::event_loop;
+
 /// The maximum number of blocking threads per core. Every running Lua script occupies one.
 pub const MAX_BLOCKING_THREADS: usize = 2_048;
 
@@ -87,6 +89,7 @@ fn start_runtimes() -> io::Result<&'static Vec<CoreRuntime>> {
     let cores = (0..count()).map(|core| {
         let runtime = Builder::new_current_thread()
             .max_blocking_threads(MAX_BLOCKING_THREADS)
+            .on_thread_unpark(event_loop::begin_turn)
             .enable_all()
             .build()?;
         let handle = runtime.handle().clone();

@@ -2,7 +2,31 @@
 
 use std::borrow::Cow;
 
-use http::header::{AsHeaderName, CONTENT_TYPE, HeaderMap, HeaderValue};
+use http::header::{AsHeaderName, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+
+/// Compares the names, which for the headers of a usual message is faster than hashing one.
+#[inline]
+pub fn contains(headers: &HeaderMap, name: &HeaderName) -> bool {
+    headers.keys().any(|other| other == name)
+}
+
+/// Like `HeaderMap::get`, for a header that most messages lack.
+#[inline]
+pub fn first<'h>(headers: &'h HeaderMap, name: &HeaderName) -> Option<&'h HeaderValue> {
+    if !contains(headers, name) {
+        return None;
+    }
+    headers.get(name)
+}
+
+/// Like `HeaderMap::remove`, for a header that most messages lack.
+#[inline]
+pub fn remove(headers: &mut HeaderMap, name: &HeaderName) -> Option<HeaderValue> {
+    if !contains(headers, name) {
+        return None;
+    }
+    headers.remove(name)
+}
 
 /// The value as text. Bytes that are not UTF-8 become U+FFFD.
 pub fn text(value: &HeaderValue) -> Cow<'_, str> {

@@ -30,6 +30,7 @@ mod dns;
 mod encoding;
 mod engine;
 mod error_chain;
+mod event_loop;
 mod exchange;
 pub mod gob;
 mod header_values;

@@ -94,7 +94,7 @@ impl BackendBody {
 
 /// Whether the headers declare a gzip-compressed body.
 pub fn is_gzip(headers: &HeaderMap) -> bool {
-    let encoding = headers.get(header::CONTENT_ENCODING);
+    let encoding = crate::header_values::first(headers, &header::CONTENT_ENCODING);
     encoding.is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"gzip"))
 }
 

@@ -9,16 +9,16 @@ use std::sync::Weak;
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::{Bytes, BytesMut};
-use http::header::{self, HeaderValue};
-use http::uri::{Authority, Scheme};
-use http::{Method, Response, StatusCode, Uri, request};
+use http::uri::Authority;
+use http::{HeaderValue, Method, Response, StatusCode};
 use hyper::body::{Body, Frame, SizeHint};
 use hyper_util::rt::TokioIo;
 use krakend_connect::OutboundStream;
 
 use super::pool::{PoolShard, RequestBody};
+use super::request_head::{ConnectionTarget, RequestHead};
 use super::tcp::ResolvedAddress;
-use crate::http1::{self, BodyDecoder, BodyFraming, BodyWriter, ResponseHead, WriteBuffer};
+use crate::http1::{self, BodyDecoder, BodyWriter, ResponseHead, WriteBuffer};
 use crate::server::UpgradedConnection;
 
 /// The maximum size of a response head. As in Go, it is ten times the limit for a request head.
@@ -34,14 +34,6 @@ pub struct BackendOrigin {
 }
 
 impl BackendOrigin {
-    pub fn from_uri(uri: &Uri) -> Option<Self> {
-        Some(BackendOrigin {
-            is_tls: *uri.scheme()? == Scheme::HTTPS,
-            authority: uri.authority()?.clone(),
-            address: None,
-        })
-    }
-
     pub fn ip(&self) -> Option<IpAddr> {
         self.address.as_ref().map(|address| address.ip)
     }
@@ -98,10 +90,18 @@ impl<B: RequestBody> BackendConnection<B> {
     /// Sends a request, and waits for the response head.
     pub async fn send(
         mut self: Box<Self>,
-        request: &request::Parts,
+        request: &RequestHead<'_>,
         body: B,
     ) -> Result<Response<ResponseBody<B>>, SendRequestError<B>> {
-        let framing = self.write_head(request, &body);
+        let target = ConnectionTarget {
+            host: &self.host,
+            is_proxied: self.is_proxied,
+        };
+        let framing = request.write(
+            target,
+            body.size_hint().exact(),
+            self.write_buffer.inline_mut(),
+        );
         let (mut unsent, body_writer) = if body.is_end_stream() {
             (Some(body), BodyWriter::empty(framing))
         } else {
@@ -122,7 +122,7 @@ impl<B: RequestBody> BackendConnection<B> {
                     Err(error) => return Poll::Ready(Err(error)),
                 }
             }
-            connection.poll_head(&request.method, &mut scanned, cx)
+            connection.poll_head(request.method, &mut scanned, cx)
         });
         let head = match head.await {
             Ok(head) => head,
@@ -142,43 +142,6 @@ impl<B: RequestBody> BackendConnection<B> {
             response_body.release_if_complete();
         }
         Ok(Response::from_parts(head.parts, response_body))
-    }
-
-    fn write_head(&mut self, request: &request::Parts, body: &B) -> Option<BodyFraming> {
-        let out = self.write_buffer.inline_mut();
-        out.extend_from_slice(request.method.as_str().as_bytes());
-        out.push(b' ');
-        if self.is_proxied {
-            out.extend_from_slice(b"http://");
-            out.extend_from_slice(self.host.as_bytes());
-        }
-        let target = request.uri.path_and_query().map_or("/", |it| it.as_str());
-        out.extend_from_slice(target.as_bytes());
-        out.extend_from_slice(b" HTTP/1.1\r\n");
-        let headers = &request.headers;
-        if !headers.contains_key(header::HOST) {
-            out.extend_from_slice(b"Host: ");
-            out.extend_from_slice(self.host.as_bytes());
-            out.extend_from_slice(b"\r\n");
-        }
-        http1::write_headers(headers, out);
-        let declared_length = headers.get(header::CONTENT_LENGTH);
-        let declared_length = declared_length.and_then(|length| length.to_str().ok()?.parse().ok());
-        let framing = match (declared_length, body.size_hint().exact()) {
-            _ if headers.contains_key(header::TRANSFER_ENCODING) => Some(BodyFraming::Chunked),
-            (Some(length), _) => Some(BodyFraming::Length(length)),
-            (None, Some(0)) => None,
-            (None, Some(length)) => {
-                http1::write_content_length(length, out);
-                Some(BodyFraming::Length(length))
-            }
-            (None, None) => {
-                out.extend_from_slice(b"Transfer-Encoding: chunked\r\n");
-                Some(BodyFraming::Chunked)
-            }
-        };
-        out.extend_from_slice(b"\r\n");
-        framing
     }
 
     /// Reads the response head. `scanned` stays 0 until a part of the head has arrived.

@@ -6,7 +6,8 @@ use http::{HeaderValue, Uri};
 use percent_encoding::percent_decode_str;
 
 fn user_info(uri: &Uri) -> Option<&str> {
-    Some(uri.authority()?.as_str().rsplit_once('@')?.0)
+    let authority = uri.authority()?.as_str();
+    Some(&authority[..memchr::memrchr(b'@', authority.as_bytes())?])
 }
 
 pub(super) fn basic_authorization(uri: &Uri) -> Option<HeaderValue> {

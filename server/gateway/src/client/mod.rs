@@ -12,18 +12,19 @@ mod outgoing;
 mod pins;
 mod pool;
 mod redirect;
+mod request_head;
 mod tcp;
 mod tls;
+mod transport_headers;
 
 #[cfg(test)]
 mod tests;
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::header::{self, Entry, HeaderMap, HeaderValue};
-use http::{Method, Request, Response, StatusCode, Uri};
+use http::{HeaderMap, Method, Response, StatusCode, Uri};
+use hyper::body::Body as _;
 use krakend_connect::ForwardProxies;
 use tokio::sync::oneshot;
 
@@ -37,6 +38,8 @@ pub use redirect::RequestHop;
 use self::connect::BackendConnector;
 use self::outgoing::OutgoingBody;
 use self::redirect::MAX_REQUESTS;
+use self::request_head::RequestHead;
+use self::transport_headers::TransportHeaders;
 use crate::config::TransportConfig;
 use crate::content_coding;
 use crate::dns::Destination;
@@ -46,11 +49,6 @@ use crate::layers::qos::http_cache::BackendCache;
 use crate::memory_budget::{ExceededLimit, MemoryBudgetError};
 use crate::server::RequestBodyError;
 use crate::tls::FileChangeStamps;
-
-const GZIP: HeaderValue = HeaderValue::from_static("gzip");
-/// Go's default `User-Agent`. It is sent if the request has none, for example because a backend's `input_headers` removed it.
-const GO_USER_AGENT: HeaderValue = HeaderValue::from_static("Go-http-client/1.1");
-const CLOSE: HeaderValue = HeaderValue::from_static("close");
 
 /// The reason why a backend call produced no usable response.
 #[derive(Debug, thiserror::Error)]
@@ -276,7 +274,8 @@ impl HttpClient {
         }
     }
 
-    async fn dispatch(
+    /// Sends a single request, through the backend's telemetry and cache.
+    pub async fn dispatch(
         &self,
         hop: &mut RequestHop,
         body: ClientBody,
@@ -294,15 +293,26 @@ impl HttpClient {
         mut body: ClientBody,
     ) -> Result<Response<BackendBody>, BackendCallError> {
         let is_repeatable = body.is_none() && hop.method.is_safe();
-        let requests_gzip = self.requests_gzip(hop);
-        let response = loop {
-            let body = std::mem::replace(&mut body, ClientBody::Empty);
-            let request = self.request(hop, body, requests_gzip);
-            let address = hop.preferred_address;
+        let added = TransportHeaders::new(&self.state, hop, !body.is_none());
+        let head = RequestHead {
+            method: &hop.method,
+            uri: &hop.uri,
+            headers: &hop.headers,
+            overrides: &added.overrides,
+        };
+        let mut response = loop {
+            let mut body = OutgoingBody {
+                body: std::mem::replace(&mut body, ClientBody::Empty),
+                sent: None,
+            };
+            let pool = &self.state.pool;
             let result = match self.state.transport.response_header_timeout {
-                None => self.state.pool.request_at(request, address).await,
+                None => pool.send(&head, body, hop.preferred_address).await,
                 Some(timeout) => {
-                    Box::pin(self.send_with_header_timeout(timeout, request, address)).await?
+                    let (sent, was_sent) = oneshot::channel();
+                    body.sent = Some(sent);
+                    let sending = Box::pin(pool.send(&head, body, hop.preferred_address));
+                    Box::pin(with_header_timeout(sending, was_sent, timeout)).await?
                 }
             };
             // Retry if the backend closed a pooled connection while the request was in transit. The loop ends, because each
@@ -311,81 +321,27 @@ impl HttpClient {
                 break result?;
             }
         };
-        let (mut parts, body) = response.into_parts();
-        let has_body = || !hyper::body::Body::is_end_stream(&body);
-        if !requests_gzip || !is_gzip(&parts.headers) || !has_body() {
-            return Ok(Response::from_parts(parts, BackendBody::Plain(body)));
+        if !added.requests_gzip || !is_gzip(response.headers()) || response.body().is_end_stream() {
+            return Ok(response.map(BackendBody::Plain));
         }
-        content_coding::mark_decompressed(&mut parts.headers);
-        Ok(Response::from_parts(parts, BackendBody::from_gzip(body)))
+        content_coding::mark_decompressed(response.headers_mut());
+        Ok(response.map(BackendBody::from_gzip))
     }
+}
 
-    /// Sends a request, and fails unless the response head arrives within `timeout` after the request has been sent completely.
-    async fn send_with_header_timeout(
-        &self,
-        timeout: Duration,
-        mut request: Request<OutgoingBody>,
-        preferred_address: Option<IpAddr>,
-    ) -> Result<Result<Response<ResponseBody<OutgoingBody>>, HttpExchangeError>, BackendCallError>
-    {
-        let (sent, was_sent) = oneshot::channel();
-        request.body_mut().sent = Some(sent);
-        let timed_out = async {
-            let _ = was_sent.await;
-            tokio::time::sleep(timeout).await;
-        };
-        tokio::select! {
-            response = self.state.pool.request_at(request, preferred_address) => Ok(response),
-            () = timed_out => Err(BackendCallError::Timeout),
-        }
-    }
-
-    /// Whether to add `Accept-Encoding: gzip`. Like Go's transport, the client does so only if the request names no encoding
-    /// itself.
-    fn requests_gzip(&self, hop: &RequestHop) -> bool {
-        let accept_encoding = hop.headers.get(header::ACCEPT_ENCODING);
-        !self.state.transport.disable_compression
-            && accept_encoding.is_none_or(HeaderValue::is_empty)
-            && !hop.headers.contains_key(header::RANGE)
-            && hop.method != Method::HEAD
-    }
-
-    fn request(
-        &self,
-        hop: &RequestHop,
-        body: ClientBody,
-        requests_gzip: bool,
-    ) -> Request<OutgoingBody> {
-        let mut headers = hop.headers.clone();
-        if let Some(credentials) = credentials::basic_authorization(&hop.uri) {
-            headers.entry(header::AUTHORIZATION).or_insert(credentials);
-        }
-        match headers.entry(header::USER_AGENT) {
-            Entry::Vacant(missing) => drop(missing.insert(GO_USER_AGENT)),
-            // Go sends only the first `User-Agent` value.
-            Entry::Occupied(mut values) if values.iter().nth(1).is_some() => {
-                let first = values.get().clone();
-                values.insert(first);
-            }
-            Entry::Occupied(_) => {}
-        }
-        if body.is_none() && matches!(hop.method, Method::POST | Method::PUT | Method::PATCH) {
-            headers.insert(header::CONTENT_LENGTH, HeaderValue::from_static("0"));
-        }
-        if requests_gzip {
-            headers.insert(header::ACCEPT_ENCODING, GZIP);
-        }
-        if self.state.transport.disable_keep_alives && !headers.contains_key(header::UPGRADE) {
-            headers.insert(header::CONNECTION, CLOSE);
-        }
-        if let Some(authorization) = self.state.proxies.authorization(&hop.uri) {
-            headers.insert(header::PROXY_AUTHORIZATION, authorization.clone());
-        }
-        let mut request = Request::new(OutgoingBody { body, sent: None });
-        *request.method_mut() = hop.method.clone();
-        *request.uri_mut() = hop.uri.clone();
-        *request.headers_mut() = headers;
-        request
+/// Fails unless the response head arrives within `timeout` after the request has been sent completely.
+async fn with_header_timeout<F: Future>(
+    sending: F,
+    was_sent: oneshot::Receiver<()>,
+    timeout: Duration,
+) -> Result<F::Output, BackendCallError> {
+    let timed_out = async {
+        let _ = was_sent.await;
+        tokio::time::sleep(timeout).await;
+    };
+    tokio::select! {
+        response = sending => Ok(response),
+        () = timed_out => Err(BackendCallError::Timeout),
     }
 }
 
@@ -393,20 +349,20 @@ impl HttpClient {
 /// itself requested gzip.
 ///
 /// A `Host` header replaces the host of `uri` in the request.
-pub fn exchange(
+pub async fn exchange(
     client: &HttpClient,
     method: Method,
     uri: Uri,
     headers: HeaderMap,
     body: ClientBody,
-) -> impl Future<Output = Result<Response<BackendBody>, BackendCallError>> {
-    exchange_hop(client, RequestHop::new(method, uri, headers), body)
+) -> Result<Response<BackendBody>, BackendCallError> {
+    exchange_hop(client, &mut RequestHop::new(method, uri, headers), body).await
 }
 
 /// Like [`exchange`], for a request that may prefer one of its host's addresses.
 pub async fn exchange_hop(
     client: &HttpClient,
-    mut hop: RequestHop,
+    hop: &mut RequestHop,
     body: ClientBody,
 ) -> Result<Response<BackendBody>, BackendCallError> {
     let body_copy = if client.resends_body_on_redirect {
@@ -415,12 +371,12 @@ pub async fn exchange_hop(
         ClientBody::Empty
     };
     let is_body_consumed = !body.is_none() && body_copy.is_none();
-    let response = client.dispatch(&mut hop, body).await?;
+    let response = client.dispatch(hop, body).await?;
     match redirect::location(response.status(), response.headers(), is_body_consumed) {
         Some(_) if client.follows_redirects => {
             let followed = Box::pin(follow_redirects(
                 client,
-                hop,
+                hop.clone(),
                 response,
                 is_body_consumed,
                 body_copy,

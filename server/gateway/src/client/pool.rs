@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use http::uri::{Authority, Scheme};
 use http::{HeaderValue, Request, Response, Uri};
 use hyper::body::Body;
 use parking_lot::Mutex;
@@ -15,20 +16,22 @@ use tokio::runtime::Handle;
 
 use super::connect::BackendConnector;
 use super::connection::{BackendConnection, BackendOrigin, ResponseBody, SendRequestError};
+use super::request_head::RequestHead;
 use crate::config::TransportConfig;
 use crate::cores;
+use crate::dns::Destination;
 use crate::error_chain::find_cause;
-use crate::open_files;
 use crate::server::RequestBodyError;
+use crate::{event_loop, open_files};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// How often idle connections are checked, because the backend may have closed them.
 const REAP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A connection that has been idle for less than this is reused without a system call to check it. A backend's close can be in
-/// transit for that long anyway.
-const MAX_UNCHECKED_IDLE_TIME: Duration = Duration::from_millis(1);
+/// A connection that was in use, or that the runtime has polled, within this time is reused without a
+/// system call to check it. A backend's close can be in transit for that long anyway.
+const MAX_UNCHECKED_TIME: Duration = Duration::from_millis(1);
 
 /// A body that can be sent in a request through a [`ConnectionPool`].
 pub trait RequestBody: Body<Data = Bytes, Error: Into<BoxError>> + Unpin + Send + 'static {}
@@ -91,8 +94,13 @@ pub struct PoolShard<B: RequestBody> {
 }
 
 /// Idle connections by authority. Index 0 has those without TLS, index 1 those with TLS.
-type IdleConnections<B> = [FxHashMap<String, IdleByAddress<B>>; 2];
-type IdleByAddress<B> = FxHashMap<Option<IpAddr>, Vec<IdleConnection<B>>>;
+type IdleConnections<B> = [FxHashMap<String, OriginConnections<B>>; 2];
+
+struct OriginConnections<B: RequestBody> {
+    /// Spares requests parsing their URL, and the lookup in the process's cache of names.
+    destination: Option<Arc<Destination>>,
+    by_address: FxHashMap<Option<IpAddr>, Vec<IdleConnection<B>>>,
+}
 
 struct IdleConnection<B: RequestBody> {
     connection: Box<BackendConnection<B>>,
@@ -132,39 +140,66 @@ impl<B: RequestBody> ConnectionPool<B> {
 
     /// Sends a request, and waits for the response head. If a pooled connection turns out to be closed before the request is
     /// sent, another one is used.
-    pub fn request(
+    pub async fn request(
         &self,
         request: Request<B>,
-    ) -> impl Future<Output = Result<Response<ResponseBody<B>>, HttpExchangeError>> {
-        self.request_at(request, None)
+    ) -> Result<Response<ResponseBody<B>>, HttpExchangeError> {
+        let (parts, body) = request.into_parts();
+        let head = RequestHead {
+            method: &parts.method,
+            uri: &parts.uri,
+            headers: &parts.headers,
+            overrides: &[],
+        };
+        self.send(&head, body, None).await
     }
 
     /// Like [`Self::request`]. The addresses of a name take turns, unless one of them is preferred.
-    pub(super) async fn request_at(
+    pub(super) async fn send(
         &self,
-        request: Request<B>,
+        head: &RequestHead<'_>,
+        mut body: B,
         preferred_address: Option<IpAddr>,
     ) -> Result<Response<ResponseBody<B>>, HttpExchangeError> {
-        let (parts, mut body) = request.into_parts();
-        let Some(mut origin) = BackendOrigin::from_uri(&parts.uri) else {
-            return Err(HttpExchangeError::NoAddress(parts.uri));
+        let uri = head.uri;
+        let (Some(scheme), Some(authority)) = (uri.scheme(), uri.authority()) else {
+            return Err(HttpExchangeError::NoAddress(uri.clone()));
         };
-        if let Some(destination) = self.connector.destination(&parts.uri) {
+        let is_tls = *scheme == Scheme::HTTPS;
+        let shard = &self.shards[cores::current().unwrap_or(self.shards.len() - 1)];
+        let destination =
+            match shard.connections.lock()[usize::from(is_tls)].get(authority.as_str()) {
+                Some(known) => known.destination.clone(),
+                None => self.connector.destination(uri),
+            };
+        let mut address = None;
+        if let Some(destination) = destination {
             let chosen = self
                 .connector
                 .choose_address(destination, preferred_address)
                 .await;
-            origin.address = Some(chosen.map_err(|cause| connect_error(&parts.uri, cause.into()))?);
+            address = Some(chosen.map_err(|cause| connect_error(uri, cause.into()))?);
         }
-        let shard = &self.shards[cores::current().unwrap_or(self.shards.len() - 1)];
+        event_loop::wait_for_write_batch().await;
         loop {
-            let pooled = shard.take(&origin);
+            let pooled = shard.take(
+                is_tls,
+                authority,
+                address.as_ref().map(|address| address.ip),
+            );
             let is_reused = pooled.is_some();
             let connection = match pooled {
                 Some(connection) => connection,
-                None => Box::pin(self.connect(&parts.uri, origin.clone(), shard)).await?,
+                None => {
+                    let origin = BackendOrigin {
+                        is_tls,
+                        authority: authority.clone(),
+                        address: address.clone(),
+                    };
+                    Box::pin(self.connect(uri, origin, shard)).await?
+                }
             };
-            match connection.send(&parts, body).await {
+            match connection.send(head, body).await {
                 Ok(response) => return Ok(response),
                 Err(SendRequestError::Unsent(unsent)) if is_reused => body = unsent,
                 Err(SendRequestError::Unsent(_)) => {
@@ -221,18 +256,31 @@ impl<B: RequestBody> PoolShard<B> {
         idle >= self.idle_timeout
     }
 
-    /// Takes the most recently used connection to `origin` that is still usable.
-    fn take(&self, origin: &BackendOrigin) -> Option<Box<BackendConnection<B>>> {
+    /// Takes the most recently used connection to this origin that is still usable.
+    fn take(
+        &self,
+        is_tls: bool,
+        authority: &Authority,
+        ip: Option<IpAddr>,
+    ) -> Option<Box<BackendConnection<B>>> {
+        let now = Instant::now();
+        let by_authority = &mut self.connections.lock()[usize::from(is_tls)];
+        let idle = by_authority
+            .get_mut(authority.as_str())?
+            .by_address
+            .get_mut(&ip)?;
         loop {
-            let by_authority = &mut self.connections.lock()[usize::from(origin.is_tls)];
-            let by_address = by_authority.get_mut(origin.authority.as_str())?;
-            let mut newest = by_address.get_mut(&origin.ip())?.pop()?;
-            let idle = newest.idle_since.elapsed();
-            if !self.is_expired(idle)
-                && newest.connection.is_open()
-                && (idle < MAX_UNCHECKED_IDLE_TIME || newest.connection.has_no_pending_input())
+            let IdleConnection {
+                mut connection,
+                idle_since,
+            } = idle.pop()?;
+            let observed =
+                event_loop::turn_started().map_or(idle_since, |polled| polled.max(idle_since));
+            if !self.is_expired(now - idle_since)
+                && connection.is_open()
+                && (now < observed + MAX_UNCHECKED_TIME || connection.has_no_pending_input())
             {
-                return Some(newest.connection);
+                return Some(connection);
             }
         }
     }
@@ -249,13 +297,19 @@ impl<B: RequestBody> PoolShard<B> {
         }
         let origin = &connection.origin;
         let by_authority = &mut connections[usize::from(origin.is_tls)];
-        let by_address = match by_authority.get_mut(origin.authority.as_str()) {
-            Some(by_address) => by_address,
+        let known = match by_authority.get_mut(origin.authority.as_str()) {
+            Some(known) => known,
             None => by_authority
                 .entry(origin.authority.to_string())
-                .or_default(),
+                .or_insert(OriginConnections {
+                    destination: origin
+                        .address
+                        .as_ref()
+                        .map(|address| address.destination.clone()),
+                    by_address: FxHashMap::default(),
+                }),
         };
-        let idle = by_address.entry(origin.ip()).or_default();
+        let idle = known.by_address.entry(origin.ip()).or_default();
         if idle.len() >= max_idle_per_host {
             return drop(connections);
         }
@@ -287,12 +341,12 @@ impl<B: RequestBody> PoolShard<B> {
     fn reap_idle(&self) -> bool {
         let mut connections = self.connections.lock();
         for by_authority in &mut *connections {
-            by_authority.retain(|_, by_address| {
-                by_address.retain(|_, idle| {
+            by_authority.retain(|_, known| {
+                known.by_address.retain(|_, idle| {
                     idle.retain_mut(|idle| self.is_reusable(idle));
                     !idle.is_empty()
                 });
-                !by_address.is_empty()
+                !known.by_address.is_empty()
             });
         }
         let has_idle = connections

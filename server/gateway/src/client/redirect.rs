@@ -31,7 +31,7 @@ const SENSITIVE_HEADERS: [HeaderName; 6] = [
 ];
 
 /// One request of a backend call, without its body: either the first, or one that follows a redirect.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct RequestHop {
     pub method: Method,
     pub uri: Uri,
@@ -54,7 +54,10 @@ pub fn location(
 ) -> Option<&HeaderValue> {
     let is_followable =
         matches!(status.as_u16(), 301..=303) || keeps_body(status) && !is_body_consumed;
-    let location = headers.get(header::LOCATION).filter(|_| is_followable)?;
+    if !is_followable {
+        return None;
+    }
+    let location = headers.get(header::LOCATION)?;
     (!location.is_empty()).then_some(location)
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, ready};
 use http::{Method, StatusCode, Uri};
 use tokio::time::timeout_at;
 
@@ -15,7 +15,7 @@ use crate::client::BackendCallError;
 use crate::config::{self, AllowList, UrlPattern, UrlPatternPart, placeholder};
 use crate::exchange::attempt::RetryableRequest;
 use crate::exchange::headers::HeaderAllowList;
-use crate::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse, escape};
+use crate::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse, escape, find_param};
 use crate::layers::BuildContext;
 use crate::layers::failing::RejectAllLayer;
 
@@ -26,6 +26,8 @@ pub struct BackendProxy {
     input_headers: HeaderAllowList,
     input_query_strings: AllowList,
     pattern: UrlPattern,
+    /// The path of every request, if the pattern has no parameter.
+    fixed_path: Option<String>,
     /// Whether the rest of the client's path is appended to the pattern.
     is_wildcard: bool,
     hosts: BackendHosts,
@@ -47,11 +49,13 @@ impl BackendProxy {
                 "the backend's method is invalid",
             );
         };
+        let pattern = UrlPattern::compile(&backend.url_pattern);
         Arc::new(BackendProxy {
             method: Some(method).filter(|_| !backend.forwards_method),
             input_headers: HeaderAllowList::for_backend(&backend.input_headers),
             input_query_strings: backend.input_query_strings.clone(),
-            pattern: UrlPattern::compile(&backend.url_pattern),
+            fixed_path: fixed_path(&pattern),
+            pattern,
             is_wildcard: context
                 .endpoint
                 .is_some_and(config::EndpointConfig::is_wildcard),
@@ -62,11 +66,11 @@ impl BackendProxy {
         })
     }
 
-    async fn forward(
-        &self,
-        mut request: Box<ProxyRequest>,
-    ) -> Result<ProxyResponse, BackendCallError> {
-        request.path = path(&self.pattern, &request, self.is_wildcard)?;
+    fn prepare(&self, request: &mut ProxyRequest) -> Result<(), BackendCallError> {
+        match &self.fixed_path {
+            Some(path) => request.path.clone_from(path),
+            None => request.path = path(&self.pattern, &request.params, self.is_wildcard)?,
+        }
         if self.is_wildcard {
             request.path =
                 append_wildcard_rest(&request.path, request.param(REST_PARAM).unwrap_or_default());
@@ -78,9 +82,13 @@ impl BackendProxy {
             request.method = method.clone();
         }
         self.input_headers.retain_allowed(&mut request.headers);
-        if let Some(pool) = &self.pool {
-            return Box::pin(self.call_with_failover(pool, request)).await;
-        }
+        Ok(())
+    }
+
+    async fn call_discovered_host(
+        &self,
+        request: Box<ProxyRequest>,
+    ) -> Result<ProxyResponse, BackendCallError> {
         let deadline = request.deadline;
         let host = self.hosts.next(deadline).await;
         let host = host.inspect_err(|_| self.hosts.trace_missing_hosts(&request))?;
@@ -92,7 +100,7 @@ impl BackendProxy {
         host: &BackendHost,
         request: &ProxyRequest,
     ) -> Result<Uri, http::uri::InvalidUri> {
-        if self.pattern.is_fixed() && !self.is_wildcard && request.query.is_empty() {
+        if self.fixed_path.is_some() && !self.is_wildcard && request.query.is_empty() {
             host.url(|| url(&host.address, request))
         } else {
             url(&host.address, request)
@@ -162,33 +170,52 @@ impl BackendProxy {
 impl Proxy for BackendProxy {
     fn call(
         &self,
-        request: Box<ProxyRequest>,
+        mut request: Box<ProxyRequest>,
     ) -> BoxFuture<'_, Result<ProxyResponse, BackendCallError>> {
-        self.forward(request).boxed()
+        if let Err(error) = self.prepare(&mut request) {
+            return ready(Err(error)).boxed();
+        }
+        if let Some(pool) = &self.pool {
+            return self.call_with_failover(pool, request).boxed();
+        }
+        let deadline = request.deadline;
+        match self.hosts.next_static() {
+            Some(host) => self.attempt(host, request, deadline, None).boxed(),
+            None => self.call_discovered_host(request).boxed(),
+        }
     }
+}
+
+fn fixed_path(pattern: &UrlPattern) -> Option<String> {
+    if !pattern.is_fixed() {
+        return None;
+    }
+    path(pattern, &[], false).ok()
 }
 
 /// Fills the request's parameters into `pattern`. Returns the path, followed by the pattern's own query.
 fn path(
     pattern: &UrlPattern,
-    request: &ProxyRequest,
+    params: &[(String, String)],
     is_wildcard: bool,
 ) -> Result<String, BackendCallError> {
     let mut path = String::with_capacity(64);
     for piece in &pattern.parts {
         match piece {
             UrlPatternPart::Literal(text) => path.push_str(text),
-            UrlPatternPart::Path(name) | UrlPatternPart::Query(name) => match request.param(name) {
-                // Keep the placeholder for an empty claim, or the rest of the client's path would take over its segment.
-                Some("") if is_wildcard && matches!(piece, UrlPatternPart::Path(_)) => {
-                    path.push_str(&placeholder(name))
+            UrlPatternPart::Path(name) | UrlPatternPart::Query(name) => {
+                match find_param(params, name) {
+                    // Keep the placeholder for an empty claim, or the rest of the client's path would take over its segment.
+                    Some("") if is_wildcard && matches!(piece, UrlPatternPart::Path(_)) => {
+                        path.push_str(&placeholder(name))
+                    }
+                    Some(value) => {
+                        push_value(&mut path, value, matches!(piece, UrlPatternPart::Query(_)))?
+                    }
+                    // Keep the placeholder for a missing parameter: a shorter path could address a broader resource.
+                    None => path.push_str(&placeholder(name)),
                 }
-                Some(value) => {
-                    push_value(&mut path, value, matches!(piece, UrlPatternPart::Query(_)))?
-                }
-                // Keep the placeholder for a missing parameter: a shorter path could address a broader resource.
-                None => path.push_str(&placeholder(name)),
-            },
+            }
         }
     }
     if path.bytes().any(|byte| byte.is_ascii_control()) {

@@ -26,7 +26,7 @@ use crate::layers::backend::http_client;
 use crate::layers::modifier::martian::{MartianModifier, ReplacementBody};
 use crate::layers::websocket::WebSocketOptions;
 use crate::offload::{MAX_INLINE_SCAN_BYTES, MAX_INLINE_TRANSFORM_BYTES, Workers};
-use crate::working_memory;
+use crate::{header_values, working_memory};
 
 /// A larger XML document or feed is decoded on another thread.
 const INLINE_MARKUP_BYTES: usize = 16 * 1024;
@@ -78,7 +78,7 @@ impl BackendFetcher {
     ) -> Result<ProxyResponse, BackendCallError> {
         let deadline = request.deadline;
         // As in Go, only a Martian modifier can replace the host.
-        request.headers.remove(header::HOST);
+        header_values::remove(&mut request.headers, &header::HOST);
         let modifier = self.modifier.as_ref();
         let sent_request = modifier.and_then(|it| Some((it, it.modify_request(&mut request)?)));
         let url = request.url.take().ok_or(BackendCallError::NoAddress)?;
@@ -90,13 +90,15 @@ impl BackendFetcher {
             preferred_address,
             ..
         } = *request;
-        let request_url = url.clone();
         let is_buffered = self.client.resends_body_on_redirect;
         if is_buffered {
             body.read(deadline).await?;
         }
         // As in KrakenD, the body is sent chunked unless it was buffered or the client's `Content-Length` is forwarded.
-        if headers.remove(header::CONTENT_LENGTH).is_none() && !body.is_none() && !is_buffered {
+        if header_values::remove(&mut headers, &header::CONTENT_LENGTH).is_none()
+            && !body.is_none()
+            && !is_buffered
+        {
             headers.insert(header::TRANSFER_ENCODING, CHUNKED);
         }
         if self.is_websocket && headers.contains_key(header::SEC_WEBSOCKET_KEY) {
@@ -106,11 +108,11 @@ impl BackendFetcher {
         if let Some(progress) = &progress {
             progress.begin_exchange(&method, &body);
         }
-        let hop = RequestHop {
+        let mut hop = RequestHop {
             preferred_address,
             ..RequestHop::new(method, url, headers)
         };
-        let mut response = match exchange_hop(&self.client, hop, body).await {
+        let mut response = match exchange_hop(&self.client, &mut hop, body).await {
             Ok(response) => response,
             Err(error) => {
                 let error = payload_limit::attribute_to_client(error);
@@ -137,7 +139,7 @@ impl BackendFetcher {
         if self.encoding == BackendEncoding::NoOp {
             return Ok(pass_through(response, deadline));
         }
-        let decoded = self.decode_response(response, &request_url).await;
+        let decoded = self.decode_response(response, &hop.uri).await;
         if let Err(BackendCallError::Body(_)) = decoded {
             set_stage(AttemptStage::Broken);
         }

@@ -92,9 +92,17 @@ impl BackendHosts {
 
     /// Returns the next host in round-robin order.
     pub async fn next(&self, deadline: Instant) -> Result<Arc<BackendHost>, BackendCallError> {
+        let hosts = self.all(deadline).await?;
+        self.choose(&hosts)
+            .cloned()
+            .ok_or(BackendCallError::NoAddress)
+    }
+
+    /// Like [`Self::next`], if the configuration lists the hosts.
+    pub fn next_static(&self) -> Option<&Arc<BackendHost>> {
         match &self.source {
             HostSource::Static(hosts) => self.choose(hosts),
-            HostSource::Discovered(_) => self.choose(&Box::pin(self.all(deadline)).await?),
+            HostSource::Discovered(_) => None,
         }
     }
 
@@ -135,11 +143,11 @@ impl BackendHosts {
         self.cursor.fetch_add(1, Ordering::Relaxed)
     }
 
-    fn choose(&self, hosts: &[Arc<BackendHost>]) -> Result<Arc<BackendHost>, BackendCallError> {
+    fn choose<'h>(&self, hosts: &'h [Arc<BackendHost>]) -> Option<&'h Arc<BackendHost>> {
         let index = match hosts.len() {
             0 | 1 => 0,
             hosts => self.advance_cursor() % hosts,
         };
-        hosts.get(index).cloned().ok_or(BackendCallError::NoAddress)
+        hosts.get(index)
     }
 }

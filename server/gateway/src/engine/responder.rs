@@ -91,14 +91,15 @@ impl EndpointResponder {
             encoding => encoding,
         };
         let query = headers::query(client_request.parts.uri.query(), &self.input_query_strings);
+        headers::prepare_for_backends(
+            &mut client_request.parts.headers,
+            &self.input_headers,
+            client_request.client_ip,
+            &self.version,
+        );
         let credentials = client_request.credentials;
         let request = Box::new(ProxyRequest {
-            headers: headers::for_backends(
-                &client_request.parts.headers,
-                &self.input_headers,
-                client_request.client_ip,
-                &self.version,
-            ),
+            headers: client_request.parts.headers,
             method: client_request.parts.method,
             path: escape::decode(client_request.parts.uri.path())
                 .unwrap_or_default()
@@ -194,6 +195,9 @@ impl EndpointResponder {
         proxy_response: ProxyResponse,
     ) -> Response<GatewayBody> {
         let mut headers = proxy_response.headers;
+        if headers.is_empty() {
+            std::mem::swap(&mut headers, response.headers_mut());
+        }
         headers::add_krakend_headers(&mut headers, &self.version, proxy_response.is_complete);
         if let Some(value) = self
             .cache_control

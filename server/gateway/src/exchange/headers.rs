@@ -54,8 +54,6 @@ const X_FORWARDED_VIA: HeaderName = HeaderName::from_static("x-forwarded-via");
 const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection");
 
-/// Extra capacity for the headers that the gateway adds to a backend request.
-const ADDED_HEADERS_CAPACITY: usize = 8;
 const UNKNOWN_ADDRESS: HeaderValue = HeaderValue::from_static("unknown");
 
 /// These headers apply to a single connection (RFC 9110, section 7.6.1), and are never forwarded.
@@ -139,79 +137,77 @@ impl HeaderAllowList {
         HeaderAllowList::Only(names)
     }
 
-    /// Copies the allowed headers into a new map, with capacity for a few more.
-    fn copy_allowed(&self, headers: &HeaderMap) -> HeaderMap {
-        let names = match self {
-            HeaderAllowList::All => return headers.clone(),
-            HeaderAllowList::Only(names) => names,
-        };
-        let mut allowed = HeaderMap::with_capacity(names.len() + ADDED_HEADERS_CAPACITY);
-        for name in names {
-            for value in headers.get_all(name) {
-                allowed.append(name.clone(), value.clone());
-            }
-        }
-        allowed
-    }
-
-    /// Removes the headers that are not allowed.
+    /// Removes the headers that are not allowed. The map keeps its memory for those that are added.
     pub fn retain_allowed(&self, headers: &mut HeaderMap) {
-        if let HeaderAllowList::Only(_) = self {
-            *headers = self.copy_allowed(headers);
+        let HeaderAllowList::Only(names) = self else {
+            return;
+        };
+        let mut allowed = Vec::new();
+        for name in names {
+            allowed.extend(
+                headers
+                    .get_all(name)
+                    .iter()
+                    .map(|value| (name, value.clone())),
+            );
+        }
+        headers.clear();
+        for (name, value) in allowed {
+            headers.append(name, value);
         }
     }
 }
 
-/// Builds the headers for backend requests: the client's headers that the endpoint allows, and those that the gateway adds.
-pub fn for_backends(
-    client: &HeaderMap,
+/// Turns a client's headers into those for backend requests: the ones that the endpoint allows, and those that the gateway adds.
+pub fn prepare_for_backends(
+    headers: &mut HeaderMap,
     allow_list: &HeaderAllowList,
     address: IpAddr,
     version: &VersionHeaders,
-) -> HeaderMap {
-    let mut headers = allow_list.copy_allowed(client);
-    remove_hop_by_hop(&mut headers);
-    headers.remove(header::EXPECT);
-    let host = headers
-        .remove(header::HOST)
-        .or_else(|| client.get(header::HOST).cloned());
-    headers.insert(X_FORWARDED_FOR, ip_header_value(address));
-    if let Some(host) = host {
-        headers.insert(X_FORWARDED_HOST, host);
-    }
-    let agent_header = if headers.contains_key(header::USER_AGENT) {
+) {
+    let host = headers.remove(header::HOST);
+    allow_list.retain_allowed(headers);
+    remove_hop_by_hop(headers);
+    header_values::remove(headers, &header::EXPECT);
+    let agent_header = if header_values::contains(headers, &header::USER_AGENT) {
         X_FORWARDED_VIA
     } else {
         header::USER_AGENT
     };
+    headers.insert(X_FORWARDED_FOR, ip_header_value(address));
+    if let Some(host) = host {
+        headers.insert(X_FORWARDED_HOST, host);
+    }
     headers.insert(agent_header, version.user_agent.clone());
-    headers
 }
 
 /// Formats an IP address as a header value. Nearly all are IPv4, which has a fast path without `fmt`.
 fn ip_header_value(address: IpAddr) -> HeaderValue {
-    let mut text = [0_u8; 15];
+    let mut text = [0_u8; 16];
     let mut length = 0;
     let IpAddr::V4(address) = address else {
         return HeaderValue::try_from(address.to_string()).unwrap_or(UNKNOWN_ADDRESS);
     };
-    for (index, octet) in address.octets().into_iter().enumerate() {
-        let digits = [octet / 100, octet / 10 % 10, octet % 10];
-        let zeros = digits.iter().take(2).take_while(|it| **it == 0).count();
-        let digits = digits.iter().skip(zeros).map(|digit| b'0' + digit);
-        let dot = (index > 0).then_some(b'.');
-        for byte in dot.into_iter().chain(digits) {
-            text[length] = byte;
-            length += 1;
+    for octet in address.octets() {
+        for place in [100, 10, 1] {
+            if octet >= place || place == 1 {
+                text[length] = b'0' + octet / place % 10;
+                length += 1;
+            }
         }
+        text[length] = b'.';
+        length += 1;
     }
-    HeaderValue::from_bytes(&text[..length]).unwrap_or(UNKNOWN_ADDRESS)
+    HeaderValue::from_bytes(&text[..length - 1]).unwrap_or(UNKNOWN_ADDRESS)
 }
 
 /// Removes the headers that `Connection` names. It must run on arrival: later, a client could name a header that the gateway wrote.
 ///
 /// `Host` and the standard hop-by-hop headers stay for scripts and checks to read.
 pub fn remove_connection_options(headers: &mut HeaderMap) {
+    if !header_values::contains(headers, &header::CONNECTION) {
+        return;
+    }
     let is_standard = |name: &&[u8]| matches!(*name, b"keep-alive" | b"close");
     let named =
         header_values::items(headers, header::CONNECTION, b',').filter(|it| !is_standard(it));

@@ -36,6 +36,11 @@ use crate::truncated_message::TruncatedMessage;
 /// The path parameters by name, and the values that layers add to them, such as `JWT.sub`.
 pub type PathParams = Vec<(String, String)>;
 
+pub fn find_param<'p>(params: &'p [(String, String)], name: &str) -> Option<&'p str> {
+    let found = params.iter().find(|(param, _)| param == name);
+    found.map(|(_, value)| value.as_str())
+}
+
 /// A client's HTTP request, together with the result of routing it.
 #[derive(Debug)]
 pub struct ClientRequest {
@@ -111,8 +116,7 @@ pub struct ProxyRequest {
 
 impl ProxyRequest {
     pub fn param(&self, name: &str) -> Option<&str> {
-        let found = self.params.iter().find(|(param, _)| param == name);
-        found.map(|(_, value)| value.as_str())
+        find_param(&self.params, name)
     }
 
     /// Clones the request. A body that has not been buffered yet stays with the original: see [`ClientBody::read`].

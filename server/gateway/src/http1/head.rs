@@ -11,7 +11,7 @@ use memchr::memchr;
 use percent_encoding::percent_encode_byte;
 
 use super::BodyDecoder;
-use crate::MAX_HEADERS;
+use crate::{MAX_HEADERS, header_values};
 
 /// The number of header slots on the stack. Nearly all heads have fewer headers, and initialising more slots would slow down
 /// every message.
@@ -159,12 +159,15 @@ impl FramingHeaders {
     }
 }
 
-fn parse_content_length(value: &[u8]) -> Option<u64> {
-    let digits = std::str::from_utf8(value).ok()?;
-    // Check the digits first, because `parse` would accept a leading `+`.
-    let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());
-    let length = digits.parse().ok().filter(|_| is_number)?;
-    i64::try_from(length).is_ok().then_some(length)
+pub fn parse_content_length(value: &[u8]) -> Option<u64> {
+    if value.is_empty() {
+        return None;
+    }
+    let length = value.iter().try_fold(0_i64, |length, byte| {
+        let digit = char::from(*byte).to_digit(10)?;
+        length.checked_mul(10)?.checked_add(digit.into())
+    });
+    length.map(i64::unsigned_abs)
 }
 
 /// Joins the lines of a folded header value (obs-fold) with spaces.
@@ -219,7 +222,7 @@ pub fn parse_request(head: &Bytes) -> Result<RequestHead, RequestParseError> {
             HeaderParseError::UnsupportedEncoding => RequestParseError::UnsupportedEncoding,
         })?;
     check_host(&headers, &method, version)?;
-    let expects_continue = match headers.get(header::EXPECT) {
+    let expects_continue = match header_values::first(&headers, &header::EXPECT) {
         None => false,
         Some(expectation) if expectation.as_bytes().eq_ignore_ascii_case(b"100-continue") => true,
         Some(_) => return Err(RequestParseError::UnsupportedExpectation),

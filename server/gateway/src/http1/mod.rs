@@ -16,9 +16,9 @@ pub use body_decoder::BodyDecoder;
 pub use body_writer::BodyWriter;
 pub use head::{
     MAX_TARGET_BYTES, RequestHead, RequestParseError, ResponseHead, end_of_head, escape_target,
-    parse_request, parse_response,
+    parse_content_length, parse_request, parse_response,
 };
-pub use write::{BodyFraming, write_content_length, write_headers, write_response_head};
+pub use write::{BodyFraming, write_content_length, write_header, write_response_head};
 pub use write_buffer::WriteBuffer;
 
 use std::io;

@@ -4,10 +4,10 @@ use std::cell::Cell;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use http::header::{self, HeaderMap};
+use http::header::{self, HeaderName, HeaderValue};
 use http::{Method, StatusCode, Version, response};
 
-use super::WriteBuffer;
+use super::{WriteBuffer, parse_content_length};
 
 /// The way in which the end of an outgoing body is marked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,14 +63,14 @@ fn write_hex(number: usize, out: &mut Vec<u8>) {
 /// Writes a response head. `size` is the size of the body, if it is known. Returns the body's framing, or `None` if the client
 /// expects no body.
 pub fn write_response_head(
-    parts: &mut response::Parts,
+    parts: &response::Parts,
     size: Option<u64>,
     method: &Method,
     version: Version,
     keep_alive: &mut bool,
     out: &mut Vec<u8>,
 ) -> Option<BodyFraming> {
-    let (status, headers) = (parts.status, &mut parts.headers);
+    let (status, headers) = (parts.status, &parts.headers);
     let protocol: &[u8] = match version {
         Version::HTTP_10 => b"HTTP/1.0 ",
         _ => b"HTTP/1.1 ",
@@ -86,16 +86,28 @@ pub fn write_response_head(
         }
     }
     out.extend_from_slice(b"\r\n");
-    headers.remove(header::TRANSFER_ENCODING);
-    let connection = headers.remove(header::CONNECTION);
-    *keep_alive &= !connection.is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"close"));
     let forbids_body = status.is_informational() || status == StatusCode::NO_CONTENT;
-    let length = if forbids_body {
-        headers.remove(header::CONTENT_LENGTH).and(None)
-    } else {
-        headers.get(header::CONTENT_LENGTH)
-    };
-    let declared_length = length.and_then(|it| it.to_str().ok()?.parse().ok());
+    let mut declared_length = None;
+    let mut has_date = false;
+    for (name, value) in headers {
+        match *name {
+            header::TRANSFER_ENCODING => continue,
+            header::CONNECTION => {
+                *keep_alive &= !value.as_bytes().eq_ignore_ascii_case(b"close");
+                continue;
+            }
+            header::CONTENT_LENGTH if forbids_body => continue,
+            header::CONTENT_LENGTH if declared_length.is_none() => {
+                declared_length = parse_content_length(value.as_bytes());
+            }
+            header::DATE => has_date = true,
+            _ => {}
+        }
+        write_header(name, value, out);
+    }
+    if !has_date {
+        write_date(out);
+    }
     let framing = match (declared_length, size) {
         _ if forbids_body || status == StatusCode::NOT_MODIFIED => None,
         (Some(length), _) => Some(BodyFraming::Length(length)),
@@ -126,8 +138,6 @@ pub fn write_response_head(
         (true, Version::HTTP_10) => out.extend_from_slice(b"Connection: keep-alive\r\n"),
         (true, _) => {}
     }
-    write_headers(headers, out);
-    write_date(headers, out);
     out.extend_from_slice(b"\r\n");
     framing.filter(|_| method != Method::HEAD)
 }
@@ -149,23 +159,36 @@ pub fn write_content_length(length: u64, out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Writes headers with their names capitalised as in Go (`X-Request-Id`), because some scripts depend on that spelling.
-pub fn write_headers(headers: &HeaderMap, out: &mut Vec<u8>) {
-    for (name, value) in headers {
-        let (start, name) = (out.len(), name.as_str().as_bytes());
-        out.extend_from_slice(name);
-        if let Some((first, rest)) = out[start..].split_first_mut() {
-            first.make_ascii_uppercase();
-            for (letter, previous) in rest.iter_mut().zip(name) {
-                if *previous == b'-' {
-                    letter.make_ascii_uppercase();
-                }
+/// Writes a header with its name capitalised as in Go (`X-Request-Id`), because some scripts depend on that spelling.
+pub fn write_header(name: &HeaderName, value: &HeaderValue, out: &mut Vec<u8>) {
+    match name.as_str() {
+        // Nearly every exchange has these.
+        "accept-encoding" => out.extend_from_slice(b"Accept-Encoding: "),
+        "content-length" => out.extend_from_slice(b"Content-Length: "),
+        "content-type" => out.extend_from_slice(b"Content-Type: "),
+        "user-agent" => out.extend_from_slice(b"User-Agent: "),
+        "x-forwarded-for" => out.extend_from_slice(b"X-Forwarded-For: "),
+        "x-forwarded-host" => out.extend_from_slice(b"X-Forwarded-Host: "),
+        "x-krakend" => out.extend_from_slice(b"X-Krakend: "),
+        "x-krakend-completed" => out.extend_from_slice(b"X-Krakend-Completed: "),
+        other => write_capitalised(other.as_bytes(), out),
+    }
+    out.extend_from_slice(value.as_bytes());
+    out.extend_from_slice(b"\r\n");
+}
+
+fn write_capitalised(name: &[u8], out: &mut Vec<u8>) {
+    let start = out.len();
+    out.extend_from_slice(name);
+    if let Some((first, rest)) = out[start..].split_first_mut() {
+        first.make_ascii_uppercase();
+        for (letter, previous) in rest.iter_mut().zip(name) {
+            if *previous == b'-' {
+                letter.make_ascii_uppercase();
             }
         }
-        out.extend_from_slice(b": ");
-        out.extend_from_slice(value.as_bytes());
-        out.extend_from_slice(b"\r\n");
     }
+    out.extend_from_slice(b": ");
 }
 
 /// Length of `Thu, 01 Jan 1970 00:00:00 GMT`.
@@ -173,11 +196,7 @@ const DATE_LENGTH: usize = 29;
 
 thread_local!(static CACHED_DATE: Cell<(u64, [u8; DATE_LENGTH])> = const { Cell::new((0, [0; DATE_LENGTH])) });
 
-/// Writes the `Date` header, unless `headers` already has one.
-fn write_date(headers: &HeaderMap, out: &mut Vec<u8>) {
-    if headers.contains_key(header::DATE) {
-        return;
-    }
+fn write_date(out: &mut Vec<u8>) {
     let now = SystemTime::now();
     let second = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let (mut cached_second, mut text) = CACHED_DATE.get();
@@ -197,7 +216,7 @@ fn write_date(headers: &HeaderMap, out: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
-    use http::{HeaderValue, Response};
+    use http::{HeaderMap, Response};
 
     use super::*;
 
@@ -289,11 +308,11 @@ mod tests {
                 .header(header::DATE, "d")
                 .body(())
                 .expect("an answer");
-            let (mut parts, ()) = response.into_parts();
+            let (parts, ()) = response.into_parts();
             let (mut keep_alive, mut out) = (true, Vec::new());
             let (method, version) = (&request.0, request.1);
             let actual =
-                write_response_head(&mut parts, size, method, version, &mut keep_alive, &mut out);
+                write_response_head(&parts, size, method, version, &mut keep_alive, &mut out);
             assert_eq!(
                 (actual, keep_alive),
                 (framing, text != close_header),
@@ -313,8 +332,10 @@ mod tests {
         headers.append("x-request-id", HeaderValue::from_static("b"));
         headers.insert(header::ETAG, HeaderValue::from_static("c"));
         let mut out = Vec::new();
-        write_headers(&headers, &mut out);
-        write_date(&headers, &mut out);
+        for (name, value) in &headers {
+            write_header(name, value, &mut out);
+        }
+        write_date(&mut out);
         let text = String::from_utf8(out).expect("text");
         let date = text.strip_prefix("X-Request-Id: a\r\nX-Request-Id: b\r\nEtag: c\r\nDate: ");
         let date = date.and_then(|it| it.strip_suffix(" GMT\r\n"));

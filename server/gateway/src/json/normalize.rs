@@ -338,7 +338,7 @@ fn is_whitespace(byte: u8) -> bool {
 }
 
 /// Compares two members by their unescaped names, which is the order in which Go writes them.
-#[inline]
+#[inline(always)]
 fn compare_names(text: &[u8], out: &[u8], a: &MemberSpan, b: &MemberSpan) -> Ordering {
     if a.escaped.is_none() && b.escaped.is_none() {
         let (a, b) = (&text[a.name.clone()], &text[b.name.clone()]);
@@ -347,6 +347,11 @@ fn compare_names(text: &[u8], out: &[u8], a: &MemberSpan, b: &MemberSpan) -> Ord
             _ => a.cmp(b),
         };
     }
+    compare_escaped_names(text, out, a, b)
+}
+
+#[cold]
+fn compare_escaped_names(text: &[u8], out: &[u8], a: &MemberSpan, b: &MemberSpan) -> Ordering {
     interrupt::checkpoint();
     let content = |it: &MemberSpan| match &it.escaped {
         Some(range) => unquote(&out[range.clone()]).into_owned().into_bytes(),

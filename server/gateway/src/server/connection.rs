@@ -72,16 +72,16 @@ pub(super) struct ClientConnection<H> {
 }
 
 impl<H: RequestHandler> ClientConnection<H> {
-    pub(super) async fn handle(
+    pub(super) fn handle(
         &self,
         request: Request<IncomingBody>,
-    ) -> io::Result<Response<H::Body>> {
+    ) -> io::Result<impl Future<Output = Response<H::Body>>> {
         if !self.meets_tls_requirements() {
             return Err(io::Error::other(
                 "its connection is from before the port's TLS changed",
             ));
         }
-        Ok(self.handler.handle(request, self.peer).await)
+        Ok(self.handler.handle(request, self.peer))
     }
 
     /// Rollouts must see the rejections that a configuration can cause: by `max_header_bytes`, or by turning `tls` or `use_h2c` off.

@@ -24,6 +24,7 @@ use super::incoming::BodyDeadlines;
 use super::large_heads::MAX_ORDINARY_HEAD_BYTES;
 use super::settings::PortSettings;
 use super::upgrade::{OnUpgrade, UpgradeTask};
+use crate::event_loop;
 use crate::http1::{self, BodyFraming, BodyWriter, RequestHead, RequestParseError, WriteBuffer};
 use crate::memory_budget::MemoryReservation;
 use crate::yield_budget::YieldBudget;
@@ -278,7 +279,7 @@ impl<S: ClientStream> Http1Session<S> {
         let (mut body_reader, body) =
             RequestBodyReader::new(&head, self.read_buffer.len(), body_deadlines);
         let (method, version) = (head.parts.method.clone(), head.parts.version);
-        let mut handling = pin!(client.handle(Request::from_parts(head.parts, body)));
+        let mut handling = pin!(client.handle(Request::from_parts(head.parts, body))?);
         let mut probe = HalfCloseProbe::default();
         let response = poll_fn(|cx| {
             loop {
@@ -294,7 +295,8 @@ impl<S: ClientStream> Http1Session<S> {
                 }
             }
         });
-        let response = response.await??;
+        let response = response.await?;
+        event_loop::wait_for_write_batch().await;
         let can_discard_rest = body_reader.can_discard_rest(&mut self.read_buffer);
         self.has_unread_request = !can_discard_rest;
         let mut keep_alive = head.keep_alive
@@ -308,7 +310,7 @@ impl<S: ClientStream> Http1Session<S> {
         let is_endless = is_endless_stream(&method, &parts.headers, size);
         let start = out.len();
         let framing =
-            http1::write_response_head(&mut parts, size, &method, version, &mut keep_alive, out);
+            http1::write_response_head(&parts, size, &method, version, &mut keep_alive, out);
         if probe.sent_bytes > 0 {
             out.drain(start..start + probe.sent_bytes);
         }

@@ -148,7 +148,8 @@ impl MakeWriter<'_> for RedactingOutput {
 
 impl Write for RedactingWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let text = String::from_utf8_lossy(line);
+        // The strict conversion is many times faster.
+        let text = str::from_utf8(line).map_or_else(|_| String::from_utf8_lossy(line), Cow::from);
         let text = redact(&text);
         match (self.queue, self.stream) {
             (Some(queue), stream) => queue.push(stream, text.as_bytes()),

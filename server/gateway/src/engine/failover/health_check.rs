@@ -70,11 +70,11 @@ async fn is_healthy(pool: &HostPool, target: Target<'_>) -> bool {
         USER_AGENT,
         HeaderValue::from_static("krakend-node health check"),
     )]);
-    let hop = RequestHop {
+    let mut hop = RequestHop {
         preferred_address: target.ip,
         ..RequestHop::new(Method::GET, url, headers)
     };
-    let sending = exchange_hop(&pool.client, hop, ClientBody::Empty);
+    let sending = exchange_hop(&pool.client, &mut hop, ClientBody::Empty);
     let Ok(Ok(response)) = timeout(pool.options.health_timeout, sending).await else {
         return false;
     };

@@ -196,7 +196,7 @@ async fn respond<H: RequestHandler>(
     set_host_header(&mut request);
     join_cookies(&mut request);
     let method = request.method().clone();
-    let mut response = client.handle(request).await?;
+    let mut response = client.handle(request)?.await;
     let has_body = !omit_body(&method, &mut response);
     let is_endless = is_endless_stream(
         &method,

@@ -68,9 +68,11 @@ pub struct GatewayArguments {
 
 /// The report row that measures the no-op endpoint with TLS clients.
 const TLS_ROW: &str = "tls";
+/// Ours writes the format `json`, and KrakenD CE its router's shorter lines.
+const ACCESS_LOG_ROW: &str = "access-log";
 
 /// The benchmark cases, as report row name and request path.
-const ROWS: [(&str, &str); 7] = [
+const ROWS: [(&str, &str); 8] = [
     ("no-op", "/no-op"),
     (TLS_ROW, "/no-op"),
     ("json", "/json"),
@@ -78,6 +80,7 @@ const ROWS: [(&str, &str); 7] = [
     ("cors", "/cors"),
     ("rate-limit", "/limited"),
     ("token", "/token"),
+    (ACCESS_LOG_ROW, "/json"),
 ];
 
 /// Runs the benchmark and prints the results.

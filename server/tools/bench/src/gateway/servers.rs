@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
-use super::{GatewayArguments, TLS_ROW};
+use super::{ACCESS_LOG_ROW, GatewayArguments, TLS_ROW};
 use crate::process::{MemberProcesses, ProcessSpec, free_ports, loopback};
 
 /// The backend's response body: a page of records, as from a typical API.
@@ -204,7 +204,11 @@ impl ServerSetup<'_> {
         let backend = |path: &str, group: &str| json!({"url_pattern": path, "group": group});
         let endpoint = |path: &str, extra: Value| json!({"endpoint": path, "backend": [backend("/", "")], "extra_config": extra});
         service["telemetry/logging"] = json!({"level": "CRITICAL", "stdout": true});
-        service["router"] = json!({"disable_access_log": true});
+        if self.row == ACCESS_LOG_ROW {
+            service["telemetry/logging"]["access_log_format"] = "json".into();
+        } else {
+            service["router"] = json!({"disable_access_log": true});
+        }
         if self.row == "cors" {
             service["security/cors"] =
                 json!({"allow_origins": ["http://example.com"], "allow_methods": ["GET"]});
