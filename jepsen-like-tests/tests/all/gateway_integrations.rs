@@ -92,7 +92,7 @@ fn start_oauth2_proxy(
     let url = issuer.url();
     let flags = format!(
         "--http-address={address} --upstream=static://202 --reverse-proxy --set-xauthrequest \
-         --provider=oidc --oidc-issuer-url={url} --skip-provider-button --skip-jwt-bearer-tokens \
+         --provider=oidc --oidc-enabled-signing-alg=EdDSA --oidc-issuer-url={url} --skip-provider-button --skip-jwt-bearer-tokens \
          --client-id={AUDIENCE} --client-secret=unused --insecure-oidc-skip-nonce --email-domain=example.org \
          --cookie-secret=0123456789abcdef --cookie-secure=false --redirect-url=http://{address}/oauth2/callback"
     );

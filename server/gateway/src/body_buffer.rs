@@ -102,6 +102,7 @@ mod tests {
     static BUDGET: MemoryBudget = MemoryBudget::new(BufferLimits {
         max_body_bytes: 100_000,
         max_buffer_bytes: 150_000,
+        ..BufferLimits::DEFAULT
     });
 
     #[test]

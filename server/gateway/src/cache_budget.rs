@@ -188,6 +188,11 @@ where
         self.account.enforce_budget();
     }
 
+    #[cfg(test)]
+    pub fn entry_count(&self) -> usize {
+        self.entries.len()
+    }
+
     /// Whether an entry of this size can be stored.
     pub fn has_room(&self, bytes: usize) -> bool {
         (bytes as u64) < self.max_bytes && bytes < self.account.budget.max_bytes()

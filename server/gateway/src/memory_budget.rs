@@ -251,6 +251,7 @@ mod tests {
         static BUDGET: MemoryBudget = MemoryBudget::new(BufferLimits {
             max_body_bytes: 100_000,
             max_buffer_bytes: 100_000,
+            ..BufferLimits::DEFAULT
         });
         let (mut first, mut second) = (BUDGET.reservation(), BUDGET.reservation());
         assert!(second.has_spare_room(0));
@@ -271,6 +272,7 @@ mod tests {
         static BUDGET: MemoryBudget = MemoryBudget::new(BufferLimits {
             max_body_bytes: 0,
             max_buffer_bytes: 1_600_000,
+            ..BufferLimits::DEFAULT
         });
         let [mut first, mut second, mut small] = [(); 3].map(|()| BUDGET.reservation());
         assert_eq!(first.grow_gradually_to(750_000), Ok(()));

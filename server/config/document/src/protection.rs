@@ -346,6 +346,14 @@ mod tests {
     }
 
     #[test]
+    fn a_change_of_who_may_name_the_client_is_reported() {
+        let trusting = json!({"extra_config": {"router": {"trusted_proxies": ["0.0.0.0/0"]}}});
+        let mut changes = crate::ProtectionChanges::default();
+        changes.add("the service", &json!({}), &trusting);
+        assert_eq!(changes.changed.len(), 1, "{changes:?}");
+    }
+
+    #[test]
     fn an_endpoint_that_moved_keeps_its_protections() {
         let preview = service("/v1/admin", json!({"auth/validator": {"alg": "RS256"}}));
         assert_eq!(

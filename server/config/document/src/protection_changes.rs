@@ -17,6 +17,13 @@ const LIMIT_OPTIONS: [&str; 5] = [
     "max_payload",
 ];
 
+/// The options of the router that an IP filter or a rate limit may depend on.
+const ROUTER_OPTIONS: [&str; 3] = [
+    "forwarded_by_client_ip",
+    "remote_ip_headers",
+    "trusted_proxies",
+];
+
 /// The keys that decide which fields of a response a filter or a rule sees, and under which names.
 const RESPONSE_KEYS: [&str; 7] = [
     "encoding",
@@ -67,6 +74,14 @@ impl ProtectionChanges {
         let before = allowed(old);
         if !before.is_empty() && allowed(new).iter().any(|it| !before.contains(it)) {
             self.changed.push(format!("\"allow\" of {location}"));
+        }
+        for option in ROUTER_OPTIONS {
+            let value = |owner| namespace(owner, "router")?.get(option);
+            if value(old) != value(new) {
+                self.changed.push(format!(
+                    "{option:?} in \"router\" of {location}, which decides the client's address"
+                ));
+            }
         }
         let new_namespaces = namespaces_of(new);
         for (name, before) in namespaces_of(old) {

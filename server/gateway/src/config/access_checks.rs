@@ -5,7 +5,7 @@ use krakend_document::short_namespace;
 
 use super::extra::report_all;
 use super::linter::{ConfigLinter, ConfigObject};
-use super::model::{AllowList, EndpointConfig, ExtraConfig, ServiceConfig};
+use super::model::{AllowList, BackendConfig, EndpointConfig, ExtraConfig, ServiceConfig};
 use super::response_filters::namespace;
 use crate::layers::auth::alternatives::{self, AuthAlternatives};
 use crate::layers::auth::basic::{self, BasicAuthOptions};
@@ -32,6 +32,17 @@ pub fn forward_identity_headers(endpoint: &mut EndpointConfig) {
     }
     if let AllowList::Only(allowed) = &mut endpoint.input_headers {
         allowed.extend(names.iter().map(ToString::to_string));
+    }
+}
+
+/// Like [`forward_identity_headers`], for a backend that restricts its headers further.
+pub fn allow_identity_headers(endpoint: &EndpointConfig, backend: &mut BackendConfig) {
+    if let AllowList::Only(allowed) = &mut backend.input_headers {
+        allowed.extend(
+            forward::response_headers(endpoint)
+                .iter()
+                .map(ToString::to_string),
+        );
     }
 }
 

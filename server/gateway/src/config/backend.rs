@@ -1,5 +1,6 @@
 //! Parses and validates one backend of an endpoint.
 
+use super::access_checks;
 use super::endpoint::warn_unknown_encoding;
 use super::linter::{ConfigLinter, ConfigObject};
 use super::model::{
@@ -76,6 +77,7 @@ pub fn read(
     if is_websocket {
         websocket::adapt_backend(&mut backend);
     }
+    access_checks::allow_identity_headers(endpoint, &mut backend);
     backend
 }
 

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use http::header::CONNECTION;
 use http::{HeaderMap, HeaderName};
 use ipnet::IpNet;
 use serde_json::{Map, Value};
@@ -114,9 +115,27 @@ impl ClientIpRules {
         let mut lists = self
             .headers
             .iter()
-            .filter(|name| headers.contains_key(*name));
+            .filter(|name| header_values::contains(headers, name));
         let found = lists.find_map(|name| self.client_from_header(headers, name));
         found.unwrap_or(peer)
+    }
+
+    /// Like [`Self::resolve`], for deciding about access. `None` if a trusted proxy has named the
+    /// client unreadably, or the client has had the header removed: the proxy's own address, or a
+    /// further header, must not take its place.
+    pub(crate) fn resolve_strictly(&self, headers: &HeaderMap, peer: SocketAddr) -> Option<IpAddr> {
+        let peer = peer.ip().to_canonical();
+        if !self.trusts(peer) {
+            return Some(peer);
+        }
+        let was_sent = |name: &&HeaderName| {
+            headers.contains_key(*name)
+                || header_values::has_token(headers, CONNECTION, name.as_str())
+        };
+        match self.headers.iter().find(was_sent) {
+            Some(name) => self.client_from_header(headers, name),
+            None => Some(peer),
+        }
     }
 
     /// Returns the last address in the header that is not a trusted proxy, or the first address if all are trusted. Gives up at
@@ -161,10 +180,16 @@ fn strings<'a>(router: &'a Map<String, Value>, key: &'static str) -> impl Iterat
 
 /// Parses a CIDR network, or a single address as a one-host network.
 pub(crate) fn parse_network(text: &str) -> Option<IpNet> {
-    if text.contains('/') {
-        text.parse().ok()
+    let network = if text.contains('/') {
+        text.parse().ok()?
     } else {
-        text.parse::<IpAddr>().ok().map(IpNet::from)
+        IpNet::from(text.parse::<IpAddr>().ok()?)
+    };
+    // Addresses are compared in their canonical form, so `::ffff:10.0.0.0/104` is `10.0.0.0/8`.
+    let address = network.addr().to_canonical();
+    match network.prefix_len().checked_sub(96) {
+        Some(prefix_length) if address.is_ipv4() => IpNet::new(address, prefix_length).ok(),
+        _ => Some(network),
     }
 }
 

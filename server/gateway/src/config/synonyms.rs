@@ -10,12 +10,16 @@ use super::suggest::did_you_mean;
 
 /// Normalized namespace names without their family prefix (such as `auth/`). Generic words such as `basic` or `service` are left
 /// out, because a plugin may use them.
-const BARE_NAMESPACES: [(&str, &str); 19] = [
+const BARE_NAMESPACES: [(&str, &str); 23] = [
     ("apikeys", "auth/api-keys"),
+    ("basicauth", "auth/basic"),
     ("botdetector", "security/bot-detector"),
     ("cel", "validation/cel"),
     ("circuitbreaker", "qos/circuit-breaker"),
     ("clientcredentials", "auth/client-credentials"),
+    ("extauthz", "krakend-node/forward-auth"),
+    ("forwardauth", "krakend-node/forward-auth"),
+    ("ipfilter", "krakend-node/ip-filter"),
     ("jsonschema", "validation/json-schema"),
     ("jwt", "auth/validator"),
     ("jwtauth", "auth/validator"),

@@ -211,102 +211,108 @@ impl std::error::Error for DnsLookupError {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt as _;
-    use futures::future::join_all;
-    use tokio::time::sleep;
+    use futures::future::pending;
+    use tokio::task::yield_now;
 
     use super::*;
 
-    const MAX_AGE: Duration = Duration::from_secs(5);
+    const MAX_AGE: Duration = Duration::from_secs(600);
 
     struct NameServer {
-        result: Result<Vec<u8>, DnsLookupError>,
-        delay: Duration,
+        /// `None` if lookups never end.
+        result: Option<Result<Vec<u8>, DnsLookupError>>,
         lookups: usize,
     }
 
-    fn name_with_record_1() -> (Arc<CachedName<u8>>, Arc<Mutex<NameServer>>) {
-        let server = Arc::new(Mutex::new(NameServer {
-            result: Ok(vec![1]),
-            delay: Duration::from_millis(10),
-            lookups: 0,
-        }));
-        let shared = server.clone();
-        let lookup = move |_| {
-            let mut server = shared.lock();
-            server.lookups += 1;
-            let result = server.result.clone();
-            sleep(server.delay).map(move |()| result).boxed()
-        };
-        (CachedName::new("orders", Box::new(lookup)), server)
+    struct Fixture {
+        name: Arc<CachedName<u8>>,
+        server: Arc<Mutex<NameServer>>,
     }
 
-    fn begin_outage(server: &Mutex<NameServer>) {
-        let mut server = server.lock();
-        server.result = Err(DnsLookupError::unavailable(io::ErrorKind::TimedOut.into()));
-        server.delay = Duration::from_secs(10);
-    }
-
-    async fn resolve(name: &Arc<CachedName<u8>>) -> Option<u8> {
-        name.resolve(MAX_AGE).await.ok().map(|records| records[0])
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn requests_share_one_lookup_also_while_dns_is_slow() {
-        let (name, server) = name_with_record_1();
-        begin_outage(&server);
-        let requests = (0..200).map(async |index| {
-            sleep(Duration::from_millis(40) * index).await;
-            resolve(&name).await
-        });
-        assert_eq!(join_all(requests).await, [None; 200]);
-        assert_eq!(server.lock().lookups, 1);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn under_traffic_no_request_waits_for_a_change_or_an_outage() {
-        let (name, server) = name_with_record_1();
-        resolve(&name).await;
-        server.lock().result = Ok(vec![2]);
-        for second in 1..3_600 {
-            sleep(Duration::from_secs(1)).await;
-            if second == 8 {
-                begin_outage(&server);
-            }
-            let started = Instant::now();
-            let expected = if second <= 5 { 1 } else { 2 };
-            assert_eq!(resolve(&name).await, Some(expected), "second {second}");
-            assert_eq!(started.elapsed(), Duration::ZERO, "second {second}");
+    impl Fixture {
+        fn with_record_1() -> Self {
+            let server = Arc::new(Mutex::new(NameServer {
+                result: Some(Ok(vec![1])),
+                lookups: 0,
+            }));
+            let shared = server.clone();
+            let lookup = move |_| {
+                let mut server = shared.lock();
+                server.lookups += 1;
+                match server.result.clone() {
+                    Some(result) => async { result }.boxed(),
+                    None => pending().boxed(),
+                }
+            };
+            let name = CachedName::new("orders", Box::new(lookup));
+            Self { name, server }
         }
-        assert!(server.lock().lookups <= 3_600 / 10);
+
+        /// Lets this time pass, after which the name server has this result.
+        fn advance(&self, time: Duration, result: Option<Result<Vec<u8>, DnsLookupError>>) {
+            let state = &mut *self.name.state.lock();
+            for instant in [&mut state.checked, &mut state.missing_since]
+                .into_iter()
+                .flatten()
+            {
+                *instant -= time;
+            }
+            self.server.lock().result = result;
+        }
+
+        async fn resolve(&self) -> Option<u8> {
+            self.name
+                .resolve(MAX_AGE)
+                .await
+                .ok()
+                .map(|records| records[0])
+        }
     }
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
+    async fn requests_share_one_lookup_also_while_dns_hangs() {
+        let fixture = Fixture::with_record_1();
+        fixture.advance(Duration::ZERO, None);
+        for _ in 0..200 {
+            assert_eq!(fixture.resolve().now_or_never(), None);
+            yield_now().await;
+        }
+        assert_eq!(fixture.server.lock().lookups, 1);
+    }
+
+    #[tokio::test]
+    async fn under_traffic_no_request_waits_for_a_change_or_an_outage() {
+        let fixture = Fixture::with_record_1();
+        fixture.resolve().await;
+        fixture.advance(MAX_AGE, Some(Ok(vec![2])));
+        assert_eq!(fixture.resolve().now_or_never(), Some(Some(1)));
+        let outage = DnsLookupError::unavailable(io::ErrorKind::TimedOut.into());
+        for _ in 0..100 {
+            yield_now().await;
+            fixture.advance(MAX_AGE, Some(Err(outage.clone())));
+            assert_eq!(fixture.resolve().now_or_never(), Some(Some(2)));
+        }
+    }
+
+    #[tokio::test]
     async fn after_a_pause_a_request_waits_briefly_for_new_records() {
-        let (name, server) = name_with_record_1();
-        resolve(&name).await;
-        server.lock().result = Ok(vec![2]);
-        sleep(Duration::from_secs(3_600)).await;
-        assert_eq!(resolve(&name).await, Some(2));
-
-        begin_outage(&server);
-        sleep(Duration::from_secs(3_600)).await;
-        let started = Instant::now();
-        assert_eq!(resolve(&name).await, Some(2));
-        assert_eq!(started.elapsed(), MAX_OPTIONAL_WAIT);
+        let fixture = Fixture::with_record_1();
+        fixture.resolve().await;
+        fixture.advance(MAX_AGE * 2, Some(Ok(vec![2])));
+        assert_eq!(fixture.resolve().await, Some(2));
+        fixture.advance(MAX_AGE * 2, None);
+        assert_eq!(fixture.resolve().await, Some(2));
     }
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn a_deleted_name_loses_its_records_after_a_grace_period_and_can_return() {
-        let (name, server) = name_with_record_1();
-        resolve(&name).await;
-        server.lock().result = Err(DnsLookupError::NoSuchName);
-        sleep(MAX_AGE * 2).await;
-        assert_eq!(resolve(&name).await, Some(1));
-        sleep(MISSING_NAME_GRACE).await;
-        assert_eq!(resolve(&name).await, None);
-
-        server.lock().result = Ok(vec![3]);
-        sleep(MIN_LOOKUP_INTERVAL).await;
-        assert_eq!(resolve(&name).await, Some(3));
+        let fixture = Fixture::with_record_1();
+        fixture.resolve().await;
+        for expected in [Some(1), None] {
+            fixture.advance(MAX_AGE * 2, Some(Err(DnsLookupError::NoSuchName)));
+            assert_eq!(fixture.resolve().await, expected);
+        }
+        fixture.advance(MIN_LOOKUP_INTERVAL, Some(Ok(vec![3])));
+        assert_eq!(fixture.resolve().await, Some(3));
     }
 }

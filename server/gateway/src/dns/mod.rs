@@ -96,7 +96,8 @@ async fn lookup_addresses(name: String) -> Result<Vec<IpAddr>, DnsLookupError> {
     match tokio::task::spawn_blocking(lookup).await {
         Ok(Ok(addresses)) => Ok(addresses),
         Ok(Err(error)) => match error.kind() {
-            LookupErrorKind::NoName | LookupErrorKind::NoData => Err(DnsLookupError::NoSuchName),
+            // A name without addresses is not among these: one family's query may have failed.
+            LookupErrorKind::NoName => Err(DnsLookupError::NoSuchName),
             _ => Err(DnsLookupError::unavailable(error.into())),
         },
         Err(aborted) => Err(DnsLookupError::unavailable(io::Error::other(aborted))),

@@ -200,7 +200,7 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn hosts_follow_their_records() {
         let target = Arc::new(Mutex::new("a"));
         let current = target.clone();
@@ -209,14 +209,13 @@ mod tests {
         let discovery = DnsDiscovery {
             name: "orders".to_owned(),
             scheme: "https".to_owned(),
-            refresh_interval: Duration::from_secs(30),
+            refresh_interval: Duration::ZERO,
         };
         let service = CachedName::new("orders", Box::new(lookup));
         let found =
             DiscoveredHosts::new(discovery, "/".to_owned(), GatewayStatistics::new(), service);
         assert_eq!(found.hosts().await[0].address, "https://a.:80");
         *target.lock() = "b";
-        tokio::time::sleep(Duration::from_secs(60)).await;
         assert_eq!(found.hosts().await[0].address, "https://b.:80");
     }
 }

@@ -22,6 +22,7 @@ use crate::statistics::GatewayStatistics;
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pod on this address responds with 503.
 const FAILING_POD: u8 = 9;
+const HANGING_POD: u8 = 8;
 
 /// A pod is the last byte of its address, and has that as its response.
 struct HeadlessService {
@@ -44,6 +45,9 @@ async fn serve_connection(mut stream: TcpStream, pod: u8, host: &str) -> io::Res
             head.push(stream.read_u8().await?);
         }
         assert!(String::from_utf8_lossy(&head).contains(&format!("Host: {host}\r\n")));
+        if pod == HANGING_POD {
+            std::future::pending::<()>().await;
+        }
         let status = if pod == FAILING_POD { 503 } else { 200 };
         let response = format!("HTTP/1.1 {status} \r\nContent-Length: 1\r\n\r\n{pod}");
         stream.write_all(response.as_bytes()).await?;
@@ -100,6 +104,10 @@ impl HeadlessService {
             "host": [format!("http://{}:{}", self.name, self.port)],
             "endpoints": [{"endpoint": "/", "output_encoding": "no-op", "backend": [{"url_pattern": "/"}]}],
         });
+        self.apply_document(&document);
+    }
+
+    fn apply_document(&self, document: &Value) {
         let (config, _) = parse(document.to_string().as_bytes(), CheckStrictness::Strict).unwrap();
         self.engine.apply(Arc::new(config)).unwrap();
     }
@@ -183,4 +191,25 @@ async fn failover_ejects_one_address_of_a_name() {
         [format!("http://failing.test:{} (127.0.66.9)", service.port)]
     );
     assert_eq!(service.shares(20).await, [(1, 10), (2, 10)]);
+}
+
+#[tokio::test]
+async fn forward_authentication_asks_a_second_address_if_one_fails_or_hangs() {
+    let backend = HeadlessService::start("backend.test", &[1], &json!({})).await;
+    for (name, pod) in [
+        ("failing-auth.test", FAILING_POD),
+        ("hanging-auth.test", HANGING_POD),
+    ] {
+        let service = HeadlessService::start(name, &[1, pod], &json!({})).await;
+        let options = json!({"url": format!("http://{name}:{}", service.port), "timeout": "6s"});
+        backend.apply_document(&json!({
+            "version": 3,
+            "host": [format!("http://backend.test:{}", backend.port)],
+            "endpoints": [{
+                "endpoint": "/", "output_encoding": "no-op", "backend": [{"url_pattern": "/"}],
+                "extra_config": {"krakend-node/forward-auth": options},
+            }],
+        }));
+        assert_eq!(backend.shares(2).await, [(1, 2)]);
+    }
 }

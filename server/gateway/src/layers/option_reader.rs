@@ -160,13 +160,17 @@ impl<'o, 'd> OptionReader<'o, 'd> {
         expected: &str,
         parse: impl Fn(&str) -> Option<T>,
     ) -> Option<Vec<T>> {
-        self.read_strictly(key, expected, |value| {
-            value
-                .as_array()?
-                .iter()
-                .map(|item| parse(item.as_str()?))
-                .collect()
-        })
+        let items = self.read_strictly(key, expected, Value::as_array)?;
+        let mut parsed = Vec::new();
+        for (index, item) in items.iter().enumerate() {
+            let Some(value) = item.as_str().and_then(&parse) else {
+                let message = format!("{item} is invalid; {key:?} must be {expected}");
+                self.error(&format!("{key}/{index}"), message);
+                return None;
+            };
+            parsed.push(value);
+        }
+        Some(parsed)
     }
 
     /// Marks an option that is read elsewhere, so that it is not reported as unknown.

@@ -88,7 +88,7 @@ async fn the_ip_filter_believes_only_trusted_proxies_in_each_syntax() {
         ),
     ] {
         for allow in [true, false] {
-            let options = json!({"CIDR": ["192.0.2.0/24", "2001:db8::/32"], "allow": allow, "trusted_proxies": trusted});
+            let options = json!({"CIDR": ["::ffff:192.0.2.0/120", "2001:db8::/32"], "allow": allow, "trusted_proxies": trusted});
             let ours = json!({"krakend-node/ip-filter": options});
             let plugin = json!({"name": ["ip-filter"], "ip-filter": options});
             for (service, endpoint) in [
@@ -104,6 +104,40 @@ async fn the_ip_filter_believes_only_trusted_proxies_in_each_syntax() {
                 assert_eq!(found, expected, "{forwarded_for} {service} {endpoint}");
             }
         }
+    }
+}
+
+#[tokio::test]
+async fn a_client_that_its_proxy_names_unreadably_does_not_count_as_the_proxy() {
+    let backend = MockBackend::start().await;
+    let options = json!({"CIDR": ["127.0.0.0/8"], "allow": true, "trusted_proxies": ["127.0.0.1"]});
+    let gateway = serve(
+        &backend,
+        &json!({}),
+        &json!({"krakend-node/ip-filter": options}),
+    );
+    for (headers, expected) in [
+        ("X-Nothing: 1", 200),
+        ("X-Forwarded-For: unknown", 403),
+        ("X-Forwarded-For: unknown\r\nX-Real-Ip: 127.0.0.2", 403),
+        (
+            "X-Forwarded-For: 192.0.2.7\r\nConnection: X-Forwarded-For",
+            403,
+        ),
+    ] {
+        assert_eq!(status_with(&gateway, headers).await, expected, "{headers}");
+    }
+}
+
+#[test]
+fn a_check_without_its_prefix_is_a_dropped_protection() {
+    for name in ["forward-auth", "forwardAuth", "ip-filter", "basic_auth"] {
+        let text = document(&json!({}), &json!({name: {"a": 1}})).to_string();
+        let report = check(text.as_bytes(), CheckStrictness::Strict);
+        assert!(
+            report.warnings().any(|finding| finding.drops_protection),
+            "{name}: {report}"
+        );
     }
 }
 
@@ -196,7 +230,7 @@ fn a_check_that_would_not_work_as_written_is_an_error() {
         ),
         (
             json!({"krakend-node/ip-filter": {"CIDR": ["10.0.0.0/33"]}}),
-            "addresses and networks",
+            r#""10.0.0.0/33" is invalid"#,
         ),
         (
             json!({"krakend-node/forward-auth": {"url": "auth:4180"}}),

@@ -37,7 +37,7 @@ async fn a_json_line_says_who_asked_for_what_and_why_it_failed() {
         ("/keyed/7?k=s3cret", json!({"path": "/keyed/7", "route": "/keyed/{id}", "status_code": 200, "key_name": "acme", "backend": host, "cause": null, "bytes": 34})),
         ("/keyed/7?k=ended", json!({"status_code": 401, "key_name": "former", "backend": null, "cause": "api-key"})),
         ("/broken/7", json!({"status_code": 500, "key_name": null, "backend": host, "cause": "status"})),
-        ("/nowhere/\"\\", json!({"status_code": 404, "route": null, "path": "/nowhere/\"\\"})),
+        ("/nowhere/\"\\", json!({"status_code": 404, "route": null, "path": "/nowhere/%22\\"})),
     ]
     .into_iter()
     .enumerate()
@@ -71,13 +71,12 @@ async fn a_custom_format_prints_no_credential() {
         &backend,
         json!({"level": "ERROR", "stdout": true, "access_log_format": "custom", "access_log_custom_format": format}),
     );
-    let headers =
-        "Authorization: Bearer a\r\nCookie: b=c\r\nReferer: /in?code=d\r\nX-Team: \"red\"\r\n";
+    let headers = "Authorization: Bearer a\r\nCookie: b=c\r\nReferer: http://a:b@c/in?code=d\r\nX-Team: \"red\"\r\n";
     gateway
         .exchange("GET /keyed/8?page=2&k=s3cret&access_token=e", headers)
         .await;
     assert_eq!(
         log.wait_for_line("custom-line").await,
-        r#"custom-line 200 /keyed/8?page=2&k=REDACTED&access_token=REDACTED REDACTED REDACTED REDACTED /in?code=REDACTED "\"red\"" -"#
+        r#"custom-line 200 /keyed/8?page=2&k=REDACTED&access_token=REDACTED REDACTED REDACTED REDACTED http://REDACTED@c/in?code=REDACTED "\"red\"" -"#
     );
 }

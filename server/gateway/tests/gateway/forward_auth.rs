@@ -52,7 +52,7 @@ impl Fixture {
         options["url"] = format!("http://{}/check", start_service(calls.clone()).await).into();
         options["response_headers"] = json!(["X-User"]);
         let endpoints = json!([
-            {"endpoint": "/a/{id}", "backend": [{"url_pattern": "/user"}], "extra_config": {"krakend-node/forward-auth": options}},
+            {"endpoint": "/a/{id}", "cache_ttl": "1m", "backend": [{"url_pattern": "/user", "input_headers": ["Accept"]}], "extra_config": {"krakend-node/forward-auth": options}},
             {"endpoint": "/b", "input_headers": ["*"], "backend": [{"url_pattern": "/user"}], "extra_config": {"krakend-node/forward-auth": options}},
         ]);
         let gateway = TestGateway::unconfigured();
@@ -155,6 +155,10 @@ async fn an_admission_is_cached_only_for_requests_that_the_service_cannot_tell_a
         assert_eq!(
             response.contains("Set-Cookie: session=2"),
             credential == "renewed"
+        );
+        assert!(
+            !(credential == "renewed" && response.contains("public")),
+            "{response}"
         );
         if is_cached {
             assert_eq!(fixture.backend.last_request().headers["x-user"], "ada");

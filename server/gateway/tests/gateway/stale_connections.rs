@@ -101,6 +101,23 @@ async fn a_request_that_may_have_had_its_effect_is_not_repeated() {
 }
 
 #[tokio::test]
+async fn a_post_to_an_authentication_service_is_repeated() {
+    let (address, _) = closing_backend().await;
+    let backend = MockBackend::start().await;
+    let options =
+        serde_json::json!({"url": format!("http://{address}"), "method": "POST", "timeout": "30s"});
+    let endpoint = serde_json::json!({"extra_config": {"krakend-node/forward-auth": options}});
+    let gateway = TestGateway::with_endpoint(backend.address, endpoint);
+    let client = client();
+    for _ in 0..2 {
+        assert_eq!(
+            send(&client, Request::get(gateway.url("/a"))).await.status,
+            200
+        );
+    }
+}
+
+#[tokio::test]
 async fn a_surplus_response_that_the_runtime_has_not_seen_yet_is_discarded() {
     use std::io::Write as _;
 

@@ -89,12 +89,8 @@ impl IpFilterOptions {
         const NETWORKS: &str = r#"a list of addresses and networks, such as ["10.0.0.0/8"]"#;
         let network = |text: &str| parse_network(text.trim());
         let mut reader = OptionReader::strict(options, diagnostics);
-        let networks = reader.require("CIDR", NETWORKS, |list| {
-            let items = list.as_array()?.iter();
-            items
-                .map(|item| network(item.as_str()?))
-                .collect::<Option<Vec<_>>>()
-        });
+        reader.require("CIDR", NETWORKS, Some);
+        let networks = reader.list("CIDR", NETWORKS, network);
         let is_allow_list = reader.read_strictly("allow", "true or false", Value::as_bool);
         let trusted_proxies = reader.list("trusted_proxies", NETWORKS, network);
         let client_ip_headers =
@@ -126,8 +122,10 @@ impl IpFilter {
 
 impl Responder for IpFilter {
     fn respond(&self, request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
-        let client = self.client_ip.resolve(&request.parts.headers, request.peer);
-        if self.is_listed(client) == self.is_allow_list {
+        let client = self
+            .client_ip
+            .resolve_strictly(&request.parts.headers, request.peer);
+        if client.is_some_and(|client| self.is_listed(client) == self.is_allow_list) {
             return self.next.respond(request);
         }
         ready(RejectionReason::IpFilter.mark(render::empty(StatusCode::FORBIDDEN))).boxed()

@@ -81,15 +81,16 @@ impl AdmissionCache {
 mod tests {
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn an_admission_lasts_for_its_ttl_from_the_request() {
+    #[test]
+    fn an_admission_lasts_for_its_ttl_from_the_request() {
         let cache = AdmissionCache::new(Duration::from_secs(10));
-        let key = || AdmissionKey::new(&HeaderMap::new());
-        let first = key();
-        tokio::time::advance(Duration::from_secs(9)).await;
-        cache.insert(&first, IdentityHeaders::default());
-        assert!(cache.get(&key()).is_some());
-        tokio::time::advance(Duration::from_secs(1)).await;
-        assert!(cache.get(&key()).is_none());
+        let start = Instant::now();
+        let key_after = |seconds| AdmissionKey {
+            requested: start + Duration::from_secs(seconds),
+            ..AdmissionKey::new(&HeaderMap::new())
+        };
+        cache.insert(&key_after(0), IdentityHeaders::default());
+        assert!(cache.get(&key_after(9)).is_some());
+        assert!(cache.get(&key_after(10)).is_none());
     }
 }

@@ -3,6 +3,7 @@
 
 mod cache;
 mod options;
+mod service;
 
 use std::sync::Arc;
 
@@ -11,32 +12,25 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{Response, StatusCode};
-use http_body_util::{BodyExt as _, Limited};
 use serde_json::Value;
-use tokio::time::timeout;
 
 use super::identity_headers::remove_in_any_spelling;
-use crate::client::{BackendCallError, HttpClient};
 use crate::config::{ClientIpRules, EndpointConfig};
 use crate::encoding::render;
-use crate::exchange::{
-    ClientBody, ClientRequest, GatewayBody, NextResponder, Responder, escape, headers,
-};
+use crate::exchange::{ClientRequest, GatewayBody, NextResponder, Responder, escape, headers};
 use crate::header_values::detached;
 use crate::layers::{BuildContext, Diagnostics, LayerBuildError, PrefixedLog};
 use crate::samples::{RejectionReason, RequestTrace, ServerWait};
 use cache::{AdmissionCache, AdmissionKey, IdentityHeaders};
 pub use options::ForwardAuthOptions;
 use options::ForwardedDetail;
+use service::AuthService;
 
 pub const NAMESPACE: &str = "krakend-node/forward-auth";
 
-/// Enough for a sign-in page. A longer body is replaced by an empty one.
-const MAX_BODY_BYTES: usize = 256 * 1024;
-
 struct ForwardAuthLayer {
     options: ForwardAuthOptions,
-    client: HttpClient,
+    service: AuthService,
     cache: Option<Arc<AdmissionCache>>,
     client_ip: ClientIpRules,
     scheme: &'static str,
@@ -48,17 +42,6 @@ struct Admission {
     identity: IdentityHeaders,
     /// The `Set-Cookie` values for the client.
     cookies: Vec<HeaderValue>,
-}
-
-/// The service has neither admitted nor refused a request.
-#[derive(Debug, thiserror::Error)]
-enum AuthServiceError {
-    #[error(transparent)]
-    Call(#[from] BackendCallError),
-    #[error("it did not respond within the timeout")]
-    Timeout,
-    #[error("it responded with status {}", .0.as_u16())]
-    Status(StatusCode),
 }
 
 pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
@@ -87,8 +70,8 @@ pub fn wrap(
         context.states.share(settings, || AdmissionCache::new(ttl))
     });
     Ok(Arc::new(ForwardAuthLayer {
+        service: AuthService::new(context.client, &options),
         options,
-        client: context.client.clone(),
         cache,
         client_ip: service.router.client_ip.for_access_check(),
         scheme: service.scheme(),
@@ -112,6 +95,12 @@ impl ForwardAuthLayer {
             headers.append(name, value.clone());
         }
         let mut response = self.next.respond(request).await;
+        if !admission.cookies.is_empty() {
+            // A shared cache would give the session to other clients.
+            response
+                .headers_mut()
+                .insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        }
         for cookie in admission.cookies {
             response.headers_mut().append(header::SET_COOKIE, cookie);
         }
@@ -149,8 +138,10 @@ impl ForwardAuthLayer {
             ForwardedDetail::Host => head.headers.get(header::HOST).cloned(),
             ForwardedDetail::Uri => canonical_target(&head.uri).try_into().ok(),
             ForwardedDetail::Client => {
-                let address = self.client_ip.resolve(&head.headers, request.peer);
-                address.to_string().try_into().ok()
+                match self.client_ip.resolve_strictly(&head.headers, request.peer) {
+                    Some(address) => address.to_string().try_into().ok(),
+                    None => Some(HeaderValue::from_static("unknown")),
+                }
             }
         }
     }
@@ -169,9 +160,9 @@ impl ForwardAuthLayer {
             return Ok(Admission { identity, cookies });
         }
         let wait = ServerWait::begin(trace, RejectionReason::AuthServer);
-        let result = timeout(self.options.timeout, Box::pin(self.call_service(sent))).await;
+        let result = Box::pin(self.service.call(&sent)).await;
         wait.end();
-        let response = match result.unwrap_or(Err(AuthServiceError::Timeout)) {
+        let response = match result {
             Ok(response) if response.status().is_success() => response,
             Ok(refusal) => return Err(Box::new(pass_on(refusal))),
             Err(error) => {
@@ -190,22 +181,6 @@ impl ForwardAuthLayer {
             cache.insert(&key, admission.identity.clone());
         }
         Ok(admission)
-    }
-
-    async fn call_service(&self, sent: HeaderMap) -> Result<Response<Bytes>, AuthServiceError> {
-        let method = self.options.method.clone();
-        let url = self.options.url.clone();
-        let response = self
-            .client
-            .send_once(method, url, sent, ClientBody::Empty)
-            .await?;
-        let (head, body) = response.into_parts();
-        if !(200..500).contains(&head.status.as_u16()) {
-            return Err(AuthServiceError::Status(head.status));
-        }
-        let body = Limited::new(body, MAX_BODY_BYTES).collect().await;
-        let body = body.map(|body| body.to_bytes()).unwrap_or_default();
-        Ok(Response::from_parts(head, body))
     }
 
     fn admission(&self, received: &HeaderMap) -> Admission {

@@ -7,6 +7,7 @@ use mlua::Error;
 
 use super::options::LuaScriptOptions;
 use super::value_tree::ValueTreeError;
+use super::vm::MAX_MEMORY_BYTES;
 use crate::exchange::RejectionError;
 use crate::memory_budget::MemoryBudgetError;
 
@@ -61,7 +62,11 @@ fn is_limit(error: &Error) -> bool {
 pub fn error_text(error: &Error) -> String {
     match error {
         Error::CallbackError { cause, .. } => error_text(cause),
-        Error::RuntimeError(text) | Error::MemoryError(text) => {
+        Error::MemoryError(_) => format!(
+            "not enough memory: a script may use {} MiB, and no more than the gateway's max_buffer_bytes",
+            MAX_MEMORY_BYTES >> 20
+        ),
+        Error::RuntimeError(text) => {
             let end = text.find("\nstack traceback:").unwrap_or(text.len());
             text[..end].to_owned()
         }

@@ -248,7 +248,7 @@ mod tests {
         for number in 0..50 {
             cache.insert(key(&cache, number), response());
         }
-        assert_eq!(cache.responses.len(), 5);
+        assert_eq!(cache.responses.entry_count(), 5);
         assert!(cache.get(&key(&cache, 49), &HeaderMap::new()).is_some());
     }
 
@@ -258,8 +258,8 @@ mod tests {
         let overtaken = key(&cache, 1);
         cache.invalidate(&Uri::from_static("/1"));
         cache.insert(overtaken, response());
-        assert_eq!(cache.responses.len(), 0);
+        assert_eq!(cache.responses.entry_count(), 0);
         cache.insert(key(&cache, 1), response());
-        assert_eq!(cache.responses.len(), 1);
+        assert_eq!(cache.responses.entry_count(), 1);
     }
 }

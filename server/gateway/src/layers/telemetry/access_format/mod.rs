@@ -84,7 +84,7 @@ impl FormattedAccessLog {
                 .to_owned(),
             scheme: context.service.scheme(),
             filter: AccessLogFilter::for_service(context)?,
-            redactor: CredentialRedactor::new(context.auth),
+            redactor: CredentialRedactor::new(context),
         }))
     }
 

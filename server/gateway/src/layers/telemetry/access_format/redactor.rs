@@ -1,29 +1,40 @@
 //! Keeps credentials out of the access log, whatever its pattern asks for.
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 
 use http::HeaderName;
 use krakend_redact::{is_secret_name, is_secret_parameter, may_name_secret};
 
 use crate::exchange::escape;
-use crate::layers::ServiceAuthentication;
+use crate::layers::BuildContext;
 use crate::layers::auth::api_keys::QueryRedactor;
+use crate::layers::auth::forward;
 
 const REDACTED: &str = "REDACTED";
 
 #[derive(Debug)]
 pub struct CredentialRedactor {
     key_parameters: QueryRedactor,
-    /// The headers from which this configuration takes keys and tokens.
-    credential_headers: Vec<HeaderName>,
+    /// The headers from which this configuration takes credentials.
+    credential_headers: HashSet<HeaderName>,
 }
 
 impl CredentialRedactor {
-    pub fn new(auth: &ServiceAuthentication) -> Self {
-        let headers = auth.key_headers.iter().chain(&auth.token_headers);
+    pub fn new(context: &BuildContext<'_>) -> Self {
+        let auth = context.auth;
+        let services = context
+            .service
+            .endpoints
+            .iter()
+            .filter_map(forward::options_of);
+        let own = auth.key_headers.iter().chain(&auth.token_headers).cloned();
+        let headers: HashSet<_> = own
+            .chain(services.flat_map(|options| options.request_headers))
+            .collect();
         Self {
             key_parameters: auth.key_redactor.clone(),
-            credential_headers: headers.cloned().collect(),
+            credential_headers: headers,
         }
     }
 
@@ -41,11 +52,22 @@ impl CredentialRedactor {
             return REDACTED.into();
         }
         // `Referer` and some headers of proxies repeat a URL.
+        let value = without_user_info(&value).map_or(value, Cow::Owned);
         match value.split_once('?') {
             Some((url, query)) => format!("{url}?{}", self.query(query)).into(),
             None => value,
         }
     }
+}
+
+/// `None` if the text is no URL with a user.
+fn without_user_info(text: &str) -> Option<String> {
+    let (scheme, rest) = text.split_once("://")?;
+    let authority = rest.split(['/', '?', '#']).next()?;
+    Some(format!(
+        "{scheme}://{REDACTED}{}",
+        &rest[authority.rfind('@')?..]
+    ))
 }
 
 fn names_credential(name: &str) -> bool {

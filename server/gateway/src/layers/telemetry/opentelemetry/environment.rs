@@ -198,11 +198,14 @@ impl OtelEnvironment {
     /// Over HTTP the signal's path is appended to the common endpoint, but not to the signal's own.
     pub fn endpoint(&self, signal: Signal, uses_http: bool) -> Option<String> {
         let name = self.exporter_variable(signal, "ENDPOINT");
-        let url = self.get(&name)?;
+        let mut url = self.get(&name)?.to_owned();
+        if !url.contains("://") {
+            url.insert_str(0, "http://");
+        }
         if uses_http && name == "OTEL_EXPORTER_OTLP_ENDPOINT" {
             return Some(format!("{}{}", url.trim_end_matches('/'), signal.path()));
         }
-        Some(url.to_owned())
+        Some(url)
     }
 
     pub fn export_timeout(&self, signal: Signal) -> Option<Duration> {
@@ -237,7 +240,7 @@ mod tests {
             HashMap::from([("b3".to_owned(), format!("{trace_id}-{}-1", "cd".repeat(8)))]);
         for (names, expected) in [
             ("", &[][..]),
-            ("b3", &["b3"]),
+            ("b3", &["b3", "x-b3-traceid"]),
             (
                 "B3multi,jaeger,tracecontext",
                 &["traceparent", "x-b3-traceid"],
@@ -259,7 +262,7 @@ mod tests {
     #[test]
     fn a_signal_has_its_own_endpoint_or_the_common_one() {
         let environment = environment(
-            "OTEL_EXPORTER_OTLP_ENDPOINT=http://a:4318/ OTEL_EXPORTER_OTLP_TRACES_ENDPOINT=http://b/in OTEL_EXPORTER_OTLP_METRICS_PROTOCOL=http/protobuf",
+            "OTEL_EXPORTER_OTLP_ENDPOINT=a:4318/ OTEL_EXPORTER_OTLP_TRACES_ENDPOINT=http://b/in OTEL_EXPORTER_OTLP_METRICS_PROTOCOL=http/protobuf",
         );
         let endpoint = |signal, uses_http| environment.endpoint(signal, uses_http).unwrap();
         assert_eq!(endpoint(Signal::Metrics, true), "http://a:4318/v1/metrics");

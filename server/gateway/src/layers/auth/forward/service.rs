@@ -1,0 +1,110 @@
+//! Calls an authentication service. A call only reads, so it may be repeated whatever its method.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::select_ok;
+use http::{HeaderMap, Method, Response, StatusCode, Uri};
+use http_body_util::{BodyExt as _, Limited};
+use tokio::time::timeout;
+
+use super::ForwardAuthOptions;
+use crate::client::{BackendCallError, HttpClient, HttpExchangeError, RequestHop};
+use crate::exchange::ClientBody;
+
+/// Enough for a sign-in page. A longer body is replaced by an empty one.
+const MAX_BODY_BYTES: usize = 256 * 1024;
+
+pub struct AuthService {
+    client: HttpClient,
+    method: Method,
+    url: Uri,
+    timeout: Duration,
+    cursor: AtomicUsize,
+}
+
+/// The service has neither admitted nor refused a request.
+#[derive(Debug, thiserror::Error)]
+pub enum AuthServiceError {
+    #[error(transparent)]
+    Call(#[from] BackendCallError),
+    #[error("it did not respond within the timeout")]
+    Timeout,
+    #[error("it responded with status {}", .0.as_u16())]
+    Status(StatusCode),
+}
+
+impl AuthService {
+    pub fn new(client: &HttpClient, options: &ForwardAuthOptions) -> Self {
+        Self {
+            client: client.clone(),
+            method: options.method.clone(),
+            url: options.url.clone(),
+            timeout: options.timeout,
+            cursor: AtomicUsize::new(0),
+        }
+    }
+
+    /// Returns an admission or a refusal.
+    pub async fn call(&self, headers: &HeaderMap) -> Result<Response<Bytes>, AuthServiceError> {
+        let result = timeout(self.timeout, self.call_replicas(headers)).await;
+        result.unwrap_or(Err(AuthServiceError::Timeout))
+    }
+
+    /// Calls a second address if the first fails, or takes half of the time.
+    async fn call_replicas(
+        &self,
+        headers: &HeaderMap,
+    ) -> Result<Response<Bytes>, AuthServiceError> {
+        let mut addresses = Arc::<[IpAddr]>::default();
+        if let Some(destination) = self.client.destination(&self.url) {
+            // The call itself reports a failed lookup.
+            let _ = destination
+                .addresses
+                .resolve(self.client.dns_max_age())
+                .await;
+            addresses = destination.rotation();
+        }
+        if addresses.len() < 2 {
+            return self.call_address(headers, None).await;
+        }
+        let turn = self.cursor.fetch_add(1, Ordering::Relaxed) % addresses.len();
+        let call = |index: usize| {
+            Box::pin(self.call_address(headers, Some(addresses[index % addresses.len()])))
+        };
+        let mut first = call(turn);
+        match timeout(self.timeout / 2, &mut first).await {
+            Ok(Ok(response)) => Ok(response),
+            Ok(Err(_)) => call(turn + 1).await,
+            Err(_) => select_ok([first, call(turn + 1)])
+                .await
+                .map(|(response, _)| response),
+        }
+    }
+
+    async fn call_address(
+        &self,
+        headers: &HeaderMap,
+        address: Option<IpAddr>,
+    ) -> Result<Response<Bytes>, AuthServiceError> {
+        let mut hop = RequestHop::new(self.method.clone(), self.url.clone(), headers.clone());
+        hop.preferred_address = address;
+        let response = loop {
+            match self.client.dispatch(&mut hop, ClientBody::Empty).await {
+                // Each such failure uses up one pooled connection.
+                Err(BackendCallError::Exchange(HttpExchangeError::Stale(_))) => {}
+                result => break result?,
+            }
+        };
+        let (head, body) = response.into_parts();
+        if !(200..500).contains(&head.status.as_u16()) {
+            return Err(AuthServiceError::Status(head.status));
+        }
+        let body = Limited::new(body, MAX_BODY_BYTES).collect().await;
+        let body = body.map(|body| body.to_bytes()).unwrap_or_default();
+        Ok(Response::from_parts(head, body))
+    }
+}
