@@ -81,7 +81,7 @@ fn publish() -> Result<()> {
     endpoints.push(json!({"endpoint": PATH, "backend": [backend]}));
     std::fs::write("headless.json", config.to_string())?;
     sh(
-        "kubectl exec -i krakend-manager-0 -c manager -- krakend-cluster-manager config publish - --now --wait < headless.json",
+        "kubectl exec -i krakend-manager-0 -c manager -- krakend-cluster-manager config publish - --now --reason e2e --wait < headless.json",
     )?;
     Ok(())
 }
