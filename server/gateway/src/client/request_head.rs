@@ -18,7 +18,7 @@ pub struct RequestHead<'h> {
     pub overrides: &'h [(HeaderName, HeaderValue)],
 }
 
-/// What a connection contributes to a head.
+/// The parts of a request head that depend on the connection.
 pub struct ConnectionTarget<'c> {
     /// The default value of the `Host` header.
     pub host: &'c HeaderValue,

@@ -18,7 +18,7 @@ pub struct TransportHeaders {
     pub requests_gzip: bool,
 }
 
-/// What one pass over the caller's headers finds.
+/// The caller's headers that affect the transport's own, collected in one pass.
 #[derive(Default)]
 struct CallerHeaders<'h> {
     first_user_agent: Option<&'h HeaderValue>,

@@ -22,7 +22,7 @@ pub struct Target<'l> {
     pub key: &'l str,
 }
 
-/// Caches what a host needs for its targets.
+/// Caches a host's parsed URL and the keys of its addresses.
 #[derive(Default)]
 pub struct HostAddresses {
     url: OnceLock<Option<Uri>>,

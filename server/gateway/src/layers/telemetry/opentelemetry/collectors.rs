@@ -65,7 +65,7 @@ macro_rules! exporter {
     };
 }
 
-/// What the export tasks of one configuration share.
+/// The shared settings of one configuration's export tasks.
 pub struct CollectorContext<'c> {
     pub options: &'c OtelOptions,
     pub environment: &'c OtelEnvironment,
