@@ -11,7 +11,8 @@ fn serve(backend: &MockBackend, logging: Value) -> TestGateway {
         "host": [format!("http://{}", backend.address)],
         "extra_config": {"telemetry/logging": logging},
         "endpoints": [
-            {"endpoint": "/keyed/{id}", "backend": [{"url_pattern": "/user"}], "extra_config": {"auth/api-keys": {"strategy": "query_string", "identifier": "k"}}},
+            {"endpoint": "/logged-key/{id}", "backend": [{"url_pattern": "/user"}], "extra_config": {"auth/api-keys": {"strategy": "query_string", "identifier": "k"}}},
+            {"endpoint": "/staff", "backend": [{"url_pattern": "/user"}], "extra_config": {"krakend-node/forward-auth": {"url": format!("http://{}/user", backend.address), "request_headers": ["X-Badge"]}}},
             {"endpoint": "/broken/{id}", "backend": [{"url_pattern": "/fails"}]},
         ],
     });
@@ -34,8 +35,8 @@ async fn a_json_line_says_who_asked_for_what_and_why_it_failed() {
     let host = format!("http://{}", backend.address);
     let trace_id = "ab".repeat(16);
     for (index, (target, expected)) in [
-        ("/keyed/7?k=s3cret", json!({"path": "/keyed/7", "route": "/keyed/{id}", "status_code": 200, "key_name": "acme", "backend": host, "cause": null, "bytes": 34})),
-        ("/keyed/7?k=ended", json!({"status_code": 401, "key_name": "former", "backend": null, "cause": "api-key"})),
+        ("/logged-key/7?k=s3cret", json!({"path": "/logged-key/7", "route": "/logged-key/{id}", "status_code": 200, "key_name": "acme", "backend": host, "cause": null, "bytes": 34})),
+        ("/logged-key/7?k=ended", json!({"status_code": 401, "key_name": "former", "backend": null, "cause": "api-key"})),
         ("/broken/7", json!({"status_code": 500, "key_name": null, "backend": host, "cause": "status"})),
         ("/nowhere/\"\\", json!({"status_code": 404, "route": null, "path": "/nowhere/%22\\"})),
     ]
@@ -56,7 +57,7 @@ async fn a_json_line_says_who_asked_for_what_and_why_it_failed() {
         assert!(line["duration_ms"].is_f64() && !text.contains("s3cret"), "{text}");
     }
     assert_eq!(
-        log.lines("/keyed/7").len(),
+        log.lines("/logged-key/7").len(),
         2,
         "the router's log is replaced"
     );
@@ -66,17 +67,17 @@ async fn a_json_line_says_who_asked_for_what_and_why_it_failed() {
 async fn a_custom_format_prints_no_credential() {
     let log = LogCapture::global();
     let backend = MockBackend::start().await;
-    let format = "custom-line %{statusCode} %{uri} %{query.k} %{header.Authorization} %{header.Cookie} %{header.Referer} %{header.X-Team:q} %{header.X-Absent}";
+    let format = "custom-line %{statusCode} %{uri} %{query.k} %{header.Authorization} %{header.Cookie} %{header.Referer} %{header.X-Team:q} %{header.X-Absent} %{header.X-Badge}";
     let gateway = serve(
         &backend,
         json!({"level": "ERROR", "stdout": true, "access_log_format": "custom", "access_log_custom_format": format}),
     );
-    let headers = "Authorization: Bearer a\r\nCookie: b=c\r\nReferer: http://a:b@c/in?code=d\r\nX-Team: \"red\"\r\n";
+    let headers = "Authorization: Bearer a\r\nCookie: b=c\r\nReferer: http://a:b@c/in?code=d\r\nX-Team: \"red\"\r\nX-Badge: 7\r\n";
     gateway
-        .exchange("GET /keyed/8?page=2&k=s3cret&access_token=e", headers)
+        .exchange("GET /logged-key/8?page=2&k=s3cret&access_token=e", headers)
         .await;
     assert_eq!(
         log.wait_for_line("custom-line").await,
-        r#"custom-line 200 /keyed/8?page=2&k=REDACTED&access_token=REDACTED REDACTED REDACTED REDACTED http://REDACTED@c/in?code=REDACTED "\"red\"" -"#
+        r#"custom-line 200 /logged-key/8?page=2&k=REDACTED&access_token=REDACTED REDACTED REDACTED REDACTED http://REDACTED@c/in?code=REDACTED "\"red\"" - REDACTED"#
     );
 }

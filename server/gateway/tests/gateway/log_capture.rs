@@ -5,7 +5,8 @@ use std::sync::{Arc, LazyLock};
 use krakend_test_tools::wait_until;
 use parking_lot::Mutex;
 
-/// The subscriber is global, so the output includes lines from all tests of the process.
+/// The subscriber is global, so the output includes lines from all tests of the process. A marker
+/// must therefore be a name that only its test uses, and no word that a message could contain.
 #[derive(Clone, Default)]
 pub struct LogCapture(Arc<Mutex<Vec<u8>>>);
 

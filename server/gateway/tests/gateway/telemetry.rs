@@ -127,45 +127,53 @@ async fn the_access_log_and_errors_are_written_as_the_configuration_says() {
     };
 
     let extra = r#""telemetry/logging": {"level": "ERROR", "prefix": "[K]", "stdout": true}"#;
-    let lines = log_lines_for("formed", extra).await;
+    let lines = log_lines_for("log-formed", extra).await;
     let [error, access, reason] = lines.as_slice() else {
         panic!("{lines:#?}")
     };
     let prefix =
-        "ERROR gateway::output: [K] 0000/00/00 - 00:00:00.000 ▶ ERROR [ENDPOINT: /formed] ";
+        "ERROR gateway::output: [K] 0000/00/00 - 00:00:00.000 ▶ ERROR [ENDPOINT: /log-formed] ";
     assert!(error.starts_with(prefix), "{error}");
     assert!(
         access.contains("INFO gateway::output: [GIN] 0000/00/00 - 00:00:00 | 000 | "),
         "{access}"
     );
-    assert!(access.ends_with(r#"GET      "/formed?a=b""#), "{access}");
+    assert!(
+        access.ends_with(r#"GET      "/log-formed?a=b""#),
+        "{access}"
+    );
     assert!(
         reason.contains("INFO gateway::output: Error #00: "),
         "{reason}"
     );
 
     let extra = r#""router": {"disable_access_log": true}, "telemetry/logging": {"level": "ERROR", "stdout": false}"#;
-    assert_eq!(log_lines_for("silent", extra).await, Vec::<String>::new());
+    assert_eq!(
+        log_lines_for("log-silent", extra).await,
+        Vec::<String>::new()
+    );
 
     let lines = log_lines_for(
-        "skipped",
-        r#""router": {"logger_skip_paths": ["/skipped"]}"#,
+        "log-skipped",
+        r#""router": {"logger_skip_paths": ["/log-skipped"]}"#,
     )
     .await;
     let [error] = lines.as_slice() else {
         panic!("{lines:#?}")
     };
-    let prefix = "ERROR gateway::output: 0000/00/00 00:00:00 KRAKEND ERROR: [ENDPOINT: /skipped] ";
+    let prefix =
+        "ERROR gateway::output: 0000/00/00 00:00:00 KRAKEND ERROR: [ENDPOINT: /log-skipped] ";
     assert!(error.starts_with(prefix), "{error}");
 
     // The configured log level also applies to the messages of layers.
-    let cel_endpoint = r#"{"endpoint": "/judged", "backend": [{"url_pattern": "/"}], "extra_config": {"validation/cel": [{"check_expr": "req_method != 'GET'"}]}}"#;
+    let cel_endpoint = r#"{"endpoint": "/log-judged", "backend": [{"url_pattern": "/"}], "extra_config": {"validation/cel": [{"check_expr": "req_method != 'GET'"}]}}"#;
     for (level, lines) in [("ERROR", 0), ("INFO", 1)] {
         let extra = format!(r#""telemetry/logging": {{"level": "{level}", "stdout": true}}"#);
         gateway.apply_service(&backend, &extra, cel_endpoint);
-        assert_eq!(gateway.get("/judged").await.status, 500);
+        assert_eq!(gateway.get("/log-judged").await.status, 500);
         assert_eq!(
-            log.masked_lines("▶ INFO [ENDPOINT: /judged][CEL] ").len(),
+            log.masked_lines("▶ INFO [ENDPOINT: /log-judged][CEL] ")
+                .len(),
             lines
         );
     }
