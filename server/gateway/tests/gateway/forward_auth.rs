@@ -33,6 +33,7 @@ async fn start_service(calls: Arc<Mutex<Vec<String>>>) -> SocketAddr {
                 Some("crash") => "500 Oops\r\nX-User: ada",
                 Some("hang") => std::future::pending().await,
                 Some("close") => return,
+                Some("foreign") => "401 Unauthorized\r\nAccess-Control-Allow-Origin: *",
                 Some(_) => "403 Forbidden\r\nX-Reason: unpaid",
                 None => "302 Found\r\nLocation: /sign-in\r\nSet-Cookie: state=1",
             };
@@ -163,5 +164,23 @@ async fn an_admission_is_cached_only_for_requests_that_the_service_cannot_tell_a
         if is_cached {
             assert_eq!(fixture.backend.last_request().headers["x-user"], "ada");
         }
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_allows_one_origin_if_the_service_and_the_gateway_both_have_cors() {
+    let backend = MockBackend::start().await;
+    let url = format!("http://{}/check", start_service(Arc::default()).await);
+    let endpoint = json!({"endpoint": "/a", "backend": [{"url_pattern": "/user"}], "extra_config": {"krakend-node/forward-auth": {"url": url}}});
+    let cors = r#""security/cors": {"allow_origins": ["http://shop"]}"#;
+    let gateway = TestGateway::unconfigured();
+    for (extra, origin) in [("", "*"), (cors, "http://shop")] {
+        gateway.apply_service(&backend, extra, &endpoint.to_string());
+        let headers = "Authorization: foreign\r\nOrigin: http://shop\r\n";
+        let response = gateway.exchange("GET /a", headers).await;
+        let allowed = response
+            .lines()
+            .filter_map(|line| line.strip_prefix("Access-Control-Allow-Origin: "));
+        assert_eq!(Vec::from_iter(allowed), [origin]);
     }
 }

@@ -34,6 +34,8 @@ struct ForwardAuthLayer {
     cache: Option<Arc<AdmissionCache>>,
     client_ip: ClientIpRules,
     scheme: &'static str,
+    /// Whether `security/cors` adds its headers to every response.
+    has_cors: bool,
     log: PrefixedLog,
     next: NextResponder,
 }
@@ -75,6 +77,7 @@ pub fn wrap(
         cache,
         client_ip: service.router.client_ip.for_access_check(),
         scheme: service.scheme(),
+        has_cors: service.extra.get("security/cors").is_some(),
         log: context.layer_log("ForwardAuth"),
         next,
     }))
@@ -164,7 +167,7 @@ impl ForwardAuthLayer {
         wait.end();
         let response = match result {
             Ok(response) if response.status().is_success() => response,
-            Ok(refusal) => return Err(Box::new(pass_on(refusal))),
+            Ok(refusal) => return Err(Box::new(self.pass_on(refusal))),
             Err(error) => {
                 self.log.error(format_args!(
                     "the authentication service has failed: {error}"
@@ -181,6 +184,20 @@ impl ForwardAuthLayer {
             cache.insert(&key, admission.identity.clone());
         }
         Ok(admission)
+    }
+
+    fn pass_on(&self, refusal: Response<Bytes>) -> Response<GatewayBody> {
+        let mut response = refusal.map(GatewayBody::full);
+        let received = response.headers_mut();
+        headers::remove_connection_options(received);
+        headers::remove_hop_by_hop(received);
+        received.remove(header::CONTENT_LENGTH);
+        if self.has_cors {
+            // A browser hides a response from its page if either header is repeated.
+            received.remove(header::ACCESS_CONTROL_ALLOW_ORIGIN);
+            received.remove(header::ACCESS_CONTROL_ALLOW_CREDENTIALS);
+        }
+        RejectionReason::AuthRefused.mark(response)
     }
 
     fn admission(&self, received: &HeaderMap) -> Admission {
@@ -203,15 +220,6 @@ impl Responder for ForwardAuthLayer {
     fn respond(&self, request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
         self.handle(request).boxed()
     }
-}
-
-fn pass_on(refusal: Response<Bytes>) -> Response<GatewayBody> {
-    let mut response = refusal.map(GatewayBody::full);
-    let received = response.headers_mut();
-    headers::remove_connection_options(received);
-    headers::remove_hop_by_hop(received);
-    received.remove(header::CONTENT_LENGTH);
-    RejectionReason::AuthRefused.mark(response)
 }
 
 /// Spells the path as the router has read it, so that `/%61dmin` or `/public/../admin` cannot escape
