@@ -29,6 +29,8 @@ const TRUE: HeaderValue = HeaderValue::from_static("true");
 /// Maximum number of empty elements in a header list (RFC 9110, 5.6.1.2, requires accepting a reasonable number).
 const MAX_EMPTY_LIST_ELEMENTS: usize = 16;
 
+type CorsHeaders = Vec<(HeaderName, HeaderValue)>;
+
 struct CorsLayer {
     policy: CorsPolicy,
     log: PrefixedLog,
@@ -198,14 +200,22 @@ impl CorsPolicy {
                 Err("the method is not allowed")
             };
         }
-        let text = header_values::text(origin).to_lowercase();
-        if !self.origins.iter().any(|pattern| pattern.matches(&text)) {
+        if !self.allows_origin(origin) {
             return Err("the origin is not allowed");
         }
         if self.allows_method(method) {
             Ok(origin.clone())
         } else {
             Err("the method is not allowed")
+        }
+    }
+
+    fn allows_origin(&self, origin: &HeaderValue) -> bool {
+        let is_listed = |text: &str| self.origins.iter().any(|pattern| pattern.matches(text));
+        match origin.to_str() {
+            // Browsers send lower case, which needs no copy.
+            Ok(text) if !text.bytes().any(|byte| byte.is_ascii_uppercase()) => is_listed(text),
+            _ => is_listed(&header_values::text(origin).to_lowercase()),
         }
     }
 
@@ -244,14 +254,14 @@ impl CorsPolicy {
     }
 
     /// Returns the CORS headers for the response to a preflight request.
-    fn preflight_headers(&self, request_headers: &HeaderMap, log: &PrefixedLog) -> HeaderMap {
-        let mut cors_headers = HeaderMap::new();
+    fn preflight_headers(&self, request_headers: &HeaderMap, log: &PrefixedLog) -> CorsHeaders {
+        let mut cors_headers = CorsHeaders::new();
         let vary = if self.private_network {
             "Origin, Access-Control-Request-Method, Access-Control-Request-Headers, Access-Control-Request-Private-Network"
         } else {
             "Origin, Access-Control-Request-Method, Access-Control-Request-Headers"
         };
-        cors_headers.insert(VARY, HeaderValue::from_static(vary));
+        cors_headers.push((VARY, HeaderValue::from_static(vary)));
         let method = request_headers.get(ACCESS_CONTROL_REQUEST_METHOD);
         let text = method.and_then(|method| method.to_str().ok());
         let origin = self.allowed_origin(request_headers, text.unwrap_or_default());
@@ -266,26 +276,26 @@ impl CorsPolicy {
             self.log_rejection(request_headers, origin.err(), log);
             return cors_headers;
         };
-        cors_headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
-        cors_headers.insert(ACCESS_CONTROL_ALLOW_METHODS, method.clone());
+        cors_headers.push((ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone()));
+        cors_headers.push((ACCESS_CONTROL_ALLOW_METHODS, method.clone()));
         let headers = request_headers.get_all(ACCESS_CONTROL_REQUEST_HEADERS);
         if headers.iter().next().is_some_and(|first| !first.is_empty()) {
             for line in headers {
-                cors_headers.append(ACCESS_CONTROL_ALLOW_HEADERS, line.clone());
+                cors_headers.push((ACCESS_CONTROL_ALLOW_HEADERS, line.clone()));
             }
         }
         if self.credentials {
-            cors_headers.insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, TRUE);
+            cors_headers.push((ACCESS_CONTROL_ALLOW_CREDENTIALS, TRUE));
         }
         if self.private_network
             && request_headers
                 .get(REQUEST_PRIVATE_NETWORK)
                 .is_some_and(|value| value == "true")
         {
-            cors_headers.insert(ALLOW_PRIVATE_NETWORK, TRUE);
+            cors_headers.push((ALLOW_PRIVATE_NETWORK, TRUE));
         }
         if let Some(age) = &self.max_age {
-            cors_headers.insert(ACCESS_CONTROL_MAX_AGE, age.clone());
+            cors_headers.push((ACCESS_CONTROL_MAX_AGE, age.clone()));
         }
         cors_headers
     }
@@ -296,18 +306,18 @@ impl CorsPolicy {
         request_headers: &HeaderMap,
         method: &Method,
         log: &PrefixedLog,
-    ) -> HeaderMap {
-        let mut cors_headers = HeaderMap::new();
-        cors_headers.insert(VARY, HeaderValue::from_static("Origin"));
+    ) -> CorsHeaders {
+        let mut cors_headers = CorsHeaders::new();
+        cors_headers.push((VARY, HeaderValue::from_static("Origin")));
         match self.allowed_origin(request_headers, method.as_str()) {
             Err(reason) => self.log_rejection(request_headers, Some(reason), log),
             Ok(origin) => {
-                cors_headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+                cors_headers.push((ACCESS_CONTROL_ALLOW_ORIGIN, origin));
                 if let Some(exposed) = &self.exposed {
-                    cors_headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, exposed.clone());
+                    cors_headers.push((ACCESS_CONTROL_EXPOSE_HEADERS, exposed.clone()));
                 }
                 if self.credentials {
-                    cors_headers.insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, TRUE);
+                    cors_headers.push((ACCESS_CONTROL_ALLOW_CREDENTIALS, TRUE));
                 }
             }
         }
@@ -348,8 +358,8 @@ impl CorsLayer {
         } else {
             self.next.respond(request).await
         };
-        for (name, value) in &cors_headers {
-            prepend(response.headers_mut(), name.clone(), value.clone());
+        for (name, value) in cors_headers {
+            prepend(response.headers_mut(), name, value);
         }
         response
     }
