@@ -30,6 +30,7 @@ struct LoadCounters {
 
 /// Sends requests until it is finished or dropped.
 pub struct LoadGenerator {
+    path: &'static str,
     counters: Arc<LoadCounters>,
     clients: Vec<JoinHandle<()>>,
 }
@@ -43,7 +44,11 @@ impl LoadGenerator {
             thread::spawn(move || run_client(kind, address, path, &counters))
         };
         let clients = kinds.into_iter().map(spawn).collect();
-        Self { counters, clients }
+        Self {
+            path,
+            counters,
+            clients,
+        }
     }
 
     /// Runs a step that also fails if a request has failed so far.
@@ -72,8 +77,10 @@ impl LoadGenerator {
     }
 
     fn record(&self, report: &mut ScenarioReport) {
-        report.measure("requests", self.counters.requests.load(Ordering::Relaxed));
-        report.measure("failed_requests", self.failures().len());
+        let requests = self.counters.requests.load(Ordering::Relaxed);
+        report.measure(&format!("requests to {}", self.path), requests);
+        let failed = self.failures().len();
+        report.measure(&format!("failed requests to {}", self.path), failed);
     }
 
     fn check(&self) -> Result<()> {
