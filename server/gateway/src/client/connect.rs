@@ -15,8 +15,15 @@ use tokio::sync::OnceCell;
 use super::tcp::{ResolvedAddress, TcpDialer};
 use super::tls;
 use crate::config::{ClientTlsConfig, TransportConfig};
-use crate::dns::{self, Destination, DnsLookupError};
+use crate::dns::{self, Destination, DnsLookupError, FallbackPolicy};
+use crate::error_chain::find_cause;
 use crate::layers::BackendCallContext;
+use crate::open_files;
+
+/// Bounds the sockets of one request, for a name with very many addresses that are all down.
+const MAX_ADDRESSES_TRIED: usize = 32;
+/// A connection with TLS takes up to this many round trips instead of one.
+const TLS_ROUND_TRIPS: u32 = 3;
 
 /// TLS could not be set up on a connection.
 #[derive(Debug, thiserror::Error)]
@@ -27,6 +34,7 @@ pub(super) struct TlsHandshakeError(#[source] BoxError);
 #[derive(Clone)]
 pub struct BackendConnector {
     tcp: TcpDialer,
+    fallback_delay: Duration,
     dns_max_age: Duration,
     tls: Arc<LazyTlsConfig>,
     proxies: Arc<ForwardProxies>,
@@ -42,6 +50,7 @@ impl BackendConnector {
     pub fn new(transport: &TransportConfig, proxies: Arc<ForwardProxies>) -> Self {
         BackendConnector {
             tcp: TcpDialer::new(transport),
+            fallback_delay: transport.dialer_fallback_delay.unwrap_or(Duration::MAX),
             dns_max_age: transport.dns_max_age,
             tls: Arc::new(LazyTlsConfig {
                 settings: transport.tls.clone(),
@@ -98,11 +107,31 @@ impl BackendConnector {
         uri: &Uri,
         address: &mut ResolvedAddress,
     ) -> Result<OutboundStream, BoxError> {
-        let stream = OutboundStream::Tcp(TokioIo::new(self.tcp.connect_any(address).await?));
-        if uri.scheme() != Some(&Scheme::HTTPS) {
-            return Ok(stream);
+        let is_tls = uri.scheme() == Some(&Scheme::HTTPS);
+        let policy = self.fallback_policy(if is_tls { TLS_ROUND_TRIPS } else { 1 });
+        let port = address.destination.port;
+        let attempt = |ip| async move {
+            let stream = self.tcp.connect(SocketAddr::new(ip, port)).await?;
+            let stream = OutboundStream::Tcp(TokioIo::new(stream));
+            if !is_tls {
+                return Ok(stream);
+            }
+            self.start_tls(stream, uri).await
+        };
+        let (ip, stream) = address
+            .destination
+            .try_addresses(address.ip, policy, attempt)
+            .await?;
+        address.ip = ip;
+        Ok(stream)
+    }
+
+    fn fallback_policy(&self, round_trips: u32) -> FallbackPolicy<BoxError> {
+        FallbackPolicy {
+            delay: self.fallback_delay.saturating_mul(round_trips),
+            max_addresses: MAX_ADDRESSES_TRIED,
+            is_final: |error| find_cause(&**error).is_some_and(open_files::is_shortage),
         }
-        self.start_tls(stream, uri).await
     }
 
     async fn handshake(
@@ -125,8 +154,15 @@ impl Dialer for BackendConnector {
     async fn connect_tcp(&self, uri: Uri) -> Result<TokioIo<TcpStream>, BoxError> {
         let stream = match dns::destination(&uri) {
             Some(destination) => {
-                let mut address = self.choose_address(destination, None).await?;
-                self.tcp.connect_any(&mut address).await?
+                let ResolvedAddress { destination, ip } =
+                    self.choose_address(destination, None).await?;
+                let port = destination.port;
+                let attempt =
+                    |ip| async move { Ok(self.tcp.connect(SocketAddr::new(ip, port)).await?) };
+                let (_, stream) = destination
+                    .try_addresses(ip, self.fallback_policy(1), attempt)
+                    .await?;
+                stream
             }
             None => {
                 let ip = uri.host().and_then(dns::literal_address);

@@ -1,9 +1,9 @@
 //! The addresses behind a name and a port: which of them get requests, and which are unreachable.
 //!
-//! An address is unreachable once another one has accepted a connection in its place. It returns
-//! when a probe connects, so that no request has to find that out.
+//! An address is set aside as unreachable once another one has succeeded in its place. It returns when
+//! a probe connects, so that no request has to find that out.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::net::TcpStream;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{CachedName, DnsLookupError};
 
@@ -19,6 +19,9 @@ use super::{CachedName, DnsLookupError};
 const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_PROBE_INTERVAL: Duration = Duration::from_secs(8);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// An address that fails again within this time after its return continues with its last interval,
+/// because a probe does not show a failure after the connection is accepted.
+const RELAPSE_PERIOD: Duration = Duration::from_secs(60);
 
 pub struct Destination {
     pub addresses: Arc<CachedName<IpAddr>>,
@@ -32,7 +35,15 @@ struct RotationState {
     /// The records from which `rotation` was computed, in the resolver's order.
     records: Arc<[IpAddr]>,
     unreachable: BTreeMap<IpAddr, SystemTime>,
+    returned: BTreeMap<IpAddr, AddressReturn>,
     rotation: Arc<[IpAddr]>,
+    /// The reachable addresses of the other family.
+    standby: Arc<[IpAddr]>,
+}
+
+struct AddressReturn {
+    at: Instant,
+    probe_interval: Duration,
 }
 
 pub struct UnreachableAddress {
@@ -55,19 +66,24 @@ impl Destination {
         self.state().rotation.clone()
     }
 
-    /// Chooses an address by round robin, unless `preferred` is in the rotation.
+    /// The reachable addresses of the family that gets no requests, sorted.
+    pub fn standby(&self) -> Arc<[IpAddr]> {
+        self.state().standby.clone()
+    }
+
+    /// Chooses an address by round robin, unless `preferred` is one of the name's.
     pub async fn choose(
         &self,
         preferred: Option<IpAddr>,
         max_age: Duration,
     ) -> Result<IpAddr, DnsLookupError> {
         let records = self.addresses.resolve(max_age).await?;
-        let rotation = &self.state_with(records).rotation;
         if let Some(preferred) = preferred
-            && rotation.binary_search(&preferred).is_ok()
+            && records.contains(&preferred)
         {
             return Ok(preferred);
         }
+        let rotation = &self.state_with(records).rotation;
         let cursor = self.cursor.fetch_add(1, Ordering::Relaxed);
         let index = cursor.checked_rem(rotation.len());
         index
@@ -77,7 +93,7 @@ impl Destination {
 
     /// The address to try after those in `tried`: a reachable one first, and the families in turn
     /// (RFC 8305).
-    pub fn fallback(&self, tried: &[IpAddr]) -> Option<IpAddr> {
+    pub(super) fn fallback(&self, tried: &[IpAddr]) -> Option<IpAddr> {
         let state = self.state();
         let last_family = tried.last().map(IpAddr::is_ipv4);
         let untried = state
@@ -91,25 +107,26 @@ impl Destination {
         })
     }
 
-    /// Records that `connected` has accepted a connection, and those in `failed` have not.
-    pub fn record_connection(self: &Arc<Self>, connected: IpAddr, failed: &[IpAddr]) {
-        let mut state = self.state();
-        let mut has_changed = state.unreachable.remove(&connected).is_some();
+    /// Takes addresses out of the rotation, until a probe connects to them.
+    pub(super) fn set_aside(self: &Arc<Self>, failed: &[IpAddr]) {
         for address in failed {
-            if state.records.contains(address) && !state.unreachable.contains_key(address) {
-                let since = SystemTime::now();
-                state.unreachable.insert(*address, since);
-                has_changed = true;
-                let name = self.addresses.name();
-                let port = self.port;
-                tracing::info!(
-                    "{address} accepts no connection for {name}:{port}; its other addresses take over"
-                );
-                tokio::spawn(probe(Arc::downgrade(self), *address, since));
+            let mut state = self.state();
+            if !state.records.contains(address) || state.unreachable.contains_key(address) {
+                continue;
             }
-        }
-        if has_changed {
+            let since = SystemTime::now();
+            state.unreachable.insert(*address, since);
             state.update_rotation();
+            let interval = match state.returned.remove(address) {
+                Some(last) if last.at.elapsed() < RELAPSE_PERIOD => last.probe_interval,
+                _ => {
+                    let name = self.addresses.name();
+                    let port = self.port;
+                    tracing::info!("{address} fails for {name}:{port}; another address takes over");
+                    MIN_PROBE_INTERVAL
+                }
+            };
+            tokio::spawn(probe(Arc::downgrade(self), *address, since, interval));
         }
     }
 
@@ -140,6 +157,9 @@ impl Destination {
             state
                 .unreachable
                 .retain(|address, _| records.contains(address));
+            state
+                .returned
+                .retain(|address, _| records.contains(address));
             state.records = records;
             state.update_rotation();
         }
@@ -153,6 +173,7 @@ impl RotationState {
     fn update_rotation(&mut self) {
         let Some(first) = self.records.first() else {
             self.rotation = Arc::default();
+            self.standby = Arc::default();
             return;
         };
         let family = |is_ipv4: bool| {
@@ -165,22 +186,31 @@ impl RotationState {
             families.filter(|is_ipv4| family(*is_ipv4).any(|address| is_reachable(&address)));
         let best =
             usable.min_by_key(|is_ipv4| family(*is_ipv4).any(|address| !is_reachable(&address)));
-        let mut rotation: Vec<_> = match best {
+        let rotation = match best {
             Some(is_ipv4) => family(is_ipv4).filter(is_reachable).collect(),
             None => family(first.is_ipv4()).collect(),
         };
-        rotation.sort_unstable();
-        rotation.dedup();
-        if *rotation != *self.rotation {
-            self.rotation = rotation.into();
-        }
+        let other_family = best.into_iter().flat_map(|is_ipv4| family(!is_ipv4));
+        let standby = other_family.filter(is_reachable).collect();
+        replace_if_changed(&mut self.rotation, rotation);
+        replace_if_changed(&mut self.standby, standby);
     }
 }
 
-/// Probes an address that has been unreachable `since`, until it connects, DNS drops it, or a
-/// request reaches it.
-async fn probe(destination: Weak<Destination>, address: IpAddr, since: SystemTime) {
-    let mut interval = MIN_PROBE_INTERVAL;
+/// Readers notice a change by the list's identity.
+fn replace_if_changed(list: &mut Arc<[IpAddr]>, addresses: BTreeSet<IpAddr>) {
+    if !list.iter().eq(&addresses) {
+        *list = addresses.into_iter().collect();
+    }
+}
+
+/// Probes an address that has been unreachable `since`, until it connects or DNS drops it.
+async fn probe(
+    destination: Weak<Destination>,
+    address: IpAddr,
+    since: SystemTime,
+    mut interval: Duration,
+) {
     loop {
         sleep(interval).await;
         interval = MAX_PROBE_INTERVAL.min(interval * 2);
@@ -194,7 +224,16 @@ async fn probe(destination: Weak<Destination>, address: IpAddr, since: SystemTim
         }
         let connecting = TcpStream::connect(SocketAddr::new(address, destination.port));
         if let Ok(Ok(_)) = timeout(PROBE_TIMEOUT, connecting).await {
-            return destination.record_connection(address, &[]);
+            let mut state = destination.state();
+            if state.unreachable.remove(&address).is_some() {
+                let returned = AddressReturn {
+                    at: Instant::now(),
+                    probe_interval: interval,
+                };
+                state.returned.insert(address, returned);
+                state.update_rotation();
+            }
+            return;
         }
     }
 }
@@ -227,7 +266,7 @@ mod tests {
                 unreachable: marks
                     .map(|address| (address, SystemTime::UNIX_EPOCH))
                     .collect(),
-                rotation: Arc::default(),
+                ..RotationState::default()
             };
             state.update_rotation();
             assert_eq!(

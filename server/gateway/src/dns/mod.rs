@@ -5,34 +5,30 @@
 
 mod cached_name;
 mod destination;
+mod fallback;
 mod srv;
+mod system;
 
-use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 
-use dns_lookup::LookupErrorKind;
-use futures::FutureExt as _;
 use http::Uri;
 use http::uri::Scheme;
 use quick_cache::Equivalent;
 use quick_cache::sync::Cache;
-use tokio::sync::Semaphore;
 
 pub use cached_name::{CachedName, DnsLookupError};
 pub use destination::Destination;
+pub use fallback::FallbackPolicy;
 pub use srv::{SrvRecord, service};
 
 /// The least recently used names beyond this number are forgotten.
 const MAX_NAMES: usize = 10_000;
-/// Each lookup of addresses blocks a thread, for seconds while DNS is down.
-const MAX_CONCURRENT_LOOKUPS: usize = 64;
 
 static NAMES: LazyLock<Cache<String, Arc<CachedName<IpAddr>>>> =
     LazyLock::new(|| Cache::new(MAX_NAMES));
 static DESTINATIONS: LazyLock<Cache<DestinationKey<String>, Arc<Destination>>> =
     LazyLock::new(|| Cache::new(MAX_NAMES));
-static LOOKUP_PERMITS: Semaphore = Semaphore::const_new(MAX_CONCURRENT_LOOKUPS);
 
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct DestinationKey<N> {
@@ -74,7 +70,7 @@ pub fn destination(uri: &Uri) -> Option<Arc<Destination>> {
         port,
     };
     let addresses = get_or_insert(&NAMES, &key.name, || {
-        CachedName::new(name, Box::new(|name| lookup_addresses(name).boxed()))
+        CachedName::new(name, system::lookup())
     });
     Some(get_or_insert(&DESTINATIONS, &key, || {
         Destination::new(addresses, port)
@@ -90,26 +86,12 @@ fn get_or_insert<K: Clone + Eq + std::hash::Hash, V: Clone>(
     value
 }
 
-async fn lookup_addresses(name: String) -> Result<Vec<IpAddr>, DnsLookupError> {
-    let _permit = LOOKUP_PERMITS.acquire().await;
-    let lookup = move || dns_lookup::lookup_host(&name).map(Vec::from_iter);
-    match tokio::task::spawn_blocking(lookup).await {
-        Ok(Ok(addresses)) => Ok(addresses),
-        Ok(Err(error)) => match error.kind() {
-            // A name without addresses is not among these: one family's query may have failed.
-            LookupErrorKind::NoName => Err(DnsLookupError::NoSuchName),
-            _ => Err(DnsLookupError::unavailable(error.into())),
-        },
-        Err(aborted) => Err(DnsLookupError::unavailable(io::Error::other(aborted))),
-    }
-}
-
 /// Makes this process resolve `name` with `lookup`.
 #[cfg(test)]
 pub fn stub(
     name: &str,
     lookup: impl Fn() -> Result<Vec<IpAddr>, DnsLookupError> + Send + Sync + 'static,
 ) {
-    let lookup = move |_| std::future::ready(lookup()).boxed();
+    let lookup = move |_| futures::FutureExt::boxed(std::future::ready(lookup()));
     NAMES.insert(name.to_owned(), CachedName::new(name, Box::new(lookup)));
 }

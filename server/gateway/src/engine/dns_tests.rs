@@ -23,6 +23,7 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pod on this address responds with 503.
 const FAILING_POD: u8 = 9;
 const HANGING_POD: u8 = 8;
+const SECOND_FAILING_POD: u8 = 7;
 
 /// A pod is the last byte of its address, and has that as its response.
 struct HeadlessService {
@@ -34,8 +35,13 @@ struct HeadlessService {
     engine: Engine,
 }
 
+/// The second failing pod has an IPv6 address, which leads to an IPv4 socket.
 fn address(pod: u8) -> IpAddr {
-    Ipv4Addr::new(127, 0, 66, pod).into()
+    let address = Ipv4Addr::new(127, 0, 66, pod);
+    if pod == SECOND_FAILING_POD {
+        return address.to_ipv6_mapped().into();
+    }
+    address.into()
 }
 
 async fn serve_connection(mut stream: TcpStream, pod: u8, host: &str) -> io::Result<()> {
@@ -48,7 +54,11 @@ async fn serve_connection(mut stream: TcpStream, pod: u8, host: &str) -> io::Res
         if pod == HANGING_POD {
             std::future::pending::<()>().await;
         }
-        let status = if pod == FAILING_POD { 503 } else { 200 };
+        let status = if matches!(pod, FAILING_POD | SECOND_FAILING_POD) {
+            503
+        } else {
+            200
+        };
         let response = format!("HTTP/1.1 {status} \r\nContent-Length: 1\r\n\r\n{pod}");
         stream.write_all(response.as_bytes()).await?;
     }
@@ -78,7 +88,9 @@ impl HeadlessService {
     }
 
     async fn start_pod(&mut self, pod: u8) {
-        let listener = TcpListener::bind((address(pod), self.port)).await.unwrap();
+        let listener = TcpListener::bind((address(pod).to_canonical(), self.port))
+            .await
+            .unwrap();
         self.port = listener.local_addr().unwrap().port();
         let host = format!("{}:{}", self.name, self.port);
         let open_connections = self.open_connections.clone();
@@ -194,13 +206,23 @@ async fn failover_ejects_one_address_of_a_name() {
 }
 
 #[tokio::test]
-async fn forward_authentication_asks_a_second_address_if_one_fails_or_hangs() {
+async fn failover_uses_the_other_family_if_the_first_one_fails() {
+    let failover = json!({"krakend-node/failover": {}});
+    let service = HeadlessService::start("dual.test", &[SECOND_FAILING_POD, 1], &failover).await;
+    assert_eq!(service.shares(20).await, [(1, 20)]);
+}
+
+#[tokio::test]
+async fn forward_authentication_asks_other_addresses_if_some_fail_or_hang() {
     let backend = HeadlessService::start("backend.test", &[1], &json!({})).await;
-    for (name, pod) in [
-        ("failing-auth.test", FAILING_POD),
-        ("hanging-auth.test", HANGING_POD),
+    for (name, pods) in [
+        (
+            "failing-auth.test",
+            &[SECOND_FAILING_POD, FAILING_POD, 1][..],
+        ),
+        ("hanging-auth.test", &[1, HANGING_POD]),
     ] {
-        let service = HeadlessService::start(name, &[1, pod], &json!({})).await;
+        let service = HeadlessService::start(name, pods, &json!({})).await;
         let options = json!({"url": format!("http://{name}:{}", service.port), "timeout": "6s"});
         backend.apply_document(&json!({
             "version": 3,
@@ -210,6 +232,34 @@ async fn forward_authentication_asks_a_second_address_if_one_fails_or_hangs() {
                 "extra_config": {"krakend-node/forward-auth": options},
             }],
         }));
-        assert_eq!(backend.shares(2).await, [(1, 2)]);
+        assert_eq!(backend.shares(4).await, [(1, 4)]);
     }
+}
+
+#[tokio::test]
+async fn a_failed_tls_handshake_tries_the_next_address() {
+    let mut listeners = Vec::new();
+    let mut port = 0;
+    for pod in [1, 2] {
+        let listener = TcpListener::bind((address(pod), port)).await.unwrap();
+        port = listener.local_addr().unwrap().port();
+        listeners.push(listener);
+    }
+    let service = HeadlessService::start("tls.test", &[3], &json!({})).await;
+    *service.records.lock() = Some(vec![1, 2]);
+    service.apply_document(&json!({
+        "version": 3,
+        "endpoints": [{"endpoint": "/", "backend": [{"host": [format!("https://tls.test:{port}")], "url_pattern": "/"}]}],
+    }));
+    let (head, ()) = Request::new(()).into_parts();
+    let request = service
+        .engine
+        .handle_without_body(head, (address(0), 1).into());
+    let closing = listeners
+        .iter()
+        .map(async |listener| drop(listener.accept().await));
+    let both = async { tokio::join!(request, futures::future::join_all(closing)) };
+    timeout(TEST_TIMEOUT, both)
+        .await
+        .expect("one request reaches both");
 }

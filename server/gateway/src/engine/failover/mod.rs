@@ -100,10 +100,13 @@ impl HostPool {
         let do_all_fail = targets
             .iter()
             .all(|target| state.is_failing(target.key, now));
-        let available = targets.round_robin(cursor, |target| {
+        let is_available = |target: &Target<'_>| {
             is_untried(target) && (do_all_fail || !state.is_ejected(target.key, now))
-        });
-        available.or_else(|| targets.round_robin(cursor, is_untried))
+        };
+        targets
+            .round_robin(cursor, |target| !target.is_standby && is_available(target))
+            .or_else(|| targets.round_robin(cursor, is_available))
+            .or_else(|| targets.round_robin(cursor, is_untried))
     }
 
     /// Adds one request's share to the retry budget, and returns whether that allows a retry.

@@ -20,6 +20,8 @@ pub struct Target<'l> {
     pub ip: Option<IpAddr>,
     /// Identifies the target in its pool's state.
     pub key: &'l str,
+    /// Whether the address is of the name's other family, and gets only what the first one cannot serve.
+    pub is_standby: bool,
 }
 
 /// Caches a host's parsed URL and the keys of its addresses.
@@ -32,6 +34,8 @@ pub struct HostAddresses {
 #[derive(Clone, Default)]
 struct KeyedAddresses {
     ips: Arc<[IpAddr]>,
+    standby: Arc<[IpAddr]>,
+    /// The keys of `ips`, followed by those of `standby`.
     keys: Arc<[String]>,
 }
 
@@ -56,15 +60,19 @@ impl BackendHost {
     }
 
     fn keyed_addresses(&self, client: &HttpClient) -> Option<KeyedAddresses> {
-        let ips = self.destination(client)?.rotation();
-        if ips.len() < 2 {
+        let destination = self.destination(client)?;
+        let ips = destination.rotation();
+        let standby = destination.standby();
+        if ips.len() + standby.len() < 2 {
             return None;
         }
         let mut latest = self.addresses.latest.lock();
-        if !Arc::ptr_eq(&latest.ips, &ips) {
+        if !Arc::ptr_eq(&latest.ips, &ips) || !Arc::ptr_eq(&latest.standby, &standby) {
+            let all = ips.iter().chain(&*standby);
             *latest = KeyedAddresses {
-                keys: ips.iter().map(|ip| self.address_label(*ip)).collect(),
+                keys: all.map(|ip| self.address_label(*ip)).collect(),
                 ips,
+                standby,
             };
         }
         Some(latest.clone())
@@ -125,17 +133,24 @@ impl HostTargets {
         let count = self
             .addresses
             .as_ref()
-            .map_or(1, |addresses| addresses.ips.len());
+            .map_or(1, |addresses| addresses.keys.len());
         (0..count).map(move |index| match &self.addresses {
             Some(addresses) => Target {
                 host,
-                ip: Some(addresses.ips[index]),
+                ip: addresses
+                    .ips
+                    .iter()
+                    .chain(&*addresses.standby)
+                    .nth(index)
+                    .copied(),
                 key: &addresses.keys[index],
+                is_standby: index >= addresses.ips.len(),
             },
             None => Target {
                 host,
                 ip: None,
                 key: &host.address,
+                is_standby: false,
             },
         })
     }

@@ -1,20 +1,20 @@
 //! Calls an authentication service. A call only reads, so it may be repeated whatever its method.
 
 use std::net::IpAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::select_ok;
 use http::{HeaderMap, Method, Response, StatusCode, Uri};
 use http_body_util::{BodyExt as _, Limited};
 use tokio::time::timeout;
 
 use super::ForwardAuthOptions;
 use crate::client::{BackendCallError, HttpClient, HttpExchangeError, RequestHop};
+use crate::dns::FallbackPolicy;
 use crate::exchange::ClientBody;
 
+/// Bounds the load that a request adds to a service whose replicas all fail.
+const MAX_REPLICAS_TRIED: u32 = 4;
 /// Enough for a sign-in page. A longer body is replaced by an empty one.
 const MAX_BODY_BYTES: usize = 256 * 1024;
 
@@ -23,7 +23,6 @@ pub struct AuthService {
     method: Method,
     url: Uri,
     timeout: Duration,
-    cursor: AtomicUsize,
 }
 
 /// The service has neither admitted nor refused a request.
@@ -44,7 +43,6 @@ impl AuthService {
             method: options.method.clone(),
             url: options.url.clone(),
             timeout: options.timeout,
-            cursor: AtomicUsize::new(0),
         }
     }
 
@@ -54,35 +52,26 @@ impl AuthService {
         result.unwrap_or(Err(AuthServiceError::Timeout))
     }
 
-    /// Calls a second address if the first fails, or takes half of the time.
+    /// Calls another address if one fails or is slow.
     async fn call_replicas(
         &self,
         headers: &HeaderMap,
     ) -> Result<Response<Bytes>, AuthServiceError> {
-        let mut addresses = Arc::<[IpAddr]>::default();
-        if let Some(destination) = self.client.destination(&self.url) {
-            // The call itself reports a failed lookup.
-            let _ = destination
-                .addresses
-                .resolve(self.client.dns_max_age())
-                .await;
-            addresses = destination.rotation();
-        }
-        if addresses.len() < 2 {
+        let Some(destination) = self.client.destination(&self.url) else {
             return self.call_address(headers, None).await;
-        }
-        let turn = self.cursor.fetch_add(1, Ordering::Relaxed) % addresses.len();
-        let call = |index: usize| {
-            Box::pin(self.call_address(headers, Some(addresses[index % addresses.len()])))
         };
-        let mut first = call(turn);
-        match timeout(self.timeout / 2, &mut first).await {
-            Ok(Ok(response)) => Ok(response),
-            Ok(Err(_)) => call(turn + 1).await,
-            Err(_) => select_ok([first, call(turn + 1)])
-                .await
-                .map(|(response, _)| response),
-        }
+        let Ok(first) = destination.choose(None, self.client.dns_max_age()).await else {
+            // The call itself reports the failed lookup.
+            return self.call_address(headers, None).await;
+        };
+        let policy = FallbackPolicy {
+            delay: self.timeout / MAX_REPLICAS_TRIED,
+            max_addresses: MAX_REPLICAS_TRIED as usize,
+            is_final: |_| false,
+        };
+        let attempt = |ip| self.call_address(headers, Some(ip));
+        let (_, response) = destination.try_addresses(first, policy, attempt).await?;
+        Ok(response)
     }
 
     async fn call_address(
