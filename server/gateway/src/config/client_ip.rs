@@ -18,7 +18,7 @@ pub struct ClientIpRules {
     trusted: Option<Vec<IpNet>>,
     /// Whether `X-Appengine-Remote-Addr` takes precedence.
     app_engine: bool,
-    /// Whether an entry may have a port, as from Azure's Application Gateway. Gin takes such an entry for invalid.
+    /// Whether an entry may have a port or brackets, as from Azure's Application Gateway. Gin takes such an entry for invalid.
     accepts_ports: bool,
 }
 
@@ -144,16 +144,23 @@ impl ClientIpRules {
         let mut first = None;
         for entry in header_values::items(headers, name, b',').rev() {
             let entry = str::from_utf8(entry).ok()?;
-            let with_port = || entry.parse().ok().filter(|_| self.accepts_ports);
-            let address = entry.parse().ok();
-            let address = address.or_else(|| with_port().as_ref().map(SocketAddr::ip))?;
-            let address = address.to_canonical();
+            let address = self.parse_entry(entry)?.to_canonical();
             if !self.trusts(address) {
                 return Some(address);
             }
             first = Some(address);
         }
         first
+    }
+
+    fn parse_entry(&self, entry: &str) -> Option<IpAddr> {
+        if !self.accepts_ports {
+            return entry.parse().ok();
+        }
+        match entry.parse::<SocketAddr>() {
+            Ok(with_port) => Some(with_port.ip()),
+            Err(_) => crate::dns::literal_address(entry),
+        }
     }
 
     fn trusts(&self, address: IpAddr) -> bool {
@@ -196,6 +203,14 @@ pub(crate) fn parse_network(text: &str) -> Option<IpNet> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_check_of_access_reads_an_address_with_brackets_or_a_port() {
+        let rules = ClientIpRules::default().for_access_check();
+        for entry in ["::1", "[::1]", "[::1]:44"] {
+            assert_eq!(rules.parse_entry(entry), "::1".parse().ok(), "{entry}");
+        }
+    }
 
     #[test]
     fn only_trusted_proxies_name_clients() {

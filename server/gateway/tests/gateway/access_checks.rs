@@ -217,6 +217,13 @@ async fn a_key_or_a_token_passes_and_neither_can_claim_the_identity_of_the_other
             assert_eq!(values.collect::<Vec<_>>(), [identity]);
         }
     }
+    let service = json!({"auth/api-keys": {"identifier": "X-Key"}});
+    let either = serve(&backend, &service, &endpoint);
+    either.set_key("acme", "k-1", "gold", u64::MAX);
+    for (key, expected) in [("k-1", 200), ("k-2", 401)] {
+        let beside_password = format!("X-Key: {key}\r\nAuthorization: Basic YTpi");
+        assert_eq!(status_with(&either, &beside_password).await, expected);
+    }
 }
 
 #[test]

@@ -173,12 +173,11 @@ impl ApiKeyLayer {
             return false;
         };
         let headers = &mut request.parts.headers;
-        let is_shared = matches!(&self.source, KeySource::Header(name) if *name == token.header);
-        if !token.has_token(headers, is_shared) {
+        if !token.has_token(headers) {
             return false;
         }
         match &self.source {
-            KeySource::Header(_) if is_shared => {}
+            KeySource::Header(name) if *name == token.header => {}
             KeySource::Header(name) => remove_in_any_spelling(headers, name),
             KeySource::Query(_) => drop(self.source.take_key(&mut request.parts)),
         }

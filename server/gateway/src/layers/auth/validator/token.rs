@@ -61,13 +61,11 @@ pub struct TokenLocation {
 }
 
 impl TokenLocation {
-    /// Whether a request has a token, valid or not. In a header that may have an API key instead,
-    /// only text in the form of a token counts.
-    pub fn has_token(&self, headers: &HeaderMap, is_shared_with_keys: bool) -> bool {
-        match from_headers(headers, &self.header, &self.cookie) {
-            Ok(text) => !is_shared_with_keys || text.matches('.').count() == 2,
-            Err(error) => !matches!(error, TokenError::NoToken),
-        }
+    /// Whether a request has text in the form of a token, valid or not. The header may have an API key
+    /// or a password instead.
+    pub fn has_token(&self, headers: &HeaderMap) -> bool {
+        from_headers(headers, &self.header, &self.cookie)
+            .is_ok_and(|text| text.matches('.').count() == 2)
     }
 }
 
