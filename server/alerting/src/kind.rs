@@ -81,6 +81,8 @@ alarm_kinds! {
     RolloutHalted "rollout-halted" Configuration Warning 0 "the rollout of {subject} halted";
     RolloutRegressed "rollout-regressed" Configuration Warning 0 "the fleet {serves|served} worse since {subject}";
     RolloutRolledBack "rollout-rolled-back" Configuration Warning 0 "the rollout of {subject} failed and was rolled back";
+    TeamPublicationFailed "team-publication-failed" Configuration Warning 0 "a publication of team {subject} failed or was reverted";
+    TeamApprovalPending "team-approval-pending" Configuration Info 0 "a publication of team {subject} {waits|waited} for approval";
     NodeFailing "node-failing" Nodes Warning 30 "{share} requests on {subject} {fail|failed}";
     NodeRefusing "node-refusing" Nodes Warning 30 "node {subject} {refuses|refused} requests that other nodes {serve|served}";
     NodeHanging "node-hanging" Nodes Warning 30 "requests on {subject} {get|got} no response in time";

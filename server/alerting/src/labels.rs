@@ -63,6 +63,20 @@ pub fn matches_incident(
             .any(|labels| matchers.matches(labels))
 }
 
+fn owning_team<'s>(state: &'s ClusterState, key: &'s IncidentKey) -> Option<&'s String> {
+    let fleet = key.fleet.as_ref()?;
+    match &key.subject {
+        IncidentSubject::Team(name) => Some(name),
+        IncidentSubject::Endpoint { path, .. } => state.team_of_path(fleet, path),
+        IncidentSubject::Backend { host, .. } => state.team_of_host(fleet, host),
+        IncidentSubject::Objective(name) => {
+            let (_, objective) = state.objectives(fleet).find(|(own, _)| *own == name)?;
+            state.team_of_objective(fleet, objective)
+        }
+        _ => None,
+    }
+}
+
 /// Labels are fixed when an incident opens, because they are an alert's identity.
 pub(crate) fn labels_at_opening(
     state: &ClusterState,
@@ -70,6 +84,10 @@ pub(crate) fn labels_at_opening(
     cause: Option<&IncidentCause>,
 ) -> IncidentLabels {
     let mut labels = IncidentLabels::new();
+    // An objective's own `team` label replaces this one.
+    if let Some(team) = owning_team(state, key) {
+        labels.insert("team".into(), team.clone());
+    }
     for (name, objective) in key.fleet.iter().flat_map(|fleet| state.objectives(fleet)) {
         let applies = match &key.subject {
             IncidentSubject::Objective(own) => own == name,

@@ -19,6 +19,7 @@ pub fn subject_name(state: &ClusterState, key: &IncidentKey) -> String {
         IncidentSubject::Manager(name)
         | IncidentSubject::Destination(name)
         | IncidentSubject::ApiKey(name)
+        | IncidentSubject::Team(name)
         | IncidentSubject::Objective(name) => name.clone(),
         IncidentSubject::Node(id) => {
             let name = state.node_name(*id);

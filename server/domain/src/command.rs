@@ -412,6 +412,10 @@ pub enum Command {
         command: Box<Command>,
     },
     Alerting(Box<crate::AlertingCommand>),
+    Team {
+        fleet: FleetName,
+        command: Box<crate::TeamCommand>,
+    },
 }
 
 impl Command {

@@ -104,4 +104,8 @@ pub enum EventKind {
     FleetUnfrozen,
     EnrollmentRefused,
     AccessRevoked,
+    TeamChanged,
+    TeamPublicationAdvanced,
+    TeamPublicationFailed,
+    TeamPublicationReverted,
 }

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Digest, FleetName, Millis, ResourceKey, SecretText, TokenId, TokenRecord, TokenRole, TokenScope,
+    Digest, FleetName, Millis, ResourceKey, SecretText, TeamMemberships, TokenId, TokenRecord,
+    TokenRole, TokenScope,
 };
 
 /// The feature level of token details, sign-in, enforced policies and conditional updates.
@@ -109,6 +110,7 @@ pub struct TokenDetails {
     /// installation rather than for a person, so the tokens that it creates inherit nothing.
     pub identity: Option<Identity>,
     pub origin: TokenOrigin,
+    pub teams: TeamMemberships,
 }
 
 impl TokenDetails {
@@ -162,6 +164,8 @@ pub struct SignInRule {
     /// The fleets that the token is isolated to. Empty means all.
     pub fleets: BTreeSet<FleetName>,
     pub ttl_s: Option<u64>,
+    /// The only team for which the token acts.
+    pub team: Option<String>,
 }
 
 /// A token to be stored, with its restrictions.
@@ -171,6 +175,7 @@ pub struct NewToken {
     pub scope: TokenScope,
     pub is_isolated: bool,
     pub grant: Option<TokenGrant>,
+    pub teams: TeamMemberships,
 }
 
 /// A change of tokens or of sign-in. Append variants at the end: the position is the wire format.

@@ -63,6 +63,8 @@ pub enum IncidentSubject {
     Objective(String),
     /// An API key of the fleet, by name, from feature level 13 on.
     ApiKey(String),
+    /// A team of the fleet, by name, from feature level 13 on.
+    Team(String),
 }
 
 /// The identity of a problem. At most one incident with a given key is open.

@@ -36,6 +36,7 @@ mod serving;
 mod sketch;
 mod state;
 mod statistics;
+mod team;
 #[cfg(test)]
 mod test_support;
 mod token;
@@ -143,6 +144,11 @@ pub use state::{
 pub use statistics::{
     BackendSample, EndpointSample, SampleStreamId, SampleSummary, StatisticsSample, WINDOW_MS,
     WindowKey,
+};
+pub use team::{
+    ComposedVersion, MAX_TEAMS_PER_FLEET, QueueBlocker, QueueStep, STALL_TIMEOUT_MS, TEAM_LEVEL,
+    Team, TeamCommand, TeamContent, TeamMemberships, TeamPublication, TeamPublicationStatus,
+    TeamRollback, TeamSubmission, is_under,
 };
 pub use token::{JoinRole, JoinTokenRecord, TokenRecord, TokenRole, TokenScope};
 pub use topic::{TopicChanges, WatchTopic};

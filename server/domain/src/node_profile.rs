@@ -116,10 +116,12 @@ pub enum NodeCapability {
     AccessLogFormats,
     /// The embedded gateway takes any number of parameters in a path.
     ManyParameters,
+    /// The node sends a request through a document that is not published.
+    Trials,
 }
 
 impl NodeCapability {
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::Syntax4,
         Self::Templates,
         Self::GraphQl,
@@ -138,6 +140,7 @@ impl NodeCapability {
         Self::KeyNames,
         Self::AccessLogFormats,
         Self::ManyParameters,
+        Self::Trials,
     ];
 
     /// The stable name in sessions and in the API.
@@ -161,6 +164,7 @@ impl NodeCapability {
             Self::KeyNames => "key-names",
             Self::AccessLogFormats => "access-log-formats",
             Self::ManyParameters => "many-parameters",
+            Self::Trials => "trials",
         }
     }
 
@@ -185,6 +189,7 @@ impl NodeCapability {
             Self::KeyNames => "propagate_name of auth/api-keys",
             Self::AccessLogFormats => "access_log_format",
             Self::ManyParameters => "a path with more than 25 parameters",
+            Self::Trials => "a trial of a draft",
         }
     }
 
@@ -211,6 +216,6 @@ impl NodeCapability {
     /// Whether the capability matters only for the embedded gateway. A real KrakenD provides such a feature without the node's
     /// help.
     pub fn is_embedded_only(self) -> bool {
-        !matches!(self, Self::Syntax4 | Self::Templates)
+        !matches!(self, Self::Syntax4 | Self::Templates | Self::Trials)
     }
 }

@@ -74,6 +74,10 @@ pub enum CommandOutput {
     Rollout {
         id: u64,
     },
+    /// Identifies the team's publication that the command created or acted on.
+    TeamPublication {
+        id: u64,
+    },
 }
 
 /// A rejection of a command that the caller can act on. The state is unchanged.
@@ -221,6 +225,15 @@ pub enum CommandError {
     },
     #[error("this token publishes under the fleet's policy, and {0}")]
     PolicyBindsGrant(PolicyViolation),
+    #[error("{0}")]
+    TeamState(String),
+    #[error(
+        "there is no publication {0}: `krakend-cluster-manager queue --all` lists those that are retained"
+    )]
+    NoSuchTeamPublication(u64),
+    /// Holds the description of the earlier publication.
+    #[error("these endpoints were published before, and {0}; correct them, or pass `--retry`")]
+    FailedTeamContent(String),
 }
 
 fn stale_parent(newest: Option<&(u64, Digest)>) -> String {

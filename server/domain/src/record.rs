@@ -121,6 +121,11 @@ pub enum RecordKey {
     IncidentDetails(u64),
     LabelSilence(u64),
     DestinationRouting(String),
+    Team(FleetName, String),
+    TeamQueue(FleetName),
+    TeamPublication(FleetName, u64),
+    /// The teams' publications that a version holds.
+    VersionTeams(FleetName, u64),
 }
 
 /// A persisted record that cannot be read.
@@ -226,6 +231,10 @@ impl RecordKey {
             Self::IncidentDetails(_) => "incident details",
             Self::LabelSilence(_) => "silence of labels",
             Self::DestinationRouting(_) => "routing of a destination",
+            Self::Team(..) => "team",
+            Self::TeamQueue(_) => "queue of teams",
+            Self::TeamPublication(..) => "team's publication",
+            Self::VersionTeams(..) => "version's teams",
             Self::TrailRecord(..) => "audited request",
             Self::TrailAnchor(_) => "anchor of audited requests",
         }

@@ -25,6 +25,11 @@ pub enum ResourceKey {
     License,
     Objective(FleetName, String),
     Silence(u64),
+    Team(FleetName, String),
+    /// The serving version and the teams, from which a manager composes a version.
+    Composition(FleetName),
+    /// A team's publications. Their revision changes when one is added.
+    TeamEndpoints(FleetName, String),
 }
 
 impl fmt::Display for ResourceKey {
@@ -42,6 +47,9 @@ impl fmt::Display for ResourceKey {
             Self::SignInRule(name) => write!(f, "sign-in rule {name}"),
             Self::Objective(fleet, name) => write!(f, "objective {name} of fleet {fleet}"),
             Self::Silence(id) => write!(f, "silence {id}"),
+            Self::Team(fleet, name) => write!(f, "team {name} of fleet {fleet}"),
+            Self::Composition(fleet) => write!(f, "serving version of fleet {fleet}"),
+            Self::TeamEndpoints(_, name) => write!(f, "list of endpoints of team {name}"),
             Self::License => f.write_str("licence"),
         }
     }
@@ -73,6 +81,15 @@ impl ClusterState {
             ResourceKey::Silence(id) => encode(self.label_silences.get(id)?),
             ResourceKey::SignInProvider(name) => encode(self.sign_in_provider(name)?),
             ResourceKey::SignInRule(name) => encode(self.sign_in_rule(name)?),
+            ResourceKey::Team(fleet, name) => encode(self.team(fleet, name)?),
+            ResourceKey::Composition(fleet) => {
+                let teams = Vec::from_iter(self.teams(fleet));
+                encode(&(self.serving_version(fleet), teams))
+            }
+            ResourceKey::TeamEndpoints(fleet, name) => {
+                let newest = self.publications_of(fleet, name).next();
+                encode(&newest.map(|publication| publication.id))
+            }
             ResourceKey::License => encode(&self.license()?.token),
         };
         Some(Digest(Sha256::digest(encoded).into()))

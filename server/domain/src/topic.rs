@@ -65,6 +65,8 @@ impl WatchTopic {
             | RecordKey::RolloutJudge(..)
             | RecordKey::Enforcement(_)
             | RecordKey::RolloutReview(..)
+            | RecordKey::Team(..)
+            | RecordKey::TeamPublication(..)
             | RecordKey::Rollout(..) => Some(Self::Fleets),
             RecordKey::Version(..) | RecordKey::VersionHistory(..) => Some(Self::Versions),
             RecordKey::License | RecordKey::LicenseNotes => Some(Self::License),
@@ -106,6 +108,8 @@ impl WatchTopic {
             | RecordKey::Troubles
             | RecordKey::File(..)
             | RecordKey::Bundle(..)
+            | RecordKey::TeamQueue(_)
+            | RecordKey::VersionTeams(..)
             | RecordKey::Changes => None,
         }
     }

@@ -60,7 +60,12 @@ const LAYERS: [&[&str]; 5] = [
         "server/tools/judge-bench",
     ],
     &["server/raft", "server/gateway", "server/config/bundle"],
-    &["server/node", "server/cli", "jepsen-like-tests/scenario"],
+    &[
+        "server/node",
+        "server/cli",
+        "server/teams",
+        "jepsen-like-tests/scenario",
+    ],
     &[
         "server/manager",
         "server/ctl",

@@ -24,6 +24,7 @@ impl Command {
             | Self::RetryRollout(_) => JUDGE_LEVEL,
             Self::Incident(_) | Self::Notification(_) => INCIDENT_LEVEL,
             Self::Alerting(_) => crate::ALERTING_LEVEL,
+            Self::Team { .. } => crate::TEAM_LEVEL,
             Self::Access(_) => ACCESS_LEVEL,
             Self::RecordSamples { .. } | Self::SetBudget(_) | Self::ConfirmBudget { .. } => {
                 BUDGET_LEVEL

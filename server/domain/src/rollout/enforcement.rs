@@ -13,6 +13,8 @@ use crate::Identity;
 pub struct PolicyEnforcement {
     /// Whether another person must approve a change before any node prepares it.
     pub needs_second_person: bool,
+    /// Whether a draft may be tried on a node, where it can use the node's secrets.
+    pub allows_trials: bool,
 }
 
 /// A rollout's author, and the review status of its content.

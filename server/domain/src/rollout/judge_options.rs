@@ -230,7 +230,7 @@ impl FindingKind {
         }
     }
 
-    fn is_node_level(self) -> bool {
+    pub fn is_node_level(self) -> bool {
         matches!(self, Self::Memory | Self::Restarts | Self::NoTraffic)
     }
 }

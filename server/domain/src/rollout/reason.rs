@@ -239,7 +239,7 @@ impl RolloutReason {
 
     /// Whether the reason shows that the published configuration is faulty, rather than that something happened to a machine or a
     /// deployment pipeline.
-    pub(crate) fn is_judgement(&self) -> bool {
+    pub fn is_judgement(&self) -> bool {
         self.finding_kind().is_some() || matches!(self, Self::CheckFailed { .. })
     }
 

@@ -45,6 +45,8 @@ pub struct StatisticsQuery {
     pub method: Option<String>,
     /// A backend's host, its URL pattern, or both concatenated.
     pub backend: Option<String>,
+    /// Selects a team's endpoints, and the backends that it may call.
+    pub team: Option<std::sync::Arc<crate::Team>>,
     pub from_ms: Millis,
     pub to_ms: Millis,
     /// The step length, as returned by [`plan_step`].
@@ -190,7 +192,7 @@ impl StatisticsQuery {
     }
 
     fn is_filtered(&self) -> bool {
-        self.endpoint.is_some() || self.method.is_some()
+        self.endpoint.is_some() || self.method.is_some() || self.team.is_some()
     }
 }
 

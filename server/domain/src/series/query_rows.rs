@@ -171,6 +171,13 @@ impl RowAccumulator {
 }
 
 pub(super) fn matches_backend(query: &StatisticsQuery, entry: &PackedSeries<'_>) -> bool {
+    if query
+        .team
+        .as_ref()
+        .is_some_and(|team| !team.may_reach_url(entry.first))
+    {
+        return false;
+    }
     let wanted = query.backend.as_deref();
     wanted.is_none_or(|wanted| {
         // Tables show host and URL pattern concatenated, so accept that form too.

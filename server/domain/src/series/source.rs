@@ -188,7 +188,9 @@ impl<'a> QueryWindowLookup<'a> {
     pub fn matches_endpoint(&self, first: &str, second: &str) -> bool {
         let matches =
             |wanted: &Option<String>, it: &str| wanted.as_ref().is_none_or(|want| want == it);
-        matches(&self.query.endpoint, first) && matches(&self.query.method, second)
+        matches(&self.query.endpoint, first)
+            && matches(&self.query.method, second)
+            && self.query.team.as_ref().is_none_or(|team| team.owns(first))
     }
 
     /// Whether no matching endpoint can follow `series` in its window, given that series are sorted.

@@ -128,6 +128,7 @@ impl TestCluster {
             endpoint: None,
             method: None,
             backend: None,
+            team: None,
             from_ms,
             to_ms,
             step_ms,

@@ -30,7 +30,15 @@ impl ClusterState {
         let chunks = self.upload_chunks.values().map(|chunk| chunk.len());
         let access = self.access_lists.values();
         let access = access.map(|list| list.records.len() * 900);
+        let publications = self.team_publications.values();
+        let publications = publications.map(|publication| publication.content.body.len() + 800);
         let counted = [
+            publications.sum(),
+            self.teams.len() * 1_000,
+            self.version_teams
+                .values()
+                .map(|teams| teams.len() * 64)
+                .sum(),
             self.nodes().count() * 16_000,
             self.rollouts.len() * 4_000,
             self.incidents.len() * 1_000,

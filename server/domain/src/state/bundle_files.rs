@@ -31,6 +31,17 @@ impl ClusterState {
         self.files.get(&(fleet.clone(), *sha256))
     }
 
+    pub(super) fn ensure_files(
+        &self,
+        fleet: &FleetName,
+        files: &[Digest],
+    ) -> Result<(), CommandError> {
+        match files.iter().find(|file| self.file(fleet, file).is_none()) {
+            Some(missing) => Err(CommandError::NoSuchFile(*missing)),
+            None => Ok(()),
+        }
+    }
+
     /// Returns the digests of a version's bundle files, or `None` if the version is a plain document.
     pub fn files_of(&self, fleet: &FleetName, version: u64) -> Option<&[Digest]> {
         self.bundles
@@ -92,10 +103,8 @@ impl ApplyTransaction<'_> {
         publish: impl FnOnce(&mut Self) -> Result<CommandOutput, CommandError>,
     ) -> Result<CommandOutput, CommandError> {
         self.state.ensure_fleet(fleet)?;
-        let mut referenced = files.into_iter().flatten();
-        if let Some(missing) = referenced.find(|it| self.state.file(fleet, it).is_none()) {
-            return Err(CommandError::NoSuchFile(*missing));
-        }
+        self.state
+            .ensure_files(fleet, files.map_or(&[], Vec::as_slice))?;
         let published = publish(self)?;
         if let (Some(files), Some(number)) = (files, self.state.fleet(fleet).map(|it| it.newest)) {
             self.state
@@ -119,6 +128,10 @@ impl ApplyTransaction<'_> {
             } else {
                 dropped.push((fleet.clone(), *number))
             }
+        }
+        for ((fleet, _), publication) in &state.team_publications {
+            let files = publication.content.files.iter();
+            referenced.extend(files.map(|sha256| (fleet, sha256)));
         }
         let unreferenced = state.files.iter().filter(|((fleet, sha256), file)| {
             let is_within_ttl = self.now < file.stored_ms + StoredBundleFile::UNREFERENCED_TTL_MS

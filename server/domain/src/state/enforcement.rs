@@ -75,7 +75,8 @@ fn governed_fleet(command: &Command) -> Option<&FleetName> {
         Command::SetPolicy { fleet, .. }
         | Command::SetJudgeSettings { fleet, .. }
         | Command::BeginRollout { fleet, .. }
-        | Command::SteerRollout { fleet, .. } => Some(fleet),
+        | Command::SteerRollout { fleet, .. }
+        | Command::Team { fleet, .. } => Some(fleet),
         command => Some(&command.publication()?.fleet),
     }
 }
@@ -302,9 +303,13 @@ impl ApplyTransaction<'_> {
 }
 
 pub(super) fn describe_enforcement(enforcement: Option<PolicyEnforcement>) -> &'static str {
-    match enforcement {
-        None => "not enforced",
-        Some(enforcement) if enforcement.needs_second_person => "enforced, with a second person",
-        Some(_) => "enforced",
+    let Some(enforcement) = enforcement else {
+        return "not enforced";
+    };
+    match (enforcement.needs_second_person, enforcement.allows_trials) {
+        (true, true) => "enforced, with a second person, and with trials of drafts",
+        (true, false) => "enforced, with a second person",
+        (false, true) => "enforced, with trials of drafts",
+        (false, false) => "enforced",
     }
 }

@@ -56,6 +56,7 @@ impl ApplyTransaction<'_> {
         let details = TokenDetails {
             is_isolated: token.is_isolated,
             grant: token.grant,
+            teams: token.teams.clone(),
             identity: Some(identity.clone()),
             origin: TokenOrigin::SignIn {
                 rules: rules.collect(),

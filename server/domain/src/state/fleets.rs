@@ -54,6 +54,7 @@ impl ApplyTransaction<'_> {
         self.remove_rollout_state(name);
         self.clear_access_list(name);
         self.remove_objectives(name);
+        self.remove_teams(name);
         let versions = self.state.versions.remove(name).unwrap_or_default();
         // Each key occurs once, so skip the duplicate check, which is slow for thousands of keys.
         for number in versions.keys() {
@@ -61,6 +62,7 @@ impl ApplyTransaction<'_> {
             self.remove_history(name, *number);
         }
         self.prune_files();
+        self.prune_version_teams();
         let tokens = self.state.join_tokens.values();
         let tokens = tokens.filter(|token| token.fleet == *name);
         for id in tokens.map(|token| token.id).collect::<Vec<_>>() {

@@ -179,6 +179,7 @@ impl ApplyTransaction<'_> {
         self.prune_orphaned_node_data();
         self.prune_abandoned_uploads();
         self.prune_files();
+        self.prune_version_teams();
         self.prune_expired_tokens();
         self.prune_orphaned_totals();
         self.prune_access_lists();

@@ -54,6 +54,9 @@ mod sharing;
 mod sign_in;
 mod stale_series;
 mod summary;
+mod team_batches;
+mod team_publications;
+mod teams;
 mod token_details;
 mod tokens;
 mod transaction;
@@ -163,6 +166,10 @@ pub struct ClusterState {
     pub(crate) incident_details: OrdMap<u64, Arc<crate::IncidentDetails>>,
     pub(crate) label_silences: OrdMap<u64, crate::LabelSilence>,
     pub(crate) routings: OrdMap<String, crate::DestinationRouting>,
+    pub(crate) teams: OrdMap<(FleetName, String), Arc<crate::Team>>,
+    pub(crate) team_queues: OrdMap<FleetName, crate::team::TeamQueue>,
+    pub(crate) team_publications: OrdMap<(FleetName, u64), Arc<crate::TeamPublication>>,
+    pub(crate) version_teams: OrdMap<(FleetName, u64), Arc<teams::VersionTeams>>,
 }
 
 /// Cluster-wide metadata of the replicated state.
@@ -199,6 +206,7 @@ impl ClusterState {
     pub fn apply(&mut self, index: u64, entry: &LogEntry) -> ApplyOutcome {
         let mut tx = ApplyTransaction::begin(self, index, entry);
         let result = tx.run_with_auto_audit(&entry.command);
+        tx.settle_team_publications();
         tx.finish(result)
     }
 }
@@ -417,6 +425,7 @@ impl ApplyTransaction<'_> {
             Command::Incident(command) => self.apply_incident_command(command),
             Command::Notification(command) => self.apply_notification_command(command),
             Command::Alerting(command) => self.apply_alerting_command(command),
+            Command::Team { fleet, command } => self.apply_team_command(fleet, command),
             Command::Access(command) => self.apply_access_command(command),
             Command::RetryRollout(retry) => self.apply_retry_rollout(retry),
             Command::SetLabels { node_id, labels } => self.apply_set_labels(*node_id, labels),

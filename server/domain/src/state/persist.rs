@@ -118,6 +118,16 @@ impl ClusterState {
             RecordKey::Objective(fleet, name) => self.objective(fleet, name).map(encode),
             RecordKey::LabelSilence(id) => self.label_silences.get(id).map(encode),
             RecordKey::DestinationRouting(name) => self.routings.get(name).map(encode),
+            RecordKey::Team(fleet, name) => self.team(fleet, name).map(encode),
+            RecordKey::TeamQueue(fleet) => self.team_queues.get(fleet).map(encode),
+            RecordKey::TeamPublication(fleet, id) => self
+                .team_publications
+                .get(&(fleet.clone(), *id))
+                .map(encode),
+            RecordKey::VersionTeams(fleet, number) => self
+                .version_teams
+                .get(&(fleet.clone(), *number))
+                .map(encode),
             RecordKey::Silences => (!self.silences.is_empty()).then(|| encode(&self.silences)),
             RecordKey::Destination(name) => self.destinations.get(name).map(encode),
             RecordKey::AccessList(fleet) => Some(encode(&self.access_lists.get(fleet)?.meta)),
@@ -349,6 +359,21 @@ impl ClusterState {
             }
             RecordKey::DestinationRouting(name) => {
                 self.routings.insert(name.clone(), decode(&key, value)?);
+            }
+            RecordKey::Team(fleet, name) => {
+                self.teams
+                    .insert((fleet.clone(), name.clone()), decode(&key, value)?);
+            }
+            RecordKey::TeamQueue(fleet) => {
+                self.team_queues.insert(fleet.clone(), decode(&key, value)?);
+            }
+            RecordKey::TeamPublication(fleet, id) => {
+                self.team_publications
+                    .insert((fleet.clone(), *id), decode(&key, value)?);
+            }
+            RecordKey::VersionTeams(fleet, number) => {
+                self.version_teams
+                    .insert((fleet.clone(), *number), decode(&key, value)?);
             }
             RecordKey::Silences => self.silences = decode(&key, value)?,
             RecordKey::Destination(name) => {

@@ -94,6 +94,8 @@ impl ClusterState {
     /// Returns the versions that must not be pruned: rollback candidates, and any version served by, refused by or assigned to a
     /// node. Removed nodes are ignored.
     fn needed_versions(&self, fleet: &FleetName) -> BTreeSet<u64> {
+        let teams = self.teams(fleet);
+        let team_targets = teams.filter_map(|(team, _)| self.team_rollback_target(fleet, team));
         let nodes = self.nodes_of(fleet);
         nodes
             .filter(|node| node.state != NodeState::Removed)
@@ -108,6 +110,7 @@ impl ClusterState {
             .chain([self.serving_version(fleet)])
             .chain(self.rollback_target(fleet))
             .chain(self.fallback_version(fleet))
+            .chain(team_targets)
             .collect()
     }
 }

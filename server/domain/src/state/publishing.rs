@@ -130,10 +130,31 @@ impl ApplyTransaction<'_> {
         publication: &VersionPublication,
         options: &RolloutOptions,
     ) -> Result<CommandOutput, CommandError> {
-        let fleet = &publication.fleet;
         let at_once = self.is_all_at_once(publication, options)?;
         self.state.ensure_parent(publication)?;
-        let mut history = VersionHistory {
+        if at_once {
+            return Ok(self.publish_at_once(publication, options, options.rollback_to.is_some()));
+        }
+        Ok(self.publish_in_stages(publication, options))
+    }
+
+    /// Creates the version, with the teams' publications of the version that it restores or replaces.
+    fn create_version_with_history(
+        &mut self,
+        publication: &VersionPublication,
+        options: &RolloutOptions,
+        history: VersionHistory,
+    ) -> (u64, u64) {
+        let fleet = &publication.fleet;
+        let (number, generation) = self.create_version(publication);
+        self.store_history(fleet, number, history);
+        let origin = options.rollback_to.unwrap_or(history.replaces);
+        self.inherit_teams(fleet, number, origin);
+        (number, generation)
+    }
+
+    fn staged_history(&self, fleet: &FleetName, options: &RolloutOptions) -> VersionHistory {
+        VersionHistory {
             status: VersionStatus::Staged,
             replaces: self.state.serving_version(fleet),
             is_rollback: options.rollback_to.is_some(),
@@ -141,42 +162,61 @@ impl ApplyTransaction<'_> {
                 Some(restored) => self.state.is_from_pipeline(fleet, restored),
                 None => !options.attended,
             },
-        };
-        if !at_once {
-            // Store the nodes' current version assignment explicitly. Otherwise they would follow the newest version before the
-            // rollout reaches them.
-            self.change_orders(fleet, |_, _| {});
-            let (number, _) = self.create_version(publication);
-            self.store_history(fleet, number, history);
-            let target = RolloutTarget {
-                change: RolloutChange::Version,
-                version: number,
-                digest: publication.digest,
-            };
-            let options = &self.inherit_options(publication, options);
-            self.lift_bars(fleet, publication.digest);
-            return Ok(CommandOutput::RollingOut {
-                number,
-                digest: publication.digest,
-                rollout: self.begin_rollout(fleet, target, options, &publication.author),
-            });
         }
-        let (number, generation) = self.create_version(publication);
-        history.status = VersionStatus::Ordered;
-        self.store_history(fleet, number, history);
+    }
+
+    pub(super) fn publish_in_stages(
+        &mut self,
+        publication: &VersionPublication,
+        options: &RolloutOptions,
+    ) -> CommandOutput {
+        let fleet = &publication.fleet;
+        let history = self.staged_history(fleet, options);
+        // Store the nodes' current version assignment explicitly. Otherwise they would follow the newest version before the
+        // rollout reaches them.
+        self.change_orders(fleet, |_, _| {});
+        let (number, _) = self.create_version_with_history(publication, options, history);
+        let target = RolloutTarget {
+            change: RolloutChange::Version,
+            version: number,
+            digest: publication.digest,
+        };
+        let options = &self.inherit_options(publication, options);
+        self.lift_bars(fleet, publication.digest);
+        CommandOutput::RollingOut {
+            number,
+            digest: publication.digest,
+            rollout: self.begin_rollout(fleet, target, options, &publication.author),
+        }
+    }
+
+    /// `is_rollback` is also set for a team's rollback, which restores no version and so bars none.
+    pub(super) fn publish_at_once(
+        &mut self,
+        publication: &VersionPublication,
+        options: &RolloutOptions,
+        is_rollback: bool,
+    ) -> CommandOutput {
+        let fleet = &publication.fleet;
+        let history = VersionHistory {
+            status: VersionStatus::Ordered,
+            is_rollback,
+            ..self.staged_history(fleet, options)
+        };
+        let (number, generation) = self.create_version_with_history(publication, options, history);
         let replaced = self.state.version(fleet, history.replaces);
-        if history.is_rollback && replaced.is_some_and(|it| it.digest != publication.digest) {
+        if is_rollback && replaced.is_some_and(|it| it.digest != publication.digest) {
             self.set_version_status(fleet, history.replaces, VersionStatus::RolledBack);
         }
         if self.state.orders.contains_key(fleet) {
             self.supersede_rollouts(publication, options, number);
             self.order_all(fleet, number);
         }
-        Ok(CommandOutput::Published {
+        CommandOutput::Published {
             number,
             digest: publication.digest,
             generation,
-        })
+        }
     }
 
     /// If the same configuration is already being rolled out, fills unset options from that rollout, so that publishing it again

@@ -142,6 +142,7 @@ impl ClusterState {
             }))
             .chain(self.identity_keys())
             .chain(self.alerting_keys())
+            .chain(self.team_keys())
     }
 
     fn audit_keys(&self, trail: AuditTrail) -> impl Iterator<Item = RecordKey> + '_ {

@@ -244,7 +244,12 @@ impl ApplyTransaction<'_> {
         rollout.since_ms = self.now;
     }
 
-    fn fail_rollout(&mut self, rollout: &mut Rollout, reason: RolloutReason, is_judgement: bool) {
+    pub(super) fn fail_rollout(
+        &mut self,
+        rollout: &mut Rollout,
+        reason: RolloutReason,
+        is_judgement: bool,
+    ) {
         let subject = rollout.subject();
         let has_started = rollout.phase != RolloutPhase::Preparing;
         let is_aborted = matches!(reason, RolloutReason::Aborted { .. });

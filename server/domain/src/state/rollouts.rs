@@ -57,7 +57,7 @@ impl ClusterState {
         }
     }
 
-    pub(super) fn ensure_canary(
+    pub(crate) fn ensure_canary(
         &self,
         fleet: &FleetName,
         change: RolloutChange,

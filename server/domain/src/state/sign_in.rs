@@ -80,6 +80,10 @@ fn describe_provider(provider: &SignInProvider) -> String {
 
 fn describe_rule(rule: &SignInRule) -> String {
     let rights = rule.grant.map_or(rule.role.name(), |grant| grant.name());
+    let rights = match &rule.team {
+        Some(team) => format!("{rights} for team {team}"),
+        None => rights.into(),
+    };
     let fleets: Vec<_> = rule.fleets.iter().map(|fleet| fleet.as_str()).collect();
     let fleets = if fleets.is_empty() {
         "all fleets".into()

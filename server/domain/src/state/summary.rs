@@ -48,6 +48,9 @@ impl AuditSummary {
         if let Some(grant) = token.grant {
             after = format!("{after}, grant {}", grant.name());
         }
+        for team in token.teams.names() {
+            after = format!("{after}, team {team}");
+        }
         Self::new("create-token", &token.record.name).with_after(after)
     }
 
@@ -258,6 +261,7 @@ pub(super) fn summarize(state: &ClusterState, command: &Command) -> AuditSummary
         Command::Identity(command) => state.summarize_identity_command(command),
         Command::Incident(command) => state.summarize_incident_command(command),
         Command::Alerting(command) => state.summarize_alerting_command(command),
+        Command::Team { fleet, command } => state.summarize_team_command(fleet, command),
         Command::Access(command) => state.summarize_access_command(command),
         Command::Notification(command) => state.summarize_notification_command(command),
         command => summarize_rollout_command(state, command),

@@ -46,6 +46,7 @@ impl ApplyTransaction<'_> {
         let details = TokenDetails {
             is_isolated: token.is_isolated,
             grant: token.grant,
+            teams: token.teams.clone(),
             ..self.state.token_details(token.record.id).clone()
         };
         self.store_token_details(token.record.id, details);

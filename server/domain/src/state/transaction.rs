@@ -79,6 +79,10 @@ impl<'a> ApplyTransaction<'a> {
         self.changed.push(key);
     }
 
+    pub(super) fn changed_keys(&self) -> &[RecordKey] {
+        &self.changed
+    }
+
     pub(super) fn touch_topic(&mut self, topic: WatchTopic) {
         self.touched_topics.insert(topic);
     }
@@ -166,6 +170,11 @@ impl ClusterEvent {
     pub(super) fn fleet(&mut self, fleet: &FleetName) -> &mut Self {
         self.fleet = Some(fleet.clone());
         self
+    }
+
+    pub(super) fn team(&mut self, fleet: &FleetName, name: &str) -> &mut Self {
+        self.subject_name = Some(name.into());
+        self.fleet(fleet)
     }
 
     pub(super) fn version(&mut self, number: u64) -> &mut Self {

@@ -1,6 +1,6 @@
 //! Decides which commands the leader rejects while the disks are nearly full, or the state fills the memory.
 
-use krakend_domain::{AccessChange, ClusterState, Command, UploadChunk};
+use krakend_domain::{AccessChange, ClusterState, Command, TeamCommand, UploadChunk};
 
 use super::{AlarmKind, GroupInner};
 use crate::error::ProposeError;
@@ -87,6 +87,10 @@ fn required_space(command: &Command) -> u64 {
     let document_bytes = match (command.unwrapped(), command.publication()) {
         (Command::UploadChunk(chunk), _) => chunk.parts as usize * UploadChunk::MAX_BYTES,
         (_, Some(publication)) => publication.body.len(),
+        (Command::Team { command, .. }, _) => match command.as_ref() {
+            TeamCommand::RollBack(rollback) => rollback.version.publication.body.len(),
+            _ => return 0,
+        },
         _ => return 0,
     };
     2 * document_bytes as u64 + MARGIN_BYTES
@@ -98,6 +102,12 @@ fn adds_content(command: &Command) -> bool {
         return matches!(
             access.change,
             AccessChange::CreateKey { .. } | AccessChange::ImportKeys(_)
+        );
+    }
+    if let Command::Team { command, .. } = command.unwrapped() {
+        return matches!(
+            **command,
+            TeamCommand::Submit(_) | TeamCommand::StartBatch { .. } | TeamCommand::RollBack(_)
         );
     }
     command.publication().is_some()
@@ -186,6 +196,10 @@ fn is_rollback(command: &Command, state: &ClusterState) -> bool {
             .any(|version| version.digest == publication.digest && version.has_document());
     }
     match command.without_judge_options() {
+        Command::Team { command, .. } => matches!(
+            **command,
+            TeamCommand::RollBack(_) | TeamCommand::Cancel { .. } | TeamCommand::ExpireBatch { .. }
+        ),
         Command::SteerRollout { .. }
         | Command::AdvanceRollout { .. }
         | Command::SetFreeze { .. } => true,

@@ -167,6 +167,10 @@ fn kind_label(key: &RecordKey) -> &'static str {
         }
         RecordKey::SignInProvider(_) | RecordKey::SignInRule(_) => "sign-in",
         RecordKey::Enforcement(_) | RecordKey::RolloutReview(..) => "enforced policies",
+        RecordKey::Team(..)
+        | RecordKey::TeamQueue(_)
+        | RecordKey::TeamPublication(..)
+        | RecordKey::VersionTeams(..) => "teams",
         RecordKey::Audit(_)
         | RecordKey::AuditAnchor
         | RecordKey::TrailRecord(..)

@@ -8,11 +8,11 @@ use crate::{
 
 /// A token's id and role.
 #[derive(Clone, Copy)]
-struct Caller(u8, TokenRole);
+pub(super) struct Caller(u8, TokenRole);
 
 const ADMIN: Caller = Caller(20, TokenRole::Admin);
-const MARIA: Caller = Caller(21, TokenRole::Operator);
-const JONAS: Caller = Caller(22, TokenRole::Operator);
+pub(super) const MARIA: Caller = Caller(21, TokenRole::Operator);
+pub(super) const JONAS: Caller = Caller(22, TokenRole::Operator);
 const PIPELINE: Caller = Caller(23, TokenRole::Operator);
 
 impl Caller {
@@ -20,7 +20,7 @@ impl Caller {
         Uuid::from_u128(self.0.into())
     }
 
-    fn sends(self, command: Command) -> Command {
+    pub(super) fn sends(self, command: Command) -> Command {
         let actor = AuditActor {
             token_id: Some(self.id()),
             name: format!("token-{}", self.0),
@@ -57,6 +57,7 @@ impl Caller {
             scope: TokenScope::default(),
             is_isolated: false,
             grant,
+            teams: Default::default(),
         };
         Command::Identity(Box::new(IdentityCommand::CreateToken(token)))
     }
@@ -107,7 +108,7 @@ impl TestFleet {
         world
     }
 
-    fn enforced(policy: RolloutPolicy, needs_second_person: bool) -> Self {
+    pub(super) fn enforced(policy: RolloutPolicy, needs_second_person: bool) -> Self {
         let mut world = Self::with_callers(Some(policy));
         world.enforce(needs_second_person);
         world
@@ -118,6 +119,7 @@ impl TestFleet {
             fleet: fleet(),
             enforcement: Some(PolicyEnforcement {
                 needs_second_person,
+                allows_trials: false,
             }),
             by: "admin".into(),
         }));

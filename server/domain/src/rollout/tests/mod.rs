@@ -15,6 +15,7 @@ mod properties;
 mod renewals;
 mod serving;
 mod shared_backends;
+mod team_queue;
 mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};

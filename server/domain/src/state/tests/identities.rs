@@ -35,6 +35,7 @@ fn set_rule(name: &str, role: Option<TokenRole>) -> Command {
         grant: None,
         fleets: Default::default(),
         ttl_s: None,
+        team: None,
     });
     identity_command(IdentityCommand::SetRule {
         name: name.into(),
@@ -75,6 +76,7 @@ impl TestCluster {
                 scope: TokenScope::default(),
                 is_isolated: true,
                 grant: None,
+                teams: Default::default(),
             },
             identity: Identity::Account {
                 issuer: "https://issuer.example.com".into(),
@@ -198,6 +200,7 @@ fn one_setting_isolates_the_tokens_that_are_bound_to_fleets() {
         scope,
         is_isolated: false,
         grant: None,
+        teams: Default::default(),
     };
     group.apply_ok(identity_command(IdentityCommand::CreateToken(bound)));
     let isolated =

@@ -25,6 +25,7 @@ pub fn commands() -> Vec<Command> {
         grant: Some(TokenGrant::Check),
         fleets: [FleetName::default_fleet()].into(),
         ttl_s: None,
+        team: None,
     };
     let token = NewToken {
         record: TokenRecord {
@@ -38,6 +39,7 @@ pub fn commands() -> Vec<Command> {
         scope: TokenScope::default(),
         is_isolated: true,
         grant: Some(TokenGrant::Check),
+        teams: Default::default(),
     };
     let identity_commands = [
         IdentityCommand::SetProvider {

@@ -293,7 +293,8 @@ pub fn level_13_steps() -> Vec<FixtureStep> {
     let commands = commands
         .into_iter()
         .chain(super::identities::commands())
-        .chain(super::alerting::commands());
+        .chain(super::alerting::commands())
+        .chain(super::teams::commands());
     commands.map(fixed_step).collect()
 }
 

@@ -3,6 +3,7 @@
 mod alerting;
 mod identities;
 mod lifecycles;
+mod teams;
 
 use krakend_domain::{
     AuditActor, AuditChannel, BackendSample, BackupReport, ClusterState, Command, Digest,

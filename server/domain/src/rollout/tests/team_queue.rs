@@ -1,0 +1,429 @@
+//! Tests the teams' queue against the real planner and judge.
+
+use sha2::Digest as _;
+
+use super::enforcement::{JONAS, MARIA};
+use super::*;
+use crate::TeamPublicationStatus::{
+    AwaitingApproval, Cancelled, Failed, Queued, Reverted, RollingOut, Served, Superseded,
+};
+use crate::{
+    ComposedVersion, QueueStep, STALL_TIMEOUT_MS, Team, TeamCommand, TeamContent,
+    TeamPublicationStatus, TeamRollback, TeamSubmission,
+};
+
+/// Team `a` owns `/a`, and so on.
+const PATHS: [&str; 20] = [
+    "/a", "/b", "/c", "/d", "/e", "/f", "/g", "/h", "/i", "/j", "/k", "/l", "/m", "/n", "/o", "/p",
+    "/q", "/r", "/s", "/t",
+];
+
+fn submission(team: &str, content: u8) -> TeamSubmission {
+    TeamSubmission {
+        team: team.into(),
+        digest: Digest([content; 32]),
+        content: TeamContent::default(),
+        author: team.into(),
+        message: String::new(),
+        expected: Vec::new(),
+        attended: false,
+        is_retry: false,
+    }
+}
+
+fn submit_command(submission: TeamSubmission) -> Command {
+    TeamCommand::Submit(submission).in_fleet(&fleet())
+}
+
+impl TestFleet {
+    fn with_teams(mut self) -> Self {
+        for path in PATHS {
+            let team = Team {
+                prefixes: [path.into()].into(),
+                ..Team::default()
+            };
+            self.apply_team(TeamCommand::SetTeam {
+                name: path[1..].into(),
+                team: Some(team),
+                by: "admin".into(),
+            });
+        }
+        self.run_queue(120, &[]);
+        self
+    }
+
+    fn shared() -> Self {
+        Self::new(3, Some(canary_of_one())).with_teams()
+    }
+
+    fn apply_team(&mut self, command: TeamCommand) -> CommandOutput {
+        self.apply_ok(command.in_fleet(&fleet()))
+    }
+
+    fn submit(&mut self, team: &str, content: u8) -> u64 {
+        match self.apply_ok(submit_command(submission(team, content))) {
+            CommandOutput::TeamPublication { id } => id,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn status(&self, id: u64) -> TeamPublicationStatus {
+        let publication = self.state.team_publication(&fleet(), id);
+        publication.expect("retained").status.clone()
+    }
+
+    fn composed(&self) -> ComposedVersion {
+        let Command::PublishWith {
+            mut publication, ..
+        } = self.publish_command(0, RolloutOptions::default())
+        else {
+            unreachable!()
+        };
+        publication.digest = Digest(sha2::Sha256::digest(self.index.to_be_bytes()).into());
+        ComposedVersion {
+            publication,
+            upload: None,
+            files: None,
+        }
+    }
+
+    fn step_queue(&mut self) {
+        self.settle();
+        let command = match self.state.next_queue_step(&fleet(), self.now) {
+            None => return,
+            Some(QueueStep::Expire { rollout }) => TeamCommand::ExpireBatch { rollout },
+            Some(QueueStep::Compose(members)) => TeamCommand::StartBatch {
+                ids: members.iter().map(|member| member.id).collect(),
+                version: self.composed(),
+            },
+        };
+        self.apply_team(command);
+    }
+
+    fn holds(&self, version: u64, id: u64) -> bool {
+        let teams = self.state.version_teams.get(&(fleet(), version));
+        teams.is_some_and(|teams| teams.values().any(|held| *held == id))
+    }
+
+    /// Advances the clock. An endpoint fails while it comes from one of the `broken` publications.
+    fn run_queue(&mut self, seconds: u64, broken: &[u64]) {
+        for _ in 0..seconds * 1_000 / SAMPLE_MS {
+            self.step_queue();
+            let state = self.state.clone();
+            self.run(SAMPLE_MS / 1_000, |version| {
+                let teams = state.version_teams.get(&(fleet(), version));
+                TestTraffic::new(&PATHS.map(|path| {
+                    let id = teams.and_then(|teams| teams.get(&path[1..]));
+                    let is_broken = id.is_some_and(|id| broken.contains(id));
+                    (path, if is_broken { 500 } else { 200 }, 20)
+                }))
+            });
+        }
+    }
+
+    fn failure_of(&self, id: u64) -> String {
+        match self.status(id) {
+            Failed { reason, .. } => reason,
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+#[test]
+fn eighteen_of_twenty_teams_serve_within_four_rollouts_across_failovers() {
+    let mut world = TestFleet::shared();
+    let broken = [5, 14];
+    for path in PATHS {
+        world.submit(&path[1..], 1);
+        world.step_queue();
+    }
+    for _ in 0..6 {
+        world.run_queue(100, &broken);
+        world.fail_over();
+    }
+    assert!(world.failure_of(5).starts_with("endpoint GET /e: 100 %"));
+    assert!(world.failure_of(14).starts_with("endpoint GET /n: 100 %"));
+    let serving = world.state.serving_version(&fleet());
+    for id in 1..=20 {
+        assert_eq!(world.holds(serving, id), !broken.contains(&id));
+        assert_eq!(world.status(id) == Served, !broken.contains(&id));
+    }
+    assert_eq!(world.rollout().id, 4);
+}
+
+#[test]
+fn a_failure_without_blame_is_bisected() {
+    let mut world = TestFleet::new(3, None).with_teams();
+    for path in &PATHS[..8] {
+        world.submit(&path[1..], 1);
+    }
+    for _ in 0..10 {
+        world.step_queue();
+        let has_fault = world.holds(world.rollout().version, 6);
+        world.prepare_errors.clear();
+        if has_fault {
+            world.prepare_errors.insert(id(0), "no secret".into());
+        }
+    }
+    assert!(world.failure_of(6).ends_with("no secret"));
+    assert_eq!((1..=8).filter(|id| world.status(*id) == Served).count(), 7);
+    assert_eq!(world.rollout().id, 7);
+}
+
+#[test]
+fn failed_endpoints_return_only_on_request_and_then_alone() {
+    let mut world = TestFleet::shared();
+    world.submit("a", 1);
+    world.run_queue(100, &[1]);
+    let rejection = world.apply(submit_command(submission("a", 1)));
+    assert!(matches!(rejection, Err(CommandError::FailedTeamContent(_))));
+    world.submit("b", 1);
+    world.apply_ok(submit_command(TeamSubmission {
+        is_retry: true,
+        ..submission("a", 1)
+    }));
+    world.submit("c", 1);
+    let batches = world.state.queued_batches(&fleet());
+    assert_eq!(Vec::from_iter(batches.iter().map(Vec::len)), [2, 1]);
+}
+
+#[test]
+fn a_declaration_excuses_only_the_endpoints_that_it_names() {
+    let mut world = TestFleet::shared();
+    world.apply_ok(submit_command(TeamSubmission {
+        expected: expecting("errors:/a").expected,
+        ..submission("a", 1)
+    }));
+    world.submit("b", 1);
+    world.run_queue(400, &[1, 2]);
+    assert_eq!(world.status(1), Served);
+    assert!(world.failure_of(2).contains("GET /b"));
+}
+
+#[test]
+fn a_fleet_s_rollback_requeues_the_batch_and_tells_the_teams_that_it_reverts() {
+    let mut world = TestFleet::shared();
+    world.submit("a", 1);
+    world.run_queue(100, &[]);
+    world.submit("b", 1);
+    world.run_queue(20, &[]);
+    assert_eq!([1, 2].map(|id| world.status(id)), [Served, RollingOut]);
+    let back = RolloutOptions {
+        rollback_to: Some(1),
+        ..RolloutOptions::default()
+    };
+    world.publish(1, back).expect("published");
+    assert_eq!(world.status(1), Reverted { version: 4 });
+    assert_eq!(world.status(2), Queued);
+    assert_eq!(world.events(EventKind::TeamPublicationReverted), 1);
+    world.run_queue(200, &[]);
+    let serving = world.state.serving_version(&fleet());
+    assert!(world.holds(serving, 2) && !world.holds(serving, 1));
+    assert!(world.apply(submit_command(submission("a", 1))).is_err());
+}
+
+#[test]
+fn a_team_s_rollback_goes_to_all_nodes_at_once_and_ends_only_its_own_publications() {
+    let mut world = TestFleet::shared();
+    world.submit("a", 1);
+    world.submit("b", 1);
+    world.run_queue(100, &[]);
+    let own = world.submit("a", 2);
+    let other = world.submit("c", 1);
+    world.run_queue(20, &[]);
+    assert_eq!(world.state.team_rollback_target(&fleet(), "a"), Some(1));
+    world.apply_team(TeamCommand::RollBack(TeamRollback {
+        team: "a".into(),
+        digest: Digest::default(),
+        version: world.composed(),
+    }));
+    world.acknowledge_all();
+    assert_eq!(world.serving(), [4, 4, 4]);
+    assert_eq!(
+        [1, 2, own, other].map(|id| world.status(id)),
+        [
+            Reverted { version: 4 },
+            Served,
+            Superseded { by: 5 },
+            Queued
+        ]
+    );
+    assert_eq!(world.state.team_rollback_target(&fleet(), "a"), None);
+}
+
+#[test]
+fn the_platform_s_publication_keeps_the_teams_and_the_queue_waits_for_it() {
+    let mut world = TestFleet::shared();
+    world.submit("a", 1);
+    world.run_queue(100, &[]);
+    world.submit("b", 1);
+    world.run_queue(20, &[]);
+    world
+        .publish(9, RolloutOptions::default())
+        .expect("published");
+    world.run_queue(20, &[]);
+    assert_eq!(world.status(2), Queued);
+    assert!(world.holds(4, 1) && !world.holds(4, 2));
+    world.run_queue(300, &[]);
+    assert_eq!([1, 2].map(|id| world.status(id)), [Served, Served]);
+}
+
+#[test]
+fn a_version_that_was_composed_before_a_batch_completed_is_rejected() {
+    let mut world = TestFleet::shared();
+    world.submit("a", 1);
+    world.run_queue(20, &[]);
+    let resource = crate::ResourceKey::Composition(fleet());
+    let command = Command::Conditional {
+        revision: world.state.revision(&resource),
+        resource,
+        command: Box::new(world.publish_command(9, RolloutOptions::default())),
+    };
+    world.run_queue(100, &[]);
+    assert!(matches!(
+        world.apply(command),
+        Err(CommandError::StaleResource(_))
+    ));
+}
+
+#[test]
+fn a_team_that_cancels_leaves_the_batch_and_an_operator_s_abort_ends_it() {
+    let mut world = TestFleet::shared();
+    for team in ["a", "b", "c"] {
+        world.submit(team, 1);
+    }
+    world.run_queue(20, &[]);
+    let by = String::from("a");
+    world.apply_team(TeamCommand::Cancel { id: 1, by });
+    world.run_queue(20, &[]);
+    assert_eq!([2, 3].map(|id| world.status(id)), [RollingOut, RollingOut]);
+    assert!(!world.holds(world.rollout().version, 1));
+    world.steer(RolloutAction::Abort).expect("aborted");
+    world.run_queue(100, &[]);
+    assert_eq!(world.status(3), Cancelled { by: "jonas".into() });
+    assert_eq!(world.serving(), [1, 1, 1]);
+}
+
+#[test]
+fn a_newer_publication_replaces_the_team_s_waiting_one() {
+    let mut world = TestFleet::shared();
+    world.submit("a", 1);
+    world.submit("b", 1);
+    world.step_queue();
+    world.submit("a", 2);
+    world.submit("a", 3);
+    assert_eq!(world.status(3), Superseded { by: 4 });
+    world.run_queue(200, &[2]);
+    assert_eq!(
+        [1, 4].map(|id| world.status(id)),
+        [Superseded { by: 4 }, Served]
+    );
+}
+
+#[test]
+fn approval_comes_before_the_queue_and_from_another_person() {
+    let policy = RolloutPolicy {
+        approval: Some(true),
+        ..canary_of_one()
+    };
+    let mut world = TestFleet::enforced(policy, true).with_teams();
+    world.apply_ok(MARIA.sends(submit_command(submission("a", 1))));
+    world.run_queue(100, &[]);
+    assert_eq!(world.status(1), AwaitingApproval);
+    let approve = || {
+        let by = "somebody".into();
+        TeamCommand::Approve { id: 1, by }.in_fleet(&fleet())
+    };
+    assert!(world.apply(MARIA.sends(approve())).is_err());
+    world.apply_ok(JONAS.sends(approve()));
+    world.run_queue(100, &[]);
+    assert_eq!(world.status(1), Served);
+    let declaring = submit_command(TeamSubmission {
+        expected: expecting("errors:/a").expected,
+        ..submission("a", 2)
+    });
+    assert!(world.apply(MARIA.sends(declaring)).is_err());
+}
+
+#[test]
+fn a_stalled_batch_has_a_deadline_unless_an_operator_paused_it() {
+    let policy = RolloutPolicy {
+        when_quiet: Some(LowTrafficAction::Wait),
+        ..canary_of_one()
+    };
+    let mut world = TestFleet::new(3, Some(policy)).with_teams();
+    let wait = |world: &mut TestFleet| {
+        world.run(STALL_TIMEOUT_MS / 1_000 + 70, |_| TestTraffic::new(&[]));
+        world.step_queue();
+    };
+    world.submit("a", 1);
+    world.step_queue();
+    world.settle();
+    world.steer(RolloutAction::Pause).expect("paused");
+    wait(&mut world);
+    assert_eq!(world.status(1), RollingOut);
+    world.steer(RolloutAction::Resume).expect("resumed");
+    world.step_queue();
+    assert_eq!(world.status(1), RollingOut);
+    wait(&mut world);
+    assert!(world.failure_of(1).contains("made no progress"));
+    world.settle();
+    assert_eq!(world.serving(), [1, 1, 1]);
+}
+
+#[test]
+fn a_freeze_holds_what_pipelines_have_queued() {
+    let mut world = TestFleet::shared();
+    world.submit("a", 1);
+    world.apply_ok(Command::SetFreeze {
+        fleet: fleet(),
+        reason: Some("sale".into()),
+        by: "maria".into(),
+    });
+    world.run_queue(20, &[]);
+    assert_eq!(world.status(1), Queued);
+    assert!(world.apply(submit_command(submission("b", 1))).is_err());
+}
+
+#[test]
+fn a_quiet_team_can_roll_back_after_the_others_have_published_for_long() {
+    let mut world = TestFleet::new(1, None).with_teams();
+    world.submit("a", 1);
+    for content in 0..30 {
+        world.step_queue();
+        world.submit("b", content);
+    }
+    world.apply_ok(Command::PruneVersions {
+        fleet: fleet(),
+        keep: 2,
+    });
+    world.apply_ok(Command::Tick);
+    world.fail_over();
+    let has_document = |number| {
+        world
+            .state
+            .version(&fleet(), number)
+            .expect("a version")
+            .has_document()
+    };
+    assert!(has_document(1) && !has_document(2));
+    assert!(world.state.publications_of(&fleet(), "b").count() <= 23);
+    assert!(world.state.version_teams.len() <= 4);
+}
+
+#[test]
+fn no_two_teams_share_a_prefix() {
+    let mut world = TestFleet::shared();
+    for (prefix, is_free) in [("/a", false), ("/A/x", false), ("/ab", true)] {
+        let team = Team {
+            prefixes: [prefix.into()].into(),
+            ..Team::default()
+        };
+        let command = TeamCommand::SetTeam {
+            name: "new".into(),
+            team: Some(team),
+            by: "admin".into(),
+        };
+        assert_eq!(world.apply(command.in_fleet(&fleet())).is_ok(), is_free);
+    }
+}

@@ -1,0 +1,183 @@
+//! Plans a fleet's merge queue: which publications roll out next, and which one a failure is due to.
+//!
+//! `apply` derives each publication's status from the rollouts. The leader only does what needs a
+//! document or a clock, which [`ClusterState::next_queue_step`] asks of it.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{TeamPublication, TeamPublicationStatus};
+use crate::{
+    ClusterState, CommandError, FailureAction, FindingSubject, FleetName, Millis, NodeState,
+    Rollout, RolloutChange, RolloutOptions, RolloutPhase, RolloutPolicy, RolloutReason,
+    VersionStatus, backend_key,
+};
+
+/// A batch fails if it makes no progress for this long beyond one verification window.
+pub const STALL_TIMEOUT_MS: u64 = 30 * 60_000;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TeamQueue {
+    pub last_id: u64,
+    pub batch: Option<ActiveBatch>,
+}
+
+/// The rollout of the publications whose status is `RollingOut`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ActiveBatch {
+    pub rollout: u64,
+    pub progress: BatchProgress,
+    pub progress_ms: Millis,
+}
+
+/// The parts of a rollout that change when it gets further.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct BatchProgress {
+    phase: RolloutPhase,
+    switched: u64,
+    is_paused_by_hand: bool,
+}
+
+impl BatchProgress {
+    pub fn of(rollout: &Rollout) -> Self {
+        let switched = rollout.members().filter(|member| member.ordered.is_some());
+        Self {
+            phase: rollout.phase,
+            switched: switched.count() as u64,
+            is_paused_by_hand: matches!(rollout.reason, Some(RolloutReason::Paused { .. })),
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum QueueStep {
+    /// Compose a version from these publications, and start or reject their batch.
+    Compose(Vec<Arc<TeamPublication>>),
+    Expire {
+        rollout: u64,
+    },
+}
+
+/// The reason why a fleet starts no batch.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum QueueBlocker {
+    #[error("the rollout of {subject} has not ended")]
+    Rollout { subject: String },
+    #[error("no node has confirmed v{0} yet")]
+    Unconfirmed(u64),
+    #[error("{by} froze the fleet")]
+    Frozen { by: String },
+    #[error(transparent)]
+    Canary(CommandError),
+}
+
+impl ClusterState {
+    pub fn next_queue_step(&self, fleet: &FleetName, now: Millis) -> Option<QueueStep> {
+        if let Some(rollout) = self.stalled_batch(fleet, now) {
+            return Some(QueueStep::Expire { rollout });
+        }
+        let batch = self.queued_batches(fleet).into_iter().next()?;
+        if self.queue_blocker(fleet).is_some() {
+            return None;
+        }
+        Some(QueueStep::Compose(batch))
+    }
+
+    /// The queued publications, in the batches and the order in which they will roll out. A freeze
+    /// leaves out those of pipelines.
+    pub fn queued_batches(&self, fleet: &FleetName) -> Vec<Vec<Arc<TeamPublication>>> {
+        let is_frozen = self.freeze(fleet).is_some();
+        let mut batches: Vec<Vec<Arc<TeamPublication>>> = Vec::new();
+        for publication in self.team_publications(fleet) {
+            if publication.status != TeamPublicationStatus::Queued
+                || (is_frozen && !publication.attended)
+            {
+                continue;
+            }
+            match batches
+                .iter_mut()
+                .find(|batch| batch[0].group == publication.group)
+            {
+                Some(batch) => batch.push(publication.clone()),
+                None => batches.push(vec![publication.clone()]),
+            }
+        }
+        batches
+    }
+
+    pub fn queue_blocker(&self, fleet: &FleetName) -> Option<QueueBlocker> {
+        if let Some(rollout) = self.latest_rollout(fleet)
+            && !rollout.is_finished()
+        {
+            let subject = rollout.subject();
+            return Some(QueueBlocker::Rollout { subject });
+        }
+        // The nodes may yet refuse the version from which the batch would be composed.
+        let serving = self.serving_version(fleet);
+        let mut nodes = self.nodes_of(fleet);
+        if self.version_status(fleet, serving) == VersionStatus::Ordered
+            && nodes.any(|node| node.state == NodeState::Active)
+        {
+            return Some(QueueBlocker::Unconfirmed(serving));
+        }
+        if let Some(freeze) = self.freeze(fleet)
+            && self.queued_batches(fleet).is_empty()
+        {
+            let by = freeze.by.clone();
+            return Some(QueueBlocker::Frozen { by });
+        }
+        let canary = self.ensure_canary(fleet, RolloutChange::Version, &TeamQueue::options());
+        canary.err().map(QueueBlocker::Canary)
+    }
+
+    /// The rollout of the fleet's batch, if that has missed its deadline. An operator's pause has none.
+    pub(crate) fn stalled_batch(&self, fleet: &FleetName, now: Millis) -> Option<u64> {
+        let batch = self.team_queues.get(fleet)?.batch.as_ref()?;
+        let window_ms = self.rollout(fleet, batch.rollout)?.rules.verify_ms;
+        if batch.progress.is_paused_by_hand
+            || now < batch.progress_ms + window_ms + STALL_TIMEOUT_MS
+        {
+            return None;
+        }
+        Some(batch.rollout)
+    }
+}
+
+impl TeamQueue {
+    /// A batch follows the fleet's policy, but waits for no person: approval comes before the queue.
+    pub fn options() -> RolloutOptions {
+        RolloutOptions {
+            policy: RolloutPolicy {
+                approval: Some(false),
+                on_failure: Some(FailureAction::RollBack),
+                ..RolloutPolicy::default()
+            },
+            needs_preparing: true,
+            ..RolloutOptions::default()
+        }
+    }
+}
+
+/// The one member of a failed batch that the finding is about, or the only member.
+pub(crate) fn culprit<'p>(
+    state: &ClusterState,
+    fleet: &FleetName,
+    members: &'p [TeamPublication],
+    subject: Option<&FindingSubject>,
+) -> Option<&'p TeamPublication> {
+    let is_suspect = |member: &&TeamPublication| match subject {
+        _ if members.len() == 1 => true,
+        Some(FindingSubject::Endpoint { path, .. }) => state
+            .team(fleet, &member.team)
+            .is_some_and(|team| team.owns(path)),
+        Some(FindingSubject::Backend(pattern)) => {
+            member.content.backends.contains(&backend_key(pattern))
+        }
+        Some(FindingSubject::AllEndpoints | FindingSubject::AllBackends) | None => false,
+    };
+    match Vec::from_iter(members.iter().filter(is_suspect))[..] {
+        [only] => Some(only),
+        _ => None,
+    }
+}
