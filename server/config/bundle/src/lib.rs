@@ -39,9 +39,10 @@ pub use node_rendering::{NodeRendering, preview_digest, redact_secrets};
 pub use paths::{bundle_relative_path, for_each_file};
 pub use preview::{PreviewError, TemplatePreview, TemplatePreviewer};
 pub use references::{
-    ReferenceKind, VariableReference, escape_values, has_reference, has_secret, replace_references,
+    ReferenceKind, VariableReference, child_pointer, escape_literal, escape_values, fill_in_some,
+    for_each_fillable, has_reference, has_secret, is_valid_name, references_in, replace_references,
 };
 pub use resolve::{NodeEnvironment, ResolvedDocument, VariableValue, resolve};
 pub use resolve_error::{ResolveError, RestoreReferencesError};
-pub use spec::{ActualResponse, SpecError, TestSpec};
+pub use spec::{ActualResponse, SpecError, SpecRequest, TestSpec};
 pub use template_record::TemplateRecord;

@@ -67,7 +67,7 @@ impl fmt::Display for VariableReference<'_> {
 }
 
 /// Whether a reference can have this name.
-pub(crate) fn is_valid_name(name: &str) -> bool {
+pub fn is_valid_name(name: &str) -> bool {
     name.starts_with(|it: char| it.is_ascii_alphabetic() || it == '_')
         && name
             .chars()
@@ -146,10 +146,74 @@ pub fn replace_references(text: &str, value: impl Fn(&VariableReference<'_>) -> 
     parse_segments(text).into_iter().map(replace).collect()
 }
 
-pub fn has_reference(text: &str) -> bool {
+/// Replaces the references for which `value` returns a text. The others stay, and so do the escapes.
+pub fn fill_in_some(
+    text: &str,
+    mut value: impl FnMut(&VariableReference<'_>) -> Option<String>,
+) -> String {
+    let mut filled = String::new();
+    let mut literal = String::new();
+    for segment in parse_segments(text) {
+        match segment {
+            TextSegment::Text(text) => literal.push_str(text),
+            TextSegment::VariableReference(reference) => match value(&reference) {
+                Some(value) => literal.push_str(&value),
+                None => {
+                    filled.push_str(&escape_literal(&std::mem::take(&mut literal)));
+                    filled.push_str(&reference.to_string());
+                }
+            },
+        }
+    }
+    filled + &escape_literal(&literal)
+}
+
+/// Returns a text that has no references, and that a node resolves to `text`.
+pub fn escape_literal(text: &str) -> String {
+    text.replace("${", "$${")
+}
+
+pub fn references_in(text: &str) -> impl Iterator<Item = VariableReference<'_>> {
     parse_segments(text)
-        .iter()
-        .any(|it| matches!(it, TextSegment::VariableReference(_)))
+        .into_iter()
+        .filter_map(|segment| match segment {
+            TextSegment::VariableReference(reference) => Some(reference),
+            TextSegment::Text(_) => None,
+        })
+}
+
+/// Visits, with its JSON pointer, each string in which a node fills in references. Keys, comments and
+/// `$schema` are not among them.
+pub fn for_each_fillable(
+    value: &mut Value,
+    pointer: &str,
+    visit: &mut dyn FnMut(&mut Value, &str),
+) {
+    match value {
+        Value::String(text) if text.contains("${") => visit(value, pointer),
+        Value::Array(items) => {
+            for (index, item) in items.iter_mut().enumerate() {
+                for_each_fillable(item, &format!("{pointer}/{index}"), visit);
+            }
+        }
+        Value::Object(members) => {
+            for (key, member) in members {
+                if key != "$schema" && !key.starts_with("@comment") {
+                    for_each_fillable(member, &child_pointer(pointer, key), visit);
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+/// The JSON pointer to a member of the object at `pointer`.
+pub fn child_pointer(pointer: &str, key: &str) -> String {
+    format!("{pointer}/{}", key.replace('~', "~0").replace('/', "~1"))
+}
+
+pub fn has_reference(text: &str) -> bool {
+    references_in(text).next().is_some()
 }
 
 pub fn has_secret(text: &str) -> bool {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use crate::references::{TextSegment, parse_segments};
+use crate::references::{TextSegment, for_each_fillable, parse_segments};
 use crate::{
     BundleManifest, FileRef, MANIFEST_KEY, ReferenceKind, ResolveError, RestoreReferencesError,
     VariableReference, bundle_relative_path, for_each_file, is_trivial_value, redact_secrets,
@@ -120,33 +120,14 @@ impl ReferenceResolver<'_> {
         filled.collect::<String>().into()
     }
 
-    /// Fills in references recursively. Keys, comments and `$schema` are left unchanged.
-    fn fill(&mut self, value: &mut Value, pointer: &str) {
-        match value {
-            Value::String(text) if text.contains("${") => {
-                let original = std::mem::take(text);
-                *value = self.text(&original);
-                self.substitutions
-                    .push((pointer.into(), value.clone(), original));
-            }
-            Value::Array(items) => {
-                for (index, item) in items.iter_mut().enumerate() {
-                    self.fill(item, &format!("{pointer}/{index}"));
-                }
-            }
-            Value::Object(members) => {
-                for (key, member) in members.iter_mut().filter(|it| !is_comment_or_schema(it.0)) {
-                    let token = key.replace('~', "~0").replace('/', "~1");
-                    self.fill(member, &format!("{pointer}/{token}"));
-                }
-            }
-            _ => {}
-        }
+    fn fill(&mut self, root: &mut Value) {
+        for_each_fillable(root, "", &mut |value, pointer| {
+            let original = value.as_str().unwrap_or_default().to_owned();
+            *value = self.text(&original);
+            self.substitutions
+                .push((pointer.into(), value.clone(), original));
+        });
     }
-}
-
-fn is_comment_or_schema(key: &str) -> bool {
-    key == "$schema" || key.starts_with("@comment")
 }
 
 /// Fills in references and rewrites file paths to point to the node's copies. Also used for specs, which have no paths.
@@ -183,7 +164,7 @@ pub(crate) fn resolve_value(
             substitutions: Vec::new(),
             problems: BTreeSet::new(),
         };
-        resolver.fill(&mut root, "");
+        resolver.fill(&mut root);
         if !resolver.problems.is_empty() {
             let problems: Vec<_> = resolver
                 .problems

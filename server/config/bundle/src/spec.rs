@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use krakend_document::is_same_value;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 /// The maximum number of characters of an unexpected body that are quoted in the message.
@@ -20,15 +20,39 @@ pub struct TestSpec {
     next: Option<Value>,
 }
 
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SpecRequest {
     #[serde(default)]
     pub method: String,
-    url: String,
+    pub url: String,
     #[serde(default)]
     pub header: BTreeMap<String, String>,
     #[serde(default)]
-    body: Value,
+    pub body: Value,
+}
+
+impl SpecRequest {
+    /// Splits the URL into host and request target. The request always goes to the new gateway; the host is only used for the
+    /// `Host` header.
+    pub fn host_and_target(&self) -> (&str, String) {
+        let url = self.url.trim();
+        let rest = url.split_once("://").filter(|_| !url.starts_with('/'));
+        let rest = rest.map_or(url, |(_, rest)| rest);
+        let (host, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+        let slash = if target.starts_with('/') { "" } else { "/" };
+        (
+            if host.is_empty() { "localhost" } else { host },
+            format!("{slash}{target}"),
+        )
+    }
+
+    pub fn body(&self) -> Vec<u8> {
+        match &self.body {
+            Value::Null => Vec::new(),
+            Value::String(text) => text.clone().into_bytes(),
+            other => other.to_string().into_bytes(),
+        }
+    }
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -117,28 +141,6 @@ impl TestSpec {
         Self::parse(text)
     }
 
-    /// Splits the URL into host and request target. The request always goes to the new gateway; the host is only used for the
-    /// `Host` header.
-    pub fn host_and_target(&self) -> (&str, String) {
-        let url = self.request.url.trim();
-        let rest = url.split_once("://").filter(|_| !url.starts_with('/'));
-        let rest = rest.map_or(url, |(_, rest)| rest);
-        let (host, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-        let slash = if target.starts_with('/') { "" } else { "/" };
-        (
-            if host.is_empty() { "localhost" } else { host },
-            format!("{slash}{target}"),
-        )
-    }
-
-    pub fn body(&self) -> Vec<u8> {
-        match &self.request.body {
-            Value::Null => Vec::new(),
-            Value::String(text) => text.clone().into_bytes(),
-            other => other.to_string().into_bytes(),
-        }
-    }
-
     /// Describes the first mismatch between the response and the expectation. `redact` removes secrets from the body before it is
     /// truncated.
     pub fn difference(
@@ -207,7 +209,7 @@ mod tests {
             let spec = json!({"@comment": "", "in": {"url": "http://localhost:8080?to=http://a"}, "out": out});
             let spec = TestSpec::parse(spec.to_string().as_bytes()).expect("a spec");
             assert_eq!(
-                spec.host_and_target(),
+                spec.request.host_and_target(),
                 ("localhost:8080", "/?to=http://a".into())
             );
             spec.difference(&response, &str::to_owned)

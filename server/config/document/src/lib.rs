@@ -27,5 +27,5 @@ pub use translate::{
 };
 pub use view::{
     CATCH_ALL, EndpointKey, backends, endpoint_key, for_each_extra_config, for_each_namespace,
-    is_same_value, merged_objects, namespace, namespace_mut, namespaces_of,
+    is_same_value, key_of, member, merged_objects, namespace, namespace_mut, namespaces_of, route,
 };

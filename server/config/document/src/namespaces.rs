@@ -38,6 +38,11 @@ pub struct NamespaceSpec {
     pub public_url_options: &'static [&'static str],
     /// The options, at any depth, that hold paths of files.
     pub file_options: &'static [&'static str],
+    /// The options, at any depth, that hold URLs to which the gateway connects.
+    pub url_options: &'static [&'static str],
+    /// Whether every team may use it: it runs no code, signs nothing, and reaches only the backend's
+    /// hosts and those in `url_options`.
+    pub is_open_to_teams: bool,
     /// The options that hold secrets although neither their names nor their values show it.
     pub secret_options: &'static [&'static str],
 }

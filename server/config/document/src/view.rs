@@ -13,13 +13,13 @@ pub const CATCH_ALL: &str = "/__catchall";
 pub type EndpointKey = (String, String);
 
 /// The key under which `object` holds `name`. An exact match wins over one in another case.
-pub(crate) fn key_of<'v>(object: &'v Value, name: &str) -> Option<&'v String> {
+pub fn key_of<'v>(object: &'v Value, name: &str) -> Option<&'v String> {
     let members = object.as_object()?;
     let exact = members.get_key_value(name).map(|(key, _)| key);
     exact.or_else(|| members.keys().find(|key| key.eq_ignore_ascii_case(name)))
 }
 
-pub(crate) fn member<'v>(object: &'v Value, name: &str) -> Option<&'v Value> {
+pub fn member<'v>(object: &'v Value, name: &str) -> Option<&'v Value> {
     object.get(key_of(object, name)?)
 }
 
@@ -65,7 +65,7 @@ pub fn endpoint_key(endpoint: &Value) -> EndpointKey {
 }
 
 /// An endpoint's method and path, such as `GET /users/{id}`.
-pub(crate) fn route(endpoint: &Value) -> String {
+pub fn route(endpoint: &Value) -> String {
     let (path, method) = endpoint_key(endpoint);
     format!("{method} {path}")
 }

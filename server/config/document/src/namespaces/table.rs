@@ -11,6 +11,7 @@ use super::{ConfigLevel, Edition, NamespaceEffect, NamespaceSpec};
 pub const TLS_FILE_OPTIONS: &[&str] = &["ca_certs", "certificate", "private_key", "public_key"];
 const LUA_RULE_OPTIONS: &[&str] = &["pre", "post", "sources"];
 const JWK_FILE_OPTIONS: &[&str] = &["jwk_local_path", "jwk_local_ca"];
+const JWK_URL_OPTIONS: &[&str] = &["jwk_url", "secret_url"];
 
 /// Every namespace that a gateway reads.
 pub static NAMESPACES: &[NamespaceSpec] = &[
@@ -24,6 +25,7 @@ pub static NAMESPACES: &[NamespaceSpec] = &[
         .at(&[Endpoint, Backend])
         .long_name("github.com/devopsfaith/krakend/proxy/plugin"),
     community("proxy", Traffic)
+        .open_to_teams()
         .at(&[Endpoint, Backend])
         .long_name("github.com/devopsfaith/krakend/proxy"),
     community("router", Traffic)
@@ -31,20 +33,27 @@ pub static NAMESPACES: &[NamespaceSpec] = &[
         .long_name("github_com/luraproject/lura/router/gin")
         .rules(&["max_payload"]),
     community("qos/http-cache", Cache)
+        .open_to_teams()
         .at(&[Backend])
         .long_name("github.com/devopsfaith/krakend-httpcache"),
     community("qos/circuit-breaker", Breaker)
+        .open_to_teams()
         .at(&[Backend])
         .long_name("github.com/devopsfaith/krakend-circuitbreaker/gobreaker"),
     community("auth/client-credentials", BackendCredentials)
+        .open_to_teams()
+        .urls(&["token_url"])
         .at(&[Backend])
         .long_name("github.com/devopsfaith/krakend-oauth2-clientcredentials"),
     community("auth/validator", Access)
+        .open_to_teams()
+        .urls(JWK_URL_OPTIONS)
         .at(&[Endpoint])
         .long_name("github.com/devopsfaith/krakend-jose/validator")
         .files(JWK_FILE_OPTIONS)
         .public_urls(&["jwk_url"]),
     community("auth/signer", Guard)
+        .urls(JWK_URL_OPTIONS)
         .at(&[Endpoint])
         .long_name("github.com/devopsfaith/krakend-jose/signer")
         .files(JWK_FILE_OPTIONS)
@@ -53,6 +62,7 @@ pub static NAMESPACES: &[NamespaceSpec] = &[
         .at(&[Service])
         .long_name("github_com/devopsfaith/bloomfilter"),
     community("security/bot-detector", Access)
+        .open_to_teams()
         .at(&[Service, Endpoint])
         .long_name("github_com/devopsfaith/krakend-botdetector")
         .rules(&["deny", "patterns", "empty_user_agent_is_bot"]),
@@ -63,9 +73,11 @@ pub static NAMESPACES: &[NamespaceSpec] = &[
         .at(&[Service])
         .long_name("github_com/devopsfaith/krakend-cors"),
     community("validation/cel", Rule)
+        .open_to_teams()
         .at(&[Endpoint, Backend])
         .long_name("github.com/devopsfaith/krakend-cel"),
     community("validation/json-schema", Schema)
+        .open_to_teams()
         .at(&[Endpoint])
         .long_name("github.com/devopsfaith/krakend-jsonschema"),
     community("async/amqp", Traffic)
@@ -87,10 +99,12 @@ pub static NAMESPACES: &[NamespaceSpec] = &[
         .at(&[Backend])
         .long_name("github.com/devopsfaith/krakend-pubsub/subscriber"),
     community("backend/graphql", Traffic)
+        .open_to_teams()
         .at(&[Backend])
         .long_name("github.com/devopsfaith/krakend/transport/http/client/graphql")
         .files(&["query_path"]),
     community("backend/http", Traffic)
+        .open_to_teams()
         .at(&[Backend])
         .long_name("github.com/devopsfaith/krakend/http"),
     community("telemetry/gelf", Passive).long_name("github_com/devopsfaith/krakend-gelf"),
@@ -119,24 +133,32 @@ pub static NAMESPACES: &[NamespaceSpec] = &[
         .at(&[Backend])
         .long_name("github.com/devopsfaith/krakend-martian"),
     community("backend/http/client", Traffic)
+        .open_to_teams()
+        .urls(&["proxy_address"])
         .at(&[Backend])
         .files(TLS_FILE_OPTIONS),
-    community("qos/ratelimit/router", RateLimit).at(&[Endpoint]),
-    community("qos/ratelimit/proxy", RateLimit).at(&[Backend]),
-    community("telemetry/opentelemetry", Passive),
+    community("qos/ratelimit/router", RateLimit)
+        .open_to_teams()
+        .at(&[Endpoint]),
+    community("qos/ratelimit/proxy", RateLimit)
+        .open_to_teams()
+        .at(&[Backend]),
+    community("telemetry/opentelemetry", Passive).open_to_teams(),
     community("async/kafka", Traffic).at(&[Agent]),
     community("backend/pubsub/publisher/kafka", Traffic).at(&[Backend]),
     community("backend/pubsub/subscriber/kafka", Traffic).at(&[Backend]),
-    community("documentation/openapi", Passive),
-    community("documentation/postman", Passive),
+    community("documentation/openapi", Passive).open_to_teams(),
+    community("documentation/postman", Passive).open_to_teams(),
     enterprise("ai/llm", Traffic),
     enterprise("ai/mcp", Traffic),
     enterprise("auth/api-keys", Access)
+        .open_to_teams()
         .inheriting()
         .at(&[Service, Endpoint])
         .fleet_wide(),
     enterprise("auth/aws-sigv4", BackendCredentials),
     enterprise("auth/basic", Access)
+        .open_to_teams()
         .inheriting()
         .at(&[Service, Endpoint])
         .files(&["htpasswd_path"])
@@ -162,6 +184,7 @@ pub static NAMESPACES: &[NamespaceSpec] = &[
     enterprise("plugin/middleware", Guard),
     enterprise("qos/circuit-breaker/http", Breaker),
     enterprise("qos/ratelimit/router/redis", RateLimit)
+        .open_to_teams()
         .at(&[Endpoint])
         .fleet_wide(),
     enterprise("qos/ratelimit/service", RateLimit).at(&[Service]),
@@ -169,6 +192,7 @@ pub static NAMESPACES: &[NamespaceSpec] = &[
         .at(&[Service])
         .fleet_wide(),
     enterprise("qos/ratelimit/tiered", RateLimit)
+        .open_to_teams()
         .at(&[Service, Endpoint])
         .fleet_wide(),
     enterprise("redis", Passive),
@@ -181,22 +205,30 @@ pub static NAMESPACES: &[NamespaceSpec] = &[
     enterprise("telemetry/newrelic", Passive),
     enterprise("telemetry/opentelemetry-security", Passive),
     enterprise("validation/response-json-schema", Guard),
-    enterprise("websocket", Traffic),
+    enterprise("websocket", Traffic).open_to_teams(),
     enterprise("workflow", Traffic),
     enterprise("github_com/devopsfaith/krakend-swagger", Passive),
     enterprise("github_com/devopsfaith/krakend-apikeys", Traffic),
     enterprise("github_com/devopsfaith/krakend-instana", Passive),
     enterprise("github.com/devopsfaith/krakend-websocket", Traffic),
-    embedded("krakend-node/failover", Traffic).at(&[Service, Backend]),
+    embedded("krakend-node/failover", Traffic)
+        .open_to_teams()
+        .at(&[Service, Backend]),
     embedded("krakend-node/auth", Access)
+        .open_to_teams()
+        .urls(JWK_URL_OPTIONS)
         .at(&[Endpoint])
         .widening(&["issuers", "key_or_token"])
         .files(JWK_FILE_OPTIONS)
         .public_urls(&["jwk_url"]),
     embedded("krakend-node/forward-auth", Access)
+        .open_to_teams()
+        .urls(&["url"])
         .at(&[Endpoint])
         .rules(&["response_headers"]),
-    embedded("krakend-node/ip-filter", Access).at(&[Service, Endpoint]),
+    embedded("krakend-node/ip-filter", Access)
+        .open_to_teams()
+        .at(&[Service, Endpoint]),
 ];
 
 const fn community(name: &'static str, effect: NamespaceEffect) -> NamespaceSpec {
@@ -212,6 +244,8 @@ const fn community(name: &'static str, effect: NamespaceEffect) -> NamespaceSpec
         widening_options: &[],
         public_url_options: &[],
         file_options: &[],
+        url_options: &[],
+        is_open_to_teams: false,
         secret_options: &[],
     }
 }
@@ -263,6 +297,16 @@ impl NamespaceSpec {
 
     const fn public_urls(mut self, options: &'static [&'static str]) -> Self {
         self.public_url_options = options;
+        self
+    }
+
+    const fn urls(mut self, options: &'static [&'static str]) -> Self {
+        self.url_options = options;
+        self
+    }
+
+    const fn open_to_teams(mut self) -> Self {
+        self.is_open_to_teams = true;
         self
     }
 
