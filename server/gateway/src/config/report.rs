@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use super::positions::PositionIndex;
+
 /// How strictly a document is checked, which depends on the gateways that will serve it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckStrictness {
@@ -46,6 +48,28 @@ pub struct Finding {
     pub is_unknown_option: bool,
     /// Identifies a dropped protection across versions of a document, as [`crate::unprotected`] does. Empty for other findings.
     pub subject: String,
+}
+
+impl Finding {
+    /// A finding at the document's start. [`ConfigReport::located_in`] moves it to its pointer.
+    pub fn new(
+        severity: FindingSeverity,
+        code: &'static str,
+        pointer: String,
+        message: String,
+    ) -> Self {
+        Self {
+            severity,
+            code,
+            pointer,
+            line: 1,
+            column: 1,
+            message,
+            drops_protection: false,
+            is_unknown_option: false,
+            subject: String::new(),
+        }
+    }
 }
 
 impl fmt::Display for Finding {
@@ -94,13 +118,66 @@ pub struct ConfigReport {
 impl ConfigReport {
     /// A report of one finding.
     pub fn from_finding(finding: Finding) -> Self {
+        Self::from_findings(vec![finding])
+    }
+
+    /// A report in which each finding is a group of its own.
+    pub fn from_findings(findings: Vec<Finding>) -> Self {
+        let groups = findings.iter().map(|finding| FindingGroup {
+            first: finding.clone(),
+            count: 1,
+        });
         ConfigReport {
-            findings: vec![finding.clone()],
-            summary: vec![FindingGroup {
-                first: finding,
-                count: 1,
-            }],
+            summary: groups.collect(),
+            findings,
         }
+    }
+
+    /// Puts the findings of `other` before these.
+    pub fn prepend(&mut self, other: Self) {
+        self.findings.splice(0..0, other.findings);
+        self.summary.splice(0..0, other.summary);
+    }
+
+    /// Changes each finding, and drops those for which `change` returns `None`.
+    #[must_use]
+    pub fn filter_map(self, change: impl Fn(Finding) -> Option<Finding>) -> Self {
+        let groups = self.summary.into_iter().filter_map(|group| {
+            Some(FindingGroup {
+                first: change(group.first)?,
+                count: group.count,
+            })
+        });
+        ConfigReport {
+            summary: groups.collect(),
+            findings: self.findings.into_iter().filter_map(&change).collect(),
+        }
+    }
+
+    /// Gives each finding the line and column that its pointer has in `document`.
+    #[must_use]
+    pub fn located_in(self, document: &[u8]) -> Self {
+        let text = String::from_utf8_lossy(document);
+        let text = text.trim_start_matches('\u{feff}');
+        if self.findings.is_empty() || serde_json::from_str::<serde::de::IgnoredAny>(text).is_err()
+        {
+            return self;
+        }
+        let firsts = self.summary.iter().map(|group| &group.first);
+        let pointers = self
+            .findings
+            .iter()
+            .chain(firsts)
+            .map(|finding| finding.pointer.as_str());
+        let index = PositionIndex::build(text, pointers);
+        self.filter_map(|finding| {
+            let position = index.find(&finding.pointer, true).position;
+            Some(Finding {
+                line: position.line,
+                column: position.column,
+                ..finding
+            })
+        })
     }
 
     /// Whether the document must be rejected.

@@ -16,6 +16,8 @@ pub(super) struct BackendCallRecorder<'t> {
     /// `None` if the backend was skipped.
     outcome: Option<BackendCallOutcome>,
     failed_call: Option<Box<BackendCall>>,
+    /// The backend's status, if its response is passed through.
+    status: Option<u16>,
 }
 
 impl<'t> BackendCallRecorder<'t> {
@@ -29,6 +31,7 @@ impl<'t> BackendCallRecorder<'t> {
             started: Instant::now(),
             outcome: Some(BackendCallOutcome::Abandoned),
             failed_call: None,
+            status: None,
         }
     }
 
@@ -51,7 +54,10 @@ impl<'t> BackendCallRecorder<'t> {
             Err(_) => Some(BackendCallOutcome::Error),
         };
         let Some(trace) = &self.trace else { return };
-        if result.as_ref().is_ok_and(|it| it.body.is_some()) {
+        if let Ok(response) = result
+            && response.body.is_some()
+        {
+            self.status = Some(response.status.as_u16());
             trace.set_streaming_backend(self.series);
         }
         if !result
@@ -95,6 +101,7 @@ impl Drop for BackendCallRecorder<'_> {
             trace.add_call(BackendCall {
                 host,
                 url_pattern,
+                status: call.status.or(self.status),
                 duration_us: Some(duration.as_micros() as u64),
                 ..*call
             });

@@ -93,21 +93,31 @@ struct EngineState {
 impl Engine {
     /// Creates an engine without a configuration. It is not ready, and responds to every request with 503.
     pub fn new(statistics: Arc<GatewayStatistics>) -> Self {
-        Self::build(statistics, false)
+        Self::build(statistics, Arc::default(), false)
     }
 
     /// Like [`Engine::new`], but the engine writes no log and opens no telemetry port. It can thus run next to the serving
     /// gateway, for example to compare their responses.
     pub fn without_telemetry(statistics: Arc<GatewayStatistics>) -> Self {
-        Self::build(statistics, true)
+        Self::build(statistics, Arc::default(), true)
     }
 
-    fn build(statistics: Arc<GatewayStatistics>, is_silent: bool) -> Self {
+    /// Creates an engine without telemetry that accepts the same API keys as this one.
+    #[must_use]
+    pub fn for_trial(&self) -> Self {
+        Self::build(GatewayStatistics::new(), self.access().clone(), true)
+    }
+
+    fn build(
+        statistics: Arc<GatewayStatistics>,
+        access: Arc<AccessStore>,
+        is_silent: bool,
+    ) -> Self {
         let state = EngineState {
             statistics,
             key_sets: RemoteKeySets::default(),
             revocations: RevocationStore::default(),
-            access: Arc::default(),
+            access,
             limiter: Arc::default(),
             gateway: RwLock::new(None),
             draining: Arc::default(),

@@ -43,6 +43,8 @@ pub(crate) const MAX_ERROR_BYTES: usize = 256;
 /// How much of a request is kept. Backend failures are counted in any case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SampleDetail {
+    /// Like `Full`, without a limit on the backend calls, for a trial gateway's only request.
+    Trial,
     /// Everything, including the path and the client's address.
     Full,
     /// The endpoint's pattern instead of the path, and no address.
@@ -116,7 +118,13 @@ impl RequestSampler {
             );
         }
         state.is_off = self.is_off();
-        sample.backends.truncate(trace::MAX_CALLS_PER_SAMPLE);
+        if self
+            .options
+            .get()
+            .is_none_or(|options| options.detail != SampleDetail::Trial)
+        {
+            sample.backends.truncate(trace::MAX_CALLS_PER_SAMPLE);
+        }
         sample.backends.shrink_to_fit();
         if waits_for_log {
             state.matcher.add_sample(sample);

@@ -23,6 +23,8 @@ pub struct SampleQuery {
     pub to_ms: Option<u64>,
     /// An endpoint's label in the statistics.
     pub endpoint: Option<String>,
+    /// If not empty, only the endpoints that are one of these paths or below one.
+    pub prefixes: Vec<String>,
     /// A backend's base URL.
     pub host: Option<String>,
     /// Matched in any case.
@@ -151,8 +153,16 @@ impl SampleQuery {
             && self.text.as_ref().is_none_or(contains)
     }
 
-    fn matches_endpoint(&self, endpoint: &str) -> bool {
-        self.endpoint.as_ref().is_none_or(|it| it == endpoint)
+    /// Whether the query selects this endpoint.
+    pub fn matches_endpoint(&self, endpoint: &str) -> bool {
+        let is_under = |prefix: &String| {
+            let rest = endpoint.strip_prefix(prefix.as_str());
+            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        };
+        self.endpoint
+            .as_ref()
+            .is_none_or(|wanted| wanted == endpoint)
+            && (self.prefixes.is_empty() || self.prefixes.iter().any(is_under))
     }
 
     fn matches_host(&self, call: &BackendCall) -> bool {

@@ -363,7 +363,7 @@ impl RequestTrace {
             calls.push(cut_off_call(streaming_backend.as_deref(), outcome));
         }
         calls.sort_by_key(|it| it.failure.is_none());
-        let is_full = detail == SampleDetail::Full;
+        let is_full = matches!(detail, SampleDetail::Full | SampleDetail::Trial);
         let request_id = self.ids.request.as_ref().or(response_request_id.as_ref());
         let sample = RequestSample {
             time_ms: wall_clock_ms(),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use krakend_bundle::SpecRequest;
 use krakend_domain::Digest;
 use krakend_proto::FieldLengthError;
 use krakend_proto::node::Desired;
@@ -11,7 +12,7 @@ use tonic::transport::Channel;
 use super::OrderApplier;
 use super::download::{self, DownloadError};
 use crate::orders::{DesiredVersion, NodeOrder};
-use crate::runtime::ApplyError;
+use crate::runtime::{ApplyError, TrialOutcome};
 
 /// The most recently prepared document. It is cached in memory, because only ordered versions are stored on disk.
 pub(super) struct PreparedDocument {
@@ -93,6 +94,27 @@ impl OrderApplier {
         self.runtime
             .check(self.bundles.resolved_version(&document)?.document())
             .await
+    }
+
+    /// Sends one request through a candidate for publication, resolved with this node's values.
+    ///
+    /// # Errors
+    /// A file cannot be downloaded, or the trial gateway does not start.
+    pub async fn try_request(
+        &self,
+        manager: &NodeServiceClient<Channel>,
+        document: Arc<Vec<u8>>,
+        request: &SpecRequest,
+    ) -> Result<TrialOutcome, PrepareError> {
+        self.bundles.fetch(manager, &document).await?;
+        let resolved = self
+            .bundles
+            .resolved_version(&document)
+            .map_err(ApplyError::from)?;
+        Ok(self
+            .runtime
+            .try_request(resolved.document(), request)
+            .await?)
     }
 
     /// Returns the version's document from the prepared cache or the store, or else downloads it.

@@ -181,7 +181,12 @@ impl NodeOperations {
                 Err(RenderError::NotRun(reason)) => reply.problem = reason.to_string(),
             },
             // The session handles these requests, because they download from its manager.
-            Some(OperationRequest::CheckDocument(_) | OperationRequest::Prepare(_)) | None => {
+            Some(
+                OperationRequest::CheckDocument(_)
+                | OperationRequest::Prepare(_)
+                | OperationRequest::TryDocument(_),
+            )
+            | None => {
                 reply.problem = format!(
                     "this node's version ({}) does not support that request: upgrade it",
                     env!("CARGO_PKG_VERSION")

@@ -14,7 +14,7 @@ pub fn archive(sampler: &RequestSampler) -> Vec<u8> {
     archive.and_then(|it| encode(&it).ok()).unwrap_or_default()
 }
 
-fn encode(samples: &impl serde::Serialize) -> serde_json::Result<Vec<u8>> {
+pub fn encode(samples: &impl serde::Serialize) -> serde_json::Result<Vec<u8>> {
     let mut value = serde_json::to_value(samples)?;
     redact(&mut value);
     serde_json::to_vec(&value)

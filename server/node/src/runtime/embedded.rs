@@ -2,14 +2,16 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
-use krakend_bundle::TestSpec;
-use krakend_gateway::{CheckStrictness, Engine, GatewayStatistics, Server, ServiceConfig, parse};
+use krakend_bundle::{SpecRequest, TestSpec};
+use krakend_gateway::samples::{SampleDetail, SampleOptions};
+use krakend_gateway::{CheckStrictness, Engine, Server, ServiceConfig, parse};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
 use super::krakend::EmbeddedRevokerListener;
-use super::{AppliedConfig, ApplyError, ConfigRefusedError, specs};
+use super::{AppliedConfig, ApplyError, ConfigRefusedError, TrialOutcome, specs, trial};
 use crate::disk::run_blocking;
 
 /// The embedded engine's configuration while KrakenD serves. It has no routes and opens no ports.
@@ -57,13 +59,13 @@ impl EmbeddedGateway {
     }
 
     /// Builds the routes and layers in a temporary engine that receives no traffic.
-    pub(super) fn dry_run(document: &[u8]) -> Result<(), ApplyError> {
-        Self::trial_engine(document).map(drop)
+    pub(super) fn dry_run(&self, document: &[u8]) -> Result<(), ApplyError> {
+        self.trial_engine(document).map(drop)
     }
 
-    fn trial_engine(document: &[u8]) -> Result<Engine, ApplyError> {
+    fn trial_engine(&self, document: &[u8]) -> Result<Engine, ApplyError> {
         run_blocking(|| {
-            let trial_engine = Engine::without_telemetry(GatewayStatistics::new());
+            let trial_engine = self.engine.for_trial();
             trial_engine
                 .apply(Self::validate(document)?.config)
                 .map_err(refusal)?;
@@ -72,14 +74,31 @@ impl EmbeddedGateway {
     }
 
     pub(super) async fn run_specs(
+        &self,
         document: &[u8],
         specs: &[(String, TestSpec)],
     ) -> Result<(), ApplyError> {
-        let trial = Self::trial_engine(document)?;
-        let listener = std::net::TcpListener::bind(("127.0.0.1", 0));
-        let server = listener.and_then(|it| Server::from_listener(it, trial));
-        let server = server.map_err(ApplyError::io("opening a port for the specs"))?;
+        let server = serve_on_loopback(self.trial_engine(document)?)?;
         Ok(specs::run(specs, server.local_addr()).await?)
+    }
+
+    pub(super) async fn try_request(
+        &self,
+        document: &[u8],
+        request: &SpecRequest,
+    ) -> Result<TrialOutcome, ApplyError> {
+        let engine = self.trial_engine(document)?;
+        let sampler = engine.statistics().sampler().clone();
+        // Every call counts as slow, so the sample has the successful ones too.
+        sampler.enable(SampleOptions {
+            detail: SampleDetail::Trial,
+            slow_threshold: Duration::ZERO,
+        });
+        let server = serve_on_loopback(engine)?;
+        let mut outcome =
+            trial::send(request, server.local_addr(), trial::MAX_SHOWN_BODY_BYTES).await;
+        outcome.add_sample(&sampler).await;
+        Ok(outcome)
     }
 
     /// Applies the configuration. `on_ready` is called after the last step that can fail, and before the first request reaches
@@ -121,6 +140,12 @@ impl EmbeddedGateway {
         self.engine.close().await;
         self.revoker.close();
     }
+}
+
+fn serve_on_loopback(engine: Engine) -> Result<Server, ApplyError> {
+    let listener = std::net::TcpListener::bind(("127.0.0.1", 0));
+    let server = listener.and_then(|listener| Server::from_listener(listener, engine));
+    server.map_err(ApplyError::io("opening a port for the trial gateway"))
 }
 
 fn refusal(error: krakend_gateway::ApplyError) -> ApplyError {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use krakend_bundle::TestSpec;
+use krakend_bundle::{SpecRequest, TestSpec};
 use krakend_gateway::samples::RequestSampler;
 use krakend_gateway::{AccessStore, RequestHandler as _, SharedLimiter, StatisticsSnapshot};
 use tokio::sync::{Mutex, OnceCell, mpsc};
@@ -17,6 +17,7 @@ use super::embedded::EmbeddedGateway;
 use super::krakend::{self, ExtraListener, KrakendBinary, KrakendGateway};
 use super::public_port::PublicPort;
 use super::switch::EngineSwitch;
+use super::trial::TrialOutcome;
 use super::{
     ActiveEngine, AppliedConfig, ApplyError, CompareError, ComparisonResult, ConfigOverrides,
     ConfigRefusedError, EngineKind, EngineSelection, GatewayRuntime, ReverseRenderError,
@@ -181,7 +182,7 @@ impl GatewayRuntime for EngineHost {
                 run_blocking(|| preflight::require_valid_files(document))?;
                 krakend.dry_run(document).await?;
             }
-            None => EmbeddedGateway::dry_run(document)?,
+            None => self.embedded.dry_run(document)?,
         }
         // Hold the lock, so that a concurrent change does not find its ports bound by this dry run.
         let active = self.active.lock().await;
@@ -199,7 +200,19 @@ impl GatewayRuntime for EngineHost {
         match self.resolve_engine(engine).await? {
             _ if specs.is_empty() => Ok(()),
             Some(krakend) => krakend.run_specs(document, specs).await,
-            None => EmbeddedGateway::run_specs(document, specs).await,
+            None => self.embedded.run_specs(document, specs).await,
+        }
+    }
+
+    async fn try_request(
+        &self,
+        document: &[u8],
+        request: &SpecRequest,
+    ) -> Result<TrialOutcome, ApplyError> {
+        let document = &self.options.overrides.apply(document);
+        match self.resolve_engine(self.kind().engine()).await? {
+            Some(krakend) => krakend.try_request(document, request).await,
+            None => self.embedded.try_request(document, request).await,
         }
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use krakend_bundle::TestSpec;
+use krakend_bundle::{SpecRequest, TestSpec};
 use krakend_gateway::samples::RequestSampler;
 use krakend_gateway::{
     AccessStore, CertificateValidity, EjectedHost, SharedLimiter, StatisticsSnapshot,
@@ -178,6 +178,16 @@ pub trait GatewayRuntime: Send + Sync {
         document: &[u8],
         specs: &[(String, TestSpec)],
     ) -> Result<(), ApplyError>;
+
+    /// Sends one request to a trial gateway for `document`, on the engine that is serving.
+    ///
+    /// # Errors
+    /// The trial gateway refuses the document, or cannot be started.
+    async fn try_request(
+        &self,
+        document: &[u8],
+        request: &SpecRequest,
+    ) -> Result<super::TrialOutcome, ApplyError>;
 
     /// The backend hosts that the embedded gateway has ejected.
     fn ejected_hosts(&self) -> Vec<EjectedHost>;

@@ -18,6 +18,7 @@ pub(crate) mod process;
 mod public_port;
 mod specs;
 mod switch;
+mod trial;
 
 use std::sync::Arc;
 
@@ -30,6 +31,7 @@ pub(crate) use krakend::{KrakendBinary, kill_gateways};
 pub use limits::LimitSettings;
 pub use options::{EngineSelection, RebindPolicy, RuntimeOptions, RuntimeStartError};
 pub use overrides::{ConfigOverrides, OverrideError};
+pub use trial::TrialOutcome;
 
 /// Starts a runtime on its public port. Until the first `apply` it responds with 503.
 ///

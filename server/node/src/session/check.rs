@@ -1,17 +1,20 @@
-//! Handles a manager's requests to check a document before publication, and to prepare a version before it is ordered.
+//! Handles a manager's requests to check or try a document before publication, and to prepare a version before it is ordered.
 
 use std::sync::Arc;
 
 use krakend_log::redact;
 use krakend_proto::digest_from;
 use krakend_proto::node::node_service_client::NodeServiceClient;
-use krakend_proto::node::{Answer, CheckDocument, Prepare};
+use krakend_proto::node::{
+    Answer, CheckDocument, Prepare, TrialResponse, TryDocument, trial_response::Header,
+};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::transport::Channel;
 
-use crate::applier::{OrderApplier, download};
+use crate::applier::{OrderApplier, PrepareError, download};
+use crate::operations::request_samples;
 use crate::orders::DesiredVersion;
-use crate::runtime::ApplyError;
+use crate::runtime::{ApplyError, TrialOutcome};
 
 /// Limits concurrent checks. Each one starts a process, which competes with the serving gateway for CPU.
 static CHECK_PERMITS: Semaphore = Semaphore::const_new(2);
@@ -24,6 +27,58 @@ pub async fn check_document(
     applier: &OrderApplier,
 ) -> Answer {
     build_response(id, check(request, manager, applier).await)
+}
+
+/// Sends one request through the document, without affecting traffic.
+pub async fn try_document(
+    id: u64,
+    request: &TryDocument,
+    manager: NodeServiceClient<Channel>,
+    applier: &OrderApplier,
+) -> Answer {
+    let trying = async {
+        let _permit = acquire_permit()?;
+        let candidate = request.document.as_ref().ok_or("no document is named")?;
+        let sent = serde_json::from_slice(&request.request).map_err(|error| error.to_string())?;
+        let document = download_candidate(candidate, manager.clone()).await?;
+        Ok(applier.try_request(&manager, document, &sent).await)
+    };
+    match trying.await {
+        Ok(Ok(outcome)) => Answer {
+            id,
+            request_samples: request_samples::encode(&outcome.samples)
+                .unwrap_or_default()
+                .into(),
+            trial: Some(trial_response(&outcome)),
+            ..Answer::default()
+        },
+        Ok(Err(PrepareError::Gateway(ApplyError::Refused(refusal)))) => {
+            build_response(id, Ok(Some(refusal.text)))
+        }
+        Ok(Err(PrepareError::Gateway(error @ ApplyError::NotHealthy { .. }))) => {
+            build_response(id, Ok(Some(error.to_string())))
+        }
+        Ok(Err(error)) => build_response(id, Err(error.to_string())),
+        Err(problem) => build_response(id, Err(problem)),
+    }
+}
+
+/// A backend can echo a secret that the document has sent it.
+fn trial_response(outcome: &TrialOutcome) -> TrialResponse {
+    let hide = |text: &str| redact(text).into_owned();
+    let headers = outcome.response.headers.iter().map(|(name, value)| Header {
+        name: name.clone(),
+        value: hide(value),
+    });
+    TrialResponse {
+        status: outcome.response.status.into(),
+        headers: headers.collect(),
+        body: hide(&String::from_utf8_lossy(&outcome.response.body)),
+        is_truncated: outcome.is_truncated,
+        duration_us: outcome.duration.as_micros() as u64,
+        error: hide(outcome.error.as_deref().unwrap_or_default()),
+        log: outcome.log.iter().map(|line| hide(line)).collect(),
+    }
 }
 
 /// Downloads and dry-runs a version, without affecting traffic.
@@ -65,7 +120,21 @@ async fn check(
     applier: &OrderApplier,
 ) -> Result<Option<String>, String> {
     let _permit = acquire_permit()?;
-    let digest = |field, bytes: &[u8]| digest_from(field, bytes).map_err(|it| it.to_string());
+    match applier
+        .check(download_candidate(request, manager).await?)
+        .await
+    {
+        Ok(()) => Ok(None),
+        Err(ApplyError::Refused(refusal)) => Ok(Some(refusal.text)),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+async fn download_candidate(
+    request: &CheckDocument,
+    manager: NodeServiceClient<Channel>,
+) -> Result<Arc<Vec<u8>>, String> {
+    let digest = |field, bytes: &[u8]| digest_from(field, bytes).map_err(|error| error.to_string());
     let version = DesiredVersion {
         number: 0,
         digest: digest("digest", &request.digest)?,
@@ -73,10 +142,5 @@ async fn check(
         size_bytes: request.size_bytes,
     };
     let document = download::document(manager, &version).await;
-    let document = document.map_err(|error| error.to_string())?;
-    match applier.check(Arc::new(document)).await {
-        Ok(()) => Ok(None),
-        Err(ApplyError::Refused(refusal)) => Ok(Some(refusal.text)),
-        Err(error) => Err(error.to_string()),
-    }
+    document.map(Arc::new).map_err(|error| error.to_string())
 }

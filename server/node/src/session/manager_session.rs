@@ -271,6 +271,9 @@ impl ManagerSession<'_> {
                 Some(OperationRequest::CheckDocument(params)) => {
                     check::check_document(request.id, params, manager, &applier).await
                 }
+                Some(OperationRequest::TryDocument(params)) => {
+                    check::try_document(request.id, params, manager, &applier).await
+                }
                 // A pod that is being replaced may lack the version's variables, and must not become its canary. Without a
                 // response, the rollout waits until it has left.
                 Some(OperationRequest::Prepare(_)) if operations.is_stopping() => return,

@@ -84,7 +84,7 @@ impl EngineHost {
         document: &[u8],
     ) -> Result<AppliedConfig, ApplyError> {
         // Run all possible checks before any listener is closed.
-        EmbeddedGateway::dry_run(document)?;
+        self.embedded.dry_run(document)?;
         let validated = EmbeddedGateway::validate(document)?;
         let prepared = self.port.prepare(document).await?;
         // Free the ports first, because the embedded engine does not retry a failed bind.

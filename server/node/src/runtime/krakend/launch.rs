@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use krakend_bundle::TestSpec;
+use krakend_bundle::{SpecRequest, TestSpec};
 use krakend_gateway::RouteTable;
 use krakend_gateway::samples::RequestSampler;
 use parking_lot::Mutex;
@@ -24,11 +24,12 @@ use super::plugins;
 use super::scrape::MetricsScraper;
 use super::upload_timeouts::UploadTimeouts;
 use crate::runtime::process::is_listening;
-use crate::runtime::{ApplyError, specs};
+use crate::runtime::{ApplyError, TrialOutcome, specs, trial};
 
 /// How many launches are attempted, because another process may bind a spare port before KrakenD does.
 const MAX_PORT_ATTEMPTS: usize = 5;
 const PORT_IN_USE_MESSAGE: &str = "bind: address already in use";
+const MAX_TRIAL_LOG_LINES: usize = 20;
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Starts KrakenD processes.
@@ -118,6 +119,23 @@ impl KrakendLauncher {
         let result = specs::run(specs, ([127, 0, 0, 1], instance.port).into()).await;
         instance.process.kill().await;
         Ok(result?)
+    }
+
+    /// Starts a trial KrakenD, sends it one request, and adds the problems that it has logged.
+    pub(crate) async fn try_request(
+        &self,
+        document: &KrakendDocument,
+        request: &SpecRequest,
+    ) -> Result<TrialOutcome, ApplyError> {
+        let instance = self.run(None, &document.for_trial()).await?;
+        let address = ([127, 0, 0, 1], instance.port).into();
+        let mut outcome = trial::send(request, address, trial::MAX_SHOWN_BODY_BYTES).await;
+        instance.process.kill().await;
+        instance.process.wait_for_output().await;
+        let mut lines = instance.process.output.to_vec();
+        lines.retain(|line| line.contains("ERROR") || line.contains("WARNING"));
+        outcome.log = lines.split_off(lines.len().saturating_sub(MAX_TRIAL_LOG_LINES));
+        Ok(outcome)
     }
 
     /// Starts a process. One without a `source` is a trial.

@@ -29,7 +29,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use krakend_bundle::TestSpec;
+use krakend_bundle::{SpecRequest, TestSpec};
 use krakend_document::{SyntaxVersion, shorten_namespaces};
 use krakend_gateway::{CheckStrictness, Engine, GatewayStatistics, parse};
 use tokio::sync::mpsc;
@@ -142,6 +142,15 @@ impl KrakendGateway {
             .launcher
             .run_specs(&KrakendDocument::parse(document)?, specs)
             .await
+    }
+
+    pub(crate) async fn try_request(
+        &self,
+        document: &[u8],
+        request: &SpecRequest,
+    ) -> Result<super::TrialOutcome, ApplyError> {
+        let parsed = self.supervisor.check(document).await?;
+        self.supervisor.launcher.try_request(&parsed, request).await
     }
 
     /// Applies the configuration. `on_ready` is called after the last step that can fail, and before the first request reaches
