@@ -90,6 +90,9 @@ pub struct VersionSummary {
     /// of the version that it restores. False for versions published below feature level 12.
     #[serde(default)]
     pub from_pipeline: bool,
+    /// The teams whose publications it was composed from. Empty for any other version.
+    #[serde(default)]
+    pub teams: Vec<String>,
 }
 
 /// Whether a version serves, has served, or failed.

@@ -73,6 +73,10 @@ pub enum EventKind {
     FleetUnfrozen,
     EnrollmentRefused,
     AccessRevoked,
+    TeamChanged,
+    TeamPublicationAdvanced,
+    TeamPublicationFailed,
+    TeamPublicationReverted,
     /// Written by a newer manager; `message` still says what happened.
     #[serde(other)]
     Other,

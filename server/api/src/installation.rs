@@ -37,6 +37,7 @@ pub struct FleetDefinition {
     pub judge: Option<JudgeSettings>,
     pub checks: BTreeMap<String, ExternalCheckRequest>,
     pub objectives: BTreeMap<String, crate::ObjectiveDefinition>,
+    pub teams: BTreeMap<String, crate::TeamGrant>,
 }
 
 /// A field of an [`Installation`] that may hold a secret.

@@ -37,9 +37,11 @@ mod sign_in;
 mod silence;
 mod staged;
 mod statistics;
+mod team;
 mod template;
 mod timeline;
 mod token;
+mod trial;
 
 pub use access::{
     AccessPendingNode, AccessPendingReason, AccessRevision, AccessStatus, ApiKey,
@@ -119,6 +121,11 @@ pub use statistics::{
     BackendPoint, BackendTotals, EndpointSeries, EndpointTotals, ErrorTotals, Latency, NodeTotals,
     ProcessPoint, SeriesPoint, Statistics, StatisticsDetail, StatisticsPoint, Totals,
 };
+pub use team::{
+    Publication, PublicationList, PublicationReceipt, PublicationStatus, Team, TeamEndpoints,
+    TeamGrant, TeamList,
+};
 pub use template::{Rendered, Template};
 pub use timeline::{Timeline, TimelineEntry};
 pub use token::{AccessSettings, Token, TokenList};
+pub use trial::{TrialHeader, TrialRequest, TrialResult};

@@ -38,6 +38,9 @@ pub struct ObjectiveDefinition {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Objective {
     pub name: String,
+    /// Its `team` label, or else the team that owns all of its endpoints.
+    #[serde(default)]
+    pub team: Option<String>,
     pub definition: ObjectiveDefinition,
     pub budget: ObjectiveBudget,
     /// The patterns that match no endpoint of the serving version.

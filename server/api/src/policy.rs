@@ -87,6 +87,8 @@ pub struct FleetPolicy {
 pub struct Enforcement {
     /// Whether another person must approve a version or an engine before any node prepares it.
     pub second_person: bool,
+    /// Whether publishers may send a request through an unpublished document on a node.
+    pub allow_trials: bool,
 }
 
 /// A policy applied to the nodes that are active.

@@ -58,4 +58,7 @@ pub struct Session {
     /// The sign-in rules that have admitted it.
     #[serde(default)]
     pub sign_in_rules: Vec<String>,
+    /// If not empty, the token publishes only these teams' endpoints.
+    #[serde(default)]
+    pub teams: Vec<String>,
 }

@@ -82,6 +82,9 @@ pub struct SignInRuleRequest {
     /// Replaces `role`.
     #[serde(default)]
     pub grant: Option<Grant>,
+    /// The only team for which the token acts. Takes no `role`; `grant` defaults to `publish`.
+    #[serde(default)]
+    pub team: Option<String>,
     /// The fleets that the token is isolated to. Default: all.
     #[serde(
         default,
@@ -118,6 +121,7 @@ pub struct SignInRule {
     pub claims: BTreeMap<String, Vec<String>>,
     pub role: Role,
     pub grant: Option<Grant>,
+    pub team: Option<String>,
     pub fleets: Vec<String>,
     pub ttl_s: Option<u64>,
 }

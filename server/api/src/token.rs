@@ -26,6 +26,9 @@ pub struct Token {
     /// If set, the token can do less than its role says.
     #[serde(default)]
     pub grant: Option<Grant>,
+    /// If not empty, the token publishes only these teams' endpoints.
+    #[serde(default)]
+    pub teams: Vec<String>,
     /// Unknown for a token from before feature level 13.
     #[serde(default)]
     pub created_at: Option<String>,

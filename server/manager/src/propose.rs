@@ -1,9 +1,13 @@
-//! Proposals that a manager makes itself, and the result of one made for an API caller.
+//! Proposals that a manager makes itself, and what they have in common with those made for an API caller.
 
 use std::time::{Duration, Instant};
 
-use krakend_domain::{Command, CommandOutput};
+use bytes::Bytes;
+use krakend_domain::{
+    ClusterState, Command, CommandOutput, Digest, FleetName, ResourceKey, UploadChunk,
+};
 use krakend_raft::{AppliedProposal, GroupHandle, ProposeError};
+use uuid::Uuid;
 
 pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -24,4 +28,44 @@ pub struct CommittedWrite {
     pub output: CommandOutput,
     /// Whether this is the stored result of an earlier request with the same Idempotency-Key.
     pub replayed: bool,
+}
+
+/// The revision that a write needs a resource to have. `None` means that it must not exist.
+pub struct Precondition {
+    pub resource: ResourceKey,
+    pub revision: Option<Digest>,
+}
+
+impl Precondition {
+    /// Holds while the fleet has the teams and the serving version that it has in `state`.
+    pub fn same_composition(state: &ClusterState, fleet: &FleetName) -> Self {
+        let resource = ResourceKey::Composition(fleet.clone());
+        Self {
+            revision: state.revision(&resource),
+            resource,
+        }
+    }
+
+    pub fn wrap(self, command: Command) -> Command {
+        Command::Conditional {
+            resource: self.resource,
+            revision: self.revision,
+            command: Box::new(command),
+        }
+    }
+}
+
+/// The commands that upload a body which is too large for one log entry.
+pub fn upload_chunks(upload: Uuid, body: Bytes) -> impl Iterator<Item = Command> {
+    let parts = u32::try_from(body.len().div_ceil(UploadChunk::MAX_BYTES)).unwrap_or(u32::MAX);
+    (0..parts).map(move |part| {
+        let start = part as usize * UploadChunk::MAX_BYTES;
+        let end = body.len().min(start + UploadChunk::MAX_BYTES);
+        Command::UploadChunk(UploadChunk {
+            upload,
+            part,
+            parts,
+            bytes: body.slice(start..end),
+        })
+    })
 }

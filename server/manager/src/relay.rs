@@ -20,6 +20,7 @@ pub const LICENSE_VOTE: Uuid = Uuid::from_u128(u128::MAX - 2);
 pub const CANDIDATE_CHECK: Uuid = Uuid::from_u128(u128::MAX - 3);
 pub const REQUEST_SEARCH: Uuid = Uuid::from_u128(u128::MAX - 4);
 pub const ACCESS_QUERY: Uuid = Uuid::from_u128(u128::MAX - 5);
+pub const TRIAL: Uuid = Uuid::from_u128(u128::MAX - 6);
 
 /// A request to a node got no response. The node may still have executed it, unless the variant's message rules that out.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

@@ -12,6 +12,7 @@ pub mod health;
 
 mod node_certificates;
 mod rollouts;
+mod teams;
 
 use krakend_alerting::gateway_cause;
 use krakend_domain::IncidentCause;
@@ -110,6 +111,7 @@ pub fn all_alarms(context: &AlarmContext, view: &StateView) -> Vec<ActiveAlarm> 
 
     alarms.extend(access::alarms(state, clock::group_time_ms(state)));
     alarms.extend(expiring_keys::alarms(state, clock::group_time_ms(state)));
+    alarms.extend(teams::alarms(state, clock::group_time_ms(state)));
     alarms.extend(not_serving_alarms(&view.state, |id| {
         context.nodes.sessions.info(id).is_some_and(|it| !it.ready)
     }));

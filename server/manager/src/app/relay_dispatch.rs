@@ -35,6 +35,7 @@ async fn dispatch(api: Weak<ApiContext>, body: &[u8]) -> RelayResponse {
         relay::LIVE_STATISTICS => http::handle_live_statistics_request(&api, payload).await,
         relay::REQUEST_SEARCH => nodes::handle_request_search(&api.nodes, payload).await?,
         relay::ACCESS_QUERY => nodes::handle_access_query(&api.nodes, payload)?,
+        relay::TRIAL => nodes::handle_relayed_trial(&api.nodes, payload).await?,
         _ => nodes::handle_relayed(&api.nodes, &relayed).await?,
     })
 }

@@ -13,6 +13,7 @@ mod reachability;
 mod rollouts;
 mod seeds;
 mod statefulset;
+mod team_queue;
 
 use std::{
     sync::{
@@ -50,6 +51,7 @@ pub use membership::change_command;
 pub use reachability::stay_reachable;
 pub use rollouts::drive_rollouts;
 pub use statefulset::forming_advice;
+pub use team_queue::drive_team_queues;
 
 const LOOP_INTERVAL: Duration = Duration::from_millis(250);
 const TICK_INTERVAL: Duration = Duration::from_secs(60);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use krakend_api::{ChangeKind, ConfigurationChange};
 use krakend_bundle::{MANIFEST_KEY, TemplateRecord};
+use krakend_teams::TEAM_SPECS_DIR;
 use serde_json::Value;
 
 const SECTIONS: [(&str, &str); 4] = [
@@ -33,6 +34,8 @@ pub fn compare(old: &Value, new: &Value) -> Vec<ConfigurationChange> {
                     format!("{} → {}", describe(old), describe(new)),
                 ),
                 (None, Some(new)) => (ChangeKind::Added, format!("{} added", describe(new))),
+                // A team's specs run only with its own batch, so their absence is no change.
+                (Some(_), None) if name.starts_with(TEAM_SPECS_DIR) => continue,
                 (Some(old), None) => (ChangeKind::Removed, format!("{} removed", describe(old))),
                 _ => continue,
             };

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use krakend_api::{ConfigurationChange, FileDiff};
 use krakend_bundle::{BundleManifest, FileRef, MANIFEST_KEY};
+use krakend_teams::TEAM_SPECS_DIR;
 use serde_json::Value;
 
 use super::text::unified_text;
@@ -38,7 +39,10 @@ pub fn file_diffs(
         Some(file) => read(Some(file).filter(|it| it.bytes <= MAX_FILE_BYTES)?),
     };
     let names: BTreeSet<_> = old.keys().chain(new.keys()).collect();
-    let changed = names.into_iter().filter(|it| old.get(*it) != new.get(*it));
+    let changed = names.into_iter().filter(|name| {
+        let has_only_run = name.starts_with(TEAM_SPECS_DIR) && !new.contains_key(*name);
+        old.get(*name) != new.get(*name) && !has_only_run
+    });
     let diffs = changed.take(MAX_FILES).filter_map(|name| {
         let (before, after) = (text(old.get(name))?, text(new.get(name))?);
         let unified = unified_text(&before, &after, name, name, None);

@@ -3,6 +3,7 @@
 mod backend_pairs;
 mod bundle;
 mod declarable;
+mod digests;
 mod endpoints;
 mod files;
 mod impact;
@@ -20,6 +21,7 @@ use krakend_gateway::coerce_like_krakend;
 use serde_json::Value;
 
 pub use declarable::declarable;
+pub use digests::{DocumentDigests, DocumentPart};
 pub use files::{file_diffs, list_lines};
 pub use impact::impact;
 pub use normalized::NormalizedDocument;

@@ -17,22 +17,7 @@ use super::{
     read::{json_response, linearizable},
     write::{self, CommittedWrite},
 };
-
-/// The revision that a write needs a resource to have. `None` means that it must not exist.
-pub struct Precondition {
-    pub resource: ResourceKey,
-    pub revision: Option<Digest>,
-}
-
-impl Precondition {
-    pub fn wrap(self, command: Command) -> Command {
-        Command::Conditional {
-            resource: self.resource,
-            revision: self.revision,
-            command: Box::new(command),
-        }
-    }
-}
+use crate::propose::Precondition;
 
 /// A revision covers secrets, so its tag is keyed. Otherwise a reader could test guesses offline.
 fn revision_tag(api: &ApiContext, revision: Digest) -> Digest {

@@ -149,7 +149,13 @@ impl From<CommandError> for ApiError {
             CommandError::ClockHeld => (StatusCode::CONFLICT, "clock-held"),
             CommandError::TooMany { .. } => (StatusCode::CONFLICT, "too-many"),
             CommandError::Frozen { .. } => (StatusCode::CONFLICT, "frozen"),
-            CommandError::FailedContent { .. } => (StatusCode::CONFLICT, "failed-content"),
+            CommandError::FailedContent { .. } | CommandError::FailedTeamContent(_) => {
+                (StatusCode::CONFLICT, "failed-content")
+            }
+            CommandError::TeamState(_) => (StatusCode::CONFLICT, "team-state"),
+            CommandError::NoSuchTeamPublication(_) => {
+                (StatusCode::NOT_FOUND, "no-such-publication")
+            }
             CommandError::NoSuchRollout(_) => (StatusCode::NOT_FOUND, "no-such-rollout"),
             CommandError::NoSuchIncident(_) => (StatusCode::NOT_FOUND, "no-such-incident"),
             CommandError::NoSuchDestination(_) => (StatusCode::NOT_FOUND, "no-such-destination"),

@@ -12,27 +12,27 @@ const PROBLEM_TYPES: &[(u16, &str)] = &[
     (401, "bad-identity bad-token unauthenticated"),
     (
         403,
-        "cross-site forbidden no-sign-in-rule outside-scope policy-enforced",
+        "cross-site forbidden no-sign-in-rule outside-scope outside-team policy-enforced",
     ),
     (
         404,
         "no-such-api-key no-such-destination no-such-fleet no-such-gossip-key no-such-incident no-such-manager no-such-node \
-         no-such-revocation no-such-rollout no-such-token not-found",
+         no-such-publication no-such-revocation no-such-rollout no-such-token not-found",
     ),
     (405, "method-not-allowed"),
     (
         409,
-        "already-newest ambiguous-name api-key-exists catching-up clock-held clock-not-held failed-content feature-level fleet-in-use frozen \
+        "already-newest ambiguous-name api-key-exists catching-up clock-held clock-not-held drops-changes failed-content feature-level fleet-in-use frozen \
          gossip-key-awaited gossip-key-in-use last-admin-token last-voter no-krakend no-newer-secret no-such-file no-successor \
          node-refuses node-silent not-judged-yet not-restarted not-supported quorum-at-risk refused rejected removed-manager rollout-state \
-         secret-not-held silent-manager stale-parent stale-resource still-there token-text-gone too-many wiped-manager",
+         secret-not-held silent-manager stale-parent stale-resource still-there team-state token-text-gone too-many wiped-manager",
     ),
     (410, "events-gone version-pruned"),
     (413, "document-too-large too-large"),
     (415, "unsupported-media-type"),
     (
         422,
-        "bad-api-key bad-destination bad-installation bad-objective bad-policy bad-revocation bad-sign-in bad-silence idempotency-key-reused invalid-configuration license-algorithm license-claims license-disputed \
+        "bad-api-key bad-destination bad-installation bad-objective bad-policy bad-revocation bad-sign-in bad-silence bad-team idempotency-key-reused invalid-configuration license-algorithm license-claims license-disputed \
          license-expired license-malformed license-not-yet-valid license-other-group license-signature malformed",
     ),
     (428, "precondition-required"),

@@ -19,6 +19,7 @@ pub fn session(caller: &ApiCaller) -> api::Session {
         grant: caller.details.grant.map(grant),
         fleets: caller.fleets().iter().map(ToString::to_string).collect(),
         isolated: caller.is_isolated,
+        teams: caller.details.teams.names().map(Into::into).collect(),
         account: match &caller.details.identity {
             Some(Identity::Account { issuer, subject }) => Some(format!("{issuer} {subject}")),
             _ => None,
@@ -201,6 +202,15 @@ pub fn latency(sketch: &LatencySketch) -> api::Latency {
 
 pub fn version(state: &ClusterState, version: &VersionRecord) -> api::VersionSummary {
     let rollout = state.rollout_of(&version.fleet, version.number);
+    let mut teams = Vec::new();
+    if state.is_team_version(&version.fleet, version.number) {
+        teams.extend(
+            state
+                .teams_changed_by(&version.fleet, version.number)
+                .into_iter()
+                .map(str::to_owned),
+        );
+    }
     api::VersionSummary {
         number: version.number,
         digest: version.digest.to_string(),
@@ -220,6 +230,7 @@ pub fn version(state: &ClusterState, version: &VersionRecord) -> api::VersionSum
         }),
         is_rollback: state.is_rollback(&version.fleet, version.number),
         from_pipeline: state.is_from_pipeline(&version.fleet, version.number),
+        teams,
         replaces: Some(state.replaced_version(&version.fleet, version.number)).filter(|it| *it > 0),
     }
 }
@@ -357,5 +368,9 @@ fn event_kind(kind: EventKind) -> api::EventKind {
         EventKind::FleetUnfrozen => api::EventKind::FleetUnfrozen,
         EventKind::AccessRevoked => api::EventKind::AccessRevoked,
         EventKind::EnrollmentRefused => api::EventKind::EnrollmentRefused,
+        EventKind::TeamChanged => api::EventKind::TeamChanged,
+        EventKind::TeamPublicationAdvanced => api::EventKind::TeamPublicationAdvanced,
+        EventKind::TeamPublicationFailed => api::EventKind::TeamPublicationFailed,
+        EventKind::TeamPublicationReverted => api::EventKind::TeamPublicationReverted,
     }
 }

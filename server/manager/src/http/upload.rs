@@ -4,10 +4,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use krakend_domain::{Command, UploadChunk};
+use krakend_domain::Command;
 use uuid::Uuid;
 
 use super::{ApiContext, middleware::deadline, problem::ApiError};
+use crate::propose;
 
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of chunks that are proposed concurrently.
@@ -16,19 +17,10 @@ const MAX_CHUNKS_IN_FLIGHT: usize = 4;
 /// Proposes the body in chunks and returns the upload's id.
 pub async fn upload_chunks(api: &ApiContext, body: Bytes) -> Result<Uuid, ApiError> {
     let upload = Uuid::new_v4();
-    let parts = u32::try_from(body.len().div_ceil(UploadChunk::MAX_BYTES)).unwrap_or(u32::MAX);
-    let proposals = (0..parts).map(|part| {
-        let start = part as usize * UploadChunk::MAX_BYTES;
-        let end = body.len().min(start + UploadChunk::MAX_BYTES);
-        let chunk = UploadChunk {
-            upload,
-            part,
-            parts,
-            bytes: body.slice(start..end),
-        };
+    let proposals = propose::upload_chunks(upload, body).map(|chunk| {
         // The iterator is lazy, so the deadline is computed only when this chunk is about to be sent.
         let deadline = deadline::for_next_step();
-        api.group.propose(Command::UploadChunk(chunk), deadline)
+        api.group.propose(chunk, deadline)
     });
     let uploaded = stream::iter(proposals)
         .buffer_unordered(MAX_CHUNKS_IN_FLIGHT)

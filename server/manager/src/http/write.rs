@@ -9,9 +9,10 @@ use krakend_raft::ProposeError;
 use sha2::{Digest as _, Sha256};
 
 use super::{
-    ApiContext, auth::caller::ApiCaller, middleware::deadline::request_deadline,
-    precondition::Precondition, problem::ApiError, shared::increment,
+    ApiContext, auth::caller::ApiCaller, middleware::deadline::request_deadline, problem::ApiError,
+    shared::increment,
 };
+use crate::propose::Precondition;
 
 pub use crate::propose::CommittedWrite;
 

@@ -27,31 +27,39 @@ const MAX_NODES_TRIED: usize = 3;
 /// Maximum number of documents that are checked concurrently.
 const MAX_CANDIDATES: usize = 16;
 /// Maximum compressed size of a document relayed to the leader, which has the sessions.
-const MAX_RELAYED_BYTES: usize = 7 << 20;
+pub(super) const MAX_RELAYED_BYTES: usize = 7 << 20;
 
 /// Unpublished documents that nodes may download in order to check them.
 #[derive(Default)]
 pub struct CandidateDocuments(Mutex<HashMap<Digest, (FleetName, Bytes)>>);
 
 /// Keeps a candidate document available for download until it is dropped.
-struct CandidateGuard<'a> {
+pub(super) struct CandidateGuard<'a> {
     candidates: &'a CandidateDocuments,
     digest: Digest,
+    /// What a node needs to download and verify the document.
+    pub reference: CheckDocument,
 }
 
 impl CandidateDocuments {
     /// Makes a document available for download. `None` if `MAX_CANDIDATES` are already registered.
-    fn register(&self, fleet: &FleetName, body: Bytes) -> Option<CandidateGuard<'_>> {
+    pub(super) fn register(&self, fleet: &FleetName, body: Bytes) -> Option<CandidateGuard<'_>> {
+        // Use a random key, because two callers may check the same document concurrently.
+        let digest = Digest(rand::random());
+        let reference = CheckDocument {
+            digest: digest.0.to_vec().into(),
+            body_sha256: sha2::Sha256::digest(&body).to_vec().into(),
+            size_bytes: body.len() as u64,
+        };
         let mut documents = self.0.lock();
         if documents.len() >= MAX_CANDIDATES {
             return None;
         }
-        // Use a random key, because two callers may check the same document concurrently.
-        let digest = Digest(rand::random());
         documents.insert(digest, (fleet.clone(), body));
         Some(CandidateGuard {
             candidates: self,
             digest,
+            reference,
         })
     }
 
@@ -149,18 +157,12 @@ async fn check_as_leader(
     if groups.is_empty() {
         return Err("no node with a KrakenD that could be asked is connected".into());
     }
-    let (sha256, size_bytes) = (sha2::Sha256::digest(&body), body.len() as u64);
     let Some(guard) = context.sessions.candidates.register(fleet, body) else {
         return Err("the nodes are busy with other documents".into());
     };
-    let request = CheckDocument {
-        digest: guard.digest.0.to_vec().into(),
-        body_sha256: sha256.to_vec().into(),
-        size_bytes,
-    };
     let checks = groups
         .into_values()
-        .map(|nodes| check_on_any(context, nodes, &request));
+        .map(|nodes| check_on_any(context, nodes, &guard.reference));
     combine(futures::future::join_all(checks).await)
 }
 

@@ -35,6 +35,7 @@ mod session;
 mod session_messages;
 mod session_registry;
 mod statistics;
+mod trials;
 
 use std::{
     pin::Pin,
@@ -75,6 +76,7 @@ pub use request_search::{
 pub use rpc::{call_node, handle_relayed};
 pub use seat_waiters::SeatWaiter;
 pub use session_registry::{DuplicateNodeId, SessionRegistry};
+pub use trials::{Trial, handle_relayed_trial, run_trial};
 
 const MAX_MESSAGE_BYTES: usize = 4 << 20;
 const CHUNK_BYTES: usize = 256 << 10;

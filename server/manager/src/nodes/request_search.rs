@@ -239,19 +239,32 @@ async fn search_node(
     query: &SampleQuery,
     deadline: Instant,
 ) -> Result<SampleSearchResult, String> {
-    let query = serde_json::to_vec(query)
+    let encoded = serde_json::to_vec(query)
         .map_err(|it| it.to_string())?
         .into();
     let call = call_as_leader(
         context,
         node_id,
-        RequestKind::SearchRequests(SearchRequests { query }),
+        RequestKind::SearchRequests(SearchRequests { query: encoded }),
         NODE_TIMEOUT,
     );
     match tokio::time::timeout_at(deadline, call).await {
         Ok(Ok(response)) if response.problem.is_empty() => {
-            serde_json::from_slice(&response.request_samples)
-                .map_err(|_| "its response is unreadable".into())
+            let mut found: SampleSearchResult = serde_json::from_slice(&response.request_samples)
+                .map_err(|_| "its response is unreadable")?;
+            // A node of an earlier release ignores the prefixes, which confine a team to its own samples.
+            if !query.prefixes.is_empty() {
+                found
+                    .samples
+                    .retain(|sample| query.matches_endpoint(&sample.endpoint));
+                found
+                    .failures
+                    .retain(|count| query.matches_endpoint(&count.endpoint));
+                found
+                    .rejections
+                    .retain(|count| query.matches_endpoint(&count.endpoint));
+            }
+            Ok(found)
         }
         Ok(Ok(response)) => Err(super::session::sanitize(&response.problem, 256)),
         Ok(Err(NodeRequestError::NoSession)) => Err("it has no session with the leader".into()),

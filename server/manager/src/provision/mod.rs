@@ -198,6 +198,7 @@ fn plan(state: &ClusterState, inputs: &ProvisionInputs, isolates_tokens: bool) -
                         scope,
                         is_isolated: true,
                         grant: None,
+                        teams: Default::default(),
                     };
                     Command::Identity(Box::new(IdentityCommand::CreateToken(token)))
                 } else {

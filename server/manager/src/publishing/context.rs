@@ -7,11 +7,14 @@ use krakend_raft::{GroupHandle, StateView};
 use uuid::Uuid;
 
 use super::PublishError;
-use crate::{nodes::NodeServiceContext, propose::CommittedWrite};
+use crate::{
+    nodes::NodeServiceContext,
+    propose::{CommittedWrite, Precondition},
+};
 
 /// The read access that is needed to check a document.
 pub trait AdmissionContext {
-    type Error;
+    type Error: Send + 'static;
 
     fn group(&self) -> &GroupHandle;
 
@@ -36,5 +39,9 @@ pub trait PublishContext: AdmissionContext {
     fn discard_upload(&self, upload: Option<Uuid>);
 
     /// Audits and proposes `command`. A rejection by the state machine is [`PublishError::Rejected`].
-    async fn propose(&self, command: Command) -> Result<CommittedWrite, PublishError<Self::Error>>;
+    async fn propose(
+        &self,
+        precondition: Option<Precondition>,
+        command: Command,
+    ) -> Result<CommittedWrite, PublishError<Self::Error>>;
 }

@@ -1,9 +1,10 @@
 //! The reasons why a document is not published.
 
-use krakend_domain::{CommandError, Digest, PROFILE_LEVEL};
+use krakend_domain::{CommandError, Digest, PROFILE_LEVEL, UploadChunk};
 use krakend_gateway::ConfigReport;
 use tokio::task::JoinError;
 
+use super::history::DroppedChanges;
 use crate::document::DocumentError;
 
 /// Why a check or a publication failed. `E` is the error of the caller's [`AdmissionContext`](super::AdmissionContext).
@@ -20,6 +21,8 @@ pub enum PublishError<E> {
         parent: Option<Digest>,
         rejection: CommandError,
     },
+    #[error(transparent)]
+    DropsChanges(DroppedChanges),
     #[error(transparent)]
     Rejected(#[from] CommandError),
     #[error(transparent)]
@@ -64,4 +67,16 @@ pub enum AdmissionError {
         "this document is only the preview of a template that each node renders, so an edit here would have no effect: edit the template (`config export --dir DIR`), and publish that"
     )]
     EditedPreview,
+    #[error("the fleet has no version {0} that your edit could have started from")]
+    UnknownBase(u64),
+    #[error("{0}")]
+    NotComposable(String),
+    #[error(
+        "with all teams' endpoints the document has {0} bytes, which is more than `max_document_bytes` or the managers' memory allows"
+    )]
+    ComposedTooLarge(usize),
+    #[error(
+        "the team's endpoints have {0} bytes when compressed, and the limit is {max}: divide them among two teams", max = UploadChunk::MAX_BYTES
+    )]
+    TeamTooLarge(usize),
 }

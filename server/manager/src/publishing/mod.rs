@@ -2,40 +2,49 @@
 //!
 //! [`publish`] admits the document, compresses it and passes it to [`submit`], which skips unchanged content, uploads a large
 //! document in chunks and proposes the version. A rollback already has a stored document, so it starts at [`submit`].
+//!
+//! A team's endpoints become a [`TeamDraft`] instead, and wait in a queue until the leader composes a version from them.
 
 mod admission;
+mod composition;
 mod context;
+mod edit;
 mod edition;
 mod error;
+mod history;
+mod team_draft;
 mod unchanged;
 mod validation;
 
-use bytes::Bytes;
 use krakend_domain::{
-    Command, CommandError, Digest, FleetName, JudgeOptions, ROLLOUT_LEVEL, RolloutOptions,
-    UploadChunk, VersionPublication,
+    Command, CommandError, Digest, JudgeOptions, ROLLOUT_LEVEL, RolloutOptions, UploadChunk,
+    VersionPublication,
 };
 use krakend_gateway::ConfigReport;
 use uuid::Uuid;
 
-use crate::{document, propose::CommittedWrite};
+use crate::{
+    document,
+    propose::{CommittedWrite, Precondition},
+};
+use edit::AdmittedEdit;
 
 pub use admission::admit;
+pub use composition::{ComposeError, FleetComposer, check_size, pending_endpoints};
 pub use context::{AdmissionContext, PublishContext};
+pub use edit::{Edit, admit_edit};
 pub use error::{AdmissionError, PublishError};
+pub use history::DroppedChanges;
+pub use team_draft::{TeamDraft, endpoints_digest, violation_report};
 pub use validation::{require_fleet, validate_document};
 
 /// A document that has not been checked yet, and its author's options.
 pub struct PublishRequest {
-    pub fleet: FleetName,
-    /// The version that the author started from, or `None` for a fleet's first version.
-    pub parent: Option<Digest>,
-    pub body: Bytes,
+    pub edit: Edit,
     pub author: String,
     pub message: String,
     pub rollout_options: RolloutOptions,
     pub judge_options: JudgeOptions,
-    pub allow_warnings: bool,
     pub even_if_unchanged: bool,
 }
 
@@ -45,6 +54,7 @@ pub struct ValidatedPublication {
     pub rollout_options: RolloutOptions,
     pub judge_options: JudgeOptions,
     pub files: Option<Vec<Digest>>,
+    pub precondition: Option<Precondition>,
     pub even_if_unchanged: bool,
 }
 
@@ -58,7 +68,7 @@ pub struct PublishReceipt {
 pub enum PublishOutcome {
     /// This request, or an earlier attempt of it, created a version.
     Committed(CommittedWrite),
-    /// The newest version as of log index `index` already has this content.
+    /// The newest version as of log index `index`, or the platform's newest, already has this content.
     Unchanged {
         number: u64,
         digest: Digest,
@@ -72,15 +82,37 @@ pub async fn publish<C: PublishContext>(
     context: &C,
     request: PublishRequest,
 ) -> Result<PublishReceipt, PublishError<C::Error>> {
-    let PublishRequest { fleet, body, .. } = request;
-    let (warnings, digest) = match admit(context, &fleet, &body, request.allow_warnings).await {
+    let admitted = match admit_edit(context, &request.edit).await {
         Ok(admitted) => admitted,
         Err(error) => return replay_or_fail(context, error).await,
     };
+    let Edit {
+        fleet, mut parent, ..
+    } = request.edit;
+    let AdmittedEdit {
+        body,
+        digest,
+        warnings,
+        composed_from,
+    } = admitted;
+    let mut precondition = None;
+    if let Some(state) = composed_from {
+        let composer = FleetComposer::new(&state, &fleet);
+        if !request.even_if_unchanged
+            && let Some(outcome) = unchanged::find_beneath_teams(context, &composer, digest)
+        {
+            return Ok(PublishReceipt { outcome, warnings });
+        }
+        // The platform overwrites nothing of the teams', so their versions make no parent stale.
+        if parent.is_some_and(|parent| composer.has_only_team_versions_after(parent)) {
+            parent = state.newest_version(&fleet).map(|newest| newest.digest);
+        }
+        precondition = Some(Precondition::same_composition(&state, &fleet));
+    }
     let submission = ValidatedPublication {
         publication: VersionPublication {
             fleet,
-            parent: request.parent,
+            parent,
             digest,
             body: document::compress(&body)?.into(),
             size_bytes: body.len() as u64,
@@ -90,6 +122,7 @@ pub async fn publish<C: PublishContext>(
         rollout_options: request.rollout_options,
         judge_options: request.judge_options,
         files: document::file_digests(&body)?,
+        precondition,
         even_if_unchanged: request.even_if_unchanged,
     };
     submit(context, submission, warnings).await
@@ -136,8 +169,9 @@ async fn propose<C: PublishContext>(
         None
     };
     let level = context.group().inspect(|state| state.meta().feature_level);
+    let precondition = submission.precondition.take();
     let written = context
-        .propose(submission.into_command(upload, level))
+        .propose(precondition, submission.into_command(upload, level))
         .await;
     // Discard the upload after a success too, because a replayed request does not consume its chunks.
     context.discard_upload(upload);

@@ -3,7 +3,7 @@
 use krakend_domain::{ClusterState, Digest, FleetName, NodeState, VersionRecord};
 use krakend_raft::StateView;
 
-use super::{PublishContext, PublishError, PublishOutcome, ValidatedPublication};
+use super::{FleetComposer, PublishContext, PublishError, PublishOutcome, ValidatedPublication};
 
 /// Returns the outcome if the fleet is already meant to serve this content, so that nothing needs to be proposed.
 pub async fn find_outcome<C: PublishContext>(
@@ -30,6 +30,27 @@ pub async fn find_outcome<C: PublishContext>(
         Some(replayed) => PublishOutcome::Committed(replayed),
         None => outcome(&view, &publication.fleet, newest.number, newest.digest),
     }))
+}
+
+/// Returns the outcome if the fleet serves this content, and only teams' batches are newer. Publishing
+/// it again would interrupt them for nothing.
+pub fn find_beneath_teams<C: PublishContext>(
+    context: &C,
+    composer: &FleetComposer,
+    digest: Digest,
+) -> Option<PublishOutcome> {
+    let FleetComposer { state, fleet } = composer;
+    let serving = state.version(fleet, composer.serving_version())?;
+    let is_newest = state.newest_version(fleet)?.number == serving.number;
+    if is_newest || serving.digest != digest || !composer.has_only_team_versions_after(digest) {
+        return None;
+    }
+    Some(outcome(
+        &context.group().stale(),
+        fleet,
+        serving.number,
+        digest,
+    ))
 }
 
 /// The outcome that refers the caller to an existing version.

@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use krakend_domain::{FleetName, Identity, SignInProvider, SignInRule, TokenGrant, TokenRole};
+use krakend_domain::{
+    FleetName, Identity, SignInProvider, SignInRule, TeamMemberships, TokenGrant, TokenRole,
+};
 
 use super::{Claims, SignInError};
 
@@ -61,6 +63,7 @@ pub struct Admission {
     pub grant: Option<TokenGrant>,
     /// Empty means all.
     pub fleets: BTreeSet<FleetName>,
+    pub teams: TeamMemberships,
     pub ttl: Duration,
     pub rules: Vec<String>,
 }
@@ -94,17 +97,20 @@ fn matches(rule: &SignInRule, claims: &Claims) -> bool {
 
 /// Orders rules by what they allow.
 fn rank(rule: &SignInRule) -> u8 {
+    let is_for_team = rule.team.is_some();
     match (rule.grant, rule.role) {
         (None, TokenRole::Viewer) => 0,
-        (Some(TokenGrant::Check), _) => 1,
-        (Some(TokenGrant::Publish), _) => 2,
-        (None, TokenRole::Operator) => 3,
-        (None, TokenRole::Admin) => 4,
+        (Some(TokenGrant::Check), _) if is_for_team => 1,
+        (Some(TokenGrant::Check), _) => 2,
+        (Some(TokenGrant::Publish), _) if is_for_team => 3,
+        (Some(TokenGrant::Publish), _) => 4,
+        (None, TokenRole::Operator) => 5,
+        (None, TokenRole::Admin) => 6,
     }
 }
 
 /// Applies a provider's rules. A token has one role, so the matching rules with the highest role
-/// count, and their fleets add up.
+/// count, and their fleets and teams add up.
 pub fn admit<'r>(
     provider_name: &str,
     provider: &SignInProvider,
@@ -140,7 +146,14 @@ pub fn admit<'r>(
                 .flat_map(|(_, rule)| rule.fleets.iter().cloned()),
         );
     }
+    let mut teams = TeamMemberships::default();
+    for (_, rule) in &matching {
+        if let Some(team) = &rule.team {
+            teams.add(team, rule.fleets.clone());
+        }
+    }
     Ok(Admission {
+        teams,
         name,
         identity: Identity::Account {
             issuer: provider.issuer.clone(),

@@ -189,3 +189,24 @@ fn a_refusal_explains_the_person_s_own_claims_and_no_rule() {
         );
     }
 }
+
+#[test]
+fn teams_add_up_and_give_way_to_a_rule_without_one() {
+    let rules = json!({
+        "orders": {"claims": {"groups": "orders"}, "team": "orders", "fleets": ["staging"]},
+        "billing": {"claims": {"groups": "billing"}, "team": "billing", "fleets": ["production"]},
+        "platform": {"claims": {"groups": "platform"}, "grant": "publish"},
+        "staff": {"claims": {"groups": "staff"}, "role": "viewer"},
+    });
+    let admitted = |groups: Value| {
+        admit_by(&for_people(), &rules, json!({"sub": "1", "groups": groups})).expect("admitted")
+    };
+    let member = admitted(json!(["staff", "orders", "billing"]));
+    assert_eq!(member.grant, Some(TokenGrant::Publish));
+    let production = "production".parse().expect("a name");
+    assert!(member.teams.includes(&production, "billing"));
+    assert!(!member.teams.includes(&production, "orders"));
+    assert!(admitted(json!(["orders", "platform"])).teams.is_empty());
+    let with_role = json!({"claims": {"groups": "orders"}, "team": "orders", "role": "operator"});
+    assert!(rule(&for_people(), with_role).is_err());
+}

@@ -48,6 +48,8 @@ pub enum InvalidSignInError {
     TooLarge(usize),
     #[error("give either `role` or `grant`")]
     Rights,
+    #[error("`team` must be a team's name, and goes with a grant instead of a role")]
+    Team,
     #[error(
         "the claim `{0}` needs a text, a whole number, true or false, or a list of those; `*` may only be the last character"
     )]
@@ -185,8 +187,15 @@ fn dashboard_url(url: &str) -> Option<String> {
 /// The stored form of a role or a grant. A grant may come with the role that it is listed with.
 pub fn rights(
     role: Option<api::Role>,
-    grant: Option<api::Grant>,
+    mut grant: Option<api::Grant>,
+    team: Option<&str>,
 ) -> Result<(TokenRole, Option<TokenGrant>), InvalidSignInError> {
+    if let Some(team) = team {
+        if !krakend_teams::is_team_name(team) || (role.is_some() && grant.is_none()) {
+            return Err(InvalidSignInError::Team);
+        }
+        grant.get_or_insert(api::Grant::Publish);
+    }
     let role = role.map(|role| match role {
         api::Role::Viewer => TokenRole::Viewer,
         api::Role::Operator => TokenRole::Operator,
@@ -218,7 +227,7 @@ pub fn validate_rule(
     {
         return Err(InvalidSignInError::Ttl);
     }
-    let (role, grant) = rights(request.role, request.grant)?;
+    let (role, grant) = rights(request.role, request.grant, request.team.as_deref())?;
     let mut claims = BTreeMap::new();
     for (claim, value) in request.claims {
         let values =
@@ -233,6 +242,7 @@ pub fn validate_rule(
         grant,
         fleets: fleets.collect::<Result<_, _>>()?,
         ttl_s: request.ttl_s,
+        team: request.team,
     };
     match provider.browser {
         _ if binds_owner(&rule, provider) => Ok(rule),

@@ -217,6 +217,41 @@ impl ApiCaller {
         ApiError::new(StatusCode::FORBIDDEN, "outside-scope", detail)
     }
 
+    /// Whether the token publishes only its teams' endpoints.
+    pub fn is_team_member(&self) -> bool {
+        !self.details.teams.is_empty()
+    }
+
+    /// The token's teams, separated by commas.
+    pub fn team_names(&self) -> String {
+        Vec::from_iter(self.details.teams.names()).join(", ")
+    }
+
+    /// Rejects a team's token that acts for another team, or for the platform (`None`).
+    pub fn require_team(&self, fleet: &FleetName, team: Option<&str>) -> Result<(), ApiError> {
+        if !self.is_team_member()
+            || team.is_some_and(|team| self.details.teams.includes(fleet, team))
+        {
+            return Ok(());
+        }
+        Err(self.team_only_error())
+    }
+
+    pub(super) fn team_only_error(&self) -> ApiError {
+        let detail = format!(
+            "the token {} acts only for team {} in its fleets, so a request must name that team (`--team`)",
+            self.name,
+            self.team_names()
+        );
+        ApiError::new(StatusCode::FORBIDDEN, "outside-team", detail)
+    }
+
+    /// Whether the token may read a team's secrets and its clients' data.
+    pub fn may_inspect_team(&self, fleet: &FleetName, team: &str) -> bool {
+        self.may(Permission::Inspect)
+            || (self.may(Permission::Publish) && self.details.teams.includes(fleet, team))
+    }
+
     /// Whether a person makes the request, so that a freeze does not block it. A token with a grant
     /// belongs to a pipeline, whatever it claims.
     pub fn is_attended(&self, claims_attendance: Option<bool>) -> bool {

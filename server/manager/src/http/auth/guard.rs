@@ -96,7 +96,7 @@ async fn authorize(
     if let Ok(target) = &target {
         *fleet = api.group.inspect(|state| target.fleet(state));
     }
-    caller.require(operation.permission)?;
+    check_permission(operation, caller)?;
     if !caller.fleets().is_empty() {
         let target = target?;
         if fleet.is_none() && matches!(target, Target::Node(_) | Target::Incident(_)) {
@@ -107,6 +107,18 @@ async fn authorize(
         check_scope(operation, caller, fleet.as_ref())?;
     }
     reject_unknown_parameters(operation, parts.uri.query())
+}
+
+/// A team's token publishes and inspects only where the handler confines it to its team.
+fn check_permission(operation: &Operation, caller: &ApiCaller) -> Result<(), ApiError> {
+    if !caller.is_team_member() {
+        return caller.require(operation.permission);
+    }
+    match operation.permission {
+        Permission::Inspect if operation.is_for_teams() => caller.require(Permission::Publish),
+        Permission::Publish if !operation.is_for_teams() => Err(caller.team_only_error()),
+        permission => caller.require(permission),
+    }
 }
 
 fn check_scope(

@@ -1,5 +1,4 @@
-//! Handlers that diff a version against another version or a document, roll back to an old version, and export a version's
-//! document.
+//! Handlers that diff a version against another version or a document, and export a version's document.
 
 use std::sync::Arc;
 
@@ -7,26 +6,20 @@ use axum::{
     Extension, Json,
     body::Bytes,
     extract::{Path, Query, State},
-    http::{HeaderMap, HeaderValue, StatusCode, header},
+    http::{HeaderMap, HeaderValue, header},
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
 use krakend_bundle::FileRef;
-use krakend_domain::{
-    ClusterState, Digest, FleetName, JudgeOptions, RolloutOptions, VersionPublication,
-    VersionRecord, WatchTopic,
-};
-use krakend_gateway::ConfigReport;
+use krakend_domain::{ClusterState, FleetName, VersionRecord, WatchTopic};
+use krakend_teams::TeamEndpoints;
 use serde::Deserialize;
 use serde_json::Value;
 use utoipa::{IntoParams, ToSchema};
 
-use super::{
-    configuration::{self, HttpPublishContext, check_document_size, parse_fleet_name},
-    tokens::parse_json,
-};
+use super::configuration::{self, HttpPublishContext, check_document_size, parse_fleet_name};
 use crate::{
-    bundled_certificates::{certificate_warnings, warn_of_invalid_certificates},
+    bundled_certificates::certificate_warnings,
     clock,
     diff::{self, NormalizedDocument},
     document::raw_document,
@@ -39,7 +32,7 @@ use crate::{
         read::{ReadOptions, freshness_headers, json_response, linearizable, read_state},
         server::workers::run_blocking,
     },
-    publishing::{self, ValidatedPublication, require_fleet, validate_document},
+    publishing::{FleetComposer, TeamDraft, require_fleet, validate_document},
     settings::ManagerConfig,
 };
 
@@ -55,6 +48,8 @@ pub struct DiffQuery {
     #[serde(default)]
     #[param(inline)]
     secrets: SecretVisibility,
+    #[param(ignore)]
+    team: Option<String>,
 }
 
 impl DiffQuery {
@@ -66,18 +61,6 @@ impl DiffQuery {
         self.shows_secrets_to(caller)
             .then_some(Extension(RevealsSecrets))
     }
-}
-
-/// Query parameters for rolling back.
-#[derive(Debug, Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
-pub struct RollbackQuery {
-    /// Marks the request as made interactively by a user, so that a freeze does not block it. Always true for a browser session
-    attended: Option<bool>,
-    /// An admin's reason for overriding the fleet's enforced policy
-    #[param(min_length = 1, max_length = 120)]
-    #[serde(rename = "override")]
-    override_reason: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, ToSchema)]
@@ -138,6 +121,7 @@ pub async fn between(
         common::Fleet,
         ("from" = Option<u64>, Query, description = "Version to compare with; defaults to the serving version"),
         ("secrets" = inline(Option<SecretVisibility>), Query, description = "With `hidden`, the diff shows which secrets differ, but not their values. Viewers never see the values"),
+        ("team" = Option<String>, Query, description = "The body has only this team's endpoints, and the diff has no others"),
         common::Timeout,
     ),
     request_body(content = inline(common::ConfigurationSchema), description = "A KrakenD configuration, version 3 or 4"),
@@ -159,14 +143,19 @@ pub async fn diff_document(
         ));
     }
     check_document_size(&api, &body)?;
-    validate_document(
-        &HttpPublishContext::new(&api, &caller, &headers),
-        &fleet,
-        &body,
-    )
-    .await?;
+    caller.require_team(&fleet, query.team.as_deref())?;
+    let context = HttpPublishContext::new(&api, &caller, &headers);
     let view = linearizable(&api, request_deadline(&headers)?).await?;
     require_fleet(&view.state, &fleet)?;
+    let composer = FleetComposer::new(&view.state, &fleet);
+    let mut team_part = None;
+    if let Some(team) = query.team.clone() {
+        let draft = TeamDraft::read::<ApiError>(&composer, &team, &body).await?;
+        draft.validate(&context, &composer).await?;
+        team_part = Some((team, draft.endpoints));
+    } else {
+        validate_document(&context, &fleet, &body).await?;
+    }
     let from = query
         .from
         .unwrap_or_else(|| view.state.serving_version(&fleet));
@@ -179,7 +168,14 @@ pub async fn diff_document(
         hides_secrets: !query.shows_secrets_to(&caller),
         shows_files: caller.may(Permission::Inspect),
     };
-    let diff = run_blocking(move || request.compare(&body)).await??;
+    let compare = move || match team_part {
+        Some((team, endpoints)) => request.compare_team(&team, endpoints),
+        None if composer.state.has_teams(&composer.fleet) => {
+            request.compare(&composer.with_teams(&body, from)?.document)
+        }
+        None => request.compare(&body),
+    };
+    let diff = run_blocking(compare).await??;
     Ok((
         freshness_headers(&view),
         query.audit_marker(&caller),
@@ -189,7 +185,7 @@ pub async fn diff_document(
 }
 
 /// Two documents to compare, and how much of them the caller may see.
-struct DiffRequest {
+pub struct DiffRequest {
     settings: Arc<ManagerConfig>,
     state: ClusterState,
     fleet: FleetName,
@@ -201,6 +197,35 @@ struct DiffRequest {
 }
 
 impl DiffRequest {
+    /// Compares an unpublished document with the serving version, without showing secrets.
+    pub fn against_serving(api: &ApiContext, caller: &ApiCaller, composer: &FleetComposer) -> Self {
+        Self {
+            settings: api.settings.clone(),
+            state: composer.state.clone(),
+            fleet: composer.fleet.clone(),
+            from: composer.serving_version(),
+            to: None,
+            hides_secrets: true,
+            shows_files: caller.may(Permission::Inspect),
+        }
+    }
+
+    /// Compares a team's endpoints with those that it has in the old version.
+    pub fn compare_team(
+        &self,
+        team: &str,
+        endpoints: TeamEndpoints,
+    ) -> Result<api::ConfigurationDiff, ApiError> {
+        let old = FleetComposer::new(&self.state, &self.fleet).split_version(self.from)?;
+        let old_endpoints = old.team(team).cloned().unwrap_or_default();
+        let old_text = old.with_only(team, old_endpoints).into_document();
+        self.compare_texts(&old_text, &old.with_only(team, endpoints).into_document())
+    }
+
+    fn compare(&self, new_text: &[u8]) -> Result<api::ConfigurationDiff, ApiError> {
+        self.compare_texts(&self.load(self.from)?, new_text)
+    }
+
     fn load(&self, number: u64) -> Result<Vec<u8>, ApiError> {
         if number == 0 {
             return Ok(b"{}".into());
@@ -212,17 +237,20 @@ impl DiffRequest {
     }
 
     /// Computes the diff. This is slow for large documents. They are parsed twice, so that only one pair is in memory at a time.
-    fn compare(&self, new_text: &[u8]) -> Result<api::ConfigurationDiff, ApiError> {
-        let old_text = self.load(self.from)?;
+    fn compare_texts(
+        &self,
+        old_text: &[u8],
+        new_text: &[u8],
+    ) -> Result<api::ConfigurationDiff, ApiError> {
         let certificate_warnings =
             certificate_warnings(&self.state, &self.fleet, new_text, clock::now_ms());
-        let old = NormalizedDocument::new(parse(&old_text)?);
+        let old = NormalizedDocument::new(parse(old_text)?);
         let new = NormalizedDocument::new(parse(new_text)?);
         let declarable = diff::declarable(&old, &new);
         let protections = diff::protection_changes(&old, &new);
         drop((old, new));
 
-        let mut old = parse(&old_text)?;
+        let mut old = parse(old_text)?;
         let mut new = parse(new_text)?;
         let files = diff::file_diffs(&old, &new, self.hides_secrets, &|file| self.file_text(file));
         if self.hides_secrets {
@@ -275,7 +303,7 @@ fn newest_version_number(state: &ClusterState, fleet: &FleetName) -> Result<u64,
     Ok(state.fleet(fleet).map_or(0, |fleet| fleet.newest))
 }
 
-fn version<'a>(
+pub(super) fn version<'a>(
     state: &'a ClusterState,
     fleet: &FleetName,
     number: u64,
@@ -283,132 +311,6 @@ fn version<'a>(
     require_fleet(state, fleet)?;
     let version = state.version(fleet, number).map(AsRef::as_ref);
     version.ok_or_else(|| ApiError::not_found(format!("fleet {fleet} has no version {number}")))
-}
-
-/// Publish an old version's content as the next version
-///
-/// Returns 409 `already-newest` if there is nothing to roll back, 409 `stale-parent` if `If-Match` or `parent` is given and is not
-/// the newest version, and 422 if the content does not pass the current checks. A version that was completed is sent to all nodes
-/// at once, regardless of any policy, freeze or rollout. Under an enforced policy that holds only for the previous version.
-#[utoipa::path(
-    post,
-    path = "/v1/fleets/{fleet}/rollback",
-    operation_id = "rollback",
-    params(common::Fleet, RollbackQuery, common::IfMatch, common::Write),
-    request_body(content = api::RollbackRequest),
-    responses((status = 201, body = api::Published, description = "Published"), (status = 410), (status = 500)),
-)]
-pub async fn rollback(
-    State(api): State<Arc<ApiContext>>,
-    caller: ApiCaller,
-    Path(fleet): Path<String>,
-    Query(query): Query<RollbackQuery>,
-    headers: HeaderMap,
-    body: Bytes,
-) -> Result<Response, ApiError> {
-    let fleet = parse_fleet_name(&fleet)?;
-    let params: api::RollbackRequest =
-        parse_json(&body, "{\"to\": number, \"message\"?, \"parent\"?}")?;
-    configuration::check_message_length(&params.message)?;
-    let fingerprint: [&[u8]; 3] = [b"POST rollback", fleet.as_str().as_bytes(), &body];
-    let caller = caller
-        .with_action("rollback")
-        .with_override(query.override_reason.as_deref())?;
-    let context = HttpPublishContext::new(&api, &caller, &headers).with_writer(&fingerprint);
-    let result = match prepare_rollback(&api, &fleet, &headers, &caller, &params).await {
-        Ok((publication, warnings)) => {
-            let files = |state: &ClusterState| state.files_of(&fleet, params.to).map(<[_]>::to_vec);
-            let submission = ValidatedPublication {
-                publication,
-                rollout_options: RolloutOptions {
-                    rollback_to: Some(params.to),
-                    attended: caller.is_attended(query.attended),
-                    ..RolloutOptions::default()
-                },
-                judge_options: JudgeOptions::default(),
-                files: api.group.inspect(files),
-                even_if_unchanged: false,
-            };
-            publishing::submit(&context, submission, warnings).await
-        }
-        Err(error) => publishing::replay_or_fail(&context, error.into()).await,
-    };
-    configuration::publication_response(&api, fleet, result).await
-}
-
-async fn prepare_rollback(
-    api: &ApiContext,
-    fleet: &FleetName,
-    headers: &HeaderMap,
-    caller: &ApiCaller,
-    params: &api::RollbackRequest,
-) -> Result<(VersionPublication, ConfigReport), ApiError> {
-    let state = linearizable(api, request_deadline(headers)?).await?.state;
-    let old = version(&state, fleet, params.to)?;
-    let newest = state.newest_version(fleet).map(AsRef::as_ref);
-    let parent = expected_parent(headers, params)?.or(newest.map(|it| it.digest));
-    if newest.is_some_and(|it| it.number == old.number) {
-        return Err(ApiError::new(
-            StatusCode::CONFLICT,
-            "already-newest",
-            format!(
-                "version {} is the newest of fleet {fleet}: there is nothing to roll back",
-                old.number
-            ),
-        ));
-    }
-    // Validate the old version again, because the fleet's gateways may have changed or the checks become stricter. The exception
-    // is the version that a staged rollout started from: rolling back to it is always allowed.
-    let (mut warnings, digest) = if state.rollback_target(fleet) == Some(old.number) {
-        (ConfigReport::default(), old.digest)
-    } else {
-        let context = HttpPublishContext::new(api, caller, headers);
-        validate_document(&context, fleet, &raw_document(old)?).await?
-    };
-    if state.files_of(fleet, old.number).is_some() {
-        warn_of_invalid_certificates(
-            &mut warnings,
-            &state,
-            fleet,
-            &raw_document(old)?,
-            clock::now_ms(),
-        );
-    }
-    let publication = VersionPublication {
-        fleet: fleet.clone(),
-        parent,
-        digest,
-        body: old.body.clone(),
-        size_bytes: old.size_bytes,
-        author: caller.name.clone(),
-        message: match params.message.as_str() {
-            "" => format!("Roll back to v{}", params.to),
-            message => message.into(),
-        },
-    };
-    Ok((publication, warnings))
-}
-
-/// The version that the caller believes to be the newest. It comes from `If-Match`, as in any publication, or from the body.
-fn expected_parent(
-    headers: &HeaderMap,
-    params: &api::RollbackRequest,
-) -> Result<Option<Digest>, ApiError> {
-    let header = configuration::parse_if_match(headers)?;
-    let Some(text) = &params.parent else {
-        return Ok(header);
-    };
-    let body: Digest = text.parse().map_err(|error: krakend_domain::DigestError| {
-        ApiError::bad_request("bad-parent", format!("parent {text:?}: {error}"))
-    })?;
-    if header.is_some_and(|header| header != body) {
-        Err(ApiError::bad_request(
-            "bad-precondition",
-            "`If-Match` and `parent` name different versions: send one of them",
-        ))
-    } else {
-        Ok(Some(body))
-    }
 }
 
 /// Export a version's document, byte for byte

@@ -49,6 +49,8 @@ pub struct IncidentQuery {
     to: Option<String>,
     /// Only return the group of the incident with this id
     group: Option<u64>,
+    /// Only return the incidents that have this `team` label
+    team: Option<String>,
     #[param(ignore)]
     limit: Option<usize>,
     /// The `next_cursor` of the page before
@@ -107,6 +109,9 @@ pub async fn list(
             && (fleet.is_none() || it.key.fleet.is_none() || it.key.fleet == fleet)
             && caller.sees(it.key.fleet.as_ref().map(FleetName::as_str))
             && it.overlaps(&(from_ms..to_ms))
+            && (query.team.is_none()
+                || krakend_alerting::incident_labels(&view.state, it).get("team")
+                    == query.team.as_ref())
     };
 
     // Fetching the leader's metrics also refreshes the managers' alarms.

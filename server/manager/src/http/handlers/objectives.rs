@@ -16,6 +16,7 @@ use krakend_domain::{
     is_label_key,
 };
 
+use super::teams::TeamFilter;
 use super::{
     configuration::parse_fleet_name,
     tokens::{IdCursorQuery, parse_json_object},
@@ -89,6 +90,11 @@ async fn describe(
             .filter(|(name, _)| only.as_ref().is_none_or(|only| only == *name));
         let described = selected.map(|(name, objective)| api::Objective {
             name: name.clone(),
+            team: objective
+                .labels
+                .get("team")
+                .or_else(|| state.team_of_objective(&fleet, objective))
+                .cloned(),
             definition: to_api_definition(objective),
             budget: to_api_budget(health::objective_budget(&api.alarms, &state, &fleet, name)),
             unmatched: unmatched(&api, &state, &fleet, objective),
@@ -116,6 +122,7 @@ async fn describe_one(
     params(
         common::Fleet,
         ("cursor" = Option<String>, Query, description = "`next_cursor` of the page before"),
+        TeamFilter,
         common::LongLimit,
         common::Read,
     ),
@@ -125,12 +132,14 @@ pub async fn list(
     State(api): State<Arc<ApiContext>>,
     Path(fleet): Path<String>,
     Query(query): Query<IdCursorQuery<String>>,
+    Query(TeamFilter { team }): Query<TeamFilter>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let fleet = parse_fleet_name(&fleet)?;
     let view = read_state(&api, &read, &[WatchTopic::Incidents]).await?;
     require_fleet(&view.state, &fleet)?;
-    let objectives = describe(&api, &view.state, &fleet, None).await?;
+    let mut objectives = describe(&api, &view.state, &fleet, None).await?;
+    objectives.retain(|objective| team.is_none() || objective.team == team);
     let (objectives, next_cursor) =
         query.page(objectives.into_iter(), |objective| objective.name.clone());
     Ok(json_response(

@@ -17,7 +17,7 @@ use utoipa::IntoParams;
 use super::{configuration::parse_fleet_name, incidents::parse_time};
 use crate::{
     clock::rfc3339,
-    http::{ApiContext, problem::ApiError},
+    http::{ApiContext, auth::caller::ApiCaller, problem::ApiError},
     nodes::{FleetSearch, FleetSearchResult, SampleOrigin, search_requests},
     publishing::require_fleet,
 };
@@ -43,6 +43,8 @@ pub struct ScopeQuery {
     host: Option<String>,
     /// A node's name or id
     node: Option<String>,
+    /// Only this team's endpoints
+    team: Option<String>,
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -76,7 +78,12 @@ impl ScopeQuery {
         let fleet = fleet.unwrap_or_else(FleetName::default_fleet);
         let from_ms = parse_time("from", self.from.as_deref())?.unwrap_or(0);
         let to_ms = parse_time("to", self.to.as_deref())?;
-        require_fleet(&api.group.stale().state, &fleet)?;
+        let state = api.group.stale().state;
+        require_fleet(&state, &fleet)?;
+        let mut prefixes = Vec::new();
+        if let Some(team) = filter(self.team) {
+            prefixes.extend(state.require_team(&fleet, &team)?.prefixes.iter().cloned());
+        }
         if to_ms.is_some_and(|it| it < from_ms) {
             return Err(ApiError::bad_request(
                 "bad-range",
@@ -91,6 +98,7 @@ impl ScopeQuery {
                 to_ms,
                 endpoint: filter(self.endpoint).map(without_method),
                 host: filter(self.host),
+                prefixes,
                 ..query
             },
         })
@@ -100,7 +108,7 @@ impl ScopeQuery {
 /// Search the samples of failed and slow requests
 ///
 /// The samples are fetched from the nodes over their sessions. They contain paths and client addresses, so a token that is
-/// restricted to fleets can search only those.
+/// restricted to fleets can search only those, and a team's token finds only those of its own endpoints.
 #[utoipa::path(
     get,
     path = "/v1/requests",
@@ -110,6 +118,7 @@ impl ScopeQuery {
 )]
 pub async fn list(
     State(api): State<Arc<ApiContext>>,
+    caller: ApiCaller,
     Query(scope): Query<ScopeQuery>,
     Query(query): Query<RequestQuery>,
 ) -> Result<Json<api::RequestSearchResult>, ApiError> {
@@ -123,7 +132,11 @@ pub async fn list(
         limit: query.limit.unwrap_or(100).clamp(1, MAX_REQUESTS) as usize,
         ..SampleQuery::default()
     };
-    let search = scope.into_search(&api, query)?;
+    let team = filter(scope.team.clone());
+    let mut search = scope.into_search(&api, query)?;
+    if caller.is_team_member() {
+        confine_to_teams(&api, &caller, team.as_deref(), &mut search)?;
+    }
     let result = search_requests(&api.nodes, &search).await?;
     Ok(Json(api::RequestSearchResult {
         skipped_nodes: skipped_nodes(&result),
@@ -134,6 +147,26 @@ pub async fn list(
             .map(|(origin, sample)| request_to_api(origin, sample))
             .collect(),
     }))
+}
+
+/// Without a named team, the search covers all of the caller's teams.
+fn confine_to_teams(
+    api: &ApiContext,
+    caller: &ApiCaller,
+    named: Option<&str>,
+    search: &mut FleetSearch,
+) -> Result<(), ApiError> {
+    if named.is_none() {
+        let state = api.group.stale().state;
+        let own = state
+            .teams(&search.fleet)
+            .filter(|(name, _)| caller.may_inspect_team(&search.fleet, name));
+        search.query.prefixes = own.flat_map(|(_, team)| team.prefixes.clone()).collect();
+        if !search.query.prefixes.is_empty() {
+            return Ok(());
+        }
+    }
+    caller.require_team(&search.fleet, named)
 }
 
 /// Count the failed calls to backends, and the gateway's own rejections, by their cause
@@ -213,14 +246,14 @@ fn request_to_api(origin: SampleOrigin, sample: RequestSample) -> api::RequestSa
     }
 }
 
-fn rejection_to_api(reason: RejectionReason) -> api::GatewayRejection {
+pub(super) fn rejection_to_api(reason: RejectionReason) -> api::GatewayRejection {
     api::GatewayRejection {
         reason: reason.name(),
         title: reason.title().to_owned(),
     }
 }
 
-fn call_to_api(call: BackendCall) -> api::BackendCall {
+pub(super) fn call_to_api(call: BackendCall) -> api::BackendCall {
     let non_empty = |text: String| Some(text).filter(|it| !it.is_empty());
     api::BackendCall {
         title: call_title(&call),

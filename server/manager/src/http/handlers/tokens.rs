@@ -1,6 +1,6 @@
 //! Handlers that list, create and revoke API tokens, and helpers for pagination and JSON request bodies.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use axum::{
     Json,
@@ -11,8 +11,8 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    ClusterState, Command, CommandError, CommandOutput, IdentityCommand, NewToken, TokenRecord,
-    TokenRole, TokenScope, WatchTopic,
+    ClusterState, Command, CommandError, CommandOutput, IdentityCommand, NewToken, TeamMemberships,
+    TokenRecord, TokenRole, TokenScope, WatchTopic,
 };
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -48,6 +48,9 @@ struct CreateTokenRequest {
     role: Option<api::Role>,
     /// Replaces `role`, and implies `isolated`. Needs feature level 13
     grant: Option<api::Grant>,
+    /// The only team for which the token acts. Takes no `role`; `grant` defaults to `publish`
+    #[schema(pattern = "^[a-z0-9][a-z0-9-]{0,62}$")]
+    team: Option<String>,
     /// Lifetime of the token, in seconds; if absent, the token is valid until revoked
     #[schema(minimum = 1, maximum = 31622400)]
     ttl_s: Option<u64>,
@@ -176,6 +179,7 @@ pub fn to_api_token(state: &ClusterState, token: &TokenRecord) -> api::Token {
         concurrent: scope.concurrent,
         isolated,
         grant: details.grant.map(to_api::grant),
+        teams: details.teams.names().map(Into::into).collect(),
         created_at: details.created_ms.map(rfc3339),
         last_used_at: details.last_used_ms.map(rfc3339),
         exchanged: details.is_exchanged(),
@@ -227,7 +231,7 @@ pub async fn create(
 ) -> Result<Response, ApiError> {
     let params: CreateTokenRequest = parse_json(
         &body,
-        "{\"name\", \"role\": viewer|operator|admin or \"grant\": check|publish, \"ttl_s\"?, \"fleets\"?, \"isolated\"?, \"requests_per_s\"?, \"concurrent\"?}",
+        "{\"name\", \"role\": viewer|operator|admin or \"grant\": check|publish, \"team\"?, \"ttl_s\"?, \"fleets\"?, \"isolated\"?, \"requests_per_s\"?, \"concurrent\"?}",
     )?;
     if !(1..=100).contains(&params.name.chars().count()) {
         return Err(ApiError::bad_request(
@@ -236,7 +240,7 @@ pub async fn create(
         ));
     }
     let scope = parse_scope(&params)?;
-    let rights = crate::sign_in::rights(params.role, params.grant);
+    let rights = crate::sign_in::rights(params.role, params.grant, params.team.as_deref());
     let (role, grant) =
         rights.map_err(|error| ApiError::bad_request("malformed", error.to_string()))?;
     if params.isolated && params.fleets.is_empty() {
@@ -259,6 +263,11 @@ pub async fn create(
             .map(|ttl_s| expiry_from_ttl(&api, ttl_s))
             .transpose()?,
     };
+    let mut teams = TeamMemberships::default();
+    if let Some(team) = &params.team {
+        // The token's scope names its fleets.
+        teams.add(team, BTreeSet::new());
+    }
     let command = match scope {
         scope if params.isolated || grant.is_some() => {
             identity_command(IdentityCommand::CreateToken(NewToken {
@@ -266,6 +275,7 @@ pub async fn create(
                 scope: scope.unwrap_or_default(),
                 is_isolated: true,
                 grant,
+                teams,
             }))
         }
         None => Command::CreateToken(record.clone()),

@@ -46,6 +46,8 @@ enum RouteOption {
     LargeBody,
     /// All steps of the request share one deadline.
     SharedDeadline,
+    /// A team's token with the grant `publish` may call it, for its own team.
+    ForTeams,
 }
 
 impl Operation {
@@ -56,6 +58,10 @@ impl Operation {
             Permission::Publish | Permission::Operate | Permission::Administer
         );
         self.method != "get" && (may_write || self.scope == Scope::Caller)
+    }
+
+    pub fn is_for_teams(&self) -> bool {
+        self.options.contains(&RouteOption::ForTeams)
     }
 
     fn guarded_handler(&'static self, api: &Arc<ApiContext>) -> MethodRouter<Arc<ApiContext>> {

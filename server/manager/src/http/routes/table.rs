@@ -9,9 +9,9 @@ use crate::http::{
         audit, budget, bundles, clock, configuration, cookie, difference, discovery,
         embedded_features, events, feature_level, fleets, format, group, incidents, installation,
         join_tokens, keyring, licensing, managers, measurements, nodes, notifications, objectives,
-        operations, requests, restart, rollout, secret, sign_in, silences, snapshot,
+        operations, requests, restart, rollback, rollout, secret, sign_in, silences, snapshot,
         staged::{self, checks, enforcement, judge, policy},
-        statistics, timeline, tokens,
+        statistics, teams, timeline, tokens, trial,
     },
     metrics, openapi,
 };
@@ -72,10 +72,25 @@ operations! {
         get "/v1/fleets/{fleet}/diff" => difference::between, Read in Fleet, LargeBody;
         post "/v1/fleets/{fleet}/check-files" => bundles::check_files, Check in Fleet, LargeBody;
         post "/v1/fleets/{fleet}/diff" => difference::diff_document, Check in Fleet, LargeBody;
-        post "/v1/fleets/{fleet}/rollback" => difference::rollback, Publish in Fleet, SharedDeadline;
+        post "/v1/fleets/{fleet}/rollback" => rollback::rollback, Publish in Fleet, SharedDeadline;
         get "/v1/fleets/{fleet}/files/{sha256}" => bundles::export, Inspect in Fleet, LargeBody;
-        put "/v1/fleets/{fleet}/files/{sha256}" => bundles::store, Publish in Fleet, LargeBody, SharedDeadline;
+        put "/v1/fleets/{fleet}/files/{sha256}" => bundles::store, Publish in Fleet, LargeBody, SharedDeadline, ForTeams;
         post "/v1/fleets/{fleet}/render" => bundles::render, Operate in Fleet, LargeBody;
+        post "/v1/fleets/{fleet}/trials" => trial::run, Publish in Fleet, LargeBody, ForTeams;
+    }
+    "Teams" {
+        get "/v1/fleets/{fleet}/teams" => teams::list, Read in Fleet;
+        get "/v1/fleets/{fleet}/teams/{team}" => teams::show, Read in Fleet;
+        put "/v1/fleets/{fleet}/teams/{team}" => teams::set, Administer in Fleet;
+        delete "/v1/fleets/{fleet}/teams/{team}" => teams::remove, Administer in Fleet;
+        get "/v1/fleets/{fleet}/teams/{team}/endpoints" => teams::endpoints, Read in Fleet;
+        post "/v1/fleets/{fleet}/teams/{team}/publications" => teams::publish::publish, Publish in Fleet, LargeBody, ForTeams;
+        post "/v1/fleets/{fleet}/teams/{team}/rollback" => teams::publish::roll_back, Publish in Fleet, ForTeams;
+        get "/v1/fleets/{fleet}/publications" => teams::queue::list, Read in Fleet;
+        get "/v1/fleets/{fleet}/publications/{publication}" => teams::queue::show, Read in Fleet;
+        get "/v1/fleets/{fleet}/publications/{publication}/diff" => teams::queue::diff, Read in Fleet;
+        post "/v1/fleets/{fleet}/publications/{publication}/approve" => teams::queue::approve, Operate in Fleet;
+        post "/v1/fleets/{fleet}/publications/{publication}/cancel" => teams::queue::cancel, Publish in Fleet, ForTeams;
     }
     "Rollouts" {
         get "/v1/fleets/{fleet}/rollout" => rollout::show, Read in Fleet;
@@ -115,7 +130,7 @@ operations! {
     "Traffic" {
         get "/v1/statistics" => statistics::query, Read in Filtered;
         get "/v1/failures" => requests::failures, Read in Fleet;
-        get "/v1/requests" => requests::list, Inspect in FleetClients;
+        get "/v1/requests" => requests::list, Inspect in FleetClients, ForTeams;
         get "/v1/fleets/{fleet}/limited-clients" => access::status::limited_clients, Inspect in FleetClients;
     }
     "API keys" {

@@ -17,7 +17,7 @@ use crate::{
         write::{self, WriteError},
     },
     nodes::NodeServiceContext,
-    propose::CommittedWrite,
+    propose::{CommittedWrite, Precondition},
     publishing::{AdmissionContext, PublishContext, PublishError},
 };
 
@@ -102,12 +102,17 @@ impl PublishContext for HttpPublishContext<'_, WriteIdentity<'_>> {
         upload::discard(self.api, upload);
     }
 
-    async fn propose(&self, command: Command) -> Result<CommittedWrite, PublishError<ApiError>> {
-        Ok(write::submit(
+    async fn propose(
+        &self,
+        precondition: Option<Precondition>,
+        command: Command,
+    ) -> Result<CommittedWrite, PublishError<ApiError>> {
+        Ok(write::submit_if(
             self.api,
             self.caller,
             self.headers,
             self.writer.fingerprint,
+            precondition,
             command,
         )
         .await?)

@@ -6,7 +6,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
-use krakend_domain::{Digest, ExpectedFinding, FleetName};
+use krakend_domain::{CommandError, Digest, ExpectedFinding, FleetName};
 use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -23,6 +23,8 @@ pub struct ConfigCheckQuery {
     summary: bool,
     /// The findings that the publication will declare, separated by commas; the request is rejected if one is malformed
     pub expect: Option<String>,
+    /// The body has only this team's endpoints
+    pub team: Option<String>,
 }
 
 /// Warns if this content has already failed a rollout. It is not an error, because the publication may come with options that
@@ -37,20 +39,19 @@ pub fn warn_of_failed_content(
     let rejection = api
         .group
         .inspect(|state| state.rejection_of_failed_content(fleet, digest, expected));
-    let Some(rejection) = rejection else { return };
-    let warning = ConfigReport::from_finding(Finding {
-        severity: FindingSeverity::Warning,
-        code: "failed-content",
-        pointer: String::new(),
-        line: 1,
-        column: 1,
-        message: format!("publishing it with the same options will be refused: {rejection}"),
-        drops_protection: false,
-        is_unknown_option: false,
-        subject: String::new(),
-    });
-    report.findings.splice(0..0, warning.findings);
-    report.summary.splice(0..0, warning.summary);
+    if let Some(rejection) = rejection {
+        report.prepend(failed_content_warning(&rejection));
+    }
+}
+
+pub fn failed_content_warning(rejection: &CommandError) -> ConfigReport {
+    let message = format!("publishing it with the same options will be refused: {rejection}");
+    ConfigReport::from_finding(Finding::new(
+        FindingSeverity::Warning,
+        "failed-content",
+        String::new(),
+        message,
+    ))
 }
 
 /// Converts a report to its API form: each individual finding, and a summary by kind.

@@ -14,7 +14,8 @@ use axum::{
     response::Response,
 };
 use krakend_api as api;
-use krakend_domain::{FleetName, VersionRecord, WatchTopic};
+use krakend_domain::{CommandError, FleetName, VersionRecord, WatchTopic};
+use krakend_gateway::ConfigReport;
 use krakend_raft::StateView;
 use krakend_redact::{placeholder, redact_json};
 use serde::Deserialize;
@@ -40,7 +41,9 @@ use crate::{
         to_api,
     },
     memory,
-    publishing::{self, PublishRequest, require_fleet},
+    publishing::{
+        self, AdmissionContext as _, Edit, FleetComposer, PublishRequest, TeamDraft, require_fleet,
+    },
     settings::ManagerConfig,
 };
 use precondition::parse_precondition;
@@ -48,6 +51,7 @@ use precondition::parse_precondition;
 pub use precondition::parse_if_match;
 
 pub use context::HttpPublishContext;
+pub use findings::to_api_report;
 pub use response::publication_response;
 
 /// Largest request body that is read. The largest accepted document, `max_document_bytes`, is somewhat smaller.
@@ -77,6 +81,9 @@ pub struct ConfigAdmissionQuery {
     #[serde(default)]
     #[param(default = false)]
     allow_warnings: bool,
+    /// The number of the version that your edit started from. If the edit lacks a change of a later version that serves or is
+    /// rolling out, the response is 409 `drops-changes`
+    base: Option<u64>,
 }
 
 /// Pagination parameters for the lists of versions and rollouts.
@@ -249,10 +256,47 @@ pub async fn check(
     check_document_size(&api, &body)?;
     let expected = super::staged::judge::parse_expectations(query.expect.as_deref())?;
     let context = HttpPublishContext::new(&api, &caller, &headers);
-    let (mut report, digest) =
-        publishing::admit(&context, &fleet, &body, admission.allow_warnings).await?;
-    findings::warn_of_failed_content(&api, &fleet, digest, &expected, &mut report);
+    caller.require_team(&fleet, query.team.as_deref())?;
+    if let Some(team) = &query.team {
+        let report = check_team(&context, &fleet, team, &body).await?;
+        return Ok(findings::check_response(&report, &query));
+    }
+    let edit = Edit {
+        fleet: fleet.clone(),
+        body,
+        parent: api
+            .group
+            .inspect(|state| Some(state.newest_version(&fleet)?.digest)),
+        base: admission.base,
+        allow_warnings: admission.allow_warnings,
+    };
+    let admitted = match publishing::admit_edit(&context, &edit).await {
+        Ok(admitted) => admitted,
+        Err(error) => return Err(response::explain(&api, fleet, error).await),
+    };
+    let mut report = admitted.warnings;
+    findings::warn_of_failed_content(&api, &fleet, admitted.digest, &expected, &mut report);
     Ok(findings::check_response(&report, &query))
+}
+
+async fn check_team(
+    context: &HttpPublishContext<'_>,
+    fleet: &FleetName,
+    team: &str,
+    body: &Bytes,
+) -> Result<ConfigReport, ApiError> {
+    let composer = FleetComposer::new(&context.latest_view().await?.state, fleet);
+    let draft = TeamDraft::read::<ApiError>(&composer, team, body).await?;
+    let mut report = draft.admit(context, &composer).await?;
+    if let Some(earlier) = composer
+        .state
+        .barring_publication(fleet, team, draft.digest()?)
+    {
+        report.prepend(findings::failed_content_warning(
+            &CommandError::FailedTeamContent(earlier.describe()),
+        ));
+    }
+    Ok(report)
 }
 
 /// Publish the next version
@@ -261,7 +305,8 @@ pub async fn check(
 /// `If-Match: "<digest>"` after that. Returns 409 with the newer version and its diff if the parent is stale, 428 if there is no
 /// precondition, and 422 with line and column if the document is invalid. If the newest version already has this content, no
 /// version is created, and the response has the newest version and `unchanged: true`. In a fleet with a rollout policy the version
-/// is rolled out in stages, and may be rejected with 409 `frozen` or `failed-content`.
+/// is rolled out in stages, and may be rejected with 409 `frozen` or `failed-content`. In a fleet with teams, the version keeps
+/// their endpoints, and their versions make no parent stale.
 #[utoipa::path(
     post,
     path = "/v1/fleets/{fleet}/versions",
@@ -321,14 +366,17 @@ pub async fn publish(
     let fingerprint = &fingerprint[..if options_fingerprint.is_empty() { 5 } else { 6 }];
     let context = HttpPublishContext::new(&api, &caller, &headers).with_writer(fingerprint);
     let request = PublishRequest {
-        fleet: fleet.clone(),
-        parent,
-        body: body.clone(),
+        edit: Edit {
+            fleet: fleet.clone(),
+            body: body.clone(),
+            parent,
+            base: admission.base,
+            allow_warnings: admission.allow_warnings,
+        },
         author: caller.name.clone(),
         message: query.message.clone(),
         rollout_options,
         judge_options,
-        allow_warnings: admission.allow_warnings,
         even_if_unchanged: query.even_if_unchanged,
     };
     let result = publishing::publish(&context, request).await;

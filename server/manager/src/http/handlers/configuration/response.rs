@@ -6,7 +6,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
-use krakend_domain::{ClusterState, CommandError, CommandOutput, Digest, FleetName};
+use krakend_domain::{ClusterState, CommandError, CommandOutput, Digest, FleetName, VersionRecord};
 
 use super::findings;
 use crate::{
@@ -17,7 +17,9 @@ use crate::{
         to_api,
     },
     propose::CommittedWrite,
-    publishing::{AdmissionError, PublishError, PublishOutcome, PublishReceipt},
+    publishing::{
+        AdmissionError, ComposeError, DroppedChanges, PublishError, PublishOutcome, PublishReceipt,
+    },
 };
 
 /// Maximum number of changes listed in a 409 response.
@@ -31,13 +33,33 @@ pub async fn publication_response(
 ) -> Result<Response, ApiError> {
     match result {
         Ok(receipt) => success_response(&fleet, receipt),
-        Err(PublishError::StaleParent { parent, rejection }) => {
-            let state = api.group.stale().state;
-            // Runs on the blocking pool, because it may diff two large documents.
-            let explain = move || explain_stale_parent(&state, &fleet, parent, rejection);
-            Err(run_blocking(explain).await?)
+        Err(error) => Err(explain(api, fleet, error).await),
+    }
+}
+
+/// Converts an error. A conflict gets the changes that the caller has missed.
+pub async fn explain(
+    api: &ApiContext,
+    fleet: FleetName,
+    error: PublishError<ApiError>,
+) -> ApiError {
+    let state = api.group.stale().state;
+    // Both run on the blocking pool, because they may diff two large documents.
+    let explained = match error {
+        PublishError::StaleParent { parent, rejection } => {
+            run_blocking(move || explain_stale_parent(&state, &fleet, parent, rejection)).await
         }
-        Err(error) => Err(error.into()),
+        PublishError::DropsChanges(dropped) => {
+            run_blocking(move || explain_dropped_changes(&state, &fleet, dropped)).await
+        }
+        error => return error.into(),
+    };
+    explained.unwrap_or_else(ApiError::from)
+}
+
+impl From<ComposeError> for ApiError {
+    fn from(error: ComposeError) -> Self {
+        PublishError::<Self>::from(error).into()
     }
 }
 
@@ -52,6 +74,11 @@ impl From<PublishError<Self>> for ApiError {
                     | AdmissionError::CommunityEdition { .. } => {
                         (StatusCode::CONFLICT, "not-supported")
                     }
+                    AdmissionError::UnknownBase(_) => (StatusCode::NOT_FOUND, "not-found"),
+                    AdmissionError::NotComposable(_) => (StatusCode::CONFLICT, "team-state"),
+                    AdmissionError::ComposedTooLarge(_) | AdmissionError::TeamTooLarge(_) => {
+                        (StatusCode::PAYLOAD_TOO_LARGE, "document-too-large")
+                    }
                     AdmissionError::EditedPreview => {
                         (StatusCode::UNPROCESSABLE_ENTITY, "invalid-configuration")
                     }
@@ -61,6 +88,9 @@ impl From<PublishError<Self>> for ApiError {
             PublishError::Invalid(report) => findings::invalid_configuration_error(&report),
             PublishError::StaleParent { rejection, .. } | PublishError::Rejected(rejection) => {
                 rejection.into()
+            }
+            PublishError::DropsChanges(dropped) => {
+                Self::new(StatusCode::CONFLICT, "drops-changes", dropped.to_string())
             }
             PublishError::Document(error) => error.into(),
             PublishError::Task(error) => error.into(),
@@ -162,24 +192,45 @@ fn explain_stale_parent(
         crate::clock::rfc3339(current.published_ms),
         current.digest
     );
-    error.0.current = Some(to_api::version(state, current));
-    let parent_version = parent.and_then(|parent| state.version_by_digest(fleet, &parent));
-    if let (Some(Ok(mut old)), Ok(mut new)) = (
-        parent_version.map(|old| parse_document(old)),
-        parse_document(current),
-    ) {
-        // Redact secrets, because scripts that publish write this error to their logs.
-        diff::redact_secrets(&mut old, &mut new);
-        let text = diff::unified(
-            &old,
-            &new,
-            "the version that you started from",
-            "the newest version",
-            Some(2),
-        );
-        error.0.diff = Some(text.chars().take(64 * 1024).collect());
-        error.0.changes = diff::structural(&old, &new).changes;
-        error.0.changes.truncate(MAX_CHANGES);
+    let parent = parent.and_then(|parent| state.version_by_digest(fleet, &parent));
+    add_difference(&mut error, state, parent.map(AsRef::as_ref), current);
+    error
+}
+
+fn explain_dropped_changes(
+    state: &ClusterState,
+    fleet: &FleetName,
+    dropped: DroppedChanges,
+) -> ApiError {
+    let base = state.version(fleet, dropped.base);
+    let later = state.version(fleet, dropped.version);
+    let mut error = ApiError::from(PublishError::DropsChanges(dropped));
+    if let Some(later) = later {
+        add_difference(&mut error, state, base.map(AsRef::as_ref), later);
     }
     error
+}
+
+fn add_difference(
+    error: &mut ApiError,
+    state: &ClusterState,
+    base: Option<&VersionRecord>,
+    later: &VersionRecord,
+) {
+    error.0.current = Some(to_api::version(state, later));
+    let (Some(Ok(mut old)), Ok(mut new)) = (base.map(parse_document), parse_document(later)) else {
+        return;
+    };
+    // Redact secrets, because scripts that publish write this error to their logs.
+    diff::redact_secrets(&mut old, &mut new);
+    let text = diff::unified(
+        &old,
+        &new,
+        "the version that you started from",
+        "the newest version",
+        Some(2),
+    );
+    error.0.diff = Some(text.chars().take(64 * 1024).collect());
+    error.0.changes = diff::structural(&old, &new).changes;
+    error.0.changes.truncate(MAX_CHANGES);
 }

@@ -14,6 +14,7 @@ use crate::{
         handlers::{
             sign_in::{providers::to_api_provider, settings},
             staged::{enforcement::to_api_enforcement, judge, options::to_api_policy},
+            teams::to_api_grant,
         },
         to_api,
     },
@@ -78,6 +79,9 @@ pub fn to_document(installation: &api::Installation) -> Value {
     for (_, fleet) in fleets {
         let objectives = fleet["objectives"].as_object_mut().into_iter().flatten();
         objectives.for_each(|(_, objective)| remove_if_empty(objective, "labels"));
+        let teams = fleet["teams"].as_object_mut().into_iter().flatten();
+        teams.for_each(|(_, team)| remove_if_empty(team, "required"));
+        remove_if_empty(fleet, "teams");
         remove_if_empty(fleet, "checks");
         remove_if_empty(fleet, "objectives");
     }
@@ -89,10 +93,14 @@ fn remove_defaults(value: &mut Value) {
     map.retain(|key, value| match value {
         Value::Null => false,
         Value::Array(items) => !items.is_empty() || key == "scopes",
-        Value::Bool(false) => key != "recommended",
+        Value::Bool(false) => !matches!(key.as_str(), "recommended" | "allow_trials"),
         _ => true,
     });
-    map.values_mut().for_each(remove_defaults);
+    // The options that a team's grant fixes have no defaults.
+    let is_grant = map.contains_key("prefixes") && map.contains_key("required");
+    if !is_grant {
+        map.values_mut().for_each(remove_defaults);
+    }
 }
 
 fn remove_if_empty(parent: &mut Value, key: &str) {
@@ -114,6 +122,10 @@ fn fleet_definition(state: &ClusterState, fleet: &FleetName) -> api::FleetDefini
         objectives: state
             .objectives(fleet)
             .map(|(name, stored)| (name.clone(), to_api_definition(stored)))
+            .collect(),
+        teams: state
+            .teams(fleet)
+            .map(|(name, team)| (name.clone(), to_api_grant(team)))
             .collect(),
         judge: has_settings.then(|| judge::to_api_settings(&config.settings)),
         checks: checks
@@ -210,5 +222,6 @@ fn rule(rule: &SignInRule) -> api::SignInRuleRequest {
         grant: rule.grant.map(to_api::grant),
         fleets: rule.fleets.iter().map(ToString::to_string).collect(),
         ttl_s: rule.ttl_s,
+        team: rule.team.clone(),
     }
 }

@@ -2,6 +2,7 @@
 
 mod dump;
 mod plan;
+mod removals;
 mod schema;
 mod secrets;
 

@@ -8,13 +8,14 @@ use std::{collections::BTreeSet, fmt::Display};
 use axum::http::StatusCode;
 use krakend_api as api;
 use krakend_domain::{
-    ClusterState, Command, DestinationConfig, FleetName, IdentityCommand, JudgeSettings, LogEntry,
-    NotificationCommand, ResourceKey, is_label_key,
+    ClusterState, Command, DestinationConfig, FleetName, IdentityCommand, LogEntry, ResourceKey,
+    is_label_key,
 };
 use serde_json::Value;
 
 use super::{
     dump,
+    removals::removals,
     secrets::{self, SecretHandling},
 };
 use crate::{
@@ -25,13 +26,15 @@ use crate::{
             objectives,
             sign_in::{check_name, identity_command, settings},
             staged::{enforcement, judge, options::parse_policy},
+            teams,
         },
-        precondition::Precondition,
         problem::ApiError,
         to_api,
     },
     incidents::objectives::parse_objective,
-    notifications, sign_in,
+    notifications,
+    propose::Precondition,
+    sign_in,
 };
 
 pub struct PlanOptions {
@@ -68,9 +71,19 @@ pub fn plan(
         steps: Vec::new(),
         by: &options.by,
     };
+    let mut removals = removals(&current, &desired, &options.by)?;
+    if options.prune {
+        // A team that is renamed must give up its prefixes first.
+        let teams = removals.extract_if(.., |(resource, _)| {
+            matches!(resource, ResourceKey::Team(..))
+        });
+        for (resource, command) in teams {
+            planner.remove(resource, command)?;
+        }
+    }
     planner.set_all(&desired)?;
     let mut unlisted = Vec::new();
-    for (resource, command) in removals(&current, &desired, &options.by)? {
+    for (resource, command) in removals {
         if options.prune {
             planner.remove(resource, command)?;
         } else {
@@ -108,11 +121,16 @@ fn place(resource: &ResourceKey) -> Vec<&str> {
         ResourceKey::Check(fleet, name) => vec!["fleets", fleet.as_str(), "checks", name],
         ResourceKey::Objective(fleet, name) => vec!["fleets", fleet.as_str(), "objectives", name],
         ResourceKey::Enforcement(fleet) => vec!["fleets", fleet.as_str(), "enforcement"],
+        ResourceKey::Team(fleet, name) => vec!["fleets", fleet.as_str(), "teams", name],
         ResourceKey::Destination(name) => vec!["destinations", name],
         ResourceKey::SignInProvider(name) => vec!["sign_in_providers", name],
         ResourceKey::SignInRule(name) => vec!["sign_in_rules", name],
         // The document has none of these.
-        ResourceKey::Freeze(_) | ResourceKey::Silence(_) | ResourceKey::License => Vec::new(),
+        ResourceKey::Freeze(_)
+        | ResourceKey::Silence(_)
+        | ResourceKey::License
+        | ResourceKey::Composition(_)
+        | ResourceKey::TeamEndpoints(..) => Vec::new(),
     }
 }
 
@@ -214,9 +232,31 @@ impl Planner<'_> {
                 objective.map(|objective| objectives::set_command(fleet, name, Some(objective)));
             self.add(ResourceKey::Objective(fleet.clone(), name.clone()), command)?;
         }
+        self.set_teams(fleet, definition)?;
         if definition.enforcement.is_some() {
             let command = enforcement::set_command(fleet, definition.enforcement, by);
             self.add(ResourceKey::Enforcement(fleet.clone()), Ok(command))?;
+        }
+        Ok(())
+    }
+
+    /// Teams that give up a prefix go first, so that another can take it in the same document.
+    fn set_teams(
+        &mut self,
+        fleet: &FleetName,
+        definition: &api::FleetDefinition,
+    ) -> Result<(), ApiError> {
+        let mut grants = Vec::from_iter(&definition.teams);
+        grants.sort_by_key(|(name, grant)| {
+            let stored = self.state.team(fleet, name);
+            stored.is_none_or(|team| team.prefixes.iter().all(|prefix| grant.owns(prefix)))
+        });
+        for (name, grant) in grants {
+            let command = teams::set_command(fleet, name, grant.clone(), self.by);
+            self.add(
+                ResourceKey::Team(fleet.clone(), name.clone()),
+                command.map_err(detail),
+            )?;
         }
         Ok(())
     }
@@ -359,130 +399,4 @@ fn provider_command(name: &str, request: api::SignInProviderRequest) -> Result<C
         name: name.into(),
         provider: Some(provider),
     }))
-}
-
-fn destination_removal(name: &str) -> Command {
-    Command::Notification(Box::new(NotificationCommand::SetDestination {
-        name: name.into(),
-        config: None,
-    }))
-}
-
-/// The commands that delete what `desired` lacks, each before what it refers to.
-fn removals(
-    current: &api::Installation,
-    desired: &api::Installation,
-    by: &str,
-) -> Result<Vec<(ResourceKey, Command)>, ApiError> {
-    let mut removals = Vec::new();
-    for name in current.sign_in_rules.keys() {
-        if !desired.sign_in_rules.contains_key(name) {
-            let command = IdentityCommand::SetRule {
-                name: name.clone(),
-                rule: None,
-            };
-            removals.push((
-                ResourceKey::SignInRule(name.clone()),
-                identity_command(command),
-            ));
-        }
-    }
-    for name in current.sign_in_providers.keys() {
-        if !desired.sign_in_providers.contains_key(name) {
-            let command = IdentityCommand::SetProvider {
-                name: name.clone(),
-                provider: None,
-            };
-            removals.push((
-                ResourceKey::SignInProvider(name.clone()),
-                identity_command(command),
-            ));
-        }
-    }
-    for name in current.destinations.keys() {
-        if !desired.destinations.contains_key(name) {
-            removals.push((
-                ResourceKey::Destination(name.clone()),
-                destination_removal(name),
-            ));
-        }
-    }
-    if current.access.is_some() && desired.access.is_none() {
-        removals.push((
-            ResourceKey::AccessSettings,
-            settings::set_command(api::AccessSettings::default()),
-        ));
-    }
-    for (name, definition) in &current.fleets {
-        let fleet = parse_fleet_name(name)?;
-        match desired.fleets.get(name) {
-            Some(desired) => removals.extend(removals_in_fleet(&fleet, definition, desired, by)),
-            // This fleet always exists.
-            None if fleet == FleetName::default_fleet() => {
-                removals.extend(removals_in_fleet(
-                    &fleet,
-                    definition,
-                    &api::FleetDefinition::default(),
-                    by,
-                ));
-            }
-            None => {
-                let command = Command::RemoveFleet {
-                    name: fleet.clone(),
-                    by: by.into(),
-                };
-                removals.push((ResourceKey::Fleet(fleet), command));
-            }
-        }
-    }
-    Ok(removals)
-}
-
-fn removals_in_fleet(
-    fleet: &FleetName,
-    current: &api::FleetDefinition,
-    desired: &api::FleetDefinition,
-    by: &str,
-) -> Vec<(ResourceKey, Command)> {
-    let mut removals = Vec::new();
-    if current.enforcement.is_some() && desired.enforcement.is_none() {
-        removals.push((
-            ResourceKey::Enforcement(fleet.clone()),
-            enforcement::set_command(fleet, None, by),
-        ));
-    }
-    if current.policy.is_some() && desired.policy.is_none() {
-        let command = Command::SetPolicy {
-            fleet: fleet.clone(),
-            policy: None,
-            by: by.into(),
-        };
-        removals.push((ResourceKey::Policy(fleet.clone()), command));
-    }
-    if current.judge.is_some() && desired.judge.is_none() {
-        let command = Command::SetJudgeSettings {
-            fleet: fleet.clone(),
-            settings: JudgeSettings::default(),
-            by: by.into(),
-        };
-        removals.push((ResourceKey::Judge(fleet.clone()), command));
-    }
-    for name in current.objectives.keys() {
-        if !desired.objectives.contains_key(name) {
-            let resource = ResourceKey::Objective(fleet.clone(), name.clone());
-            removals.push((resource, objectives::set_command(fleet, name, None)));
-        }
-    }
-    for name in current.checks.keys() {
-        if !desired.checks.contains_key(name) {
-            let command = Command::SetExternalCheck {
-                fleet: fleet.clone(),
-                name: name.clone(),
-                check: None,
-                by: by.into(),
-            };
-            removals.push((ResourceKey::Check(fleet.clone(), name.clone()), command));
-        }
-    }
-    removals
 }

@@ -124,6 +124,7 @@ pub async fn issue_token(
         },
         is_isolated: true,
         grant: admission.grant,
+        teams: admission.teams.clone(),
     };
     let record = token.record.clone();
     let command = identity_command(IdentityCommand::ExchangeToken {

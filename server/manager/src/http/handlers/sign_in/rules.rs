@@ -36,6 +36,7 @@ pub fn to_api_rule(name: &str, rule: &SignInRule) -> api::SignInRule {
         grant: rule.grant.map(to_api::grant),
         fleets: rule.fleets.iter().map(ToString::to_string).collect(),
         ttl_s: rule.ttl_s,
+        team: rule.team.clone(),
     }
 }
 
@@ -115,7 +116,7 @@ pub async fn set(
 ) -> Result<Response, ApiError> {
     check_name(&name)?;
     let expected_shape =
-        "{\"provider\", \"claims\", \"role\" or \"grant\", \"fleets\"?, \"ttl_s\"?}";
+        "{\"provider\", \"claims\", \"role\" or \"grant\", \"team\"?, \"fleets\"?, \"ttl_s\"?}";
     let request: api::SignInRuleRequest = parse_json_object(&body, expected_shape)?;
     let state = linearizable(&api, request_deadline(&headers)?).await?.state;
     let Some(provider) = state.sign_in_provider(&request.provider) else {

@@ -27,6 +27,7 @@ use crate::{
 pub fn to_api_enforcement(enforcement: PolicyEnforcement) -> api::Enforcement {
     api::Enforcement {
         second_person: enforcement.needs_second_person,
+        allow_trials: enforcement.allows_trials,
     }
 }
 
@@ -35,6 +36,7 @@ pub fn set_command(fleet: &FleetName, enforcement: Option<api::Enforcement>, by:
         fleet: fleet.clone(),
         enforcement: enforcement.map(|enforcement| PolicyEnforcement {
             needs_second_person: enforcement.second_person,
+            allows_trials: enforcement.allow_trials,
         }),
         by: by.into(),
     }

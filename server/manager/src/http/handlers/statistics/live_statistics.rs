@@ -71,8 +71,8 @@ pub async fn handle_request(api: &ApiContext, request: &[u8]) -> Vec<u8> {
 
 async fn query_local(api: &ApiContext, query: StatisticsParams) -> Result<Statistics, ApiError> {
     let now = clock::now_ms();
-    let mut parsed = parse_query(query, now)?;
     let state = read::local_view(api)?.state;
+    let mut parsed = parse_query(query, &state, now)?;
     parsed.fit_to_retention(&state, true).map_err(bad_range)?;
     let steps = api.nodes.sessions.live_statistics.steps(&parsed);
     let steps = steps.ok_or_else(no_leader_error)?;

@@ -51,7 +51,7 @@ pub async fn query(
     let now = clock::now_ms();
     let view = read_state(&api, &read, &[WatchTopic::Statistics]).await?;
     query.infer_fleet(&view.state);
-    let mut parsed = parse_query(query.clone(), now)?;
+    let mut parsed = parse_query(query.clone(), &view.state, now)?;
     caller.require_visible(Some(&parsed.fleet))?;
     if let Some(node) = parsed.node.and_then(|id| view.state.node(id)) {
         caller.require_visible(Some(&node.fleet))?;
@@ -376,6 +376,7 @@ mod tests {
                 endpoint: None,
                 method: None,
                 backend: Some("http://b".into()),
+                team: None,
                 from_ms,
                 to_ms: from_ms + MINUTE_MS,
                 step_ms: MINUTE_MS,

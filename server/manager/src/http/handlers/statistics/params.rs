@@ -31,6 +31,8 @@ pub struct StatisticsParams {
     method: Option<String>,
     /// Only backends with this host, this URL pattern, or both concatenated; their time series is returned in `backend_points`
     backend: Option<String>,
+    /// Only this team's endpoints, and the backends that it may call
+    team: Option<String>,
     /// Start of the time range (RFC 3339)
     #[param(format = DateTime)]
     from: Option<String>,
@@ -74,7 +76,11 @@ pub fn bad_range(error: QueryError) -> ApiError {
     ApiError::bad_request("bad-range", error.to_string())
 }
 
-pub fn parse_query(query: StatisticsParams, now: u64) -> Result<ParsedQuery, ApiError> {
+pub fn parse_query(
+    query: StatisticsParams,
+    state: &ClusterState,
+    now: u64,
+) -> Result<ParsedQuery, ApiError> {
     let fleet = match &query.fleet {
         Some(name) => configuration::parse_fleet_name(name)?,
         None => FleetName::default_fleet(),
@@ -103,7 +109,11 @@ pub fn parse_query(query: StatisticsParams, now: u64) -> Result<ParsedQuery, Api
             format!("`top` is 1 to {MAX_TOP}"),
         ));
     }
+    let team = query
+        .team
+        .map(|team| state.require_team(&fleet, &team).cloned());
     Ok(ParsedQuery {
+        team: team.transpose()?,
         fleet,
         node: query.node.map(NodeId),
         endpoint: query.endpoint,
@@ -134,7 +144,7 @@ mod tests {
     fn parse(text: &str) -> Result<ParsedQuery, ApiError> {
         let uri = format!("http://m/v1/statistics?{text}").parse();
         let Query(query) = Query::try_from_uri(&uri.expect("a URI")).expect("a query");
-        parse_query(query, START)
+        parse_query(query, &ClusterState::default(), START)
     }
 
     #[test]

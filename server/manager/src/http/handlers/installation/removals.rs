@@ -1,0 +1,149 @@
+//! Finds the resources that an installation's document lacks.
+
+use krakend_api as api;
+use krakend_domain::{
+    Command, FleetName, IdentityCommand, JudgeSettings, NotificationCommand, ResourceKey,
+};
+
+use crate::http::{
+    handlers::{
+        configuration::parse_fleet_name,
+        objectives,
+        sign_in::{identity_command, settings},
+        staged::enforcement,
+        teams,
+    },
+    problem::ApiError,
+};
+
+fn destination_removal(name: &str) -> Command {
+    Command::Notification(Box::new(NotificationCommand::SetDestination {
+        name: name.into(),
+        config: None,
+    }))
+}
+
+/// The commands that delete what `desired` lacks, each before what it refers to.
+pub fn removals(
+    current: &api::Installation,
+    desired: &api::Installation,
+    by: &str,
+) -> Result<Vec<(ResourceKey, Command)>, ApiError> {
+    let mut removals = Vec::new();
+    for name in current.sign_in_rules.keys() {
+        if !desired.sign_in_rules.contains_key(name) {
+            let command = IdentityCommand::SetRule {
+                name: name.clone(),
+                rule: None,
+            };
+            removals.push((
+                ResourceKey::SignInRule(name.clone()),
+                identity_command(command),
+            ));
+        }
+    }
+    for name in current.sign_in_providers.keys() {
+        if !desired.sign_in_providers.contains_key(name) {
+            let command = IdentityCommand::SetProvider {
+                name: name.clone(),
+                provider: None,
+            };
+            removals.push((
+                ResourceKey::SignInProvider(name.clone()),
+                identity_command(command),
+            ));
+        }
+    }
+    for name in current.destinations.keys() {
+        if !desired.destinations.contains_key(name) {
+            removals.push((
+                ResourceKey::Destination(name.clone()),
+                destination_removal(name),
+            ));
+        }
+    }
+    if current.access.is_some() && desired.access.is_none() {
+        removals.push((
+            ResourceKey::AccessSettings,
+            settings::set_command(api::AccessSettings::default()),
+        ));
+    }
+    for (name, definition) in &current.fleets {
+        let fleet = parse_fleet_name(name)?;
+        match desired.fleets.get(name) {
+            Some(desired) => removals.extend(removals_in_fleet(&fleet, definition, desired, by)),
+            // This fleet always exists.
+            None if fleet == FleetName::default_fleet() => {
+                removals.extend(removals_in_fleet(
+                    &fleet,
+                    definition,
+                    &api::FleetDefinition::default(),
+                    by,
+                ));
+            }
+            None => {
+                let command = Command::RemoveFleet {
+                    name: fleet.clone(),
+                    by: by.into(),
+                };
+                removals.push((ResourceKey::Fleet(fleet), command));
+            }
+        }
+    }
+    Ok(removals)
+}
+
+fn removals_in_fleet(
+    fleet: &FleetName,
+    current: &api::FleetDefinition,
+    desired: &api::FleetDefinition,
+    by: &str,
+) -> Vec<(ResourceKey, Command)> {
+    let mut removals = Vec::new();
+    if current.enforcement.is_some() && desired.enforcement.is_none() {
+        removals.push((
+            ResourceKey::Enforcement(fleet.clone()),
+            enforcement::set_command(fleet, None, by),
+        ));
+    }
+    if current.policy.is_some() && desired.policy.is_none() {
+        let command = Command::SetPolicy {
+            fleet: fleet.clone(),
+            policy: None,
+            by: by.into(),
+        };
+        removals.push((ResourceKey::Policy(fleet.clone()), command));
+    }
+    if current.judge.is_some() && desired.judge.is_none() {
+        let command = Command::SetJudgeSettings {
+            fleet: fleet.clone(),
+            settings: JudgeSettings::default(),
+            by: by.into(),
+        };
+        removals.push((ResourceKey::Judge(fleet.clone()), command));
+    }
+    for name in current.teams.keys() {
+        if !desired.teams.contains_key(name) {
+            let resource = ResourceKey::Team(fleet.clone(), name.clone());
+            removals.push((resource, teams::removal_command(fleet, name, by)));
+        }
+    }
+    for name in current.objectives.keys() {
+        if !desired.objectives.contains_key(name) {
+            let resource = ResourceKey::Objective(fleet.clone(), name.clone());
+            removals.push((resource, objectives::set_command(fleet, name, None)));
+        }
+    }
+    for name in current.checks.keys() {
+        if !desired.checks.contains_key(name) {
+            let command = Command::SetExternalCheck {
+                fleet: fleet.clone(),
+                name: name.clone(),
+                check: None,
+                by: by.into(),
+            };
+            removals.push((ResourceKey::Check(fleet.clone(), name.clone()), command));
+        }
+    }
+    removals
+}

@@ -1,0 +1,310 @@
+//! Handlers for a fleet's teams and their grants.
+
+pub mod publish;
+pub mod queue;
+
+use std::sync::Arc;
+
+use axum::{
+    Extension,
+    body::Bytes,
+    extract::{Path, Query, State},
+    http::{HeaderMap, StatusCode},
+    response::{IntoResponse, Response},
+};
+use krakend_api as api;
+use krakend_domain::{
+    ClusterState, Command, FleetName, ResourceKey, Team, TeamCommand, WatchTopic,
+};
+use krakend_redact::{placeholder, redact_json};
+use krakend_teams::{is_team_name, normalize_team};
+use serde::Deserialize;
+use serde_json::Value;
+use utoipa::IntoParams;
+
+use super::{
+    configuration::parse_fleet_name,
+    tokens::{IdCursorQuery, parse_json_object},
+};
+use crate::{
+    http::{
+        ApiContext,
+        auth::{caller::ApiCaller, guard::RevealsSecrets},
+        openapi::common,
+        precondition::{propose_update, resource_response},
+        problem::ApiError,
+        read::{ReadOptions, json_response, read_state},
+        server::workers::run_blocking,
+    },
+    publishing::{ComposeError, FleetComposer, pending_endpoints, require_fleet},
+};
+
+const TOPICS: [WatchTopic; 2] = [WatchTopic::Fleets, WatchTopic::Versions];
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Path)]
+pub struct TeamPath {
+    #[param(example = "default", pattern = "^[a-z][a-z0-9-]{0,62}$")]
+    fleet: String,
+    #[param(example = "orders", pattern = "^[a-z0-9][a-z0-9-]{0,62}$")]
+    team: String,
+}
+
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct TeamFilter {
+    /// Only those of this team
+    pub team: Option<String>,
+}
+
+fn bad_team(detail: impl Into<String>) -> ApiError {
+    ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "bad-team", detail)
+}
+
+/// Validates a grant, and returns the command that stores it.
+pub fn set_command(
+    fleet: &FleetName,
+    name: &str,
+    grant: api::TeamGrant,
+    by: &str,
+) -> Result<Command, ApiError> {
+    if !is_team_name(name) {
+        return Err(bad_team(
+            "a team's name has 1 to 63 lower-case letters, digits or hyphens",
+        ));
+    }
+    let exempt = grant.exempt.iter().map(|pattern| pattern.parse());
+    let exempt = exempt.collect::<Result<_, _>>();
+    let required = grant
+        .required
+        .into_iter()
+        .map(|(namespace, options)| match options {
+            // YAML gives null for a key without a value.
+            Value::Null => (namespace, "{}".to_owned()),
+            options => (namespace, options.to_string()),
+        });
+    let team = normalize_team(Team {
+        prefixes: grant.prefixes.into_iter().collect(),
+        hosts: grant.hosts.into_iter().collect(),
+        secrets: grant.secrets.into_iter().collect(),
+        required: required.collect(),
+        exempt: exempt.map_err(|error| bad_team(format!("exempt: {error}")))?,
+        namespaces: grant.namespaces.into_iter().collect(),
+    });
+    let command = TeamCommand::SetTeam {
+        name: name.into(),
+        team: Some(team.map_err(|error| bad_team(error.to_string()))?),
+        by: by.into(),
+    };
+    Ok(command.in_fleet(fleet))
+}
+
+pub fn removal_command(fleet: &FleetName, name: &str, by: &str) -> Command {
+    let command = TeamCommand::SetTeam {
+        name: name.into(),
+        team: None,
+        by: by.into(),
+    };
+    command.in_fleet(fleet)
+}
+
+pub fn to_api_grant(team: &Team) -> api::TeamGrant {
+    let required = team.required.iter().map(|(namespace, options)| {
+        (
+            namespace.clone(),
+            serde_json::from_str(options).unwrap_or_default(),
+        )
+    });
+    api::TeamGrant {
+        prefixes: team.prefixes.iter().cloned().collect(),
+        hosts: team.hosts.iter().cloned().collect(),
+        secrets: team.secrets.iter().cloned().collect(),
+        required: required.collect(),
+        exempt: team.exempt.iter().map(ToString::to_string).collect(),
+        namespaces: team.namespaces.iter().cloned().collect(),
+    }
+}
+
+fn to_api_team(state: &ClusterState, fleet: &FleetName, name: &str, team: &Team) -> api::Team {
+    api::Team {
+        name: name.into(),
+        grant: to_api_grant(team),
+        serving_publication: state
+            .serving_publication(fleet, name)
+            .map(|publication| publication.id),
+        roll_back_to: state.team_rollback_target(fleet, name),
+    }
+}
+
+/// List a fleet's teams
+#[utoipa::path(
+    get,
+    path = "/v1/fleets/{fleet}/teams",
+    operation_id = "list_teams",
+    params(
+        common::Fleet,
+        ("cursor" = Option<String>, Query, description = "`next_cursor` of the page before"),
+        common::LongLimit,
+        common::Read,
+    ),
+    responses((status = 200, body = api::TeamList)),
+)]
+pub async fn list(
+    State(api): State<Arc<ApiContext>>,
+    Path(fleet): Path<String>,
+    Query(query): Query<IdCursorQuery<String>>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    let view = read_state(&api, &read, &TOPICS).await?;
+    require_fleet(&view.state, &fleet)?;
+    let (page, next_cursor) = query.page(view.state.teams(&fleet), |(name, _)| String::clone(name));
+    let teams = page
+        .into_iter()
+        .map(|(name, team)| to_api_team(&view.state, &fleet, name, team));
+    let body = api::TeamList {
+        teams: teams.collect(),
+        next_cursor,
+    };
+    Ok(json_response(&view, body))
+}
+
+/// Get a team
+#[utoipa::path(
+    get,
+    path = "/v1/fleets/{fleet}/teams/{team}",
+    operation_id = "get_team",
+    params(TeamPath, common::Read),
+    responses((status = 200, body = api::Team)),
+)]
+pub async fn show(
+    State(api): State<Arc<ApiContext>>,
+    Path(path): Path<TeamPath>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&path.fleet)?;
+    let view = read_state(&api, &read, &TOPICS).await?;
+    let team = view.state.require_team(&fleet, &path.team)?;
+    let body = to_api_team(&view.state, &fleet, &path.team, team);
+    Ok(resource_response(
+        &api,
+        &view,
+        &ResourceKey::Team(fleet, path.team),
+        body,
+    ))
+}
+
+/// Add a team, or replace its grant
+///
+/// The team adopts the endpoints that the fleet serves under its prefixes. Nothing is published. Needs feature level 13.
+#[utoipa::path(
+    put,
+    path = "/v1/fleets/{fleet}/teams/{team}",
+    operation_id = "set_team",
+    params(TeamPath, common::Update),
+    request_body(content = api::TeamGrant),
+    responses((status = 204, description = "The team is stored"), (status = 404)),
+)]
+pub async fn set(
+    State(api): State<Arc<ApiContext>>,
+    caller: ApiCaller,
+    Path(path): Path<TeamPath>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&path.fleet)?;
+    let shape =
+        "{\"prefixes\", \"hosts\", \"secrets\"?, \"required\"?, \"exempt\"?, \"namespaces\"?}";
+    let command = set_command(
+        &fleet,
+        &path.team,
+        parse_json_object(&body, shape)?,
+        &caller.name,
+    )?;
+    let fingerprint: [&[u8]; 4] = [
+        b"PUT team",
+        path.fleet.as_bytes(),
+        path.team.as_bytes(),
+        &body,
+    ];
+    let resource = ResourceKey::Team(fleet, path.team.clone());
+    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
+    Ok(written.no_content())
+}
+
+/// Remove a team
+///
+/// Its endpoints keep serving, and belong to the platform again.
+#[utoipa::path(
+    delete,
+    path = "/v1/fleets/{fleet}/teams/{team}",
+    operation_id = "remove_team",
+    params(TeamPath, common::Update),
+    responses((status = 204, description = "The team is removed")),
+)]
+pub async fn remove(
+    State(api): State<Arc<ApiContext>>,
+    caller: ApiCaller,
+    Path(path): Path<TeamPath>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&path.fleet)?;
+    let command = removal_command(&fleet, &path.team, &caller.name);
+    let fingerprint: [&[u8]; 3] = [b"DELETE team", path.fleet.as_bytes(), path.team.as_bytes()];
+    let resource = ResourceKey::Team(fleet, path.team.clone());
+    let written = propose_update(&api, &caller, &headers, &fingerprint, resource, command).await?;
+    Ok(written.no_content())
+}
+
+/// Get a team's endpoints, to edit them
+#[utoipa::path(
+    get,
+    path = "/v1/fleets/{fleet}/teams/{team}/endpoints",
+    operation_id = "get_team_endpoints",
+    params(TeamPath, common::Read),
+    responses((status = 200, body = api::TeamEndpoints), (status = 409), (status = 500)),
+)]
+pub async fn endpoints(
+    State(api): State<Arc<ApiContext>>,
+    caller: ApiCaller,
+    Path(path): Path<TeamPath>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&path.fleet)?;
+    let view = read_state(&api, &read, &TOPICS).await?;
+    let shows_secrets = caller.may_inspect_team(&fleet, &path.team);
+    let composer = FleetComposer::new(&view.state, &fleet);
+    let mut body = run_blocking(move || newest_endpoints(&composer, &path.team)).await??;
+    if !shows_secrets {
+        redact_json(&mut body.document, &mut |_| placeholder(None));
+    }
+    let audit_marker = shows_secrets.then_some(Extension(RevealsSecrets));
+    Ok((audit_marker, json_response(&view, body)).into_response())
+}
+
+fn newest_endpoints(
+    composer: &FleetComposer,
+    team: &str,
+) -> Result<api::TeamEndpoints, ComposeError> {
+    let FleetComposer { state, fleet } = composer;
+    state.require_team(fleet, team)?;
+    let serving = composer.serving()?;
+    let pending = state.pending_publication(fleet, team);
+    let endpoints = match pending {
+        Some(publication) => pending_endpoints(publication)?,
+        None => serving.team(team).cloned().unwrap_or_default(),
+    };
+    let violations = composer.violations(team, &endpoints, &serving)?;
+    Ok(api::TeamEndpoints {
+        document: endpoints.to_document(),
+        base: state
+            .publications_of(fleet, team)
+            .next()
+            .map_or(0, |newest| newest.id),
+        pending: pending.map(|publication| publication.id),
+        violations: violations
+            .into_iter()
+            .map(|violation| violation.message)
+            .collect(),
+    })
+}

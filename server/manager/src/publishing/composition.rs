@@ -1,0 +1,236 @@
+//! Composes the documents of a fleet with teams from its stored versions and publications.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use krakend_bundle::FileRef;
+use krakend_document::{endpoint_key, member, route};
+use krakend_domain::{ClusterState, CommandError, Digest, FleetName, TeamPublication};
+use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
+use krakend_teams::{Composition, CompositionError, GrantChecker, TeamEndpoints, Violation};
+use serde_json::Value;
+
+use super::{AdmissionContext, AdmissionError, PublishError};
+use crate::{
+    document::{DocumentError, MAX_UNPACKED_BYTES, raw_document},
+    memory::{self, GENERAL_QUEUE},
+};
+
+/// Its methods parse whole documents, so they belong on the blocking pool.
+#[derive(Clone)]
+pub struct FleetComposer {
+    pub state: ClusterState,
+    pub fleet: FleetName,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum ComposeError {
+    #[error("fleet {0} has no version yet: the platform publishes the root settings first")]
+    NoVersion(FleetName),
+    #[error(transparent)]
+    Composition(#[from] CompositionError),
+    #[error(transparent)]
+    Document(#[from] DocumentError),
+    #[error(transparent)]
+    Rejected(#[from] CommandError),
+}
+
+/// The platform's document with the teams' endpoints.
+pub struct PlatformDocument {
+    pub document: Bytes,
+    pub warnings: ConfigReport,
+}
+
+impl FleetComposer {
+    pub fn new(state: &ClusterState, fleet: &FleetName) -> Self {
+        Self {
+            state: state.clone(),
+            fleet: fleet.clone(),
+        }
+    }
+
+    pub fn serving_version(&self) -> u64 {
+        self.state.serving_version(&self.fleet)
+    }
+
+    pub fn serving(&self) -> Result<Composition, ComposeError> {
+        self.split_version(self.serving_version())
+    }
+
+    pub fn split_version(&self, number: u64) -> Result<Composition, ComposeError> {
+        Ok(self.split(&self.document(number)?)?)
+    }
+
+    fn document(&self, number: u64) -> Result<Vec<u8>, ComposeError> {
+        match self.state.version(&self.fleet, number) {
+            Some(version) => Ok(raw_document(version)?),
+            None if number == 0 => Err(ComposeError::NoVersion(self.fleet.clone())),
+            None => {
+                let fleet = self.fleet.clone();
+                Err(DocumentError::Pruned { fleet, number }.into())
+            }
+        }
+    }
+
+    fn split(&self, document: &[u8]) -> Result<Composition, CompositionError> {
+        let teams = self.state.teams(&self.fleet);
+        Composition::split(document, teams.map(|(name, team)| (name, team.as_ref())))
+    }
+
+    /// Replaces what the platform's document has under the teams' prefixes with their endpoints in
+    /// version `from`. If nothing else differs, the result is that version byte for byte.
+    pub fn with_teams(&self, own: &Bytes, from: u64) -> Result<PlatformDocument, ComposeError> {
+        let mut composition = self.split(own)?;
+        let source = match self.split_version(from) {
+            // No team can have published into such a version.
+            Err(ComposeError::NoVersion(_) | ComposeError::Composition(_)) => {
+                return Ok(PlatformDocument {
+                    document: own.clone(),
+                    warnings: ConfigReport::default(),
+                });
+            }
+            source => source?,
+        };
+        let ignored = composition.teams().iter().filter(|(name, written)| {
+            let is_served = source
+                .team(name)
+                .is_some_and(|served| served.has_same_endpoints(written));
+            !written.endpoints.is_empty() && !is_served
+        });
+        let warnings = ignored.map(|(name, _)| {
+            let message = format!(
+                "the endpoints under the prefixes of team {name} are ignored, and the team's own stay: remove them here, or publish them with `--team {name}`"
+            );
+            Finding::new(FindingSeverity::Warning, "team-endpoints", String::new(), message)
+        });
+        let warnings = ConfigReport::from_findings(warnings.collect());
+        composition.take_teams_from(source.clone());
+        let mut document = composition.into_document();
+        if document == source.into_document() {
+            document = self.document(from)?;
+        }
+        Ok(PlatformDocument {
+            document: document.into(),
+            warnings,
+        })
+    }
+
+    /// Checks a team's endpoints against its grant, and those of its specs that are stored.
+    pub fn violations(
+        &self,
+        name: &str,
+        endpoints: &TeamEndpoints,
+        serving: &Composition,
+    ) -> Result<Vec<Violation>, ComposeError> {
+        let team = self.state.require_team(&self.fleet, name)?;
+        let mut checker = GrantChecker::new(name, team, serving);
+        checker.check_endpoints(endpoints);
+        for (spec_name, file) in endpoints.specs() {
+            if let Some(text) = self.file_content(file) {
+                checker.check_spec(spec_name, &text);
+            }
+        }
+        Ok(checker.into_violations())
+    }
+
+    fn file_content(&self, file: &FileRef) -> Option<Vec<u8>> {
+        let stored = self.state.file(&self.fleet, &file.sha256.parse().ok()?)?;
+        // The size in the manifest is only the author's claim.
+        zstd::stream::decode_all(stored.body.as_ref()).ok()
+    }
+
+    /// Whether only teams have published after this version, so that it still has the platform's
+    /// newest part.
+    pub fn has_only_team_versions_after(&self, digest: Digest) -> bool {
+        let mut versions = self.state.versions(&self.fleet);
+        let found = versions.find(|version| {
+            version.digest == digest || !self.state.is_team_version(&self.fleet, version.number)
+        });
+        found.is_some_and(|version| version.digest == digest)
+    }
+}
+
+/// The endpoints of a publication that is pending.
+pub fn pending_endpoints(publication: &TeamPublication) -> Result<TeamEndpoints, DocumentError> {
+    let text = zstd::bulk::decompress(&publication.content.body, MAX_UNPACKED_BYTES);
+    serde_json::from_slice(&text.map_err(DocumentError::Compression)?)
+        .map_err(|error| DocumentError::Manifest(error.to_string()))
+}
+
+/// A request's limits apply to its own body, which is only a part of a composed document.
+pub fn check_size<C: AdmissionContext>(context: &C, document: &[u8]) -> Result<(), AdmissionError> {
+    let settings = &context.nodes().settings;
+    if document.len() > settings.max_document_bytes
+        || memory::required_for_document(document) > settings.memory_limit_bytes
+    {
+        return Err(AdmissionError::ComposedTooLarge(document.len()));
+    }
+    Ok(())
+}
+
+/// Moves the findings of a composed document's check to the text that its author wrote.
+pub async fn relocate<E>(
+    checked: Result<(ConfigReport, Digest), PublishError<E>>,
+    composed: &Bytes,
+    own: &Bytes,
+) -> Result<(ConfigReport, Digest), PublishError<E>> {
+    let relocated = async |report: ConfigReport| {
+        if report.findings.is_empty() {
+            return Ok(report);
+        }
+        let composed = composed.clone();
+        let own = own.clone();
+        GENERAL_QUEUE
+            .run(move || relocate_report(report, &composed, &own))
+            .await
+    };
+    match checked {
+        Ok((report, digest)) => Ok((relocated(report).await?, digest)),
+        Err(PublishError::Invalid(report)) => Err(PublishError::Invalid(relocated(report).await?)),
+        Err(error) => Err(error),
+    }
+}
+
+/// Of the findings about other authors' endpoints, only the errors stay.
+fn relocate_report(report: ConfigReport, composed: &[u8], own: &[u8]) -> ConfigReport {
+    let own_indexes: BTreeMap<_, _> = endpoints_of(own)
+        .iter()
+        .enumerate()
+        .map(|(index, endpoint)| (endpoint_key(endpoint), index))
+        .collect();
+    let composed = endpoints_of(composed);
+    let moved = report.filter_map(|mut finding| {
+        let Some((index, rest)) = split_endpoint_pointer(&finding.pointer) else {
+            return Some(finding);
+        };
+        let endpoint = composed.get(index)?;
+        match own_indexes.get(&endpoint_key(endpoint)) {
+            Some(own_index) => finding.pointer = format!("/endpoints/{own_index}{rest}"),
+            None if finding.severity == FindingSeverity::Warning => return None,
+            None => {
+                finding.pointer.clear();
+                finding.message = format!(
+                    "{}, which is not yours: {}",
+                    route(endpoint),
+                    finding.message
+                );
+            }
+        }
+        Some(finding)
+    });
+    moved.located_in(own)
+}
+
+fn endpoints_of(document: &[u8]) -> Vec<Value> {
+    let document = document.strip_prefix(b"\xef\xbb\xbf").unwrap_or(document);
+    let document: Value = serde_json::from_slice(document).unwrap_or_default();
+    let endpoints = member(&document, "endpoints").and_then(Value::as_array);
+    endpoints.cloned().unwrap_or_default()
+}
+
+/// Splits `/endpoints/3/backend` into 3 and `/backend`.
+pub fn split_endpoint_pointer(pointer: &str) -> Option<(usize, &str)> {
+    let in_list = pointer.strip_prefix("/endpoints/")?;
+    let (index, rest) = in_list.split_at(in_list.find('/').unwrap_or(in_list.len()));
+    Some((index.parse().ok()?, rest))
+}
