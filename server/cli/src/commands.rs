@@ -17,11 +17,14 @@ use super::{
     nodes,
     notifications::NotificationsCommand,
     objectives::ObjectivesArgs,
+    openapi::OpenApiCommand,
     options::ClientOptions,
     output::OutputFormat,
     requests, rollout, secret,
     silences::SilencesCommand,
-    stats, status, timeline, tokens, watch,
+    stats, status,
+    teams::{TeamsArgs, queue::QueueArgs},
+    timeline, tokens, watch,
 };
 
 #[derive(clap::Subcommand)]
@@ -64,6 +67,14 @@ pub enum OperatorCommand {
         #[command(flatten)]
         of: rollout::RolloutProgressArgs,
     },
+    /// Give teams their part of a fleet's endpoints
+    #[command(alias = "team")]
+    Teams(TeamsArgs),
+    /// Follow, approve or cancel teams' publications
+    Queue(QueueArgs),
+    /// Turn an OpenAPI document into endpoints
+    #[command(subcommand)]
+    Openapi(OpenApiCommand),
     /// List, show or acknowledge incidents
     #[command(args_conflicts_with_subcommands = true)]
     Incidents {
@@ -170,6 +181,9 @@ pub async fn run(command: OperatorCommand, options: &ClientOptions) -> anyhow::R
     let client = || ApiClient::new(options);
     match command {
         OperatorCommand::Login(login) => login.run(options).await,
+        OperatorCommand::Teams(teams) => teams.run(&client()?, output).await,
+        OperatorCommand::Queue(queue) => queue.run(&client()?, output).await,
+        OperatorCommand::Openapi(command) => command.run(output),
         OperatorCommand::Logout => login::logout(options).await,
         OperatorCommand::Whoami => login::whoami(&client()?, output).await,
         OperatorCommand::Dump(dump) => dump.run(&client()?, output).await,

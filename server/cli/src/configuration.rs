@@ -3,6 +3,7 @@
 mod check;
 mod condition;
 mod default_version;
+mod diff_request;
 mod expectations;
 mod export;
 mod files;
@@ -13,12 +14,12 @@ mod publish_command;
 mod removed_endpoints;
 mod source;
 mod template;
+mod trial;
 mod wait;
 
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use http::Method;
 use krakend_api as api;
 use krakend_log::print_stderr;
 use krakend_redact::find_placeholders;
@@ -31,12 +32,16 @@ use super::{
     output::OutputFormat,
     rollout::{self, WaitDeadline},
     tables,
+    teams::{ensure_team_exists, publish::TeamClient},
     watch::WatchArgs,
 };
 use default_version::number_or_newest;
-use publish::{PostPublishArgs, format_diff, print_report, secrets_parameter};
+use diff_request::DiffRequest;
+use publish::print_report;
 use publish_command::{AdoptNodeConfigArgs, PublishArgs};
 use source::ConfigSourceArgs;
+
+pub use publish::{PostPublishArgs, format_diff};
 
 #[derive(Subcommand)]
 pub enum ConfigCommand {
@@ -55,9 +60,19 @@ pub enum ConfigCommand {
         /// Fleet to use
         #[arg(long, default_value = "default")]
         fleet: String,
+        /// The file has only this team's endpoints
+        #[arg(long)]
+        team: Option<String>,
+        /// Version that your edit started from; fails if the edit would drop a later change
+        #[arg(long, value_name = "VERSION", conflicts_with = "team", value_parser = parse_version)]
+        base: Option<u64>,
         #[command(flatten)]
         reading: ConfigSourceArgs,
     },
+    /// Send one request through a configuration on a node, without publishing it
+    ///
+    /// The request reaches the real backends. Exits with 3 if its status is 400 or above, or a backend fails.
+    Try(trial::TryArgs),
     /// Rewrite a file to syntax version 4 (KrakenD 3) and list the changes; needs no manager
     Migrate(migrate::MigrateArgs),
     /// List a fleet's versions, newest first
@@ -96,6 +111,9 @@ pub enum ConfigCommand {
         /// Fleet to use
         #[arg(long, default_value = "default")]
         fleet: String,
+        /// The file has only this team's endpoints
+        #[arg(long, requires = "file")]
+        team: Option<String>,
         /// Show a line-by-line diff of the documents instead
         #[arg(long)]
         unified: bool,
@@ -116,6 +134,9 @@ pub enum ConfigCommand {
         /// Description to show in the version list
         #[arg(short, long, default_value = "", hide_default_value = true)]
         message: String,
+        /// Restore only this team's previous endpoints
+        #[arg(long, conflicts_with_all = ["to", "override_reason"])]
+        team: Option<String>,
         /// Roll back even if the newest version is healthy; only needed at a terminal
         #[arg(short, long)]
         yes: bool,
@@ -131,6 +152,9 @@ pub enum ConfigCommand {
         /// Fleet to use
         #[arg(long, default_value = "default")]
         fleet: String,
+        /// Write only this team's newest endpoints
+        #[arg(long, conflicts_with_all = ["number", "dir"])]
+        team: Option<String>,
         /// File to write [default: standard output]
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
@@ -169,6 +193,7 @@ impl ConfigCommand {
         match self {
             Self::Publish(PublishArgs { fleet, .. })
             | Self::Check { fleet, .. }
+            | Self::Try(trial::TryArgs { fleet, .. })
             | Self::List { fleet, .. }
             | Self::Show { fleet, .. }
             | Self::Diff { fleet, .. }
@@ -186,16 +211,26 @@ impl ConfigCommand {
             Self::Publish(publish) => publish.run(client, output).await,
             Self::Migrate(migrate) => migrate.run(output),
             Self::Adopt(adopt) => adopt.run(client, output).await,
+            Self::Try(trial) => trial.run(client, output).await,
             Self::Check {
                 file,
                 fleet,
+                team,
+                base,
                 reading,
             } => {
+                ensure_team_exists(client, &fleet, team.as_deref()).await?;
                 let source = reading.read(client, &file, &fleet, output).await?;
+                if team.is_some() {
+                    // The manager checks the specs against the grant.
+                    source.store_reviewable(client, &fleet).await?;
+                }
                 source.check_files(client, &fleet, output).await?;
                 let request = check::ConfigCheckRequest {
                     file: &file,
                     fleet: &fleet,
+                    team: team.as_deref(),
+                    base,
                     allow_warnings: reading.allow_warnings,
                 };
                 request.send(client, source.document, output).await
@@ -236,10 +271,12 @@ impl ConfigCommand {
                 to,
                 file,
                 fleet,
+                team,
                 unified,
                 show_secrets,
                 reading,
             } => {
+                ensure_team_exists(client, &fleet, team.as_deref()).await?;
                 let document = match &file {
                     Some(file) => {
                         let source = reading.read(client, file, &fleet, output).await?;
@@ -248,7 +285,15 @@ impl ConfigCommand {
                     }
                     None => None,
                 };
-                let diff = fetch_diff(client, &fleet, from, to, show_secrets, document).await?;
+                let request = DiffRequest {
+                    fleet: &fleet,
+                    team: team.as_deref(),
+                    from,
+                    to,
+                    show_secrets,
+                    document,
+                };
+                let diff = request.send(client).await?;
                 let declared = file.as_deref().map(expectations::read_from_directory);
                 let declared = declared.transpose()?.unwrap_or_default();
                 output.print(&diff, |diff| {
@@ -261,13 +306,44 @@ impl ConfigCommand {
                     format_diff(diff)
                         + &undeclared.map(|it| format!("\n\n{it}")).unwrap_or_default()
                 })?;
-                let takes_default = if file.is_some() { from } else { to }.is_none();
+                let takes_default =
+                    team.is_none() && if file.is_some() { from } else { to }.is_none();
                 default_version::note_unserved_newest(client, &fleet, takes_default).await;
                 Ok(())
             }
             Self::Rollback {
+                team: Some(team),
+                fleet,
+                message,
+                after,
+                ..
+            } => {
+                let team = TeamClient {
+                    client,
+                    fleet: &fleet,
+                    team: &team,
+                    output,
+                };
+                team.roll_back(&message, after).await
+            }
+            Self::Export {
+                team: Some(team),
+                fleet,
+                file,
+                ..
+            } => {
+                let team = TeamClient {
+                    client,
+                    fleet: &fleet,
+                    team: &team,
+                    output,
+                };
+                team.export(file.as_deref()).await
+            }
+            Self::Rollback {
                 to,
                 fleet,
+                team: None,
                 message,
                 yes,
                 policy_override,
@@ -306,6 +382,7 @@ impl ConfigCommand {
             Self::Export {
                 number,
                 fleet,
+                team: None,
                 file,
                 dir,
             } => {
@@ -332,37 +409,9 @@ impl ConfigCommand {
     }
 }
 
-/// Fetches the diff between two versions, or between a version and a document. The API chooses the default for an omitted version
-/// number.
-async fn fetch_diff(
-    client: &ApiClient,
-    fleet: &str,
-    from: Option<u64>,
-    to: Option<u64>,
-    show_secrets: bool,
-    document: Option<Vec<u8>>,
-) -> anyhow::Result<api::ConfigurationDiff> {
-    let bounds = [("from", from), ("to", to)];
-    let bounds = bounds.map(|(key, number)| number.map(|number| format!("{key}={number}")));
-    let mut query: Vec<_> = bounds.into_iter().flatten().collect();
-    query.push(secrets_parameter(show_secrets).to_owned());
-    let path = format!(
-        "/v1/fleets/{}/diff?{}",
-        percent_encode(fleet),
-        query.join("&")
-    );
-    let Some(body) = document else {
-        return client.get(&path).await;
-    };
-    let request = ApiRequest {
-        method: Method::POST,
-        path,
-        headers: vec![("content-type", "application/json".into())],
-        body,
-        read_only: true,
-        ..ApiRequest::default()
-    };
-    Ok(serde_json::from_slice(&client.request(request).await?)?)
+fn parse_version(text: &str) -> Result<u64, &'static str> {
+    let number = text.strip_prefix('v').unwrap_or(text);
+    number.parse().map_err(|_| "expected a number")
 }
 
 fn parse_compared_version(text: &str) -> Result<u64, &'static str> {

@@ -52,6 +52,9 @@ pub enum FleetsCommand {
         /// Also let no node prepare a version until another person than its author has run `rollout approve`
         #[arg(long)]
         second_person: bool,
+        /// Let publishers send requests through unpublished drafts on the nodes, with `config try`
+        #[arg(long)]
+        allow_trials: bool,
     },
     /// Let operators change and override a fleet's policy again; needs an admin token
     Unenforce {
@@ -127,8 +130,12 @@ impl FleetsCommand {
             Self::Enforce {
                 fleet,
                 second_person,
+                allow_trials,
             } => {
-                let enforcement = Some(api::Enforcement { second_person });
+                let enforcement = Some(api::Enforcement {
+                    second_person,
+                    allow_trials,
+                });
                 explain_error(
                     client,
                     &fleet,

@@ -16,8 +16,9 @@ pub struct CommandGroup {
 }
 
 #[rustfmt::skip]
-pub const GROUPS: [CommandGroup; 8] = [
+pub const GROUPS: [CommandGroup; 9] = [
     CommandGroup { title: "Everyday", commands: &["status", "config", "rollout", "nodes", "fleets"] },
+    CommandGroup { title: "Teams", commands: &["teams", "queue", "openapi"] },
     CommandGroup { title: "Incidents", commands: &["incidents", "objectives", "silences", "notifications"] },
     CommandGroup { title: "Traffic and history", commands: &["stats", "failures", "requests", "timeline", "events"] },
     CommandGroup { title: "Clients", commands: &["api-keys", "revocations", "limits"] },
@@ -49,6 +50,10 @@ pub const EXAMPLES: &[Example] = &[
     example("config check", "krakend.json", "Check a configuration without publishing it"),
     example("config publish", "krakend.json -m 'Add /orders' --wait", "Publish a file, and wait until the nodes serve it"),
     example("config publish", "gateway --fleet shop --if-changed --wait", "Publish a directory from a pipeline"),
+    example("config publish", "gateway --team orders --wait", "Replace one team's endpoints"),
+    example("config try", "gateway 'GET /orders/7'", "Send a request through a draft"),
+    example("teams set", "orders --prefix /orders --host orders:8080 --require auth/validator", "Give a team its paths and its backend"),
+    example("openapi import", "openapi.yml --prefix /orders --security bearer=jwt.json --file krakend.json", "Write a team's endpoints"),
     example("config rollback", "7 --wait", "Serve version 7 again"),
     example("config diff", "7 8", "Show what version 8 changed"),
     example("rollout", "watch", "Follow the current rollout to its end"),

@@ -64,6 +64,9 @@ pub struct IncidentListArgs {
     /// Only list the incidents of this fleet, and those of the managers
     #[arg(long)]
     fleet: Option<String>,
+    /// Only list the incidents that have this team's label
+    #[arg(long)]
+    team: Option<String>,
     /// List each incident that has the same cause as this one
     #[arg(long, value_name = "ID")]
     group: Option<u64>,
@@ -143,6 +146,7 @@ impl IncidentListArgs {
                 ),
                 ("group", self.group.map(|id| id.to_string())),
                 ("fleet", self.fleet.clone()),
+                ("team", self.team.clone()),
                 ("limit", Some(remaining.min(PAGE_SIZE).to_string())),
                 ("cursor", list.next_cursor.take()),
                 // The open incidents matter most when there is no leader.

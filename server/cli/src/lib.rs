@@ -39,6 +39,7 @@ mod nodes;
 mod notifications;
 mod objectives;
 mod old_manager;
+mod openapi;
 mod options;
 pub mod output;
 mod policy;
@@ -56,6 +57,7 @@ mod status;
 pub mod stdio;
 mod table;
 pub mod tables;
+mod teams;
 #[cfg(test)]
 mod test_support;
 mod time_range;

@@ -131,6 +131,9 @@ fn format_session(session: &api::Session) -> String {
         Some(grant) => ("Grant", variant_name(grant)),
         None => ("Role", variant_name(session.role)),
     });
+    if !session.teams.is_empty() {
+        rows.push(("Teams", session.teams.join(", ")));
+    }
     let fleets = session.fleets.join(", ");
     rows.push(match (session.fleets.is_empty(), session.isolated) {
         (true, _) => ("Fleets", "all".into()),

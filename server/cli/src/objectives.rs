@@ -195,6 +195,7 @@ fn format_list(list: &api::ObjectiveList, fleet: &str) -> String {
         definition,
         budget,
         unmatched,
+        ..
     } in &list.objectives
     {
         let warning = if unmatched.is_empty() {

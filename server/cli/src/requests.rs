@@ -21,6 +21,9 @@ pub struct FailuresArgs {
     /// Only failed or slow calls to this backend host, with the port if the configuration has one
     #[arg(long)]
     host: Option<String>,
+    /// Only this team's endpoints
+    #[arg(long)]
+    team: Option<String>,
     /// Only this node, by name or id
     #[arg(long)]
     node: Option<String>,
@@ -78,6 +81,7 @@ impl FailuresArgs {
             ("endpoint", self.endpoint),
             ("host", self.host),
             ("node", self.node),
+            ("team", self.team),
         ]);
         match client.get(&with_query(path, &query)).await {
             Ok(list) => Ok(list),

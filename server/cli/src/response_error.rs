@@ -54,7 +54,9 @@ impl ApiResponseError {
 
     /// Rewrites a stale-parent error to suggest the `--parent` flag instead of the `If-Match` header that the API names.
     pub fn with_parent_hint(mut self) -> Self {
-        if let Some(newest) = &self.problem.current {
+        if let Some(newest) = &self.problem.current
+            && self.kind() != "drops-changes"
+        {
             let (author, number, at) = (&newest.author, newest.number, &newest.published_at);
             self.problem.detail = format!(
                 "{author} published version {number} at {at}, after the version you started from: merge it, then retry with `--parent {number}`"

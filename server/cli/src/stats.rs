@@ -18,6 +18,9 @@ pub struct StatsArgs {
     /// Only show this endpoint, as written in the configuration, for example /users/{id}
     #[arg(long)]
     endpoint: Option<String>,
+    /// Only show this team's endpoints, and the backends that it may call
+    #[arg(long)]
+    team: Option<String>,
     /// Only show this method, for example GET
     #[arg(long)]
     method: Option<String>,
@@ -76,6 +79,7 @@ impl StatsArgs {
                 ("endpoint", filter.endpoint.clone()),
                 ("method", filter.method.clone()),
                 ("backend", filter.backend.clone()),
+                ("team", self.team),
                 ("range_s", range),
                 ("from", self.from),
                 ("to", self.to),

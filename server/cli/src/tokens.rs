@@ -29,6 +29,9 @@ pub enum TokenCommand {
         /// fleet's policy. Implies --isolated
         #[arg(long, value_parser = ["check", "publish"], conflicts_with = "role")]
         grant: Option<String>,
+        /// Let the token act only for this team; implies --grant publish
+        #[arg(long, conflicts_with = "role")]
+        team: Option<String>,
         /// How long the token is valid, for example 24h or 30d [default: until revoked]
         #[arg(long, value_name = "TIME", value_parser = parse_duration)]
         ttl: Option<u64>,
@@ -98,6 +101,7 @@ impl TokenCommand {
                 name,
                 role,
                 grant,
+                team,
                 ttl,
                 fleets,
                 isolated,
@@ -112,6 +116,10 @@ impl TokenCommand {
                 if let Some(grant) = grant {
                     body["role"] = Value::Null;
                     body["grant"] = grant.into();
+                }
+                if let Some(team) = team {
+                    body["role"] = Value::Null;
+                    body["team"] = team.into();
                 }
                 if isolated {
                     body["isolated"] = true.into();
@@ -258,6 +266,9 @@ fn api_token_table(list: &Value) -> String {
         table.add_row([
             name,
             match token["grant"].as_str() {
+                Some(grant) if token["teams"][0].is_string() => {
+                    format!("{grant} for team {}", text_or_dash(&token["teams"][0]))
+                }
                 Some(grant) => format!("{grant} only"),
                 None => text_or_dash(&token["role"]),
             },

@@ -9,7 +9,7 @@ use krakend_api as api;
 use krakend_log::print_stderr;
 
 use crate::{
-    api_path::{fleet_path, percent_encode},
+    api_path::{fleet_path, with_query},
     client::{ApiClient, ApiRequest},
     output::OutputFormat,
     response_error::has_status,
@@ -22,6 +22,8 @@ const MAX_FILE_CHECK_BYTES: usize = 16 << 20;
 pub struct ConfigCheckRequest<'r> {
     pub file: &'r Path,
     pub fleet: &'r str,
+    pub team: Option<&'r str>,
+    pub base: Option<u64>,
     pub allow_warnings: bool,
 }
 
@@ -33,22 +35,21 @@ impl ConfigCheckRequest<'_> {
         output: OutputFormat,
     ) -> anyhow::Result<()> {
         let (file, fleet) = (self.file, self.fleet);
-        let allow = if self.allow_warnings {
-            "&allow_warnings=true"
-        } else {
-            ""
-        };
         let summary = matches!(output, OutputFormat::Table);
         let declared = super::expectations::read_from_directory(file)?;
-        let expect = (!declared.is_empty())
-            .then(|| format!("&expect={}", percent_encode(&declared.join(","))));
+        let query = [
+            ("summary", Some(summary.to_string())),
+            ("allow_warnings", self.allow_warnings.then(|| "true".into())),
+            (
+                "expect",
+                Some(declared.join(",")).filter(|list| !list.is_empty()),
+            ),
+            ("team", self.team.map(Into::into)),
+            ("base", self.base.map(|number| number.to_string())),
+        ];
         let request = ApiRequest {
             method: Method::POST,
-            path: format!(
-                "/v1/fleets/{}/check?summary={summary}{allow}{}",
-                percent_encode(fleet),
-                expect.unwrap_or_default()
-            ),
+            path: with_query(&fleet_path(fleet, "/check"), &query),
             headers: vec![("content-type", "application/json".into())],
             body,
             read_only: true,
@@ -65,9 +66,11 @@ impl ConfigCheckRequest<'_> {
         };
         output.print(&checked.findings, |findings| {
             let mut lines = tables::findings(findings, &checked.summary);
+            let publisher = self.team.map(|team| format!(" by team {team}"));
             lines.push(format!(
-                "{} can be published to fleet {fleet}",
-                file.display()
+                "{} can be published to fleet {fleet}{}",
+                file.display(),
+                publisher.unwrap_or_default()
             ));
             lines.join("\n")
         })

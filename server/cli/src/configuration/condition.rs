@@ -7,8 +7,8 @@ use krakend_log::print_stderr;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-use super::default_version::newest_version;
-use crate::{api_path::percent_encode, client::ApiClient, output::OutputFormat};
+use super::{default_version::newest_version, diff_request::DiffRequest};
+use crate::{api_path::percent_encode, client::ApiClient, output::OutputFormat, teams::has_teams};
 
 /// How long to wait for the fleet. A publishing job starts together with the managers, which still have to form their group and
 /// create the job's fleet and token.
@@ -30,7 +30,7 @@ pub struct PublishCondition {
     /// Publish only if the content differs from the last version that this token published, so that a repeated job does not undo an
     /// abort or a rollback. If it is unchanged, --wait reports that version's outcome. Waits for the managers like --if-empty
     #[arg(long)]
-    if_changed: bool,
+    pub if_changed: bool,
 }
 
 impl PublishCondition {
@@ -89,7 +89,9 @@ impl PublishCondition {
         else {
             return Ok(None);
         };
-        let is_same = has_content(&last, document);
+        let has_teams = has_teams(client, fleet).await?;
+        let is_same = has_content(&last, document)
+            || (has_teams && has_platform_content(client, fleet, &last, document).await);
         Ok(is_same.then_some(last))
     }
 
@@ -115,8 +117,11 @@ impl PublishCondition {
                 && !it.pruned
                 && it.status == Some(api::VersionStatus::Served)
         };
+        let has_teams = has_teams(client, fleet).await?;
         for version in versions.iter().filter(is_candidate) {
-            if has_content(version, document) {
+            if has_content(version, document)
+                || (has_teams && has_platform_content(client, fleet, version, document).await)
+            {
                 // An enforced policy refuses every declaration, so its judge decides alone.
                 if crate::policy::lookup::fetch(client, fleet)
                     .await?
@@ -170,6 +175,26 @@ fn has_content(version: &api::VersionSummary, document: &[u8]) -> bool {
     };
     let canonical = serde_json_canonicalizer::to_vec(&document);
     canonical.is_ok_and(|canonical| hex::encode(Sha256::digest(canonical)) == version.digest)
+}
+
+/// In a fleet with teams a version also has their endpoints, so only a manager can compare it.
+async fn has_platform_content(
+    client: &ApiClient,
+    fleet: &str,
+    version: &api::VersionSummary,
+    document: &[u8],
+) -> bool {
+    let request = DiffRequest {
+        fleet,
+        from: Some(version.number),
+        document: Some(document.to_vec()),
+        ..DiffRequest::default()
+    };
+    version.teams.is_empty()
+        && request
+            .send(client)
+            .await
+            .is_ok_and(|diff| diff.changes.is_empty())
 }
 
 /// Whether the version was undone by `config rollback`. A staged rollout that rolled back reports that outcome itself.

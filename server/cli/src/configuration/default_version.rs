@@ -141,6 +141,7 @@ mod tests {
             replaces: None,
             is_rollback: false,
             from_pipeline: false,
+            teams: Vec::new(),
         };
         let versions = api::VersionList {
             versions: vec![version(3), version(2), version(1)],

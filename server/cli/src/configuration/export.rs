@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
+use krakend_api as api;
 use krakend_bundle::{
     BundleManifest, FileRef, MANIFEST_KEY, TemplateRecord, bundle_relative_path, preview_digest,
 };
@@ -11,7 +12,7 @@ use krakend_log::print_stderr;
 use serde_json::Value;
 
 use super::{
-    default_version::{number_or_newest, number_or_serving},
+    default_version::{newest_version, number_or_serving},
     source::MAIN_FILE_NAMES,
 };
 use crate::{
@@ -33,9 +34,14 @@ pub async fn run(
         file.is_none_or(|it| ConfigFormat::from_path(it) != ConfigFormat::Toml),
         "versions are exported as JSON, which cannot be read as TOML: name a .json file"
     );
-    // A publication's parent is the newest version, even if the edit starts from an older, serving version.
-    let parent = number_or_newest(client, fleet, number).await?;
+    let newest = newest_version(client, fleet).await?;
+    let is_default = number.is_none();
     let number = number_or_serving(client, fleet, number).await?;
+    // A newer version that has failed is the parent, although the edit lacks it. One that may yet serve is not.
+    let parent = match newest {
+        Some(newest) if is_default && has_failed(&newest) => newest.number,
+        _ => number,
+    };
     let request = ApiRequest {
         path: format!(
             "/v1/fleets/{}/versions/{number}/document",
@@ -53,9 +59,18 @@ pub async fn run(
     };
     // Print the hint to standard error, so that the exported document stays byte for byte as published.
     print_stderr!(
-        "v{number} of fleet {fleet}; publish your edit with `config publish --parent {parent}{flags}` to avoid overwriting a newer version"
+        "v{number} of fleet {fleet}; publish your edit with `config publish --base {number}{flags}`, which keeps later changes safe, or with `--parent {parent}`, which allows no later version"
     );
     Ok(())
+}
+
+fn has_failed(version: &api::VersionSummary) -> bool {
+    use api::RolloutPhase::{Halted, RolledBack, RollingBack, Superseded};
+    version.status == Some(api::VersionStatus::Refused)
+        || matches!(
+            version.rollout_phase,
+            Some(Halted | RolledBack | RollingBack | Superseded)
+        )
 }
 
 /// Fails if each node renders this version's template itself. The stored document is then only a preview, and may lack sections

@@ -4,7 +4,7 @@ use anyhow::bail;
 use http::Method;
 use krakend_api as api;
 
-use super::{default_version::newest_version, wait};
+use super::{default_version::newest_version, diff_request::DiffRequest, wait};
 use crate::{
     api_path::percent_encode,
     client::{ApiClient, ApiRequest},
@@ -34,6 +34,14 @@ pub struct PostPublishArgs {
 impl PostPublishArgs {
     pub fn waits(self) -> bool {
         self.wait.deadline().is_some()
+    }
+
+    pub fn deadline(self) -> Option<rollout::WaitDeadline> {
+        self.wait.deadline()
+    }
+
+    pub fn aborts_on_failure(self) -> bool {
+        self.abort_on_failure
     }
 
     /// With `--wait`, waits until the nodes have applied the version that was just published.
@@ -98,15 +106,6 @@ impl PostPublishArgs {
             };
         }
         result
-    }
-}
-
-/// Returns the query parameter that shows or hides secrets in a diff.
-pub fn secrets_parameter(show_secrets: bool) -> &'static str {
-    if show_secrets {
-        "secrets=shown"
-    } else {
-        "secrets=hidden"
     }
 }
 
@@ -253,22 +252,34 @@ async fn diff_against_replaced(
     number: u64,
     show_secrets: bool,
 ) -> anyhow::Result<Option<api::ConfigurationDiff>> {
-    let path = format!(
-        "/v1/fleets/{}/diff?to={number}&{}",
-        percent_encode(fleet),
-        secrets_parameter(show_secrets)
-    );
-    let diff: api::ConfigurationDiff = client.get(&path).await?;
+    let request = DiffRequest {
+        fleet,
+        to: Some(number),
+        show_secrets,
+        ..DiffRequest::default()
+    };
+    let diff = request.send(client).await?;
     Ok((diff.from > 0).then_some(diff))
 }
 
 /// Formats one line for each change, up to [`MAX_LISTED_CHANGES`], and for each protection that is lost or changed.
 fn format_diff_summary(diff: &api::ConfigurationDiff) -> String {
-    let mut lines = vec![format!(
-        "it replaces v{}: {}",
-        diff.from,
-        format_counts(diff)
-    )];
+    let heading = format!("it replaces v{}: {}", diff.from, format_counts(diff));
+    let full_list = format!("config diff {} {}", diff.from, diff.to);
+    format_changes(diff, heading, &full_list)
+}
+
+/// Like [`format_diff_summary`], for a team's endpoints that are not in a version yet.
+pub fn format_team_changes(diff: &api::ConfigurationDiff) -> String {
+    format_changes(diff, format_counts(diff), "config diff --file")
+}
+
+fn format_changes(
+    diff: &api::ConfigurationDiff,
+    heading: String,
+    full_list_command: &str,
+) -> String {
+    let mut lines = vec![heading];
     for change in diff.changes.iter().take(MAX_LISTED_CHANGES) {
         let details = change.details.join("; ");
         let colon = if details.is_empty() { "" } else { ": " };
@@ -276,10 +287,7 @@ fn format_diff_summary(diff: &api::ConfigurationDiff) -> String {
     }
     let more = diff.changes.len().saturating_sub(MAX_LISTED_CHANGES);
     if more > 0 {
-        lines.push(format!(
-            "and {more} more: `config diff {} {}`",
-            diff.from, diff.to
-        ));
+        lines.push(format!("and {more} more: `{full_list_command}`"));
     }
     lines.extend(protection_lines(diff));
     lines.join("\n")

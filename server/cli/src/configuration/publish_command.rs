@@ -6,17 +6,19 @@ use krakend_api as api;
 use krakend_log::print_stderr;
 
 use super::{
+    diff_request::DiffRequest,
     expectations,
     publish::{self, PostPublishArgs, PublishReport},
     removed_endpoints,
-    source::ConfigSourceArgs,
+    source::{ConfigSourceArgs, ConfigWithFiles},
 };
 use crate::{
-    api_path::node_path,
+    api_path::{fleet_path, node_path},
     client::{ApiClient, ApiRequest},
     node_lookup,
-    output::{EXIT_SUPERSEDED, ExitCodeError, OutputFormat},
+    output::{EXIT_SUPERSEDED, EXIT_USAGE, ExitCodeError, OutputFormat},
     rollout::{self, StartRolloutArgs},
+    teams::publish::TeamClient,
 };
 
 const CONFIRM_REMOVALS: &str = "confirm_removals=true";
@@ -36,6 +38,16 @@ pub struct PublishArgs {
     /// [default: the newest]
     #[arg(long, value_name = "VERSION")]
     parent: Option<String>,
+    /// Version that your edit started from; publishing fails only if the edit would drop a later change. With --team, the number
+    /// that `config export --team` prints
+    #[arg(long, value_name = "VERSION", value_parser = super::parse_version)]
+    base: Option<u64>,
+    /// Replace only this team's endpoints, through the fleet's queue; the file has nothing but `endpoints`
+    #[arg(long, conflicts_with_all = ["parent", "if_empty", "allow_warnings"])]
+    team: Option<String>,
+    /// Publish a team's endpoints again although they have failed a canary, or were reverted
+    #[arg(long, requires = "team")]
+    retry: bool,
     /// Remove endpoints without confirmation, and do not count requests for them against a staged rollout; confirmation is only
     /// requested at a terminal
     #[arg(short, long)]
@@ -80,6 +92,15 @@ impl PublishArgs {
         let fleet = self.fleet.as_str();
         self.condition.await_fleet(client, fleet, output).await?;
         let source = self.reading.read(client, &self.file, fleet, output).await?;
+        if let Some(team) = &self.team {
+            let team = TeamClient {
+                client,
+                fleet,
+                team,
+                output,
+            };
+            return self.run_for_team(team, source).await;
+        }
         let (condition, after) = (self.condition, self.after);
         let report_existing = async |version: api::VersionSummary| {
             condition.report_unchanged(&version, output)?;
@@ -136,6 +157,13 @@ impl PublishArgs {
                 .then(|| ALLOW_WARNINGS.to_owned()),
         );
         parameters.extend(condition.query_parameter());
+        if let Some(base) = self.base {
+            // A manager that does not know `base` would ignore it. This path is as new as it.
+            client
+                .get::<api::TeamList>(&fleet_path(fleet, "/teams?limit=1"))
+                .await?;
+            parameters.push(format!("base={base}"));
+        }
         let (mut parent, mut confirmed) = (first_parent.or(self.parent), self.yes);
         if output == OutputFormat::Table {
             // Pin the parent before prompting, so that a concurrent publication is not overwritten.
@@ -143,9 +171,13 @@ impl PublishArgs {
                 parent = Some(removed_endpoints::newest_digest(client, fleet).await?);
             }
             let should_prompt = !self.yes && removed_endpoints::can_prompt(output);
-            confirmed |=
-                removed_endpoints::warn_and_confirm(client, &source.document, fleet, should_prompt)
-                    .await?;
+            // If the document is invalid, the publish request will report that.
+            if let Ok(diff) =
+                removed_endpoints::diff_against_served(client, &source.document, fleet).await
+            {
+                confirmed |=
+                    removed_endpoints::warn_and_confirm(client, &diff, should_prompt).await?;
+            }
         }
         parameters.extend(confirmed.then(|| CONFIRM_REMOVALS.to_owned()));
         source.store(client, fleet).await?;
@@ -176,6 +208,56 @@ impl PublishArgs {
             offer_policy(client, fleet).await;
         }
         self.after.wait(client, fleet, &published, output).await
+    }
+
+    async fn run_for_team(
+        &self,
+        team: TeamClient<'_>,
+        source: ConfigWithFiles,
+    ) -> anyhow::Result<()> {
+        let TeamClient {
+            client,
+            fleet,
+            output,
+            ..
+        } = team;
+        if self.start.changes_rollout() {
+            let text = "teams share their rollouts, so only the fleet's policy applies: leave out the rollout flags, except --expect";
+            return Err(ExitCodeError::with_code(EXIT_USAGE, text));
+        }
+        let mut parameters = self.start.prepare(client, fleet).await?;
+        source.store(client, fleet).await?;
+        let mut confirmed = self.yes;
+        let mut changes = Vec::new();
+        let request = DiffRequest {
+            fleet,
+            team: Some(team.team),
+            document: Some(source.document.clone()),
+            ..DiffRequest::default()
+        };
+        // If the document is invalid, the publish request will report that.
+        if output == OutputFormat::Table
+            && let Ok(diff) = request.send(client).await
+        {
+            let should_prompt = !self.yes && removed_endpoints::can_prompt(output);
+            confirmed |= removed_endpoints::warn_and_confirm(client, &diff, should_prompt).await?;
+            changes.push(publish::format_team_changes(&diff));
+            let mut declared = self.start.expect.clone();
+            declared.extend(confirmed.then(|| "removed".to_owned()));
+            changes.extend(expectations::format_undeclared(&diff, &declared));
+        }
+        parameters.extend(confirmed.then(|| CONFIRM_REMOVALS.to_owned()));
+        parameters.extend(self.retry.then(|| "retry=true".to_owned()));
+        parameters.extend(
+            self.condition
+                .if_changed
+                .then(|| "if_changed=true".to_owned()),
+        );
+        parameters.extend(self.base.map(|base| format!("base={base}")));
+        let receipt = team
+            .publish(source.document, &self.message, &parameters)
+            .await?;
+        team.report(&receipt, &changes, self.after).await
     }
 }
 

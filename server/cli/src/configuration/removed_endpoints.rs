@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
 
-use http::Method;
 use krakend_api as api;
 use krakend_log::print_stderr;
 
-use super::default_version::newest_version;
+use super::{default_version::newest_version, diff_request::DiffRequest};
 use crate::{
     api_path::percent_encode,
-    client::{ApiClient, ApiRequest},
+    client::ApiClient,
     fleet_lookup,
     output::{ExitCodeError, OutputFormat},
     tables::plural,
@@ -44,15 +43,10 @@ pub fn can_prompt(output: OutputFormat) -> bool {
 /// and that of any protection. Returns true if the user confirmed the removal of endpoints.
 pub async fn warn_and_confirm(
     client: &ApiClient,
-    body: &[u8],
-    fleet: &str,
+    diff: &api::ConfigurationDiff,
     should_prompt: bool,
 ) -> anyhow::Result<bool> {
-    // If the document is invalid, the publish request will report that.
-    let Ok(diff) = diff_against_served(client, body, fleet).await else {
-        return Ok(false);
-    };
-    let removes_endpoints = warn_of_removals(client, fleet, &diff).await;
+    let removes_endpoints = warn_of_removals(client, &diff.fleet, diff).await;
     if !should_prompt || (!removes_endpoints && diff.lost_protections.is_empty()) {
         return Ok(false);
     }
@@ -91,18 +85,13 @@ pub(super) async fn diff_against_served(
     // Compare with the last completed version: the newest may have been rolled back, or be running only on a canary.
     let served = fleet_lookup::find_fleet(client, fleet).await.ok();
     let served = served.and_then(|it| it.completed_version);
-    let from = served.map_or(String::new(), |it| format!("&from={it}"));
-    let request = ApiRequest {
-        method: Method::POST,
-        path: format!(
-            "/v1/fleets/{}/diff?secrets=hidden{from}",
-            percent_encode(fleet)
-        ),
-        headers: vec![("content-type", "application/json".into())],
-        body: body.to_vec(),
-        ..ApiRequest::default()
+    let request = DiffRequest {
+        fleet,
+        from: served,
+        document: Some(body.to_vec()),
+        ..DiffRequest::default()
     };
-    Ok(serde_json::from_slice(&client.request(request).await?)?)
+    request.send(client).await
 }
 
 /// Returns the endpoints that `diff` removes, busiest first.

@@ -52,7 +52,7 @@ impl WaitDeadline {
         }
     }
 
-    fn has_expired(self) -> bool {
+    pub fn has_expired(self) -> bool {
         self.timeout.is_some_and(|it| self.started.elapsed() > it)
     }
 }

@@ -78,6 +78,11 @@ impl StartRolloutArgs {
         !self.judge.is_empty() || !self.expect.is_empty()
     }
 
+    /// Whether a flag changes how the version rolls out, which a team's batch cannot do.
+    pub fn changes_rollout(&self) -> bool {
+        self.now || self.overrides_policy() || !self.judge.is_empty()
+    }
+
     pub fn has_flags(&self) -> bool {
         self.now || self.overrides_policy() || self.has_judge_flags()
     }

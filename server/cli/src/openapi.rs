@@ -1,0 +1,104 @@
+//! `openapi import`: turns an OpenAPI 3 document into a team's endpoints. It needs no manager and no
+//! network, and the same input always gives the same bytes.
+
+mod document;
+mod endpoints;
+mod route;
+mod security;
+#[cfg(test)]
+mod tests;
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail};
+use krakend_log::print_stderr;
+use serde_json::{Value, json};
+
+use crate::{
+    input::read_file,
+    output::{OutputFormat, write_to},
+    tables::plural,
+};
+use document::ApiDocument;
+use endpoints::ImportOptions;
+use security::SchemeMapping;
+
+#[derive(clap::Subcommand)]
+pub enum OpenApiCommand {
+    /// Print an endpoint for each operation of an OpenAPI 3 document; needs no manager
+    Import(ImportArgs),
+}
+
+#[derive(clap::Args)]
+pub struct ImportArgs {
+    /// OpenAPI 3 document, as JSON or YAML; `-` reads standard input
+    spec: PathBuf,
+    /// Put this before each path, for example /orders; the backend gets the path without it
+    #[arg(long, value_name = "PATH")]
+    prefix: Option<String>,
+    /// URL of the backend; a path in it replaces that of `servers` [default: the document's first server]
+    #[arg(long, value_name = "URL")]
+    host: Option<String>,
+    /// How a security scheme is checked: a file with the endpoint's extra_config, or `backend` to only pass the credential on;
+    /// every scheme in use needs one
+    #[arg(long, value_name = "SCHEME=FILE")]
+    security: Vec<String>,
+    /// File to write [default: standard output]
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+}
+
+impl OpenApiCommand {
+    pub fn run(self, output: OutputFormat) -> anyhow::Result<()> {
+        let Self::Import(arguments) = self;
+        let document = ApiDocument::new(read_value(&arguments.spec)?)?;
+        let mappings = arguments.security.iter().map(|flag| read_mapping(flag));
+        let options = ImportOptions {
+            prefix: arguments.prefix.unwrap_or_default(),
+            host: arguments.host,
+            security: mappings.collect::<anyhow::Result<_>>()?,
+        };
+        let imported = endpoints::import(&document, &options)?;
+        let count = plural(imported.endpoints.len() as u64, "endpoint");
+        let text = format!("{:#}\n", json!({ "endpoints": imported.endpoints }));
+        write_to(arguments.file.as_deref(), text.as_bytes())?;
+        // With JSON or YAML output, standard error is reserved for problem documents.
+        if output == OutputFormat::Table {
+            for warning in imported.warnings {
+                print_stderr!("warning: {warning}");
+            }
+            print_stderr!(
+                "{count}, {} of them without a check in the gateway",
+                imported.unchecked
+            );
+        }
+        Ok(())
+    }
+}
+
+fn read_mapping(flag: &str) -> anyhow::Result<(String, SchemeMapping)> {
+    let Some((scheme, target)) = flag.split_once('=') else {
+        bail!("--security {flag}: write SCHEME=FILE or SCHEME=backend");
+    };
+    if target == "backend" {
+        return Ok((scheme.into(), SchemeMapping::Backend));
+    }
+    let mapping = SchemeMapping::from_extra_config(read_value(Path::new(target))?);
+    Ok((
+        scheme.into(),
+        mapping.with_context(|| format!("reading {target}"))?,
+    ))
+}
+
+fn read_value(path: &Path) -> anyhow::Result<Value> {
+    let parse = || -> anyhow::Result<Value> {
+        let text = krakend_settings::decode(&read_file(path)?)?;
+        if text.trim_start().starts_with('{') {
+            return Ok(serde_json::from_str(&text)?);
+        }
+        let mut yaml: serde_yaml_ng::Value = serde_yaml_ng::from_str(&text)?;
+        yaml.apply_merge()?;
+        Ok(serde_json::to_value(yaml)?)
+    };
+    parse().with_context(|| format!("reading {}", path.display()))
+}

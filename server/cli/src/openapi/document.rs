@@ -1,0 +1,126 @@
+//! Reads the operations of an OpenAPI 3 document. Only local references are followed.
+
+use std::fmt;
+
+use anyhow::{Context, bail, ensure};
+use serde_json::Value;
+
+const METHODS: [&str; 8] = [
+    "get", "post", "put", "patch", "delete", "head", "options", "trace",
+];
+const MAX_REFERENCE_DEPTH: usize = 32;
+
+pub struct ApiDocument(Value);
+
+pub struct Operation<'d> {
+    pub path: &'d str,
+    /// In upper case.
+    pub method: String,
+    pub definition: &'d Value,
+    path_item: &'d Value,
+}
+
+impl fmt::Display for Operation<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.method, self.path)
+    }
+}
+
+impl ApiDocument {
+    pub fn new(root: Value) -> anyhow::Result<Self> {
+        ensure!(
+            root.get("swagger").is_none(),
+            "this is a Swagger 2 document: convert it to OpenAPI 3 first"
+        );
+        // YAML reads `openapi: 3.1` as a number.
+        let version = root["openapi"].to_string();
+        ensure!(
+            version.trim_matches('"').starts_with('3'),
+            "this is no OpenAPI 3 document: it lacks `openapi: 3.x`"
+        );
+        Ok(Self(root))
+    }
+
+    /// The operations, sorted by path.
+    pub fn operations(&self) -> anyhow::Result<Vec<Operation<'_>>> {
+        let mut operations = Vec::new();
+        let paths = self.0["paths"].as_object().into_iter().flatten();
+        for (path, item) in paths.filter(|(path, _)| !path.starts_with("x-")) {
+            let path_item = self.resolve(item).with_context(|| path.clone())?;
+            for method in METHODS {
+                if let Some(definition) = path_item.get(method) {
+                    operations.push(Operation {
+                        path,
+                        method: method.to_ascii_uppercase(),
+                        // An unresolved operation would seem to have no security.
+                        definition: self.resolve(definition).with_context(|| path.clone())?,
+                        path_item,
+                    });
+                }
+            }
+        }
+        operations.sort_by_key(|operation| operation.path);
+        Ok(operations)
+    }
+
+    pub fn resolve<'d>(&'d self, mut value: &'d Value) -> anyhow::Result<&'d Value> {
+        for _ in 0..MAX_REFERENCE_DEPTH {
+            let Some(reference) = value["$ref"].as_str() else {
+                return Ok(value);
+            };
+            let Some(pointer) = reference.strip_prefix('#') else {
+                bail!(
+                    "{reference} is in another file, and nothing is fetched: bundle the document into one file first"
+                );
+            };
+            let pointer = percent_encoding::percent_decode_str(pointer).decode_utf8_lossy();
+            value = self
+                .0
+                .pointer(&pointer)
+                .with_context(|| format!("the document has no {reference}"))?;
+        }
+        bail!("a reference leads back to itself")
+    }
+
+    /// The parameters of an operation and of its path.
+    pub fn parameters<'d>(&'d self, operation: &Operation<'d>) -> anyhow::Result<Vec<&'d Value>> {
+        let lists =
+            [operation.path_item, operation.definition].map(|level| level["parameters"].as_array());
+        lists
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|parameter| self.resolve(parameter))
+            .collect()
+    }
+
+    /// The operation's own requirements replace the document's.
+    pub fn security<'d>(&'d self, operation: &Operation<'d>) -> &'d Value {
+        match &operation.definition["security"] {
+            Value::Null => &self.0["security"],
+            own => own,
+        }
+    }
+
+    /// Null if the document does not define the scheme.
+    pub fn security_scheme(&self, name: &str) -> anyhow::Result<&Value> {
+        self.resolve(&self.0["components"]["securitySchemes"][name])
+    }
+
+    /// The URL of the operation's first server, with the defaults of its variables. It can be relative.
+    pub fn server(&self, operation: &Operation<'_>) -> String {
+        let levels = [operation.definition, operation.path_item, &self.0];
+        let Some(server) = levels.into_iter().find_map(|level| level["servers"].get(0)) else {
+            return String::new();
+        };
+        let mut url = server["url"].as_str().unwrap_or_default().to_owned();
+        for (name, variable) in server["variables"].as_object().into_iter().flatten() {
+            let default = &variable["default"];
+            let default = default
+                .as_str()
+                .map_or_else(|| default.to_string(), str::to_owned);
+            url = url.replace(&format!("{{{name}}}"), &default);
+        }
+        url
+    }
+}

@@ -1,0 +1,234 @@
+//! Builds one pass-through endpoint for each operation.
+
+use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
+
+use anyhow::{Context, bail, ensure};
+use serde_json::{Map, Value, json};
+
+use super::{
+    document::{ApiDocument, Operation},
+    route::RouteBuilder,
+    security::{EndpointSecurity, SchemeMapping, require_mappings},
+};
+
+/// KrakenD routes no other method.
+const ROUTED_METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
+const EXTENSION_PREFIX: &str = "x-krakend-";
+
+#[derive(Default)]
+pub struct ImportOptions {
+    pub prefix: String,
+    pub host: Option<String>,
+    pub security: BTreeMap<String, SchemeMapping>,
+}
+
+#[derive(Debug)]
+pub struct ImportedEndpoints {
+    /// Sorted by path and method.
+    pub endpoints: Vec<Value>,
+    /// The number of endpoints on which the gateway checks no credential.
+    pub unchecked: usize,
+    pub warnings: Vec<String>,
+}
+
+struct Endpoint {
+    /// The operation, for messages.
+    origin: String,
+    host: String,
+    url_pattern: String,
+    security: EndpointSecurity,
+    /// The keys from the operation's `x-krakend-` extensions.
+    settings: Map<String, Value>,
+}
+
+pub fn import(
+    document: &ApiDocument,
+    options: &ImportOptions,
+) -> anyhow::Result<ImportedEndpoints> {
+    let operations = document.operations()?;
+    ensure!(!operations.is_empty(), "the document has no operations");
+    require_mappings(document, &operations, &options.security)?;
+    let prefix = options.prefix.trim_matches('/');
+    let mut routes = RouteBuilder::default();
+    let mut by_route: BTreeMap<(String, &str), Endpoint> = BTreeMap::new();
+    let mut warnings = Vec::new();
+    for operation in &operations {
+        if !ROUTED_METHODS.contains(&operation.method.as_str()) {
+            warnings.push(format!(
+                "{operation} is left out, because KrakenD does not route its method"
+            ));
+            continue;
+        }
+        let Some(route) = routes.route(operation.path) else {
+            warnings.push(format!(
+                "{operation} is left out, because no route can match its path"
+            ));
+            continue;
+        };
+        let endpoint = Endpoint::new(document, operation, &route.path, options)
+            .with_context(|| operation.to_string())?;
+        let path = match (prefix, route.path.as_str()) {
+            ("", path) => path.to_owned(),
+            (prefix, "/") => format!("/{prefix}"),
+            (prefix, path) => format!("/{prefix}{path}"),
+        };
+        if route.is_wider {
+            warnings.push(format!(
+                "{operation} becomes {path}, which matches more paths"
+            ));
+        }
+        if endpoint.security.is_stricter {
+            warnings.push(format!("{operation} has several ways to authenticate, and the gateway accepts only the first"));
+        }
+        match by_route.entry((path, &operation.method)) {
+            Entry::Vacant(vacant) => drop(vacant.insert(endpoint)),
+            Entry::Occupied(mut known) => known.get_mut().merge(endpoint)?,
+        }
+    }
+    let unchecked = by_route
+        .values()
+        .filter(|endpoint| endpoint.security.extra_config.is_empty());
+    Ok(ImportedEndpoints {
+        unchecked: unchecked.count(),
+        endpoints: by_route
+            .into_iter()
+            .map(|((path, method), endpoint)| endpoint.into_json(&path, method))
+            .collect(),
+        warnings,
+    })
+}
+
+impl Endpoint {
+    fn new(
+        document: &ApiDocument,
+        operation: &Operation<'_>,
+        route: &str,
+        options: &ImportOptions,
+    ) -> anyhow::Result<Self> {
+        let server = document.server(operation);
+        let (server_origin, server_path) = split_url(&server);
+        let (host, base_path) = match options.host.as_deref().map(split_url) {
+            None => (server_origin, server_path),
+            Some(("", _)) => bail!("--host must be a URL, such as http://orders:8080"),
+            Some((host, "")) => (host, server_path),
+            Some(given) => given,
+        };
+        ensure!(
+            !host.is_empty(),
+            "the document names no server with a host: pass --host"
+        );
+        let mut security = EndpointSecurity::new(document, operation, &options.security)?;
+        security.headers.insert("Accept".into());
+        if operation.definition.get("requestBody").is_some() {
+            security.headers.insert("Content-Type".into());
+        }
+        for parameter in document.parameters(operation)? {
+            let name = parameter["name"].as_str().unwrap_or_default().to_owned();
+            match parameter["in"].as_str() {
+                // An object's members arrive under names of their own.
+                Some("query") if is_exploded_object(document, parameter) => {
+                    security.query_strings.insert("*".into())
+                }
+                Some("query") => security.query_strings.insert(name),
+                Some("header") => security.headers.insert(name),
+                Some("cookie") => security.headers.insert("Cookie".into()),
+                _ => continue,
+            };
+        }
+        let members = operation.definition.as_object().into_iter().flatten();
+        let settings = members.filter_map(|(key, value)| {
+            Some((
+                key.strip_prefix(EXTENSION_PREFIX)?.to_owned(),
+                value.clone(),
+            ))
+        });
+        let separator = if base_path.is_empty() || base_path.starts_with('/') {
+            ""
+        } else {
+            "/"
+        };
+        Ok(Self {
+            origin: operation.to_string(),
+            host: host.into(),
+            url_pattern: format!("{separator}{base_path}{route}"),
+            security,
+            settings: settings.collect(),
+        })
+    }
+
+    /// Two operations can share a route only if the gateway treats them alike.
+    fn merge(&mut self, other: Self) -> anyhow::Result<()> {
+        ensure!(
+            self.security.extra_config == other.security.extra_config
+                && self.host == other.host
+                && self.url_pattern == other.url_pattern
+                && self.settings == other.settings,
+            "{} and {} would have the same route, but differ in security, server or settings: change one path",
+            self.origin,
+            other.origin
+        );
+        self.security.headers.extend(other.security.headers);
+        self.security
+            .query_strings
+            .extend(other.security.query_strings);
+        Ok(())
+    }
+
+    fn into_json(mut self, path: &str, method: &str) -> Value {
+        let mut endpoint = json!({
+            "endpoint": path,
+            "method": method,
+            "output_encoding": "no-op",
+            "input_headers": without_repeats(self.security.headers),
+        });
+        if self.security.query_strings.contains("*") {
+            endpoint["input_query_strings"] = json!(["*"]);
+        } else if !self.security.query_strings.is_empty() {
+            endpoint["input_query_strings"] = json!(self.security.query_strings);
+        }
+        endpoint["backend"] =
+            json!([{ "host": [self.host], "url_pattern": self.url_pattern, "encoding": "no-op" }]);
+        // An extension adds namespaces, and cannot replace a check of credentials.
+        let mut extra_config = match self.settings.shift_remove("extra_config") {
+            Some(Value::Object(namespaces)) => namespaces,
+            _ => Map::new(),
+        };
+        extra_config.extend(self.security.extra_config);
+        for (key, value) in self.settings {
+            endpoint[key] = value;
+        }
+        if !extra_config.is_empty() {
+            endpoint["extra_config"] = extra_config.into();
+        }
+        endpoint
+    }
+}
+
+/// Splits a URL into its origin, which a relative one lacks, and its path without a final slash.
+fn split_url(url: &str) -> (&str, &str) {
+    let url = url.trim_end_matches('/');
+    let Some(scheme_end) = url.find("://") else {
+        return ("", url.trim_start_matches('.'));
+    };
+    let authority_start = scheme_end + "://".len();
+    match url[authority_start..].find('/') {
+        Some(length) => url.split_at(authority_start + length),
+        None => (url, ""),
+    }
+}
+
+fn is_exploded_object(document: &ApiDocument, parameter: &Value) -> bool {
+    let schema = document.resolve(&parameter["schema"]);
+    let is_object = schema.is_ok_and(|schema| schema["type"] == "object");
+    parameter["style"] == "deepObject" || (is_object && parameter["explode"] != false)
+}
+
+/// Header names are equal in any case.
+fn without_repeats(names: BTreeSet<String>) -> Vec<String> {
+    let by_lower_case = BTreeMap::from_iter(
+        names
+            .into_iter()
+            .map(|name| (name.to_ascii_lowercase(), name)),
+    );
+    by_lower_case.into_values().collect()
+}

@@ -1,0 +1,188 @@
+use serde_json::{Value, json};
+
+use super::{
+    document::ApiDocument,
+    endpoints::{ImportOptions, ImportedEndpoints, import},
+    security::SchemeMapping,
+};
+
+fn validator() -> Value {
+    json!({"auth/validator": {"alg": "RS256", "jwk_url": "https://id.example.com/keys"}})
+}
+
+fn document(paths: Value) -> Value {
+    json!({
+        "openapi": "3.1.0",
+        "servers": [{"url": "https://{region}.example.com/v1/", "variables": {"region": {"default": "eu"}}}],
+        "paths": paths,
+        "components": {
+            "parameters": {"page": {"name": "page", "in": "query"}},
+            "securitySchemes": {
+                "oauth": {"type": "oauth2"},
+                "key": {"type": "apiKey", "in": "header", "name": "X-Key"},
+            },
+        },
+    })
+}
+
+fn options() -> ImportOptions {
+    let oauth = SchemeMapping::from_extra_config(validator()).expect("a mapping");
+    ImportOptions {
+        prefix: "/shop/".into(),
+        host: None,
+        security: [
+            ("oauth".into(), oauth),
+            ("key".into(), SchemeMapping::Backend),
+        ]
+        .into(),
+    }
+}
+
+fn run(root: Value, options: &ImportOptions) -> Result<ImportedEndpoints, String> {
+    let imported = ApiDocument::new(root).and_then(|document| import(&document, options));
+    imported.map_err(|error| format!("{error:#}"))
+}
+
+fn imported(paths: Value) -> ImportedEndpoints {
+    run(document(paths), &options()).expect("imported")
+}
+
+#[test]
+fn an_operation_passes_its_parameters_and_credential_on() {
+    let result = imported(json!({"/orders/{id}": {
+        "parameters": [{"$ref": "#/components/parameters/page"}],
+        "put": {
+            "parameters": [{"name": "If-Match", "in": "header"}, {"name": "s", "in": "cookie"}],
+            "requestBody": {},
+            "security": [{"key": []}],
+            "x-krakend-timeout": "9s",
+        },
+    }}));
+    let expected = json!({
+        "endpoint": "/shop/orders/{id}",
+        "method": "PUT",
+        "output_encoding": "no-op",
+        "input_headers": ["Accept", "Content-Type", "Cookie", "If-Match", "X-Key"],
+        "input_query_strings": ["page"],
+        "backend": [{"host": ["https://eu.example.com"], "url_pattern": "/v1/orders/{id}", "encoding": "no-op"}],
+        "timeout": "9s",
+    });
+    assert_eq!(result.endpoints, [expected]);
+    assert_eq!(result.unchecked, 1);
+}
+
+#[test]
+fn a_host_keeps_the_server_s_path_unless_it_has_one() {
+    for (host, url_pattern) in [
+        ("http://orders:80/", "/v1/a"),
+        ("http://orders:80/api", "/api/a"),
+    ] {
+        let options = ImportOptions {
+            host: Some(host.into()),
+            ..options()
+        };
+        let result = run(document(json!({"/a": {"get": {}}})), &options).expect("imported");
+        let backend = &result.endpoints[0]["backend"][0];
+        assert_eq!(backend["host"], json!(["http://orders:80"]));
+        assert_eq!(backend["url_pattern"], url_pattern);
+    }
+}
+
+#[test]
+fn a_scheme_without_a_mapping_is_an_error_wherever_it_is_named() {
+    let mut inherited = document(json!({"/a": {"get": {"security": null}}}));
+    inherited["security"] = json!([{"other": []}]);
+    let second = document(json!({"/a": {"get": {"security": [{"oauth": []}, {"other": []}]}}}));
+    let optional = document(json!({"/a": {"get": {"security": [{}, {"other": []}]}}}));
+    let referenced = document(json!({
+        "/a": {"get": {"$ref": "#/paths/x-shared/get"}},
+        "x-shared": {"get": {"security": [{"other": []}]}},
+    }));
+    for root in [inherited, second, optional, referenced] {
+        let error = run(root, &options()).expect_err("refused");
+        assert!(error.contains("other, for example on GET /a"), "{error}");
+    }
+    let malformed = document(json!({"/a": {"get": {"security": {"oauth": []}}}}));
+    assert!(
+        run(malformed, &options())
+            .expect_err("refused")
+            .contains("must be a list")
+    );
+    for mapping in [json!({}), json!({"alg": "RS256"}), Value::Null] {
+        assert!(SchemeMapping::from_extra_config(mapping).is_err());
+    }
+}
+
+#[test]
+fn a_token_needs_the_operation_s_scopes_and_no_extension_removes_its_check() {
+    let result = imported(json!({"/a": {"get": {
+        "security": [{"oauth": ["read", "list"]}, {"key": []}],
+        "x-krakend-extra_config": {"auth/validator": {}, "qos/ratelimit/router": {"max_rate": 5}},
+    }}}));
+    let mut expected = validator()["auth/validator"].clone();
+    expected["scopes"] = json!(["read", "list"]);
+    expected["scopes_matcher"] = json!("all");
+    expected["scopes_key"] = json!("scope");
+    let extra_config = &result.endpoints[0]["extra_config"];
+    assert_eq!(extra_config["auth/validator"], expected);
+    assert_eq!(extra_config["qos/ratelimit/router"]["max_rate"], 5);
+    assert_eq!(result.unchecked, 0);
+    assert!(result.warnings[0].contains("accepts only the first"));
+}
+
+#[test]
+fn parameters_at_the_same_position_get_one_name() {
+    let result = imported(json!({
+        "/u/{user.name}/posts/{id}": {"get": {}},
+        "/u/{id}": {"get": {}, "head": {}},
+        "/u/{id}/export.{format}": {"get": {}},
+        "/u:batch": {"post": {}},
+    }));
+    let paths = Vec::from_iter(
+        result
+            .endpoints
+            .iter()
+            .map(|endpoint| &endpoint["endpoint"]),
+    );
+    assert_eq!(
+        paths,
+        [
+            "/shop/u/{id}",
+            "/shop/u/{id}/posts/{id_}",
+            "/shop/u/{id}/{format}"
+        ]
+    );
+    assert_eq!(result.warnings.len(), 3, "{:?}", result.warnings);
+}
+
+#[test]
+fn an_open_operation_cannot_take_a_protected_one_s_route() {
+    let root = document(json!({
+        "/f/{name}": {"get": {"security": [{"oauth": []}]}},
+        "/f/{name}.png": {"get": {}},
+    }));
+    assert!(
+        run(root, &options())
+            .expect_err("refused")
+            .contains("same route")
+    );
+}
+
+#[test]
+fn what_cannot_be_read_is_named() {
+    for (root, cause) in [
+        (json!({"swagger": "2.0"}), "Swagger 2"),
+        (document(json!({"/a": {"$ref": "a.yml"}})), "another file"),
+        (
+            document(json!({"/a": {"$ref": "#/paths/~1a"}})),
+            "back to itself",
+        ),
+        (
+            json!({"openapi": 3.1, "paths": {"/a": {"get": {}}}}),
+            "pass --host",
+        ),
+    ] {
+        let error = run(root, &options()).expect_err("refused");
+        assert!(error.contains(cause), "{error}");
+    }
+}

@@ -1,0 +1,239 @@
+//! `teams …`: the teams that share a fleet, and their grants.
+
+pub mod publish;
+pub mod queue;
+
+use anyhow::Context;
+use http::{Method, StatusCode};
+use krakend_api as api;
+use serde_json::Value;
+
+use crate::{
+    api_path::{fleet_path, percent_encode},
+    client::{ApiClient, ApiRequest, delete},
+    output::OutputFormat,
+    response_error::has_status,
+    tables::{format_labelled, or_dash, plural, table},
+};
+
+#[derive(clap::Args)]
+pub struct TeamsArgs {
+    #[command(subcommand)]
+    command: Option<TeamsCommand>,
+    /// Fleet to use
+    #[arg(long, default_value = "default", global = true)]
+    fleet: String,
+}
+
+#[derive(clap::Subcommand)]
+enum TeamsCommand {
+    /// List a fleet's teams
+    List,
+    /// Show a team's grant, and which of its endpoints are outside it
+    Show {
+        /// Name of the team
+        name: String,
+    },
+    /// Add a team, or change its grant; needs an admin token
+    ///
+    /// The team adopts the endpoints that the fleet serves under its prefixes. Each flag can be repeated, and replaces that list
+    /// of the grant. An empty value clears the list.
+    Set {
+        /// Name of the team: lower-case letters, digits and hyphens
+        name: String,
+        #[command(flatten)]
+        flags: GrantFlags,
+    },
+    /// Remove a team; its endpoints keep serving, and belong to the platform again
+    Remove {
+        /// Name of the team
+        name: String,
+    },
+}
+
+#[derive(clap::Args)]
+struct GrantFlags {
+    /// The team owns this path and all below it, for example /orders
+    #[arg(long, value_name = "PATH", value_delimiter = ',')]
+    prefix: Option<Vec<String>>,
+    /// A host that its endpoints may call, for example orders:8080 or '*.orders.svc'
+    #[arg(long, value_delimiter = ',')]
+    host: Option<Vec<String>>,
+    /// A name that it may use in ${secret:NAME}
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    secret: Option<Vec<String>>,
+    /// A namespace that each endpoint must have, optionally with the JSON of options whose values are fixed
+    #[arg(long, value_name = "NAMESPACE[=JSON]")]
+    require: Option<Vec<String>>,
+    /// An endpoint to which --require does not apply, for example 'GET /orders/health'
+    #[arg(long, value_name = "ENDPOINT")]
+    exempt: Option<Vec<String>>,
+    /// A namespace that it may use although teams may not by default, for example modifier/martian
+    #[arg(long, value_name = "NAMESPACE", value_delimiter = ',')]
+    allow: Option<Vec<String>>,
+}
+
+pub fn team_path(fleet: &str, team: &str, suffix: &str) -> String {
+    fleet_path(fleet, &format!("/teams/{}{suffix}", percent_encode(team)))
+}
+
+/// False for a manager that is older than teams.
+pub async fn has_teams(client: &ApiClient, fleet: &str) -> anyhow::Result<bool> {
+    match client
+        .get::<api::TeamList>(&fleet_path(fleet, "/teams?limit=1"))
+        .await
+    {
+        Ok(list) => Ok(!list.teams.is_empty()),
+        Err(error) if has_status(&error, StatusCode::NOT_FOUND) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Fails if the fleet lacks the team. A manager that is older than teams would ignore `team=` in a
+/// query, and answer for the whole fleet.
+pub async fn ensure_team_exists(
+    client: &ApiClient,
+    fleet: &str,
+    team: Option<&str>,
+) -> anyhow::Result<()> {
+    if let Some(team) = team {
+        client.get::<api::Team>(&team_path(fleet, team, "")).await?;
+    }
+    Ok(())
+}
+
+impl TeamsArgs {
+    pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
+        let fleet = self.fleet.as_str();
+        match self.command.unwrap_or(TeamsCommand::List) {
+            TeamsCommand::List => output.print(
+                &client.get(&fleet_path(fleet, "/teams")).await?,
+                format_list,
+            ),
+            TeamsCommand::Show { name } => show(client, fleet, &name, output).await,
+            TeamsCommand::Set { name, flags } => {
+                let path = team_path(fleet, &name, "");
+                let stored = match client.get::<api::Team>(&path).await {
+                    Err(error) if has_status(&error, StatusCode::NOT_FOUND) => {
+                        api::TeamGrant::default()
+                    }
+                    stored => stored?.grant,
+                };
+                let request = ApiRequest {
+                    method: Method::PUT,
+                    ..ApiRequest::post(path, &serde_json::to_value(flags.apply_to(stored)?)?)
+                };
+                client.request(request).await?;
+                show(client, fleet, &name, output).await
+            }
+            TeamsCommand::Remove { name } => {
+                delete(client, &team_path(fleet, &name, "")).await?;
+                let text = format!(
+                    "removed team {name}; its endpoints serve until the platform publishes a version without them"
+                );
+                output.print_confirmation("remove-team", &name, &text)
+            }
+        }
+    }
+}
+
+impl GrantFlags {
+    fn apply_to(self, mut grant: api::TeamGrant) -> anyhow::Result<api::TeamGrant> {
+        let lists = [
+            (self.prefix, &mut grant.prefixes),
+            (self.host, &mut grant.hosts),
+            (self.secret, &mut grant.secrets),
+            (self.exempt, &mut grant.exempt),
+            (self.allow, &mut grant.namespaces),
+        ];
+        for (given, list) in lists {
+            if let Some(given) = given {
+                *list = given;
+                list.retain(|item| !item.trim().is_empty());
+            }
+        }
+        if let Some(required) = self.require {
+            grant.required.clear();
+            for flag in required.iter().filter(|flag| !flag.trim().is_empty()) {
+                let (namespace, options) = flag.split_once('=').unwrap_or((flag, "{}"));
+                let options: Value = serde_json::from_str(options).with_context(|| {
+                    format!("--require {namespace}: the options after = are no JSON")
+                })?;
+                grant.required.insert(namespace.into(), options);
+            }
+        }
+        Ok(grant)
+    }
+}
+
+async fn show(
+    client: &ApiClient,
+    fleet: &str,
+    name: &str,
+    output: OutputFormat,
+) -> anyhow::Result<()> {
+    let team: api::Team = client.get(&team_path(fleet, name, "")).await?;
+    let endpoints = client.get(&team_path(fleet, name, "/endpoints")).await;
+    output.print(&team, |team| format_team(team, &endpoints))
+}
+
+fn format_team(team: &api::Team, endpoints: &anyhow::Result<api::TeamEndpoints>) -> String {
+    let grant = &team.grant;
+    let required = grant
+        .required
+        .iter()
+        .map(|(namespace, options)| match options.as_object() {
+            Some(fixed) if fixed.is_empty() => namespace.clone(),
+            _ => format!("{namespace} {options}"),
+        });
+    let mut rows = vec![("Team", team.name.clone())];
+    for (label, items) in [
+        ("Prefixes", &grant.prefixes),
+        ("Hosts", &grant.hosts),
+        ("Secrets", &grant.secrets),
+        ("Requires", &required.collect()),
+        ("Exempt", &grant.exempt),
+        ("May also use", &grant.namespaces),
+    ] {
+        if !items.is_empty() {
+            rows.push((label, items.join(", ")));
+        }
+    }
+    let endpoints = match endpoints {
+        Ok(endpoints) => endpoints,
+        Err(error) => return format!("{}\n{error}", format_labelled(rows)),
+    };
+    let count = endpoints.document["endpoints"]
+        .as_array()
+        .map_or(0, Vec::len);
+    let origin = match (endpoints.pending, team.serving_publication) {
+        (Some(id), _) => format!(", in pending publication {id}"),
+        (None, Some(id)) => format!(", from publication {id}"),
+        (None, None) if count > 0 => ", adopted".into(),
+        (None, None) => String::new(),
+    };
+    rows.push(("Has", plural(count as u64, "endpoint") + &origin));
+    let mut text = format_labelled(rows);
+    for violation in &endpoints.violations {
+        text.push_str(&format!("\noutside the grant: {violation}"));
+    }
+    text
+}
+
+fn format_list(list: &api::TeamList) -> String {
+    if list.teams.is_empty() {
+        return "no teams: add one with `teams set NAME --prefix /PATH --host HOST`".into();
+    }
+    let mut table = table(&["team", "prefixes", "hosts", "requires", "publication"]);
+    for team in &list.teams {
+        let required = Vec::from_iter(team.grant.required.keys().cloned());
+        table.add_row([
+            team.name.clone(),
+            team.grant.prefixes.join(", "),
+            team.grant.hosts.join(", "),
+            required.join(", "),
+            or_dash(team.serving_publication),
+        ]);
+    }
+    table.to_string()
+}
