@@ -14,6 +14,7 @@ pub mod nodes;
 pub mod notifications;
 pub mod overview;
 pub mod requests;
+pub mod teams;
 pub mod tokens;
 pub mod traffic;
 mod traffic_widgets;

@@ -261,7 +261,15 @@ fn action_category(action: &str) -> &'static str {
             "token"
         }
         _ if has(&["publish", "rollback", "fleet", "adopt", "diff"]) => "configuration",
-        _ if has(&["rollout", "policy", "enforcement"]) || action == "change-gateway" => {
+        _ if has(&[
+            "rollout",
+            "policy",
+            "enforcement",
+            "team",
+            "publication",
+            "draft",
+        ]) || action == "change-gateway" =>
+        {
             "configuration"
         }
         _ if has(&["license"]) => "licence",
@@ -295,6 +303,10 @@ pub fn kind(kind: EventKind) -> &'static str {
         | EventKind::VersionsPruned
         | EventKind::DriftFound
         | EventKind::DriftGone
+        | EventKind::TeamChanged
+        | EventKind::TeamPublicationAdvanced
+        | EventKind::TeamPublicationFailed
+        | EventKind::TeamPublicationReverted
         | EventKind::RolloutStarted
         | EventKind::RolloutAdvanced
         | EventKind::RolloutPaused

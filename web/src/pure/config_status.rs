@@ -301,6 +301,7 @@ pub(crate) mod tests {
             replaces: None,
             is_rollback: false,
             from_pipeline: false,
+            teams: Vec::new(),
             number,
             digest: String::new(),
             parent: None,

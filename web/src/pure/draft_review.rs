@@ -33,6 +33,28 @@ pub fn outdated_source(source: u64, current: u64) -> Option<(String, String)> {
     Some((lead, rest))
 }
 
+/// Whether a version removes an endpoint or a protection.
+#[must_use]
+pub fn takes_away(diff: &ConfigurationDiff) -> bool {
+    diff.endpoints_removed > 0 || !diff.lost_protections.is_empty()
+}
+
+/// Everything that a team's publication changes, the gravest first.
+#[must_use]
+pub fn team_lines(diff: &ConfigurationDiff) -> Vec<(String, String)> {
+    let mut lines = protection_lines(diff);
+    let removed = diff
+        .changes
+        .iter()
+        .filter(|change| change.kind == ChangeKind::Removed && change.endpoint.is_some());
+    lines.extend(removed.map(|change| ("Removes".to_owned(), change.subject.clone())));
+    lines.extend(change_lines(diff));
+    if lines.is_empty() {
+        lines.push(("No endpoint changes.".to_owned(), String::new()));
+    }
+    lines
+}
+
 /// A version's invalid certificates, the protections that it drops, and those that it may weaken. The list is never cut, because any entry may be the one that matters.
 #[must_use]
 pub fn protection_lines(diff: &ConfigurationDiff) -> Vec<(String, String)> {

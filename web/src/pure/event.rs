@@ -6,7 +6,7 @@ use super::chart::{AnnotationKind, ChartAnnotation};
 use super::clock;
 
 /// Names of the messages on the event stream that carry an [`Event`].
-pub const STREAM_KINDS: [&str; 67] = [
+pub const STREAM_KINDS: [&str; 71] = [
     "group_formed",
     "manager_joined",
     "leader_elected",
@@ -73,6 +73,10 @@ pub const STREAM_KINDS: [&str; 67] = [
     "fleet_unfrozen",
     "enrollment_refused",
     "access_revoked",
+    "team_changed",
+    "team_publication_advanced",
+    "team_publication_failed",
+    "team_publication_reverted",
     "other",
 ];
 
@@ -115,15 +119,17 @@ pub fn mark(kind: EventKind) -> StatusMark {
         EventKind::NodeDown => StatusMark::Down,
         EventKind::ManagerUnreachable => StatusMark::ManagerUnreachable,
         EventKind::NodeRemoved | EventKind::ManagerRemoved => StatusMark::Removed,
-        EventKind::NodeRefused | EventKind::VersionRefused | EventKind::RolloutHalted => {
-            StatusMark::Refused
-        }
+        EventKind::NodeRefused
+        | EventKind::VersionRefused
+        | EventKind::RolloutHalted
+        | EventKind::TeamPublicationFailed => StatusMark::Refused,
         EventKind::VersionPublished
         | EventKind::RolloutStarted
         | EventKind::RolloutAdvanced
+        | EventKind::TeamPublicationAdvanced
         | EventKind::RolloutResumed => StatusMark::Published,
         EventKind::RolloutPaused | EventKind::FleetFrozen => StatusMark::Held,
-        EventKind::RolloutRolledBack => StatusMark::RolledBack,
+        EventKind::RolloutRolledBack | EventKind::TeamPublicationReverted => StatusMark::RolledBack,
         EventKind::VersionApplied | EventKind::RolloutCompleted => StatusMark::Applied,
         EventKind::LicenseStateChanged | EventKind::LicenseNotice => StatusMark::Expiring,
         EventKind::LicenseUnverified
@@ -164,6 +170,7 @@ pub fn mark(kind: EventKind) -> StatusMark {
         | EventKind::DriftGone
         | EventKind::StatisticsWindow
         | EventKind::PolicyChanged
+        | EventKind::TeamChanged
         | EventKind::FleetUnfrozen
         | EventKind::Other => StatusMark::Dot,
     }

@@ -38,6 +38,7 @@ pub mod shortcuts;
 pub mod sort;
 pub mod stable_order;
 pub mod status_label;
+pub mod team;
 pub mod text_position;
 pub mod timeline;
 pub mod token;

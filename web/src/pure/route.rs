@@ -17,6 +17,7 @@ pub enum PageRoute {
     /// The draft as text.
     Editor,
     Drift,
+    Teams,
     /// The incidents page, with the id of the selected incident.
     Incidents(Option<u64>),
     Timeline,
@@ -172,7 +173,8 @@ impl PageLocation {
             PageRoute::Versions(_)
             | PageRoute::Endpoints
             | PageRoute::Editor
-            | PageRoute::Drift => NavSection::Configuration,
+            | PageRoute::Drift
+            | PageRoute::Teams => NavSection::Configuration,
             PageRoute::Incidents(_)
             | PageRoute::Timeline
             | PageRoute::Requests
@@ -205,7 +207,7 @@ impl PageLocation {
         with_params(
             path,
             query,
-            &[("fleet", fleet), ("node", ""), ("after", "")],
+            &[("fleet", fleet), ("node", ""), ("team", ""), ("after", "")],
         )
     }
 }
@@ -221,6 +223,7 @@ fn parse_path(path: &str) -> PageRoute {
         ["configuration", "endpoints"] => PageRoute::Endpoints,
         ["configuration", "editor"] => PageRoute::Editor,
         ["configuration", "drift"] => PageRoute::Drift,
+        ["configuration", "teams"] => PageRoute::Teams,
         ["configuration", number] => {
             let number = number.strip_prefix('v').unwrap_or(number);
             number

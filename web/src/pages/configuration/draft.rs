@@ -7,9 +7,9 @@ use crate::data::drafts::StoredDraft;
 use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt, RemoteData};
 use crate::data::{api, navigation, resource};
 use crate::pure::route::PageRoute;
-use crate::pure::{draft_review, route, text_position};
+use crate::pure::{draft_review, route, team, text_position};
 use crate::ui::button::confirm;
-use krakend_api::{ConfigurationFormat, Problem, Role, RolloutChange};
+use krakend_api::{ConfigurationFormat, Problem, Role, RolloutChange, Team, VersionList};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 use std::sync::Arc;
@@ -43,6 +43,9 @@ pub struct EditorDraft {
     caret_request: RwSignal<Option<(usize, usize)>>,
     pub format: RwSignal<RemoteData<ConfigurationFormat>>,
     pub origin_warning: OriginWarning,
+    pub teams: Memo<Vec<Team>>,
+    /// The newest versions. They are loaded only in a fleet with teams.
+    versions: RwSignal<RemoteData<VersionList>>,
 }
 
 impl EditorDraft {
@@ -61,7 +64,16 @@ impl EditorDraft {
             Memo::new(move |_| check_result.with(|c| c.as_ref().map_or(0, |c| c.count("error"))));
         let (parent, base) = (RwSignal::new(None::<(u64, String)>), RwSignal::new(None));
         let source_version = Signal::derive(move || base.get().or(parent.get().map(|it| it.0)));
+        let teams = crate::pages::teams::fleet_teams(store);
+        let versions = resource::polled(store, move || {
+            if teams.with(Vec::is_empty) {
+                return String::new();
+            }
+            store.fleet_path("versions?consistency=stale&limit=200")
+        });
         Self {
+            teams,
+            versions,
             fleet: StoredValue::new(store.fleet_name.get_untracked()),
             text,
             parent,
@@ -92,9 +104,24 @@ impl EditorDraft {
         })
     }
 
+    /// The version whose text the draft started from.
+    pub fn source_version(self) -> Option<u64> {
+        self.base
+            .get()
+            .or(self.parent.get().map(|(number, _)| number))
+    }
+
+    /// Whether only teams have published after this version. The draft overwrites nothing of theirs.
+    pub fn has_only_team_versions_after(self, number: u64) -> bool {
+        self.versions.with(|list| {
+            let versions = list.value.as_ref().map_or(&[][..], |list| &list.versions);
+            team::has_only_team_versions_after(versions, number)
+        })
+    }
+
     /// Warns if the fleet has moved on from the version that the draft started from.
     pub fn outdated_warning(self, store: AppStore) -> Option<(String, String)> {
-        let source = self.base.get().or(self.parent.get().map(|it| it.0))?;
+        let source = self.source_version()?;
         let current = store.with_fleet(|fleet| {
             let newest = fleet.version?;
             let rollout = fleet
@@ -107,6 +134,9 @@ impl EditorDraft {
                 rollout.map(|it| it.phase),
             ))
         })?;
+        if source < current && self.has_only_team_versions_after(source) {
+            return None;
+        }
         draft_review::outdated_source(source, current)
     }
 

@@ -103,7 +103,7 @@ fn EditorHeader(store: AppStore, draft: EditorDraft, shows_text: Memo<bool>) -> 
                 .outdated_warning(store)
                 .map(|_| "the fleet is on another version".to_owned())
         };
-        (newest > parent)
+        (newest > parent && !draft.has_only_team_versions_after(parent))
             .then(|| format!("v{newest} was published since"))
             .or_else(outdated)
     };

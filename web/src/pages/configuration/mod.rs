@@ -47,6 +47,7 @@ pub fn tabs(store: AppStore, current: usize) -> AnyView {
         ("/configuration/endpoints".to_owned(), "Endpoints", None),
         ("/configuration/editor".to_owned(), "Editor", None),
         ("/configuration/drift".to_owned(), "Drift", Some(drifted)),
+        ("/configuration/teams".to_owned(), "Teams", None),
     ];
     view! { <HeaderTabs tabs current /> }.into_any()
 }

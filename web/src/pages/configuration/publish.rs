@@ -62,7 +62,7 @@ pub fn target_nodes_text(store: AppStore) -> String {
     format::nodes(store.nodes.with(all))
 }
 
-fn message() -> String {
+pub fn message() -> String {
     let field = web_sys::window()
         .and_then(|w| w.document())
         .and_then(|d| d.get_element_by_id(MESSAGE_FIELD_ID))

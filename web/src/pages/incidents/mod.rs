@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 
 use crate::data::resource;
 use crate::data::store::AppStore;
+use crate::pages::teams::{fleet_teams, selected_team, team_filter};
 use crate::pure::route::{self, PageRoute};
 use crate::pure::{clock, incident, objective};
 use crate::ui::cell;
@@ -59,11 +60,14 @@ pub fn IncidentsPage(store: AppStore) -> impl IntoView {
         PageRoute::Incidents(id) => id,
         _ => None,
     });
+    let team = selected_team(store);
     let open = Memo::new(move |_| {
         let fleet = store.fleet_name.get();
+        let team = team.get();
         store.status.with(|status| {
             let all = status.value.iter().flat_map(|it| &it.incidents);
             all.filter(|it| incident::concerns(it, &fleet))
+                .filter(|incident| team.is_empty() || incident.labels.get("team") == Some(&team))
                 .cloned()
                 .collect::<Vec<_>>()
         })
@@ -83,6 +87,7 @@ pub fn IncidentsPage(store: AppStore) -> impl IntoView {
             &[
                 ("open", "false"),
                 ("fleet", &fleet),
+                ("team", &team.get()),
                 ("limit", &limit),
                 ("consistency", "stale"),
             ],
@@ -129,7 +134,7 @@ pub fn IncidentsPage(store: AppStore) -> impl IntoView {
         })
     };
     view! {
-        <PageHeader store title="Incidents" middle=tabs(0) />
+        <PageHeader store title="Incidents" middle=tabs(0) actions=team_filter(store, fleet_teams(store)) />
         <div class="events-page incidents-page" class:with-details=move || selected.get().is_some()>
             <div class="events-list">
                 <table class="table events-table" data-testid="incidents">
@@ -146,6 +151,18 @@ pub fn IncidentsPage(store: AppStore) -> impl IntoView {
             </div>
             {move || selected.get().map(|id| view! { <details::IncidentDetails store id /> })}
         </div>
+    }
+}
+
+/// Keeps the team's filter while the details are shown beside the list.
+fn details_url(store: AppStore, incident: &Incident) -> String {
+    let url = incident::page_url(incident);
+    let team = store
+        .location
+        .with(|location| location.get("team").map(route::encode));
+    match team {
+        Some(team) if url.contains('?') => format!("{url}&team={team}"),
+        _ => url,
     }
 }
 
@@ -192,7 +209,7 @@ fn row(
             </time></td>
             <td class="wide">
                 {move || mark.get().map(|mark| view! { <MarkIcon mark /> })}
-                <a class="row-link" href=text(|_, it| incident::page_url(it))>{text(|_, lead| lead.headline().to_owned())}</a>
+                <a class="row-link" href=text(|store, incident| details_url(store, incident))>{text(|_, lead| lead.headline().to_owned())}</a>
                 {size}
             </td>
             <td class="c-kind">{text(|_, it| incident::severity_label(it.severity).to_owned())}</td>

@@ -4,6 +4,7 @@ use super::objective_form::{objective_form, objective_path};
 use super::{label_tags, tabs};
 use crate::data::store::{AppStore, ConfirmPrompt};
 use crate::data::{api, resource};
+use crate::pages::teams::{fleet_teams, selected_team, team_filter};
 use crate::pure::{format, objective};
 use crate::ui::button::{ActionButton, confirm};
 use crate::ui::cell;
@@ -45,7 +46,15 @@ pub fn ObjectivesPage(store: AppStore) -> impl IntoView {
         );
         open.set(true);
     });
-    let actions = view! { <ActionButton store label="Add objective" required_role=Role::Operator class="primary" testid="add-objective" run=move || edit.run(None) /> }.into_any();
+    let team = selected_team(store);
+    let shown = move || {
+        let mut shown = objectives.get();
+        team.with(|team| {
+            shown.retain(|objective| team.is_empty() || objective.team.as_ref() == Some(team))
+        });
+        shown
+    };
+    let actions = view! { {team_filter(store, fleet_teams(store))} <ActionButton store label="Add objective" required_role=Role::Operator class="primary" testid="add-objective" run=move || edit.run(None) /> }.into_any();
     let key = |objective: &Objective| {
         format!(
             "{} {:?} {:?}",
@@ -63,7 +72,7 @@ pub fn ObjectivesPage(store: AppStore) -> impl IntoView {
                 <th class="hide-phone" scope="col">"Latency budget"</th>
                 <th><span class="reader">"Actions"</span></th>
             </tr></thead>
-            <tbody><For each=move || objectives.get() key=key let(objective)>{row(store, objectives, objective, edit)}</For></tbody>
+            <tbody><For each=shown key=key let(objective)>{row(store, objectives, objective, edit)}</For></tbody>
         </table>
         <div class="cell more-rows">{footer}</div>
         <ModalDialog open title="Objective" wide=true>{objective_form(store, open, edited.get_value(), objectives)}</ModalDialog>

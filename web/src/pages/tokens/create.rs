@@ -7,6 +7,7 @@ use crate::pure::token;
 use crate::ui::command::CopyableCommand;
 use crate::ui::control::{FleetCheckboxes, SegmentedControl};
 use crate::ui::dialog::ModalDialog;
+use crate::ui::form::text_field;
 use gloo_net::http::Method;
 use krakend_api::{Grant, Role, Token};
 use leptos::html::Input;
@@ -53,6 +54,7 @@ impl Rights {
 struct TokenForm {
     name: NodeRef<Input>,
     rights: RwSignal<Rights>,
+    team: RwSignal<String>,
     ttl_s: RwSignal<u64>,
     fleets: RwSignal<Vec<String>>,
     rate: NodeRef<Input>,
@@ -64,6 +66,7 @@ impl TokenForm {
         Self {
             name: NodeRef::new(),
             rights: RwSignal::new(Rights::Role(Role::Viewer)),
+            team: RwSignal::default(),
             ttl_s: RwSignal::new(30 * DAY_S),
             fleets: RwSignal::new(Vec::new()),
             rate: NodeRef::new(),
@@ -93,7 +96,13 @@ impl TokenForm {
         });
         match self.rights.get_untracked() {
             Rights::Role(role) => body["role"] = json!(role),
-            Rights::Grant(grant) => body["grant"] = json!(grant),
+            Rights::Grant(grant) => {
+                body["grant"] = json!(grant);
+                let team = self.team.get_untracked();
+                if !team.trim().is_empty() {
+                    body["team"] = team.trim().into();
+                }
+            }
         }
         Ok(body.to_string())
     }
@@ -112,6 +121,7 @@ pub fn CreateTokenDialog(store: AppStore, open: RwSignal<bool>) -> impl IntoView
             error.set(None);
             busy.set(false);
             form.fleets.set(Vec::new());
+            form.team.set(String::new());
         }
     });
     let create = move |_| {
@@ -141,6 +151,7 @@ pub fn CreateTokenDialog(store: AppStore, open: RwSignal<bool>) -> impl IntoView
                     <p class="label">"Role"</p>
                     <SegmentedControl label="Role" choices=RIGHTS.to_vec() chosen=form.rights choose=move |rights| form.rights.set(rights) />
                     <p class="note">{move || form.rights.get().description()}</p>
+                    {move || matches!(form.rights.get(), Rights::Grant(_)).then(|| text_field("Only for this team", "token-team", "the whole configuration", form.team))}
                     <p class="label">"Expires after"</p>
                     <SegmentedControl label="Expires after" choices=TTL_OPTIONS.to_vec() chosen=form.ttl_s choose=move |l| form.ttl_s.set(l) />
                     <FleetCheckboxes store chosen=form.fleets testid_prefix="token-fleet" />

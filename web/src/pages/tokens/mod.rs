@@ -137,7 +137,7 @@ fn row(store: AppStore, t: Token) -> impl IntoView {
     view! {
         <tr data-testid="token-row" data-name=t.name.clone()>
             <td class="wide"><strong title=format!("{} ({})", t.name, t.id)>{t.name.clone()}</strong> {is_own_token.then(|| view! { <span class="tag">"yours"</span> })}</td>
-            <td>{token::format_rights(t.role, t.grant)}</td>
+            <td>{token::format_rights(t.role, t.grant)} {t.teams.iter().map(|team| view! { " " <span class="tag">{format!("team {team}")}</span> }).collect_view()}</td>
             <td class="hide-phone" title=t.fleets.join(", ")>{token::format_fleets(&t.fleets)}
                 {t.warning.map(|warning| view! { <span class="tag" title=format::capitalize(&warning)>"reads all"</span> })}
             </td>

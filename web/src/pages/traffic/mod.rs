@@ -1,4 +1,4 @@
-//! The traffic page: charts, heat strips and top errors for endpoints and backends. The URL can filter by node, endpoint, backend
+//! The traffic page: charts, heat strips and top errors for endpoints and backends. The URL can filter by team, node, endpoint, backend
 //! and time range.
 
 mod charts;
@@ -12,6 +12,7 @@ use crate::data::navigation;
 use crate::data::resource;
 use crate::data::selection::step_param;
 use crate::data::store::{AppStore, RemoteData};
+use crate::pages::teams::{fleet_teams, selected_team, team_filter};
 use crate::pure::endpoints::{self, ConfiguredEndpoint};
 use crate::pure::heat::{self, HeatmapMetric};
 use crate::pure::route::{self, PageLocation};
@@ -60,6 +61,7 @@ pub fn TrafficPage(store: AppStore) -> impl IntoView {
     };
     let (node, method) = (query_param("node"), query_param("method"));
     let (endpoint, backend) = (query_param("endpoint"), query_param("backend"));
+    let team = selected_team(store);
     let order = Memo::new(move |_| {
         let named = |location: &PageLocation| {
             SORT_KEYS
@@ -98,6 +100,7 @@ pub fn TrafficPage(store: AppStore) -> impl IntoView {
                 ("endpoint", &endpoint.get()),
                 ("method", &method.get()),
                 ("backend", &backend.get()),
+                ("team", &team.get()),
                 ("range_s", &range),
                 ("step", step),
                 ("from", &from),
@@ -172,6 +175,7 @@ pub fn TrafficPage(store: AppStore) -> impl IntoView {
     };
     let actions = view! {
         {move || is_filtered().then(|| view! { <button type="button" class="button" data-testid="unfilter" on:click=clear_filter>"All traffic"</button> })}
+        {team_filter(store, fleet_teams(store))}
         <Dropdown label="Node" choices chosen=node choose />
         <TimeRangePicker store />
         <range::CustomRangePicker store named />

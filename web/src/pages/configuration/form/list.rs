@@ -3,6 +3,7 @@
 use super::FormState;
 use crate::data::navigation;
 use crate::pages::configuration::check::severity_style;
+use crate::pages::teams::{selected_team, team_filter};
 use crate::pure::endpoint_form::{self, EndpointRow};
 use crate::pure::{format, route};
 use crate::ui::control::SearchField;
@@ -19,12 +20,19 @@ pub fn endpoint_list(form: FormState) -> AnyView {
             .location
             .with(|it| it.get("q").unwrap_or_default().to_owned())
     });
+    let team = selected_team(store);
     let rows = Memo::new(move |_| {
         let rows = |document| endpoint_form::rows(document, &filter.get());
-        form.document
+        let mut rows = form
+            .document
             .read()
             .as_ref()
-            .map_or_else(|_| Vec::new(), rows)
+            .map_or_else(|_| Vec::new(), rows);
+        let teams = form.draft.teams.read();
+        if let Some(owner) = teams.iter().find(|known| known.name == *team.read()) {
+            rows.retain(|row| owner.grant.owns(&row.path));
+        }
+        rows
     });
     let shown = move || {
         let selected = form.selected.get();
@@ -46,7 +54,11 @@ pub fn endpoint_list(form: FormState) -> AnyView {
     let link = move |endpoint: &str| {
         route::build_url(
             "/configuration/endpoints",
-            &[("endpoint", endpoint), ("q", &filter.get())],
+            &[
+                ("endpoint", endpoint),
+                ("q", &filter.get()),
+                ("team", &team.get()),
+            ],
         )
     };
     let item = move |row: EndpointRow| {
@@ -70,6 +82,7 @@ pub fn endpoint_list(form: FormState) -> AnyView {
         <nav class="endpoint-list" aria-label="Endpoints">
             <div class="endpoint-list-head">
                 <SearchField placeholder="Filter endpoints" text=filter change=move |text: String| navigation::update_query(store, &[("q", &text)]) />
+                {team_filter(store, form.draft.teams)}
                 <button type="button" class="button add" data-testid="add-endpoint" on:click=move |_| form.add_endpoint()>"Add endpoint"</button>
             </div>
             <ul>

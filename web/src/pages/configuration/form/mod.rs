@@ -3,6 +3,8 @@
 mod field;
 mod list;
 mod section;
+mod team;
+mod trial;
 
 use super::draft::EditorDraft;
 use crate::data::store::AppStore;

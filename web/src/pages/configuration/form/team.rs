@@ -1,0 +1,91 @@
+//! Publishes one team's part of the draft, because the platform's publication ignores it.
+
+use super::FormState;
+use crate::data::api::{self, RequestError};
+use crate::data::store::ConfirmPrompt;
+use crate::pages::configuration::publish::message;
+use crate::pages::teams::team_path;
+use crate::pure::{draft_review, route, team};
+use crate::ui::button::{ActionButton, confirm};
+use gloo_net::http::Method;
+use krakend_api::{ConfigurationDiff, PublicationList, Role, Team};
+use leptos::prelude::*;
+use leptos::task::spawn_local;
+
+impl FormState {
+    pub(super) fn owner(self, path: &str) -> Option<Team> {
+        self.draft
+            .teams
+            .with(|teams| team::owner(teams, path).cloned())
+    }
+
+    pub(super) fn team_document(self, owner: &Team) -> String {
+        let own = |draft| format!("{:#}", team::own_document(draft, &owner.grant));
+        self.document.read().as_ref().map(own).unwrap_or_default()
+    }
+}
+
+/// Names the team of the selected endpoint.
+pub fn owner_notice(form: FormState, owner: Team) -> AnyView {
+    let store = form.store;
+    let text = format!(
+        "This endpoint belongs to team {}, whose changes go through the queue.",
+        owner.name
+    );
+    let label = format!("Publish for {}", owner.name);
+    let run = move || {
+        let owner = owner.clone();
+        spawn_local(async move {
+            match review(form, &owner).await {
+                Ok(prompt) => confirm(store, prompt),
+                Err(failure) => store.show_toast(failure.message(), true),
+            }
+        });
+    };
+    view! {
+        <div class="form-head">
+            <span class="context">{text}</span>
+            <span class="grow"></span>
+            <ActionButton store label required_role=Role::Operator class="small" testid="publish-team" run />
+        </div>
+    }
+    .into_any()
+}
+
+async fn review(form: FormState, owner: &Team) -> Result<ConfirmPrompt, RequestError> {
+    let store = form.store;
+    let name = &owner.name;
+    let document = untrack(|| form.team_document(owner));
+    let source = untrack(|| form.draft.source_version()).unwrap_or_default();
+    let publish_path = team_path(store, name, "/publications");
+    let [diff_url, list_url] = ["diff", "publications"].map(|resource| {
+        route::build_url(&untrack(|| store.fleet_path(resource)), &[("team", name)])
+    });
+    let diff: ConfigurationDiff =
+        api::parse(&api::write(Method::POST, &diff_url, Some(&document), &[]).await?)?;
+    let list: PublicationList = api::get(&list_url).await?;
+    let base = team::base_in(&list.publications, source).to_string();
+    let removes = (diff.endpoints_removed > 0).to_string();
+    let url = route::build_url(
+        &publish_path,
+        &[
+            ("message", &message()),
+            ("base", &base),
+            ("confirm_removals", &removes),
+        ],
+    );
+    Ok(ConfirmPrompt {
+        title: format!("Publish the endpoints of {name}?"),
+        consequences: draft_review::team_lines(&diff),
+        required_input: None,
+        cancel_label: "Cancel".to_owned(),
+        confirm_label: "Publish".to_owned(),
+        dangerous: draft_review::takes_away(&diff),
+        run: api::write_action(
+            Method::POST,
+            url,
+            Some(document),
+            "Submitted. The Teams tab shows the outcome.".to_owned(),
+        ),
+    })
+}

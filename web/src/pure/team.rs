@@ -1,0 +1,124 @@
+//! Teams in the dashboard: their part of a draft, and the texts of their grants and publications.
+
+use krakend_api::{Publication, PublicationStatus, Team, TeamGrant, VersionSummary};
+use serde_json::{Value, json};
+
+use super::json_edit::member;
+
+/// The team that owns the endpoint with this path.
+#[must_use]
+pub fn owner<'t>(teams: &'t [Team], path: &str) -> Option<&'t Team> {
+    teams.iter().find(|team| team.grant.owns(path))
+}
+
+/// The document that a team would publish: its endpoints in the draft, and the draft's variables.
+#[must_use]
+pub fn own_document(draft: &Value, grant: &TeamGrant) -> Value {
+    let all = member(draft, "endpoints").as_array().into_iter().flatten();
+    let own = all
+        .filter(|endpoint| grant.owns(member(endpoint, "endpoint").as_str().unwrap_or_default()));
+    let mut document = json!({ "endpoints": own.cloned().collect::<Value>() });
+    if let Some(variables) = draft["@bundle"].get("variables") {
+        document["@bundle"] = json!({ "variables": variables });
+    }
+    document
+}
+
+/// The team's publication in the version that a draft started from, or 0. `publications` is newest first.
+#[must_use]
+pub fn base_in(publications: &[Publication], version: u64) -> u64 {
+    let mut served = publications.iter().filter(|publication| {
+        matches!(
+            publication.status,
+            PublicationStatus::Served | PublicationStatus::RollingOut
+        )
+    });
+    let found = served.find(|publication| publication.version.is_some_and(|own| own <= version));
+    found.map_or(0, |publication| publication.id)
+}
+
+/// Whether only teams have published after `source`. `versions` is newest first.
+#[must_use]
+pub fn has_only_team_versions_after(versions: &[VersionSummary], source: u64) -> bool {
+    let last = versions
+        .iter()
+        .find(|version| version.number <= source || version.teams.is_empty());
+    last.is_some_and(|version| version.number == source)
+}
+
+/// The label of a status, and the class of its tag.
+#[must_use]
+pub fn status_tag(status: PublicationStatus) -> (&'static str, &'static str) {
+    match status {
+        PublicationStatus::AwaitingApproval => ("awaits approval", "tag warn"),
+        PublicationStatus::Queued => ("queued", "tag"),
+        PublicationStatus::RollingOut => ("rolling out", "tag"),
+        PublicationStatus::Served => ("served", "tag ok"),
+        PublicationStatus::Failed => ("failed", "tag bad"),
+        PublicationStatus::Superseded => ("superseded", "tag"),
+        PublicationStatus::Cancelled => ("cancelled", "tag"),
+        PublicationStatus::Reverted => ("reverted", "tag bad"),
+    }
+}
+
+/// The items of a field that has one on each line, or separates them by commas.
+#[must_use]
+pub fn parse_list(text: &str) -> Vec<&str> {
+    let items = text.split(['\n', ',']).map(str::trim);
+    items.filter(|item| !item.is_empty()).collect()
+}
+
+/// Reads lines of `Name: value`.
+///
+/// # Errors
+/// A line has no colon.
+pub fn parse_headers(text: &str) -> Result<Value, &'static str> {
+    let mut headers = json!({});
+    for line in text.lines().filter(|line| !line.trim().is_empty()) {
+        let (name, value) = line
+            .split_once(':')
+            .ok_or("Write each header as Name: value.")?;
+        headers[name.trim()] = value.trim().into();
+    }
+    Ok(headers)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_team_s_document_has_only_its_endpoints_and_the_variables() {
+        let grant = TeamGrant {
+            prefixes: vec!["/orders".into()],
+            ..TeamGrant::default()
+        };
+        let draft = json!({
+            "version": 3,
+            "endpoints": [{"endpoint": "/orders-admin"}, {"endpoint": "/orders/{id}"}],
+            "@bundle": {"variables": {"A": "1"}, "files": {}},
+        });
+        let expected = json!({"endpoints": [{"endpoint": "/orders/{id}"}], "@bundle": {"variables": {"A": "1"}}});
+        assert_eq!(own_document(&draft, &grant), expected);
+    }
+
+    #[test]
+    fn a_draft_s_base_is_the_publication_in_its_version() {
+        let publication = |id: u64, status: &str, version: u64| -> Publication {
+            let fields = json!({
+                "id": id, "team": "a", "digest": "", "author": "", "message": "", "is_rollback": false,
+                "submitted_at": "", "status": status, "status_since": "", "description": "", "version": version,
+            });
+            serde_json::from_value(fields).expect("a publication")
+        };
+        let publications = [
+            publication(9, "served", 7),
+            publication(5, "failed", 4),
+            publication(2, "served", 3),
+        ];
+        assert_eq!(
+            [2, 6, 7].map(|version| base_in(&publications, version)),
+            [0, 2, 9]
+        );
+    }
+}
