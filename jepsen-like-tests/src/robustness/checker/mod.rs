@@ -15,6 +15,7 @@ mod seats;
 mod snapshots;
 mod stale_reads;
 mod stops;
+mod teams;
 #[cfg(test)]
 mod tests;
 mod watch;
@@ -32,6 +33,7 @@ pub use seats::{NodeEvent, SeatCountSample, check_lifecycles, check_seats};
 pub use snapshots::{SnapshotCounts, check_snapshots};
 pub use stale_reads::check_stale_reads;
 pub use stops::check_stops;
+pub use teams::{TeamEvent, TeamStep, check_teams};
 pub use watch::{ReceivedEvents, check_event_streams};
 
 use std::collections::BTreeSet;

@@ -20,7 +20,7 @@ use crate::robustness::history::write_json_lines;
 use crate::tokens;
 use crate::wait::{self, PollResult};
 
-const GATEWAY_PORT: u16 = 8080;
+pub(super) const GATEWAY_PORT: u16 = 8080;
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// How often the confirmations of one revocation are read, at most.
 const MAX_STATUS_READS: usize = 5;

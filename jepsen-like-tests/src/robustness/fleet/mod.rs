@@ -1,4 +1,4 @@
-//! Runs real `krakend-node` processes on separate hosts for the workloads `seats`, `lifecycle`, `lease`, `rollout` and `access`.
+//! Runs real `krakend-node` processes on separate hosts for the workloads `seats`, `lifecycle`, `lease`, `rollout`, `access` and `teams`.
 //! Injects faults into them, and checks that the managers' view of them converges to their actual state.
 
 mod access;
@@ -8,6 +8,7 @@ mod machine;
 mod plan;
 mod rollouts;
 mod setup;
+mod teams;
 mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +34,7 @@ pub use machine::{NodeMachine, NodeMachineOptions};
 pub use plan::has_early_clock_jump;
 pub use rollouts::RolloutWorkload;
 pub use setup::{create_join_token, install_license};
+pub use teams::TeamWorkload;
 
 /// The number of nodes in a run.
 const NODE_COUNT: usize = 10;
@@ -89,6 +91,7 @@ pub fn host_count(workloads: &[WorkloadKind]) -> usize {
         WorkloadKind::Lease,
         WorkloadKind::Rollout,
         WorkloadKind::Access,
+        WorkloadKind::Teams,
     ];
     if workloads.iter().any(|it| node_workloads.contains(it)) {
         NODE_COUNT
@@ -99,7 +102,12 @@ pub fn host_count(workloads: &[WorkloadKind]) -> usize {
 
 /// Whether the nodes serve versions in these workloads.
 pub fn serves_versions(workloads: &[WorkloadKind]) -> bool {
-    workloads.contains(&WorkloadKind::Rollout) || workloads.contains(&WorkloadKind::Access)
+    let serving = [
+        WorkloadKind::Rollout,
+        WorkloadKind::Access,
+        WorkloadKind::Teams,
+    ];
+    serving.iter().any(|workload| workloads.contains(workload))
 }
 
 impl TestFleet {

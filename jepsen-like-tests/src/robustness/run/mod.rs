@@ -198,6 +198,10 @@ async fn run_under_faults(
     let access = fleet.filter(|_| options.workloads.contains(&WorkloadKind::Access));
     let access = access.map(fleet::AccessWorkload::new);
     let _access_tasks = access.as_ref().map(|it| it.start(&clients_stop, &all_stop));
+    let mut teams = None;
+    if let Some(fleet) = fleet.filter(|_| options.workloads.contains(&WorkloadKind::Teams)) {
+        teams = Some(fleet::TeamWorkload::start(fleet, &clients_stop).await?);
+    }
     let _rollout_tasks = rollouts
         .as_ref()
         .map(|it| it.start(&clients_stop, &all_stop));
@@ -254,6 +258,9 @@ async fn run_under_faults(
         fleet.heal().await?;
         if let Some(rollouts) = &rollouts {
             node_results.push(rollouts.check_completion().await);
+        }
+        if let Some(teams) = teams {
+            node_results.push(teams.check(&options.dir).await?);
         }
         if let Some(access) = &access {
             node_results.push(access.check_catch_up().await);

@@ -45,6 +45,9 @@ pub enum WorkloadKind {
     /// API keys and tokens that are revoked while ten nodes are tried: none accepts one after it has confirmed. Only when it is
     /// named, and not with `seats`.
     Access,
+    /// Five teams that publish, cancel and roll back over ten nodes: no acknowledged publication is lost or revived. Only when it
+    /// is named, and not with `seats` or `rollout`.
+    Teams,
 }
 
 const REGISTER_CLIENTS: usize = 5;

@@ -1,0 +1,105 @@
+//! Teams that share a fleet: their grants, their queue, and trials of drafts.
+
+mod access;
+mod edits;
+mod queue;
+mod trials;
+
+use std::path::PathBuf;
+
+use anyhow::{Result, ensure};
+use jepsen_like_tests::http::HttpRequest;
+use serde_json::{Value, json};
+
+use crate::group::TIMEOUT;
+use crate::test_fleet::{NODES, TestFleet};
+
+/// A team whose prefix is its name, and its pipeline.
+pub struct TestTeam {
+    pub name: String,
+    pub token: String,
+    dir: PathBuf,
+}
+
+/// An endpoint in front of the document's default host.
+pub fn endpoint(path: &str, url_pattern: &str) -> Value {
+    json!({"endpoint": path, "backend": [{"url_pattern": url_pattern}]})
+}
+
+impl TestTeam {
+    pub async fn add(fleet: &TestFleet, name: &str) -> Result<Self> {
+        let grant = json!({"prefixes": [format!("/{name}")], "hosts": [fleet.backend.url()]});
+        fleet
+            .group
+            .put(format!("/v1/fleets/default/teams/{name}"), &grant)
+            .await?;
+        let token = fleet
+            .group
+            .create_token(json!({"grant": "publish", "team": name}))
+            .await?;
+        let dir = fleet.group.dir.path().join(format!("team-{name}"));
+        std::fs::create_dir(&dir)?;
+        jepsen_like_tests::managers::write_private(&dir.join("token"), &token)?;
+        Ok(Self {
+            name: name.into(),
+            token,
+            dir,
+        })
+    }
+
+    fn flags(&self) -> String {
+        format!(
+            "--team {} --token-file {}/token",
+            self.name,
+            self.dir.display()
+        )
+    }
+
+    /// Writes the team's directory, and returns the arguments that name it.
+    fn draft(&self, endpoints: &[Value]) -> Result<String> {
+        let text = format!("{:#}", json!({"endpoints": endpoints}));
+        std::fs::write(self.dir.join("krakend.json"), text)?;
+        Ok(format!("{} {}", self.dir.display(), self.flags()))
+    }
+
+    pub async fn publish(
+        &self,
+        fleet: &TestFleet,
+        endpoints: &[Value],
+        flags: &str,
+        code: i32,
+    ) -> Result<String> {
+        let line = format!("config publish {} {flags}", self.draft(endpoints)?);
+        fleet.run(line.trim_end(), code).await
+    }
+}
+
+async fn start_fleet(managers: usize) -> Result<TestFleet> {
+    let fleet = TestFleet::start(managers).await?;
+    fleet.group.wait_for_newest_level().await?;
+    Ok(fleet)
+}
+
+/// Fails unless every node responds to each path with its status.
+async fn assert_statuses(fleet: &TestFleet, expected: &[(&str, u16)]) -> Result<()> {
+    for node in 0..NODES {
+        for (path, status) in expected {
+            let response = HttpRequest::get(*path)
+                .send(fleet.pool.public(node), TIMEOUT)
+                .await?;
+            ensure!(
+                response.status == *status,
+                "{path} on node {node}: {}",
+                response.status
+            );
+        }
+    }
+    Ok(())
+}
+
+#[track_caller]
+fn assert_contains(output: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(output.contains(part), "{part:?} is not in:\n{output}");
+    }
+}
