@@ -128,7 +128,7 @@ pub fn lines_field(
 ) -> AnyView {
     view! {
         <label for=testid>{label}</label>
-        <textarea class="message mono" id=testid data-testid=testid rows="2" placeholder=placeholder spellcheck="false" prop:value=text on:input=move |event| text.set(event_target_value(&event))></textarea>
+        <textarea class="message mono lines" id=testid data-testid=testid rows="2" placeholder=placeholder spellcheck="false" prop:value=text on:input=move |event| text.set(event_target_value(&event))></textarea>
     }
     .into_any()
 }

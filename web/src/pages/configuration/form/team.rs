@@ -29,7 +29,7 @@ impl FormState {
 pub fn owner_notice(form: FormState, owner: Team) -> AnyView {
     let store = form.store;
     let text = format!(
-        "This endpoint belongs to team {}, whose changes go through the queue.",
+        "Belongs to team {}, and goes through its queue.",
         owner.name
     );
     let label = format!("Publish for {}", owner.name);
