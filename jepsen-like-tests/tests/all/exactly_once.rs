@@ -24,6 +24,8 @@ use crate::group::{ManagerGroup, TIMEOUT};
 use crate::pool::NodePool;
 
 const NODES: usize = 3;
+/// Each node has sent this many responses before the first kill.
+const MIN_RESPONSES: usize = 100;
 /// Every round kills the leader, and every odd round also kills a node.
 const ROUNDS: Range<usize> = 0..4;
 const LEADER_AND_NODE_ROUND: Range<usize> = 1..2;
@@ -118,6 +120,12 @@ async fn assert_counted_once(rounds: Range<usize>, krakend: Option<&Path>) -> Re
     let loads: Vec<_> = (0..NODES)
         .map(|index| tokio::spawn(load(index, pool.public(index), logs.clone(), stop.clone())))
         .collect();
+    until("every node has responded often", TIMEOUT, || async {
+        let counts = logs.iter().map(|log| log.lock().response_times_ms.len());
+        let fewest = counts.min().unwrap_or_default();
+        Ok(PollResult::ready_if(fewest >= MIN_RESPONSES, fewest))
+    })
+    .await?;
     for round in rounds {
         let pause = Duration::from_millis(random.random_range(500..3_000));
         tokio::time::sleep(pause).await;
@@ -303,7 +311,6 @@ fn assert_totals_match(id: &str, log: &NodeRequestLog, statistics: &Value) -> Re
         "{id}: answered {responses}, told {reported}, killed {} times",
         log.killed_ms.len()
     );
-    ensure!(responses > 100, "only {responses} requests were answered");
     ensure!(
         (min..=max).contains(&reported),
         "{id}: {reported} requests are told, {min} to {max} were sent"
