@@ -236,6 +236,14 @@ pub enum CommandError {
     FailedTeamContent(String),
 }
 
+impl CommandError {
+    /// Whether a version was composed from a state that has changed since. That is no answer to the
+    /// caller's request: the manager composes it again.
+    pub fn is_stale_composition(&self) -> bool {
+        matches!(self, Self::StaleResource(ResourceKey::Composition(_)))
+    }
+}
+
 fn stale_parent(newest: Option<&(u64, Digest)>) -> String {
     match newest {
         Some((number, digest)) => format!(

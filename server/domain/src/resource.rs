@@ -26,7 +26,7 @@ pub enum ResourceKey {
     Objective(FleetName, String),
     Silence(u64),
     Team(FleetName, String),
-    /// The serving version and the teams, from which a manager composes a version.
+    /// The serving and the newest version and the teams, from which a manager composes a version.
     Composition(FleetName),
     /// A team's publications. Their revision changes when one is added.
     TeamEndpoints(FleetName, String),
@@ -84,7 +84,8 @@ impl ClusterState {
             ResourceKey::Team(fleet, name) => encode(self.team(fleet, name)?),
             ResourceKey::Composition(fleet) => {
                 let teams = Vec::from_iter(self.teams(fleet));
-                encode(&(self.serving_version(fleet), teams))
+                let newest = self.fleet(fleet).map(|record| record.newest);
+                encode(&(self.serving_version(fleet), newest, teams))
             }
             ResourceKey::TeamEndpoints(fleet, name) => {
                 let newest = self.publications_of(fleet, name).next();

@@ -295,7 +295,7 @@ impl ApplyTransaction<'_> {
         CommandOutput::Rollout { id }
     }
 
-    fn store_review(&mut self, rollout: &Rollout, review: RolloutReview) {
+    pub(super) fn store_review(&mut self, rollout: &Rollout, review: RolloutReview) {
         let fleet = rollout.fleet.clone();
         self.mark_changed(RecordKey::RolloutReview(fleet.clone(), rollout.id));
         self.state.reviews.insert((fleet, rollout.id), review);

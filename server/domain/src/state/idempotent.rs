@@ -34,6 +34,12 @@ impl ApplyTransaction<'_> {
             Command::Idempotent { command, .. } => self.run(command),
             command => self.run(command),
         };
+        if result
+            .as_ref()
+            .is_err_and(CommandError::is_stale_composition)
+        {
+            return result;
+        }
         let record = IdempotencyRecord {
             request: *request,
             index: self.index,

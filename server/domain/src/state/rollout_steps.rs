@@ -370,6 +370,14 @@ impl ApplyTransaction<'_> {
         by: &str,
     ) -> Result<CommandOutput, CommandError> {
         let (fleet, mut id) = (failed.fleet.clone(), failed.id);
+        if failed.change == RolloutChange::Version
+            && self.state.is_team_version(&fleet, failed.version)
+        {
+            return Err(CommandError::TeamState(format!(
+                "{} is a batch of teams, which have been told its outcome: each retries with `config publish --team NAME --retry`",
+                failed.subject()
+            )));
+        }
         let retry_target = failed.is_latest.then_some(RolloutTarget {
             change: failed.change,
             version: failed.version,

@@ -82,6 +82,7 @@ impl ClusterState {
                 && version.has_document()
                 && !excluded.contains(&version.digest)
                 && !self.was_widely_refused(fleet, version.number)
+                && !self.holds_reverted_publication(fleet, version.number)
         })
     }
 

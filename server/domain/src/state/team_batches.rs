@@ -53,6 +53,28 @@ impl ApplyTransaction<'_> {
         Ok(CommandOutput::Done)
     }
 
+    /// The new rollout has the options, declarations and review of the interrupted one.
+    pub(super) fn resume_interrupted_rollout(
+        &mut self,
+        fleet: &FleetName,
+        version: &ComposedVersion,
+    ) -> Result<CommandOutput, CommandError> {
+        let Some(interrupted) = self.state.interrupted_rollout(fleet).cloned() else {
+            return Err(CommandError::TeamState("no rollout is interrupted".into()));
+        };
+        self.inherit_judge_options(&interrupted);
+        let number = self.publish_composed(version, |this, publication| {
+            this.publish_in_stages(publication, &interrupted.options)
+        })?;
+        if let Some(review) = self.state.review(&interrupted).cloned()
+            && let Some(resumed) = self.state.rollout_of(fleet, number).cloned()
+        {
+            self.store_review(&resumed, review);
+        }
+        self.team_queue_mut(fleet).interrupted = None;
+        Ok(CommandOutput::Done)
+    }
+
     /// Assembles a composed version, passes it to `publish`, and returns its number.
     pub(super) fn publish_composed(
         &mut self,

@@ -160,14 +160,19 @@ impl ApplyTransaction<'_> {
         let team = &rollback.team;
         self.state.require_team(fleet, team)?;
         let reverted = self.state.serving_publication(fleet, team).cloned();
+        let interrupted = self.state.resumable_rollout(fleet);
         let version = &rollback.version;
         let number = self.publish_composed(version, |this, publication| {
             this.publish_at_once(publication, &RolloutOptions::default(), true)
         })?;
+        if interrupted.is_some() {
+            self.team_queue_mut(fleet).interrupted = interrupted;
+        }
         let publication = TeamPublication {
             author: version.publication.author.clone(),
             message: version.publication.message.clone(),
             is_rollback: true,
+            is_reversible: false,
             version: Some(number),
             ..self.new_publication(fleet, team, rollback.digest)
         };
@@ -204,6 +209,7 @@ impl ApplyTransaction<'_> {
             expected: Vec::new(),
             attended: false,
             is_rollback: false,
+            is_reversible: true,
             submitted_ms: self.now,
             status: TeamPublicationStatus::Queued,
             status_since_ms: self.now,
@@ -246,6 +252,10 @@ impl ApplyTransaction<'_> {
         publication.status_since_ms = self.now;
         let event = self.emit(kind, publication.describe());
         event.team(fleet, &publication.team).version = publication.version;
+        self.store_publication(fleet, publication);
+    }
+
+    pub(super) fn store_publication(&mut self, fleet: &FleetName, publication: TeamPublication) {
         let id = publication.id;
         self.mark_changed(RecordKey::TeamPublication(fleet.clone(), id));
         self.state

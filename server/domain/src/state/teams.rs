@@ -6,8 +6,8 @@ use std::sync::Arc;
 use super::summary::AuditSummary;
 use super::{ApplyTransaction, ClusterState};
 use crate::{
-    CommandError, CommandOutput, EventKind, FleetName, MAX_TEAMS_PER_FLEET, Objective, RecordKey,
-    ResourceKey, Team, TeamCommand, TeamPublication,
+    CommandError, CommandOutput, Digest, EventKind, FleetName, MAX_TEAMS_PER_FLEET, Objective,
+    RecordKey, ResourceKey, Team, TeamCommand, TeamPublication, TeamPublicationStatus,
 };
 
 /// The id of each team's publication in a version. A team that has only adopted endpoints has none.
@@ -139,10 +139,41 @@ impl ClusterState {
     /// The version that has the endpoints to which a team's rollback returns.
     pub fn team_rollback_target(&self, fleet: &FleetName, team: &str) -> Option<u64> {
         let current = self.serving_publication(fleet, team)?;
-        if current.is_rollback {
+        let served = self.publications_of(fleet, team).filter(|publication| {
+            publication.id <= current.id && publication.status == TeamPublicationStatus::Served
+        });
+        // A publication that repeats the serving endpoints leaves the way back open.
+        let first = served
+            .take_while(|publication| publication.digest == current.digest)
+            .last()?;
+        if !first.is_reversible {
             return None;
         }
-        Some(self.replaced_version(fleet, current.version?))
+        Some(self.replaced_version(fleet, first.version?))
+    }
+
+    /// Whether a version holds endpoints that their team or the fleet has rolled back.
+    pub(super) fn holds_reverted_publication(&self, fleet: &FleetName, number: u64) -> bool {
+        let Some(teams) = self.version_teams.get(&(fleet.clone(), number)) else {
+            return false;
+        };
+        let mut held = teams
+            .values()
+            .filter_map(|id| self.team_publications.get(&(fleet.clone(), *id)));
+        held.any(|publication| matches!(publication.status, TeamPublicationStatus::Reverted { .. }))
+    }
+
+    /// Whether the version with this digest still has the platform's newest part: only teams have
+    /// published after it, and they still own what they published.
+    pub fn has_only_team_versions_after(&self, fleet: &FleetName, digest: Digest) -> bool {
+        let released_at = self
+            .team_queues
+            .get(fleet)
+            .map_or(0, |queue| queue.released_at);
+        let found = self.versions(fleet).find(|version| {
+            version.digest == digest || !self.is_team_version(fleet, version.number)
+        });
+        found.is_some_and(|version| version.digest == digest && version.number >= released_at)
     }
 
     /// The teams whose publications a version adds to the one that it replaces.
@@ -151,7 +182,15 @@ impl ClusterState {
         let Some(teams) = teams_of(number) else {
             return Vec::new();
         };
-        let before = teams_of(self.replaced_version(fleet, number));
+        let replaced = self.replaced_version(fleet, number);
+        // Pruning a document also forgets its teams.
+        if !self
+            .version(fleet, replaced)
+            .is_some_and(|version| version.has_document())
+        {
+            return Vec::new();
+        }
+        let before = teams_of(replaced);
         let changed = teams
             .iter()
             .filter(|(team, id)| before.and_then(|before| before.get(*team)) != Some(id));
@@ -225,6 +264,7 @@ impl ClusterState {
             },
             TeamCommand::StartBatch { .. }
             | TeamCommand::RejectBatch { .. }
+            | TeamCommand::Resume(_)
             | TeamCommand::ExpireBatch { .. } => AuditSummary::new("write", "queue"),
         };
         AuditSummary {
@@ -270,6 +310,7 @@ impl ApplyTransaction<'_> {
             TeamCommand::RejectBatch { ids, reason } => self.reject_batch(fleet, ids, reason),
             TeamCommand::ExpireBatch { rollout } => self.expire_batch(fleet, *rollout),
             TeamCommand::RollBack(rollback) => self.roll_back_team(fleet, rollback),
+            TeamCommand::Resume(version) => self.resume_interrupted_rollout(fleet, version),
         }
     }
 
@@ -299,12 +340,47 @@ impl ApplyTransaction<'_> {
                 )));
             }
         }
+        if let Some(before) = self.state.team(fleet, name).cloned() {
+            if !team.prefixes.iter().all(|prefix| before.owns(prefix)) {
+                self.prepare_adoption(fleet, name)?;
+            }
+            if !before.prefixes.iter().all(|prefix| team.owns(prefix)) {
+                self.record_release(fleet);
+            }
+        }
         let key = (fleet.clone(), name.to_owned());
         self.state.teams.insert(key, Arc::new(team.clone()));
         self.mark_changed(RecordKey::Team(fleet.clone(), name.into()));
         let text = format!("{by} set the grant of team {name}");
         self.emit(EventKind::TeamChanged, text).team(fleet, name);
         Ok(CommandOutput::Done)
+    }
+
+    /// Earlier publications know nothing of a new prefix. A pending one would remove the endpoints
+    /// under it, and a rollback would revert them.
+    fn prepare_adoption(&mut self, fleet: &FleetName, name: &str) -> Result<(), CommandError> {
+        self.ensure_nothing_pending(fleet, name)?;
+        for publication in Vec::from_iter(self.state.publications_of(fleet, name).cloned()) {
+            let mut publication = Arc::unwrap_or_clone(publication);
+            publication.is_reversible = false;
+            self.store_publication(fleet, publication);
+        }
+        Ok(())
+    }
+
+    fn ensure_nothing_pending(&self, fleet: &FleetName, name: &str) -> Result<(), CommandError> {
+        match self.state.pending_publication(fleet, name) {
+            Some(pending) => Err(CommandError::TeamState(format!(
+                "{}: wait for it, or cancel it",
+                pending.describe()
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    fn record_release(&mut self, fleet: &FleetName) {
+        let newest = self.state.fleet(fleet).map_or(0, |record| record.newest);
+        self.team_queue_mut(fleet).released_at = newest;
     }
 
     /// The team's endpoints keep serving, and belong to the platform again.
@@ -315,16 +391,9 @@ impl ApplyTransaction<'_> {
         by: &str,
     ) -> Result<CommandOutput, CommandError> {
         self.state.require_team(fleet, name)?;
+        self.ensure_nothing_pending(fleet, name)?;
+        self.record_release(fleet);
         let publications = Vec::from_iter(self.state.publications_of(fleet, name).cloned());
-        if let Some(pending) = publications
-            .iter()
-            .find(|publication| publication.status.is_pending())
-        {
-            return Err(CommandError::TeamState(format!(
-                "{}: wait for it, or cancel it",
-                pending.describe()
-            )));
-        }
         for publication in publications {
             self.remove_publication(fleet, publication.id);
         }

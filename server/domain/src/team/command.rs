@@ -39,6 +39,8 @@ pub enum TeamCommand {
         rollout: u64,
     },
     RollBack(TeamRollback),
+    /// Rolls out again the platform's change that a team's rollback has interrupted.
+    Resume(ComposedVersion),
 }
 
 impl TeamCommand {

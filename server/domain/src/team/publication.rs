@@ -25,6 +25,8 @@ pub struct TeamPublication {
     /// Whether a person submitted it, so that a freeze does not hold it.
     pub attended: bool,
     pub is_rollback: bool,
+    /// False once the team has gained a prefix, because the version before has others' endpoints there.
+    pub is_reversible: bool,
     pub submitted_ms: Millis,
     pub status: TeamPublicationStatus,
     pub status_since_ms: Millis,
@@ -104,7 +106,7 @@ impl TeamPublication {
             }
             (TeamPublicationStatus::Cancelled { by }, _) => format!("was cancelled by {by}"),
             (TeamPublicationStatus::Reverted { version }, _) => {
-                format!("was reverted by the rollback to v{version}")
+                format!("was reverted by a rollback, in v{version}")
             }
         };
         format!("{} {status}", self.subject())

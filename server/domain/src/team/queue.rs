@@ -21,6 +21,10 @@ pub const STALL_TIMEOUT_MS: u64 = 30 * 60_000;
 pub(crate) struct TeamQueue {
     pub last_id: u64,
     pub batch: Option<ActiveBatch>,
+    /// The platform's rollout that a team's rollback has superseded.
+    pub interrupted: Option<u64>,
+    /// The newest version at the last time that a team lost a prefix.
+    pub released_at: u64,
 }
 
 /// The rollout of the publications whose status is `RollingOut`.
@@ -57,6 +61,10 @@ pub enum QueueStep {
     Expire {
         rollout: u64,
     },
+    /// Compose the platform's part of this version with the teams' serving endpoints.
+    Resume {
+        version: u64,
+    },
 }
 
 /// The reason why a fleet starts no batch.
@@ -64,6 +72,8 @@ pub enum QueueStep {
 pub enum QueueBlocker {
     #[error("the rollout of {subject} has not ended")]
     Rollout { subject: String },
+    #[error("the rollout of {subject} has stopped: {reason}")]
+    Stopped { subject: String, reason: String },
     #[error("no node has confirmed v{0} yet")]
     Unconfirmed(u64),
     #[error("{by} froze the fleet")]
@@ -77,11 +87,36 @@ impl ClusterState {
         if let Some(rollout) = self.stalled_batch(fleet, now) {
             return Some(QueueStep::Expire { rollout });
         }
-        let batch = self.queued_batches(fleet).into_iter().next()?;
+        let step = match self.interrupted_rollout(fleet) {
+            Some(rollout) => QueueStep::Resume {
+                version: rollout.version,
+            },
+            None => QueueStep::Compose(self.queued_batches(fleet).into_iter().next()?),
+        };
         if self.queue_blocker(fleet).is_some() {
             return None;
         }
-        Some(QueueStep::Compose(batch))
+        Some(step)
+    }
+
+    /// The platform's rollout of a version, if it would begin again after a team's rollback.
+    pub(crate) fn resumable_rollout(&self, fleet: &FleetName) -> Option<u64> {
+        let rollout = self.latest_rollout(fleet)?;
+        let is_resumable = rollout.change == RolloutChange::Version
+            && rollout.is_in_progress()
+            && !matches!(rollout.reason, Some(RolloutReason::Paused { .. }))
+            && rollout.options.rollback_to.is_none()
+            && !self.is_team_version(fleet, rollout.version);
+        is_resumable.then_some(rollout.id)
+    }
+
+    /// The rollout that begins again before the next batch. A later version of the platform takes its place.
+    pub(crate) fn interrupted_rollout(&self, fleet: &FleetName) -> Option<&Arc<Rollout>> {
+        let rollout = self.rollout(fleet, self.team_queues.get(fleet)?.interrupted?)?;
+        let mut later = rollout.version + 1..=self.fleet(fleet)?.newest;
+        let is_due = self.version(fleet, rollout.version)?.has_document()
+            && later.all(|number| self.is_team_version(fleet, number));
+        is_due.then_some(rollout)
     }
 
     /// The queued publications, in the batches and the order in which they will roll out. A freeze
@@ -111,7 +146,13 @@ impl ClusterState {
             && !rollout.is_finished()
         {
             let subject = rollout.subject();
-            return Some(QueueBlocker::Rollout { subject });
+            return Some(match &rollout.reason {
+                Some(reason) => {
+                    let reason = reason.to_string();
+                    QueueBlocker::Stopped { subject, reason }
+                }
+                None => QueueBlocker::Rollout { subject },
+            });
         }
         // The nodes may yet refuse the version from which the batch would be composed.
         let serving = self.serving_version(fleet);

@@ -107,7 +107,10 @@ fn adds_content(command: &Command) -> bool {
     if let Command::Team { command, .. } = command.unwrapped() {
         return matches!(
             **command,
-            TeamCommand::Submit(_) | TeamCommand::StartBatch { .. } | TeamCommand::RollBack(_)
+            TeamCommand::Submit(_)
+                | TeamCommand::StartBatch { .. }
+                | TeamCommand::RollBack(_)
+                | TeamCommand::Resume(_)
         );
     }
     command.publication().is_some()

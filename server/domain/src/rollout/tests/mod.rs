@@ -16,6 +16,7 @@ mod renewals;
 mod serving;
 mod shared_backends;
 mod team_queue;
+mod team_rollbacks;
 mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};

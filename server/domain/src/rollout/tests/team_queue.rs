@@ -52,7 +52,7 @@ impl TestFleet {
         self
     }
 
-    fn shared() -> Self {
+    pub(super) fn shared() -> Self {
         Self::new(3, Some(canary_of_one())).with_teams()
     }
 
@@ -60,14 +60,14 @@ impl TestFleet {
         self.apply_ok(command.in_fleet(&fleet()))
     }
 
-    fn submit(&mut self, team: &str, content: u8) -> u64 {
+    pub(super) fn submit(&mut self, team: &str, content: u8) -> u64 {
         match self.apply_ok(submit_command(submission(team, content))) {
             CommandOutput::TeamPublication { id } => id,
             other => panic!("{other:?}"),
         }
     }
 
-    fn status(&self, id: u64) -> TeamPublicationStatus {
+    pub(super) fn status(&self, id: u64) -> TeamPublicationStatus {
         let publication = self.state.team_publication(&fleet(), id);
         publication.expect("retained").status.clone()
     }
@@ -87,11 +87,21 @@ impl TestFleet {
         }
     }
 
+    pub(super) fn roll_back_team(&mut self, team: &str) {
+        self.apply_team(TeamCommand::RollBack(TeamRollback {
+            team: team.into(),
+            digest: Digest::default(),
+            version: self.composed(),
+        }));
+        self.acknowledge_all();
+    }
+
     fn step_queue(&mut self) {
         self.settle();
         let command = match self.state.next_queue_step(&fleet(), self.now) {
             None => return,
             Some(QueueStep::Expire { rollout }) => TeamCommand::ExpireBatch { rollout },
+            Some(QueueStep::Resume { .. }) => TeamCommand::Resume(self.composed()),
             Some(QueueStep::Compose(members)) => TeamCommand::StartBatch {
                 ids: members.iter().map(|member| member.id).collect(),
                 version: self.composed(),
@@ -106,7 +116,7 @@ impl TestFleet {
     }
 
     /// Advances the clock. An endpoint fails while it comes from one of the `broken` publications.
-    fn run_queue(&mut self, seconds: u64, broken: &[u64]) {
+    pub(super) fn run_queue(&mut self, seconds: u64, broken: &[u64]) {
         for _ in 0..seconds * 1_000 / SAMPLE_MS {
             self.step_queue();
             let state = self.state.clone();
@@ -232,12 +242,7 @@ fn a_team_s_rollback_goes_to_all_nodes_at_once_and_ends_only_its_own_publication
     let other = world.submit("c", 1);
     world.run_queue(20, &[]);
     assert_eq!(world.state.team_rollback_target(&fleet(), "a"), Some(1));
-    world.apply_team(TeamCommand::RollBack(TeamRollback {
-        team: "a".into(),
-        digest: Digest::default(),
-        version: world.composed(),
-    }));
-    world.acknowledge_all();
+    world.roll_back_team("a");
     assert_eq!(world.serving(), [4, 4, 4]);
     assert_eq!(
         [1, 2, own, other].map(|id| world.status(id)),
@@ -269,21 +274,30 @@ fn the_platform_s_publication_keeps_the_teams_and_the_queue_waits_for_it() {
 }
 
 #[test]
-fn a_version_that_was_composed_before_a_batch_completed_is_rejected() {
+fn a_version_is_composed_again_under_the_same_key_if_a_batch_began_or_completed() {
+    let compose = |world: &TestFleet| {
+        let resource = crate::ResourceKey::Composition(fleet());
+        let command = Command::Conditional {
+            revision: world.state.revision(&resource),
+            resource,
+            command: Box::new(world.publish_command(9, RolloutOptions::default())),
+        };
+        Command::Idempotent {
+            key: "platform".into(),
+            request: Digest::default(),
+            command: Box::new(command),
+        }
+    };
     let mut world = TestFleet::shared();
     world.submit("a", 1);
-    world.run_queue(20, &[]);
-    let resource = crate::ResourceKey::Composition(fleet());
-    let command = Command::Conditional {
-        revision: world.state.revision(&resource),
-        resource,
-        command: Box::new(world.publish_command(9, RolloutOptions::default())),
-    };
-    world.run_queue(100, &[]);
-    assert!(matches!(
-        world.apply(command),
-        Err(CommandError::StaleResource(_))
-    ));
+    for seconds in [20, 100] {
+        let command = compose(&world);
+        world.run_queue(seconds, &[]);
+        let result = world.apply(command);
+        assert!(result.is_err_and(|rejection| rejection.is_stale_composition()));
+    }
+    let output = world.apply_ok(compose(&world));
+    assert!(!matches!(output, CommandOutput::Replayed { .. }));
 }
 
 #[test]
