@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use krakend_bundle::{BundleManifest, MANIFEST_KEY, ManifestError};
+use krakend_bundle::{BundleManifest, FileRef, MANIFEST_KEY, ManifestError};
 use krakend_document::{endpoint_key, key_of, member};
 use krakend_domain::Team;
 use serde_json::Value;
@@ -111,6 +111,25 @@ impl Composition {
             manifest: self.manifest.clone(),
             teams: [(team.to_owned(), endpoints)].into(),
         }
+    }
+
+    /// The platform's part with these endpoints. No other team's route can conflict with them.
+    pub fn with_platform(&self, team: &str, endpoints: TeamEndpoints) -> Self {
+        Self {
+            platform: self.platform.clone(),
+            endpoints_key: self.endpoints_key.clone(),
+            manifest: self.manifest.clone(),
+            teams: [(team.to_owned(), endpoints)].into(),
+        }
+    }
+
+    pub fn platform_endpoints(&self) -> &[Value] {
+        let endpoints = self.platform[&self.endpoints_key].as_array();
+        endpoints.map_or(&[], Vec::as_slice)
+    }
+
+    pub fn retain_platform_specs(&mut self, is_kept: impl Fn(&FileRef) -> bool) {
+        self.manifest.specs.retain(|_, file| is_kept(file));
     }
 
     /// The platform's endpoints come first, and then each team's by its name. So equal parts give an

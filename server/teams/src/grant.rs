@@ -10,7 +10,7 @@ use krakend_document::{NamespaceSpec, endpoint_key, key_of, route, short_namespa
 use krakend_domain::Team;
 use serde_json::Value;
 
-use crate::required::missing_requirements;
+use crate::required::{bypassed_routes, missing_requirements};
 use crate::{Composition, TeamEndpoints};
 
 /// Something that a team may not publish.
@@ -35,6 +35,7 @@ pub struct GrantChecker<'a> {
     team: &'a Team,
     /// The hosts of a backend that names none.
     default_hosts: Option<&'a Value>,
+    platform_endpoints: &'a [Value],
     violations: Vec<Violation>,
 }
 
@@ -44,6 +45,7 @@ impl<'a> GrantChecker<'a> {
             name,
             team,
             default_hosts: serving.setting("host"),
+            platform_endpoints: serving.platform_endpoints(),
             violations: Vec::new(),
         }
     }
@@ -53,9 +55,17 @@ impl<'a> GrantChecker<'a> {
     }
 
     pub fn check_endpoints(&mut self, part: &TeamEndpoints) {
+        let bypassed = bypassed_routes(self.team, &part.endpoints, self.platform_endpoints);
         for (index, endpoint) in part.endpoints.iter().enumerate() {
             let first = self.violations.len();
-            self.check_endpoint(endpoint, &format!("/endpoints/{index}"));
+            let pointer = format!("/endpoints/{index}");
+            self.check_endpoint(endpoint, &pointer);
+            if let Some((path, method)) = bypassed.get(&endpoint_key(endpoint)) {
+                let message = format!(
+                    "it would take requests from the platform's {method} {path}, which checks access: add a check, or ask an admin to exempt it"
+                );
+                self.reject(&pointer, message);
+            }
             for violation in &mut self.violations[first..] {
                 violation.message = format!("{}: {}", route(endpoint), violation.message);
             }

@@ -1,16 +1,18 @@
-//! Checks that an endpoint has the protections that its team's grant requires.
+//! Checks that an endpoint has the protections that its team's grant and the platform's routes require.
 
+use std::collections::BTreeMap;
+
+use krakend_document::matcher::RouteTransfers;
 use krakend_document::{
-    ConfigLevel, NamespaceEffect, NamespaceSpec, backends, endpoint_key, is_same_value, namespace,
-    namespaces_of,
+    ConfigLevel, EndpointKey, NamespaceEffect, NamespaceSpec, backends, endpoint_key,
+    is_same_value, namespace, namespaces_of,
 };
 use krakend_domain::Team;
 use serde_json::Value;
 
 /// Returns a message for each requirement that the endpoint does not meet.
 pub(crate) fn missing_requirements(team: &Team, endpoint: &Value) -> Vec<String> {
-    let (path, method) = endpoint_key(endpoint);
-    if team.exempt.iter().any(|open| open.matches(&method, &path)) {
+    if is_exempt(team, endpoint) {
         return Vec::new();
     }
     let mut missing = Vec::new();
@@ -27,6 +29,37 @@ pub(crate) fn missing_requirements(team: &Team, endpoint: &Value) -> Vec<String>
     }
     missing.extend(widenings(team, endpoint));
     missing
+}
+
+fn is_exempt(team: &Team, endpoint: &Value) -> bool {
+    let (path, method) = endpoint_key(endpoint);
+    team.exempt.iter().any(|open| open.matches(&method, &path))
+}
+
+/// Finds the team's open endpoints that take requests from a route of the platform which checks
+/// access, as `/orders/{id}` does from `/{tenant}/admin`. Maps each to that route.
+pub(crate) fn bypassed_routes(
+    team: &Team,
+    own: &[Value],
+    platform: &[Value],
+) -> BTreeMap<EndpointKey, EndpointKey> {
+    let checks_access = |endpoint: &Value| {
+        let namespaces = namespaces_of(endpoint);
+        let mut names = namespaces.keys();
+        names.any(|name| NamespaceEffect::of(name) == NamespaceEffect::Access)
+    };
+    let keyed = |endpoint| (endpoint_key(endpoint), endpoint);
+    let before = BTreeMap::from_iter(platform.iter().map(keyed));
+    let after = BTreeMap::from_iter(platform.iter().chain(own).map(keyed));
+    let mut bypassed = BTreeMap::new();
+    for transfer in RouteTransfers::between(&before, &after).all {
+        let taker = after[transfer.to];
+        if checks_access(before[transfer.from]) && !checks_access(taker) && !is_exempt(team, taker)
+        {
+            bypassed.insert(transfer.to.clone(), transfer.from.clone());
+        }
+    }
+    bypassed
 }
 
 /// Describes what `owner` lacks of a required namespace.

@@ -385,3 +385,48 @@ fn a_grant_that_would_not_mean_what_it_says_is_refused() {
         assert!(normalize_team(team).is_err(), "{host}");
     }
 }
+
+#[test]
+fn an_open_endpoint_takes_no_requests_from_a_protected_route_of_the_platform() {
+    let protected = |path: &str| {
+        let mut endpoint = endpoint(path);
+        endpoint["extra_config"] = json!({"auth/api-keys": {"roles": ["admin"]}});
+        endpoint
+    };
+    let count_violations = |platform: Value, own: Value, team: &Team| {
+        let serving = split(&json!({"version": 3, "endpoints": [platform]}));
+        let part = TeamEndpoints {
+            endpoints: vec![own],
+            ..TeamEndpoints::default()
+        };
+        let mut checker = GrantChecker::new("orders", team, &serving);
+        checker.check_endpoints(&part);
+        checker.into_violations().len()
+    };
+    let orders = team("orders");
+    let exempt = Team {
+        exempt: orders.patterns().collect(),
+        ..orders.clone()
+    };
+    let own = "/orders/{id}";
+    for route in ["/{tenant}/admin", "/*"] {
+        assert_eq!(
+            count_violations(protected(route), endpoint(own), &orders),
+            1,
+            "{route}"
+        );
+        assert_eq!(
+            count_violations(protected(route), protected(own), &orders),
+            0
+        );
+        assert_eq!(
+            count_violations(protected(route), endpoint(own), &exempt),
+            0
+        );
+        assert_eq!(count_violations(endpoint(route), endpoint(own), &orders), 0);
+    }
+    assert_eq!(
+        count_violations(protected("/users/{id}"), endpoint(own), &orders),
+        0
+    );
+}
