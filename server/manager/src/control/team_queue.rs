@@ -6,6 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use anyhow::Context as _;
 use bytes::Bytes;
 use krakend_domain::{
     Command, ComposedVersion, FleetName, QueueStep, TeamCommand, TeamPublication, UploadChunk,
@@ -80,14 +81,37 @@ enum ComposedBatch {
     },
 }
 
+struct VersionCredit {
+    author: String,
+    message: String,
+}
+
+impl VersionCredit {
+    fn of_batch(members: &[Arc<TeamPublication>]) -> Self {
+        let teams = Vec::from_iter(members.iter().map(|member| member.team.as_str())).join(", ");
+        let noun = if members.len() == 1 { "team" } else { "teams" };
+        let messages = members.iter().map(|member| match member.message.as_str() {
+            "" => format!("{} by {}", member.team, member.author),
+            message => format!("{} by {}: {message}", member.team, member.author),
+        });
+        Self {
+            author: shorten(&format!("{noun} {teams}"), MAX_AUTHOR_CHARS),
+            message: shorten(&Vec::from_iter(messages).join("; "), MAX_MESSAGE_CHARS),
+        }
+    }
+}
+
 impl QueueRunner<'_> {
     async fn run(&self, step: QueueStep) -> anyhow::Result<()> {
         let command = match step {
             QueueStep::Expire { rollout } => TeamCommand::ExpireBatch { rollout },
             QueueStep::Compose(members) => self.batch_command(members).await?,
+            QueueStep::Resume { version } => self.resume_command(version).await?,
         };
         let upload = match &command {
-            TeamCommand::StartBatch { version, .. } => version.upload,
+            TeamCommand::StartBatch { version, .. } | TeamCommand::Resume(version) => {
+                version.upload
+            }
             _ => None,
         };
         let FleetComposer { state, fleet } = &self.composer;
@@ -129,7 +153,8 @@ impl QueueRunner<'_> {
         };
         let reason = match admitted.await {
             Ok((_, digest)) => {
-                let version = self.version(&members, &document, digest).await?;
+                let credit = VersionCredit::of_batch(&members);
+                let version = self.version(credit, &document, digest).await?;
                 return Ok(TeamCommand::StartBatch { ids, version });
             }
             // Positions in the composed document would mean nothing to a team.
@@ -142,9 +167,29 @@ impl QueueRunner<'_> {
         Ok(TeamCommand::RejectBatch { ids, reason })
     }
 
+    /// Both parts have been admitted before. If they conflict, the nodes refuse the version, which
+    /// tells the platform as any failed rollout does.
+    async fn resume_command(&self, number: u64) -> anyhow::Result<TeamCommand> {
+        let composer = self.composer.clone();
+        let interrupted = composer.state.version(&composer.fleet, number);
+        let interrupted = interrupted.context("the interrupted version is gone")?;
+        let credit = VersionCredit {
+            author: interrupted.author.clone(),
+            message: interrupted.message.clone(),
+        };
+        let compose = move || -> anyhow::Result<_> {
+            let document = composer.resumed(number)?;
+            let digest = document::canonical_digest(&serde_json::from_slice(&document)?)?;
+            Ok((document, digest))
+        };
+        let (document, digest) = GENERAL_QUEUE.run(compose).await??;
+        let version = self.version(credit, &document, digest).await?;
+        Ok(TeamCommand::Resume(version))
+    }
+
     async fn version(
         &self,
-        members: &[Arc<TeamPublication>],
+        credit: VersionCredit,
         document: &[u8],
         digest: krakend_domain::Digest,
     ) -> anyhow::Result<ComposedVersion> {
@@ -157,12 +202,6 @@ impl QueueRunner<'_> {
             }
             upload = Some(id);
         }
-        let teams = Vec::from_iter(members.iter().map(|member| member.team.as_str())).join(", ");
-        let noun = if members.len() == 1 { "team" } else { "teams" };
-        let messages = members.iter().map(|member| match member.message.as_str() {
-            "" => format!("{} by {}", member.team, member.author),
-            message => format!("{} by {}: {message}", member.team, member.author),
-        });
         Ok(ComposedVersion {
             publication: VersionPublication {
                 fleet: self.composer.fleet.clone(),
@@ -170,8 +209,8 @@ impl QueueRunner<'_> {
                 digest,
                 body,
                 size_bytes: document.len() as u64,
-                author: shorten(&format!("{noun} {teams}"), MAX_AUTHOR_CHARS),
-                message: shorten(&Vec::from_iter(messages).join("; "), MAX_MESSAGE_CHARS),
+                author: credit.author,
+                message: credit.message,
             },
             upload,
             files: document::file_digests(document)?,

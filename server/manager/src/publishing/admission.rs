@@ -196,7 +196,7 @@ fn require_protection<E>(
     report: &ConfigReport,
     served: &BTreeSet<String>,
 ) -> Result<(), PublishError<E>> {
-    const ADVICE: &str = "to publish it all the same, pass --allow-warnings (allow_warnings=true)";
+    const ADVICE: &str = "to publish a whole configuration all the same, pass --allow-warnings (allow_warnings=true)";
     let all = report.summary.iter().map(|kind| &kind.first);
     let added = all.filter(|it| it.drops_protection && !served.contains(&it.subject));
     let errors = added.take(MAX_LISTED_FINDINGS).map(|finding| Finding {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use krakend_bundle::FileRef;
+use krakend_bundle::{FileRef, TestSpec};
 use krakend_document::{endpoint_key, member, route};
 use krakend_domain::{ClusterState, CommandError, Digest, FleetName, TeamPublication};
 use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
@@ -15,6 +15,8 @@ use crate::{
     document::{DocumentError, MAX_UNPACKED_BYTES, raw_document},
     memory::{self, GENERAL_QUEUE},
 };
+
+const MAX_COMPOSITION_ATTEMPTS: u32 = 10;
 
 /// Its methods parse whole documents, so they belong on the blocking pool.
 #[derive(Clone)]
@@ -53,8 +55,25 @@ impl FleetComposer {
         self.state.serving_version(&self.fleet)
     }
 
+    /// The base of teams' versions. It lacks the platform's specs for teams' paths, with which one
+    /// team's outage would fail every other team.
     pub fn serving(&self) -> Result<Composition, ComposeError> {
-        self.split_version(self.serving_version())
+        let mut composition = self.split_version(self.serving_version())?;
+        composition.retain_platform_specs(|file| self.team_of_spec(file).is_none());
+        Ok(composition)
+    }
+
+    fn team_of_spec(&self, file: &FileRef) -> Option<&String> {
+        let spec = TestSpec::parse_strict(&self.file_content(file)?).ok()?;
+        let (_, target) = spec.request.host_and_target();
+        self.state
+            .team_of_path(&self.fleet, target.split('?').next()?)
+    }
+
+    /// The platform's part of this version, with the teams' serving endpoints.
+    pub fn resumed(&self, number: u64) -> Result<Bytes, ComposeError> {
+        let own = self.document(number)?.into();
+        Ok(self.with_teams(&own, self.serving_version())?.document)
     }
 
     pub fn split_version(&self, number: u64) -> Result<Composition, ComposeError> {
@@ -138,15 +157,24 @@ impl FleetComposer {
         // The size in the manifest is only the author's claim.
         zstd::stream::decode_all(stored.body.as_ref()).ok()
     }
+}
 
-    /// Whether only teams have published after this version, so that it still has the platform's
-    /// newest part.
-    pub fn has_only_team_versions_after(&self, digest: Digest) -> bool {
-        let mut versions = self.state.versions(&self.fleet);
-        let found = versions.find(|version| {
-            version.digest == digest || !self.state.is_team_version(&self.fleet, version.number)
-        });
-        found.is_some_and(|version| version.digest == digest)
+/// Repeats a write that depends on the fleet's composition, if a team's batch began or completed
+/// while it was being checked.
+pub async fn repeat_if_stale<T, E, Attempt>(
+    attempt: impl Fn() -> Attempt,
+) -> Result<T, PublishError<E>>
+where
+    Attempt: Future<Output = Result<T, PublishError<E>>>,
+{
+    let mut attempts_left = MAX_COMPOSITION_ATTEMPTS;
+    loop {
+        attempts_left -= 1;
+        match attempt().await {
+            Err(PublishError::Rejected(rejection))
+                if rejection.is_stale_composition() && attempts_left > 0 => {}
+            result => return result,
+        }
     }
 }
 

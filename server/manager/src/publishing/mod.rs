@@ -30,7 +30,9 @@ use crate::{
 use edit::AdmittedEdit;
 
 pub use admission::admit;
-pub use composition::{ComposeError, FleetComposer, check_size, pending_endpoints};
+pub use composition::{
+    ComposeError, FleetComposer, check_size, pending_endpoints, repeat_if_stale,
+};
 pub use context::{AdmissionContext, PublishContext};
 pub use edit::{Edit, admit_edit};
 pub use error::{AdmissionError, PublishError};
@@ -82,13 +84,19 @@ pub async fn publish<C: PublishContext>(
     context: &C,
     request: PublishRequest,
 ) -> Result<PublishReceipt, PublishError<C::Error>> {
+    repeat_if_stale(|| admit_and_submit(context, &request)).await
+}
+
+async fn admit_and_submit<C: PublishContext>(
+    context: &C,
+    request: &PublishRequest,
+) -> Result<PublishReceipt, PublishError<C::Error>> {
     let admitted = match admit_edit(context, &request.edit).await {
         Ok(admitted) => admitted,
         Err(error) => return replay_or_fail(context, error).await,
     };
-    let Edit {
-        fleet, mut parent, ..
-    } = request.edit;
+    let fleet = request.edit.fleet.clone();
+    let mut parent = request.edit.parent;
     let AdmittedEdit {
         body,
         digest,
@@ -104,7 +112,7 @@ pub async fn publish<C: PublishContext>(
             return Ok(PublishReceipt { outcome, warnings });
         }
         // The platform overwrites nothing of the teams', so their versions make no parent stale.
-        if parent.is_some_and(|parent| composer.has_only_team_versions_after(parent)) {
+        if parent.is_some_and(|parent| state.has_only_team_versions_after(&fleet, parent)) {
             parent = state.newest_version(&fleet).map(|newest| newest.digest);
         }
         precondition = Some(Precondition::same_composition(&state, &fleet));
@@ -116,11 +124,11 @@ pub async fn publish<C: PublishContext>(
             digest,
             body: document::compress(&body)?.into(),
             size_bytes: body.len() as u64,
-            author: request.author,
-            message: request.message,
+            author: request.author.clone(),
+            message: request.message.clone(),
         },
-        rollout_options: request.rollout_options,
-        judge_options: request.judge_options,
+        rollout_options: request.rollout_options.clone(),
+        judge_options: request.judge_options.clone(),
         files: document::file_digests(&body)?,
         precondition,
         even_if_unchanged: request.even_if_unchanged,

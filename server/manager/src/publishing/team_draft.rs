@@ -21,8 +21,8 @@ pub struct TeamDraft {
     pub endpoints: TeamEndpoints,
     /// The serving version's root settings with only these endpoints.
     pub alone: Bytes,
-    /// The serving version with these endpoints in place of the team's.
-    pub composed: Bytes,
+    /// The platform's part of the serving version, with these endpoints.
+    with_platform: Bytes,
     /// Whether the fleet already serves the same endpoints.
     pub is_served: bool,
     submitted: Bytes,
@@ -50,7 +50,7 @@ impl TeamDraft {
         composer.state.require_team(&composer.fleet, team)?;
         let refusal =
             |violations| PublishError::Invalid(violation_report(violations).located_in(&submitted));
-        let mut composition = composer.serving()?;
+        let composition = composer.serving()?;
         let endpoints = read_submitted(&submitted, &composition).map_err(refusal)?;
         let violations = composer.violations(team, &endpoints, &composition)?;
         if !violations.is_empty() {
@@ -62,11 +62,11 @@ impl TeamDraft {
         let alone = composition
             .with_only(team, endpoints.clone())
             .into_document();
-        composition.replace(team, endpoints.clone());
+        let with_platform = composition.with_platform(team, endpoints.clone());
         Ok(Self {
             endpoints,
             alone: alone.into(),
-            composed: composition.into_document().into(),
+            with_platform: with_platform.into_document().into(),
             is_served,
             submitted,
         })
@@ -86,16 +86,16 @@ impl TeamDraft {
         }))
     }
 
-    /// Runs every check that the batch will get, and returns the warnings about these endpoints.
+    /// Runs the batch's checks without the other teams' endpoints, which would make a burst of
+    /// publications slow. Returns the warnings about these endpoints.
     pub async fn admit<C: AdmissionContext>(
         &self,
         context: &C,
         composer: &FleetComposer,
     ) -> Result<ConfigReport, PublishError<C::Error>> {
         let warnings = self.validate(context, composer).await?;
-        composition::check_size(context, &self.composed)?;
-        if let Err(error) = admit(context, &composer.fleet, &self.composed, false).await {
-            composition::relocate(Err(error), &self.composed, &self.submitted).await?;
+        if let Err(error) = admit(context, &composer.fleet, &self.with_platform, false).await {
+            composition::relocate(Err(error), &self.with_platform, &self.submitted).await?;
         }
         Ok(warnings)
     }

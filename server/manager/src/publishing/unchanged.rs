@@ -42,7 +42,7 @@ pub fn find_beneath_teams<C: PublishContext>(
     let FleetComposer { state, fleet } = composer;
     let serving = state.version(fleet, composer.serving_version())?;
     let is_newest = state.newest_version(fleet)?.number == serving.number;
-    if is_newest || serving.digest != digest || !composer.has_only_team_versions_after(digest) {
+    if is_newest || serving.digest != digest || !state.has_only_team_versions_after(fleet, digest) {
         return None;
     }
     Some(outcome(

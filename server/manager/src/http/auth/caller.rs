@@ -239,7 +239,7 @@ impl ApiCaller {
 
     pub(super) fn team_only_error(&self) -> ApiError {
         let detail = format!(
-            "the token {} acts only for team {} in its fleets, so a request must name that team (`--team`)",
+            "the token {} acts only for team {} in its fleets, and this request is for another team, or lacks `--team`",
             self.name,
             self.team_names()
         );

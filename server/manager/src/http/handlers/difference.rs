@@ -210,7 +210,8 @@ impl DiffRequest {
         }
     }
 
-    /// Compares a team's endpoints with those that it has in the old version.
+    /// Compares a team's endpoints with those that it has in the old version. The platform's are on both
+    /// sides, to show what a route takes from them.
     pub fn compare_team(
         &self,
         team: &str,
@@ -218,8 +219,11 @@ impl DiffRequest {
     ) -> Result<api::ConfigurationDiff, ApiError> {
         let old = FleetComposer::new(&self.state, &self.fleet).split_version(self.from)?;
         let old_endpoints = old.team(team).cloned().unwrap_or_default();
-        let old_text = old.with_only(team, old_endpoints).into_document();
-        self.compare_texts(&old_text, &old.with_only(team, endpoints).into_document())
+        let old_text = old.with_platform(team, old_endpoints).into_document();
+        self.compare_texts(
+            &old_text,
+            &old.with_platform(team, endpoints).into_document(),
+        )
     }
 
     fn compare(&self, new_text: &[u8]) -> Result<api::ConfigurationDiff, ApiError> {

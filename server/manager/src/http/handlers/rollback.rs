@@ -9,9 +9,7 @@ use axum::{
     response::Response,
 };
 use krakend_api as api;
-use krakend_domain::{
-    ClusterState, Digest, FleetName, JudgeOptions, RolloutOptions, VersionPublication,
-};
+use krakend_domain::{Digest, FleetName, JudgeOptions, RolloutOptions, VersionPublication};
 use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -29,6 +27,7 @@ use crate::{
         ApiContext, auth::caller::ApiCaller, middleware::deadline::request_deadline,
         openapi::common, problem::ApiError, read::linearizable,
     },
+    propose::Precondition,
     publishing::{self, ValidatedPublication, validate_document},
 };
 
@@ -74,26 +73,22 @@ pub async fn rollback(
         .with_action("rollback")
         .with_override(query.override_reason.as_deref())?;
     let context = HttpPublishContext::new(&api, &caller, &headers).with_writer(&fingerprint);
-    let result = match prepare_rollback(&api, &fleet, &headers, &caller, &params).await {
-        Ok((publication, warnings)) => {
-            let files = |state: &ClusterState| state.files_of(&fleet, params.to).map(<[_]>::to_vec);
-            let submission = ValidatedPublication {
-                publication,
-                rollout_options: RolloutOptions {
-                    rollback_to: Some(params.to),
-                    attended: caller.is_attended(query.attended),
-                    ..RolloutOptions::default()
-                },
-                judge_options: JudgeOptions::default(),
-                files: api.group.inspect(files),
-                precondition: None,
-                even_if_unchanged: false,
-            };
-            publishing::submit(&context, submission, warnings).await
+    let attempt = || async {
+        match prepare_rollback(&api, &fleet, &headers, &caller, &params).await {
+            Ok(mut prepared) => {
+                prepared.submission.rollout_options.attended = caller.is_attended(query.attended);
+                publishing::submit(&context, prepared.submission, prepared.warnings).await
+            }
+            Err(error) => publishing::replay_or_fail(&context, error.into()).await,
         }
-        Err(error) => publishing::replay_or_fail(&context, error.into()).await,
     };
+    let result = publishing::repeat_if_stale(attempt).await;
     configuration::publication_response(&api, fleet, result).await
+}
+
+struct PreparedRollback {
+    submission: ValidatedPublication,
+    warnings: ConfigReport,
 }
 
 async fn prepare_rollback(
@@ -102,7 +97,7 @@ async fn prepare_rollback(
     headers: &HeaderMap,
     caller: &ApiCaller,
     params: &api::RollbackRequest,
-) -> Result<(VersionPublication, ConfigReport), ApiError> {
+) -> Result<PreparedRollback, ApiError> {
     let state = linearizable(api, request_deadline(headers)?).await?.state;
     let old = version(&state, fleet, params.to)?;
     let newest = state.newest_version(fleet).map(AsRef::as_ref);
@@ -158,7 +153,23 @@ async fn prepare_rollback(
             message => message.into(),
         },
     };
-    Ok((publication, warnings))
+    let submission = ValidatedPublication {
+        publication,
+        rollout_options: RolloutOptions {
+            rollback_to: Some(params.to),
+            ..RolloutOptions::default()
+        },
+        judge_options: JudgeOptions::default(),
+        files: state.files_of(fleet, params.to).map(<[_]>::to_vec),
+        precondition: state
+            .has_teams(fleet)
+            .then(|| Precondition::same_composition(&state, fleet)),
+        even_if_unchanged: false,
+    };
+    Ok(PreparedRollback {
+        submission,
+        warnings,
+    })
 }
 
 /// The version that the caller believes to be the newest. It comes from `If-Match`, as in any publication, or from the body.

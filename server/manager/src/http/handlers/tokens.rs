@@ -265,6 +265,18 @@ pub async fn create(
     };
     let mut teams = TeamMemberships::default();
     if let Some(team) = &params.team {
+        let exists = api.group.inspect(|state| {
+            let mut fleets = state.fleets();
+            fleets.any(|fleet| state.team(&fleet.name, team).is_some())
+        });
+        if !exists {
+            let detail = format!("no fleet has a team {team:?}: add it first with `teams set`");
+            return Err(ApiError::new(
+                StatusCode::UNPROCESSABLE_ENTITY,
+                "bad-team",
+                detail,
+            ));
+        }
         // The token's scope names its fleets.
         teams.add(team, BTreeSet::new());
     }

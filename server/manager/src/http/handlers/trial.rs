@@ -99,7 +99,7 @@ fn encode_request(params: &api::TrialRequest) -> Result<Vec<u8>, ApiError> {
     }
     if let Err(error) = builder.body(()) {
         return Err(invalid(format!(
-            "the request cannot be sent: {error}; percent-encode its path and query"
+            "the request cannot be sent: {error}; check its headers, and percent-encode its path and query"
         )));
     }
     if !params.target.starts_with('/') {

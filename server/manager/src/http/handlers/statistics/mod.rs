@@ -40,7 +40,7 @@ const MAX_LIVE_SAMPLE_AGE_MS: u64 = 60_000;
     path = "/v1/statistics",
     operation_id = "get_statistics",
     params(StatisticsParams, common::Read),
-    responses((status = 200, body = api::Statistics), (status = 500)),
+    responses((status = 200, body = api::Statistics), (status = 404), (status = 500)),
 )]
 pub async fn query(
     State(api): State<Arc<ApiContext>>,

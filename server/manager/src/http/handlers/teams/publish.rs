@@ -41,8 +41,8 @@ use crate::{
     },
     propose::{CommittedWrite, Precondition},
     publishing::{
-        FleetComposer, PublishError, TeamDraft, endpoints_digest, validate_document,
-        violation_report,
+        FleetComposer, PublishError, TeamDraft, endpoints_digest, repeat_if_stale,
+        validate_document, violation_report,
     },
 };
 
@@ -130,7 +130,8 @@ pub async fn publish(
             &body,
         ],
     };
-    let composer = request.authorize().await?;
+    request.authorize()?;
+    let composer = request.latest_composer().await?;
     let result = request.submit(&composer, &query, &body).await;
     request.respond(result).await
 }
@@ -161,17 +162,21 @@ pub async fn roll_back(
         message: &message,
         fingerprint: &[caller.origin.request.as_bytes(), message.as_bytes()],
     };
-    let composer = request.authorize().await?;
-    let result = request.roll_back(composer).await;
-    request
-        .respond(result.map(|written| (TeamOutcome::Written(written), ConfigReport::default())))
-        .await
+    request.authorize()?;
+    let result = match repeat_if_stale(|| request.roll_back()).await {
+        Ok(written) => Ok((TeamOutcome::Written(written), ConfigReport::default())),
+        Err(error) => Err(error.into()),
+    };
+    request.respond(result).await
 }
 
 impl TeamRequest<'_> {
-    async fn authorize(&self) -> Result<FleetComposer, ApiError> {
+    fn authorize(&self) -> Result<(), ApiError> {
         self.caller.require_team(&self.fleet, Some(self.team))?;
-        check_message_length(self.message)?;
+        check_message_length(self.message)
+    }
+
+    async fn latest_composer(&self) -> Result<FleetComposer, ApiError> {
         Ok(FleetComposer::new(&self.latest_state().await?, &self.fleet))
     }
 
@@ -259,6 +264,13 @@ impl TeamRequest<'_> {
             );
             return Err(ApiError::new(StatusCode::CONFLICT, "drops-changes", detail));
         }
+        let mut own = state.publications_of(&self.fleet, self.team);
+        if base > 0 && !own.any(|publication| publication.id == base) {
+            return Err(bad_team(format!(
+                "team {} has no publication {base}: its base is the number that `config export --team` prints, not a version",
+                self.team
+            )));
+        }
         let resource = ResourceKey::TeamEndpoints(self.fleet.clone(), self.team.into());
         Ok(Precondition {
             revision: state.revision(&resource),
@@ -266,12 +278,13 @@ impl TeamRequest<'_> {
         })
     }
 
-    async fn roll_back(&self, composer: FleetComposer) -> Result<CommittedWrite, ApiError> {
+    async fn roll_back(&self) -> Result<CommittedWrite, PublishError<ApiError>> {
+        let composer = self.latest_composer().await?;
         let team = self.team.to_owned();
         composer.state.require_team(&self.fleet, &team)?;
         let Some(target) = composer.state.team_rollback_target(&self.fleet, &team) else {
             return Err(CommandError::TeamState(format!(
-                "team {team} has no publication that serves and could be rolled back: publish the endpoints that you want, or stop a pending publication with `queue cancel`"
+                "team {team} has nothing to roll back since its last rollback or its newest prefix: publish the endpoints that you want, or stop a pending publication with `queue cancel`"
             ))
             .into());
         };
@@ -303,7 +316,7 @@ impl TeamRequest<'_> {
         });
         let written = self.propose(Some(precondition), command).await;
         upload::discard(self.api, upload);
-        written
+        Ok(written?)
     }
 
     async fn rollback_version(
@@ -340,9 +353,9 @@ impl TeamRequest<'_> {
         &self,
         precondition: Option<Precondition>,
         command: TeamCommand,
-    ) -> Result<CommittedWrite, ApiError> {
+    ) -> Result<CommittedWrite, write::WriteError> {
         let command = command.in_fleet(&self.fleet);
-        Ok(write::submit_if(
+        write::submit_if(
             self.api,
             self.caller,
             self.headers,
@@ -350,7 +363,7 @@ impl TeamRequest<'_> {
             precondition,
             command,
         )
-        .await?)
+        .await
     }
 
     async fn respond(
