@@ -41,7 +41,7 @@ use publish::print_report;
 use publish_command::{AdoptNodeConfigArgs, PublishArgs};
 use source::ConfigSourceArgs;
 
-pub use publish::{PostPublishArgs, format_diff};
+pub use publish::{PostPublishArgs, VersionChanges, format_diff};
 
 #[derive(Subcommand)]
 pub enum ConfigCommand {

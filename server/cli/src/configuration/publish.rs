@@ -185,9 +185,9 @@ pub struct PublishReport {
 
 /// The manager's response, with the result of comparing the version's protections with those it replaces.
 #[derive(serde::Serialize)]
-struct PrintedVersion<'p> {
+struct PrintedVersion<'p, R> {
     #[serde(flatten)]
-    published: &'p api::Published,
+    response: &'p R,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     lost_protections: &'p [String],
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
@@ -205,44 +205,73 @@ pub async fn print_report(
     after: PostPublishArgs,
     output: OutputFormat,
 ) -> anyhow::Result<PublishReport> {
-    let mut report = PublishReport::default();
-    let mut is_uncompared = false;
+    let mut changes = VersionChanges::default();
+    let mut staged = None;
     if !published.unchanged {
-        match diff_against_replaced(client, fleet, published.number, after.show_secrets).await {
-            Ok(diff) => report.diff = diff,
-            Err(_) => is_uncompared = true,
-        }
+        changes = VersionChanges::fetch(client, fleet, published.number, after).await;
         if output == OutputFormat::Table && published.rollout.is_some() {
-            report.staged = rollout::lookup::find(client, fleet, published.rollout)
+            staged = rollout::lookup::find(client, fleet, published.rollout)
                 .await
                 .ok();
         }
     }
-    let diff = report.diff.as_ref();
-    let printed = PrintedVersion {
-        published,
-        lost_protections: diff.map_or(&[], |diff| &diff.lost_protections),
-        changed_protections: diff.map_or(&[], |diff| &diff.changed_protections),
-        protections_unchecked: is_uncompared,
-    };
-    output.print(&printed, |printed| {
-        let mut lines = vec![tables::published(published, note)];
+    let plan = staged
+        .as_ref()
+        .map(|staged| rollout::format_plan(staged, after.wait));
+    changes.print(published, tables::published(published, note), plan, output)?;
+    Ok(PublishReport {
+        staged,
+        diff: changes.diff,
+    })
+}
+
+/// What a published version changes in the one that it replaces.
+#[derive(Default)]
+pub struct VersionChanges {
+    diff: Option<api::ConfigurationDiff>,
+    has_failed: bool,
+}
+
+impl VersionChanges {
+    pub async fn fetch(
+        client: &ApiClient,
+        fleet: &str,
+        number: u64,
+        after: PostPublishArgs,
+    ) -> Self {
+        let diff = diff_against_replaced(client, fleet, number, after.show_secrets).await;
+        Self {
+            has_failed: diff.is_err(),
+            diff: diff.unwrap_or_default(),
+        }
+    }
+
+    /// Prints the manager's response with the protections that are lost or changed.
+    pub fn print(
+        &self,
+        response: &impl serde::Serialize,
+        heading: String,
+        next_step: Option<String>,
+        output: OutputFormat,
+    ) -> anyhow::Result<()> {
+        let diff = self.diff.as_ref();
+        let printed = PrintedVersion {
+            response,
+            lost_protections: diff.map_or(&[], |diff| &diff.lost_protections),
+            changed_protections: diff.map_or(&[], |diff| &diff.changed_protections),
+            protections_unchecked: self.has_failed,
+        };
+        let mut lines = vec![heading];
         lines.extend(diff.map(format_diff_summary));
-        if printed.protections_unchecked {
+        if self.has_failed {
             lines.push(
                 "warning: the diff failed, so lost protections are not listed; run `config diff`"
                     .into(),
             );
         }
-        lines.extend(
-            report
-                .staged
-                .as_ref()
-                .map(|it| rollout::format_plan(it, after.wait)),
-        );
-        lines.join("\n")
-    })?;
-    Ok(report)
+        lines.extend(next_step);
+        output.print(&printed, |_| lines.join("\n"))
+    }
 }
 
 /// Fetches the diff against the previously serving version. Returns `None` for a fleet's first version.

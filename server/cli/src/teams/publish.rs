@@ -12,7 +12,7 @@ use super::{queue, team_path};
 use crate::{
     api_path::percent_encode,
     client::{ApiClient, ApiRequest},
-    configuration::PostPublishArgs,
+    configuration::{PostPublishArgs, VersionChanges},
     hint::fleet_flag,
     output::{OutputFormat, write_to},
     tables,
@@ -122,12 +122,12 @@ impl TeamClient<'_> {
             .as_ref()
             .and_then(|publication| publication.version);
         let version = version.context("the manager's response names no version")?;
-        self.output.print(&receipt, |_| {
-            format!(
-                "published v{version}: team {} has its previous endpoints again",
-                self.team
-            )
-        })?;
+        let heading = format!(
+            "published v{version}: team {} has its previous endpoints again",
+            self.team
+        );
+        let changes = VersionChanges::fetch(self.client, self.fleet, version, after).await;
+        changes.print(&receipt, heading, None, self.output)?;
         after
             .wait_for_existing(self.client, self.fleet, version, self.output)
             .await
