@@ -81,7 +81,7 @@ fn remove_parameters(value: &mut Value, references: &[String]) {
 
 /// Allows the statuses with which a schema-valid request may still be rejected: 422 for the content of a configuration or
 /// licence, 410 for a resource that is gone, and 428 for the headers that the test leaves out. Some operations are exempt from
-/// this check, because a schema cannot express a list of log levels, a time range, a cursor, the choice of a role or a grant, or an index that the group has not
+/// this check, because a schema cannot express a list of log levels, a time range, a cursor, an HTTP request, the choice of a role or a grant, or an index that the group has not
 /// reached. Only the first messages of the endless event stream are read.
 const SCHEMATHESIS_CONFIG: &str = r#"
 max-stream-events = 2
@@ -94,7 +94,7 @@ include-path = ["/v1/events", "/v1/failures", "/v1/log-level", "/v1/nodes/{id}/l
 checks.positive_data_acceptance.enabled = false
 
 [[operations]]
-include-operation-id = ["list_api_keys", "list_revocations", "post_tokens"]
+include-operation-id = ["list_api_keys", "list_revocations", "post_tokens", "try_document"]
 checks.positive_data_acceptance.enabled = false
 
 # The test restricts their URLs to this machine, and the manager has no reason to reject others.

@@ -2,6 +2,7 @@
 
 mod access;
 mod edits;
+mod platform;
 mod queue;
 mod trials;
 

@@ -132,6 +132,8 @@ async fn each_author_changes_only_its_own_part() -> Result<()> {
     let second = [endpoint("/orders/second", "/orders/2")];
     let stale = orders.publish(&fleet, &second, "--base 0", 1).await?;
     assert_contains(&stale, &["publication 1 of team orders"]);
+    let unknown = orders.publish(&fleet, &second, "--base 2", 1).await?;
+    assert_contains(&unknown, &["has no publication 2"]);
     orders
         .publish(&fleet, &second, "--base 1 --wait", 0)
         .await?;

@@ -1,0 +1,88 @@
+//! The platform and the teams neither block nor overwrite each other.
+
+use anyhow::Result;
+use jepsen_like_tests::wait::{PollResult, until};
+use serde_json::json;
+
+use super::{TestTeam, assert_contains, assert_statuses, endpoint, start_fleet};
+use crate::group::TIMEOUT;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_busy_queue_refuses_no_publication_of_the_platform() -> Result<()> {
+    const ROUNDS: usize = 8;
+    let fleet = start_fleet(1).await?;
+    let orders = TestTeam::add(&fleet, "orders").await?;
+    let team = async {
+        for round in 0..ROUNDS {
+            let endpoints = [endpoint(&format!("/orders/{round}"), "/orders/1")];
+            orders.publish(&fleet, &endpoints, "--wait", 0).await?;
+        }
+        anyhow::Ok(())
+    };
+    let platform = async {
+        for round in 0..ROUNDS {
+            let document = fleet.document(&format!("round {round}"));
+            fleet.publish(&document, "", 0).await?;
+        }
+        anyhow::Ok(())
+    };
+    tokio::try_join!(team, platform)?;
+    assert_statuses(&fleet, &[(&format!("/orders/{}", ROUNDS - 1), 200)]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_team_s_rollback_lists_what_it_loses_and_keeps_the_platform_s_change() -> Result<()> {
+    let fleet = start_fleet(1).await?;
+    let orders = TestTeam::add(&fleet, "orders").await?;
+    let mut limited = endpoint("/orders/a", "/orders/1");
+    orders
+        .publish(&fleet, &[limited.clone()], "--wait", 0)
+        .await?;
+    limited["extra_config"] = json!({"qos/ratelimit/router": {"max_rate": 1000}});
+    let added = endpoint("/orders/b", "/orders/2");
+    orders
+        .publish(&fleet, &[limited, added], "--wait", 0)
+        .await?;
+
+    let mut platform = fleet.document("with status");
+    platform["endpoints"][2] = endpoint("/status", "/users/1");
+    fleet
+        .publish(&platform, "--canary 1 --verify 0s --approval", 0)
+        .await?;
+    fleet.wait_for_phase("awaiting_approval").await?;
+    let rollback = format!("config rollback --wait {}", orders.flags());
+    assert_contains(
+        &fleet.run(&rollback, 0).await?,
+        &["lost protection", "qos/ratelimit/router"],
+    );
+    until("the platform's rollout is back", TIMEOUT, || async {
+        let rollout = fleet.rollout().await?;
+        let is_back = rollout["version"] == 6 && rollout["phase"] == "awaiting_approval";
+        Ok(PollResult::ready_if(is_back, rollout))
+    })
+    .await?;
+    fleet.run("rollout approve --wait", 0).await?;
+    assert_statuses(&fleet, &[("/status", 200), ("/orders/b", 404)]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_platform_s_spec_for_a_team_s_path_fails_no_batch() -> Result<()> {
+    let fleet = start_fleet(1).await?;
+    let users = TestTeam::add(&fleet, "users").await?;
+    let dir = fleet.group.dir.path().join("platform");
+    std::fs::create_dir_all(dir.join("specs"))?;
+    std::fs::write(
+        dir.join("krakend.json"),
+        fleet.document("specs").to_string(),
+    )?;
+    let spec = json!({"in": {"url": "/users/1"}, "out": {"status_code": 200}});
+    std::fs::write(dir.join("specs/users.json"), spec.to_string())?;
+    fleet
+        .run(&format!("config publish {} --wait", dir.display()), 0)
+        .await?;
+    let failing = [endpoint("/users/{id}", "/missing")];
+    users.publish(&fleet, &failing, "--wait", 0).await?;
+    let misspelt = fleet.run("token create ci --team usres", 1).await?;
+    assert_contains(&misspelt, &["no fleet has a team"]);
+    Ok(())
+}
