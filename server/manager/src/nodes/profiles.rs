@@ -176,10 +176,10 @@ mod tests {
             "qos/ratelimit/tiered": {},
         });
         let all = json!({"version": "4", MANIFEST_KEY: {"render": {}}, "endpoints": [{"endpoint": "/{a}".repeat(26) + "/*", "backend": [{"extra_config": extra}]}]});
-        assert_eq!(
-            required_capabilities(all.to_string().as_bytes()),
-            NodeCapability::ALL.into()
-        );
+        let mut required = required_capabilities(all.to_string().as_bytes());
+        // A request needs this one, and no document does.
+        assert!(required.insert(NodeCapability::Trials));
+        assert_eq!(required, NodeCapability::ALL.into());
         let ordinary = json!({"version": 3, "name": "header.Id", MANIFEST_KEY: {"sources": {}}});
         assert!(required_capabilities(ordinary.to_string().as_bytes()).is_empty());
     }
