@@ -71,7 +71,11 @@ impl ClusterState {
     ) -> impl Iterator<Item = &'s Arc<VersionRecord>> {
         let serving = self.version(fleet, self.serving_version(fleet));
         let mut excluded: BTreeSet<Digest> = serving.map(|it| it.digest).into_iter().collect();
-        self.versions(fleet).filter(move |version| {
+        // Going further back would revert whatever others have published since.
+        let recent = self
+            .versions(fleet)
+            .take_while(|version| !self.holds_reverted_publication(fleet, version.number));
+        recent.filter(move |version| {
             let status = self.version_status(fleet, version.number);
             let is_refused_rollback =
                 status == VersionStatus::Refused && self.is_rollback(fleet, version.number);
@@ -82,7 +86,6 @@ impl ClusterState {
                 && version.has_document()
                 && !excluded.contains(&version.digest)
                 && !self.was_widely_refused(fleet, version.number)
-                && !self.holds_reverted_publication(fleet, version.number)
         })
     }
 

@@ -143,11 +143,12 @@ impl ClusterState {
             publication.id <= current.id && publication.status == TeamPublicationStatus::Served
         });
         // A publication that repeats the serving endpoints leaves the way back open.
-        let first = served
-            .take_while(|publication| publication.digest == current.digest)
-            .last()?;
-        if !first.is_reversible {
-            return None;
+        let mut first = current;
+        for publication in served.take_while(|publication| publication.digest == current.digest) {
+            if !publication.is_reversible {
+                return None;
+            }
+            first = publication;
         }
         Some(self.replaced_version(fleet, first.version?))
     }
@@ -340,9 +341,12 @@ impl ApplyTransaction<'_> {
                 )));
             }
         }
-        if let Some(before) = self.state.team(fleet, name).cloned() {
+        if let Some(before) = self.state.team(fleet, name).cloned()
+            && before.prefixes != team.prefixes
+        {
+            self.ensure_nothing_pending(fleet, name)?;
             if !team.prefixes.iter().all(|prefix| before.owns(prefix)) {
-                self.prepare_adoption(fleet, name)?;
+                self.make_irreversible(fleet, name);
             }
             if !before.prefixes.iter().all(|prefix| team.owns(prefix)) {
                 self.record_release(fleet);
@@ -356,18 +360,16 @@ impl ApplyTransaction<'_> {
         Ok(CommandOutput::Done)
     }
 
-    /// Earlier publications know nothing of a new prefix. A pending one would remove the endpoints
-    /// under it, and a rollback would revert them.
-    fn prepare_adoption(&mut self, fleet: &FleetName, name: &str) -> Result<(), CommandError> {
-        self.ensure_nothing_pending(fleet, name)?;
+    /// Earlier publications know nothing of a new prefix, so a rollback would revert what it adopts.
+    fn make_irreversible(&mut self, fleet: &FleetName, name: &str) {
         for publication in Vec::from_iter(self.state.publications_of(fleet, name).cloned()) {
             let mut publication = Arc::unwrap_or_clone(publication);
             publication.is_reversible = false;
             self.store_publication(fleet, publication);
         }
-        Ok(())
     }
 
+    /// A pending publication replaces everything under the prefixes that its team had.
     fn ensure_nothing_pending(&self, fleet: &FleetName, name: &str) -> Result<(), CommandError> {
         match self.state.pending_publication(fleet, name) {
             Some(pending) => Err(CommandError::TeamState(format!(

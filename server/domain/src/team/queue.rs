@@ -61,7 +61,7 @@ pub enum QueueStep {
     Expire {
         rollout: u64,
     },
-    /// Compose the platform's part of this version with the teams' serving endpoints.
+    /// Compose this version again, with the teams' rollbacks since.
     Resume {
         version: u64,
     },

@@ -56,11 +56,12 @@ fn a_later_version_of_the_platform_replaces_the_interrupted_one() {
 }
 
 #[test]
-fn a_new_prefix_waits_for_pending_publications_and_ends_the_way_back() {
+fn prefixes_wait_for_pending_publications_and_a_new_one_ends_the_way_back() {
     let mut world = with_served_publication();
     world.submit("a", 2);
     let widen = set_prefixes("a", &["/a", "/shop"]);
     assert!(world.apply(widen.clone()).is_err());
+    assert!(world.apply(set_prefixes("a", &["/a/v2"])).is_err());
     world.run_queue(100, &[]);
     assert_eq!(world.state.team_rollback_target(&fleet(), "a"), Some(2));
     world.apply_ok(widen);
@@ -89,14 +90,14 @@ fn repeating_the_serving_endpoints_leaves_the_way_back_open() {
 }
 
 #[test]
-fn a_fleet_s_rollback_chooses_no_version_with_reverted_endpoints() {
+fn a_fleet_s_rollback_needs_a_number_to_go_past_reverted_endpoints() {
     let mut world = with_served_publication();
     world.submit("b", 1);
     world.run_queue(100, &[]);
     world.roll_back_team("a");
     let fleet = fleet();
     let first = world.state.rollback_candidates(&fleet).next();
-    assert_eq!(first.map(|version| version.number), Some(1));
+    assert_eq!(first.map(|version| version.number), None);
 }
 
 #[test]
