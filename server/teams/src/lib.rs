@@ -20,4 +20,5 @@ pub use declarations::{DeclarationError, scope_declarations};
 pub use definition::{TeamDefinitionError, is_team_name, normalize_team};
 pub use endpoints::TeamEndpoints;
 pub use grant::{GrantChecker, Violation};
+pub use required::bypassed_routes;
 pub use submitted::read_submitted;

@@ -38,7 +38,7 @@ fn is_exempt(team: &Team, endpoint: &Value) -> bool {
 
 /// Finds the team's open endpoints that take requests from a route of the platform which checks
 /// access, as `/orders/{id}` does from `/{tenant}/admin`. Maps each to that route.
-pub(crate) fn bypassed_routes(
+pub fn bypassed_routes(
     team: &Team,
     own: &[Value],
     platform: &[Value],

@@ -50,11 +50,14 @@ async fn a_team_s_rollback_lists_what_it_loses_and_keeps_the_platform_s_change()
         .publish(&platform, "--canary 1 --verify 0s --approval", 0)
         .await?;
     fleet.wait_for_phase("awaiting_approval").await?;
+    // This team adopts an endpoint that only the interrupted version has.
+    TestTeam::add(&fleet, "status").await?;
     let rollback = format!("config rollback --wait {}", orders.flags());
     assert_contains(
         &fleet.run(&rollback, 0).await?,
         &["lost protection", "qos/ratelimit/router"],
     );
+    assert_contains(&fleet.run(&rollback, 1).await?, &["nothing to roll back"]);
     until("the platform's rollout is back", TIMEOUT, || async {
         let rollout = fleet.rollout().await?;
         let is_back = rollout["version"] == 6 && rollout["phase"] == "awaiting_approval";
@@ -66,7 +69,7 @@ async fn a_team_s_rollback_lists_what_it_loses_and_keeps_the_platform_s_change()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_platform_s_spec_for_a_team_s_path_fails_no_batch() -> Result<()> {
+async fn the_platform_s_specs_and_routes_under_a_team_s_prefix_surprise_nobody() -> Result<()> {
     let fleet = start_fleet(1).await?;
     let users = TestTeam::add(&fleet, "users").await?;
     let dir = fleet.group.dir.path().join("platform");
@@ -82,6 +85,13 @@ async fn the_platform_s_spec_for_a_team_s_path_fails_no_batch() -> Result<()> {
         .await?;
     let failing = [endpoint("/users/{id}", "/missing")];
     users.publish(&fleet, &failing, "--wait", 0).await?;
+    let mut platform = fleet.document("tenants");
+    platform["endpoints"][2] = endpoint("/{tenant}/admin", "/users/1");
+    platform["endpoints"][2]["extra_config"] = json!({"security/bot-detector": {"deny": ["a"]}});
+    assert_contains(
+        &fleet.publish(&platform, "", 0).await?,
+        &["GET /users/{id} of team users checks no access"],
+    );
     let misspelt = fleet.run("token create ci --team usres", 1).await?;
     assert_contains(&misspelt, &["no fleet has a team"]);
     Ok(())

@@ -7,7 +7,9 @@ use krakend_bundle::{FileRef, TestSpec};
 use krakend_document::{endpoint_key, member, route};
 use krakend_domain::{ClusterState, CommandError, Digest, FleetName, TeamPublication};
 use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
-use krakend_teams::{Composition, CompositionError, GrantChecker, TeamEndpoints, Violation};
+use krakend_teams::{
+    Composition, CompositionError, GrantChecker, TeamEndpoints, Violation, bypassed_routes,
+};
 use serde_json::Value;
 
 use super::{AdmissionContext, AdmissionError, PublishError};
@@ -70,10 +72,41 @@ impl FleetComposer {
             .team_of_path(&self.fleet, target.split('?').next()?)
     }
 
-    /// The platform's part of this version, with the teams' serving endpoints.
+    /// This version, with the serving endpoints of the teams that have rolled back since.
     pub fn resumed(&self, number: u64) -> Result<Bytes, ComposeError> {
-        let own = self.document(number)?.into();
-        Ok(self.with_teams(&own, self.serving_version())?.document)
+        let serving = self.serving()?;
+        let mut composition = self.split_version(number)?;
+        for later in number + 1..=self.serving_version() {
+            for team in self.state.teams_changed_by(&self.fleet, later) {
+                if let Some(endpoints) = serving.team(team) {
+                    composition.replace(team, endpoints.clone());
+                }
+            }
+        }
+        Ok(composition.into_document().into())
+    }
+
+    /// Names the teams' open endpoints that get requests of the platform's protected routes.
+    fn bypass_warnings(&self, composition: &Composition) -> Vec<Finding> {
+        let mut warnings = Vec::new();
+        for (name, team) in self.state.teams(&self.fleet) {
+            let Some(own) = composition.team(name) else {
+                continue;
+            };
+            let bypassed = bypassed_routes(team, &own.endpoints, composition.platform_endpoints());
+            for ((path, method), (protected, _)) in bypassed {
+                let message = format!(
+                    "{method} {path} of team {name} checks no access, and gets requests that match {protected}"
+                );
+                warnings.push(Finding::new(
+                    FindingSeverity::Warning,
+                    "bypassed-route",
+                    String::new(),
+                    message,
+                ));
+            }
+        }
+        warnings
     }
 
     pub fn split_version(&self, number: u64) -> Result<Composition, ComposeError> {
@@ -122,8 +155,10 @@ impl FleetComposer {
             );
             Finding::new(FindingSeverity::Warning, "team-endpoints", String::new(), message)
         });
-        let warnings = ConfigReport::from_findings(warnings.collect());
+        let mut warnings = Vec::from_iter(warnings);
         composition.take_teams_from(source.clone());
+        warnings.extend(self.bypass_warnings(&composition));
+        let warnings = ConfigReport::from_findings(warnings);
         let mut document = composition.into_document();
         if document == source.into_document() {
             document = self.document(from)?;
