@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::{
     document::{ApiDocument, Operation},
-    route::RouteBuilder,
+    route::{Route, RouteBuilder, overlaps, takes_precedence},
     security::{EndpointSecurity, SchemeMapping, require_mappings},
 };
 
@@ -22,6 +22,16 @@ pub struct ImportOptions {
     pub security: BTreeMap<String, SchemeMapping>,
 }
 
+impl ImportOptions {
+    fn public_path(&self, path: &str) -> String {
+        match (self.prefix.trim_matches('/'), path) {
+            ("", path) => path.to_owned(),
+            (prefix, "/") => format!("/{prefix}"),
+            (prefix, path) => format!("/{prefix}{path}"),
+        }
+    }
+}
+
 #[derive(Debug)]
 pub struct ImportedEndpoints {
     /// Sorted by path and method.
@@ -34,12 +44,17 @@ pub struct ImportedEndpoints {
 struct Endpoint {
     /// The operation, for messages.
     origin: String,
+    /// Whether the route matches more paths than the operation does.
+    is_wider: bool,
     host: String,
     url_pattern: String,
     security: EndpointSecurity,
     /// The keys from the operation's `x-krakend-` extensions.
     settings: Map<String, Value>,
 }
+
+/// The key is the path and the method.
+type EndpointsByRoute<'d> = BTreeMap<(String, &'d str), Endpoint>;
 
 pub fn import(
     document: &ApiDocument,
@@ -48,9 +63,9 @@ pub fn import(
     let operations = document.operations()?;
     ensure!(!operations.is_empty(), "the document has no operations");
     require_mappings(document, &operations, &options.security)?;
-    let prefix = options.prefix.trim_matches('/');
     let mut routes = RouteBuilder::default();
-    let mut by_route: BTreeMap<(String, &str), Endpoint> = BTreeMap::new();
+    let mut by_route = EndpointsByRoute::new();
+    let mut unroutable = Vec::new();
     let mut warnings = Vec::new();
     for operation in &operations {
         if !ROUTED_METHODS.contains(&operation.method.as_str()) {
@@ -63,15 +78,12 @@ pub fn import(
             warnings.push(format!(
                 "{operation} is left out, because no route can match its path"
             ));
+            unroutable.push(operation);
             continue;
         };
-        let endpoint = Endpoint::new(document, operation, &route.path, options)
+        let endpoint = Endpoint::new(document, operation, &route, options)
             .with_context(|| operation.to_string())?;
-        let path = match (prefix, route.path.as_str()) {
-            ("", path) => path.to_owned(),
-            (prefix, "/") => format!("/{prefix}"),
-            (prefix, path) => format!("/{prefix}{path}"),
-        };
+        let path = options.public_path(&route.path);
         if route.is_wider {
             warnings.push(format!(
                 "{operation} becomes {path}, which matches more paths"
@@ -84,6 +96,10 @@ pub fn import(
             Entry::Vacant(vacant) => drop(vacant.insert(endpoint)),
             Entry::Occupied(mut known) => known.get_mut().merge(endpoint)?,
         }
+    }
+    ensure_wider_routes_keep_checks(&by_route)?;
+    for operation in unroutable {
+        ensure_unreachable_without_check(document, operation, options, &by_route)?;
     }
     let unchecked = by_route
         .values()
@@ -98,11 +114,46 @@ pub fn import(
     })
 }
 
+/// A route that matches more than its operation can take requests from another route.
+fn ensure_wider_routes_keep_checks(by_route: &EndpointsByRoute<'_>) -> anyhow::Result<()> {
+    let wider = by_route.iter().filter(|(_, endpoint)| endpoint.is_wider);
+    for ((path, method), taker) in wider {
+        for ((other_path, other_method), other) in by_route {
+            if method == other_method
+                && overlaps(path, other_path)
+                && takes_precedence(path, other_path)
+            {
+                taker.ensure_checks(&other.origin, &other.security)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The requests of an operation that is left out still reach the backend, if a parameter matches.
+fn ensure_unreachable_without_check(
+    document: &ApiDocument,
+    operation: &Operation<'_>,
+    options: &ImportOptions,
+    by_route: &EndpointsByRoute<'_>,
+) -> anyhow::Result<()> {
+    let template = operation.path.split(['?', '#']).next().unwrap_or_default();
+    let template = options.public_path(template);
+    for ((path, method), taker) in by_route {
+        if *method == operation.method && overlaps(path, &template) {
+            let security = EndpointSecurity::new(document, operation, &options.security)
+                .with_context(|| operation.to_string())?;
+            taker.ensure_checks(&operation.to_string(), &security)?;
+        }
+    }
+    Ok(())
+}
+
 impl Endpoint {
     fn new(
         document: &ApiDocument,
         operation: &Operation<'_>,
-        route: &str,
+        route: &Route,
         options: &ImportOptions,
     ) -> anyhow::Result<Self> {
         let server = document.server(operation);
@@ -149,11 +200,24 @@ impl Endpoint {
         };
         Ok(Self {
             origin: operation.to_string(),
+            is_wider: route.is_wider,
             host: host.into(),
-            url_pattern: format!("{separator}{base_path}{route}"),
+            url_pattern: format!("{separator}{base_path}{}", route.path),
             security,
             settings: settings.collect(),
         })
+    }
+
+    /// Requires the checks of another operation, whose requests this endpoint gets.
+    fn ensure_checks(&self, operation: &str, security: &EndpointSecurity) -> anyhow::Result<()> {
+        let own = &self.security.extra_config;
+        let mut checks = security.extra_config.iter();
+        ensure!(
+            checks.all(|(name, options)| own.get(name) == Some(options)),
+            "the route of {} would get requests for {operation}, but lacks its security: change one path, or give both the same security",
+            self.origin
+        );
+        Ok(())
     }
 
     /// Two operations can share a route only if the gateway treats them alike.
@@ -167,6 +231,7 @@ impl Endpoint {
             self.origin,
             other.origin
         );
+        self.is_wider &= other.is_wider;
         self.security.headers.extend(other.security.headers);
         self.security
             .query_strings

@@ -50,3 +50,21 @@ fn unused_name(written: &str, used: &[String]) -> String {
     }
     name
 }
+
+/// Whether one request can match both templates. A segment with a parameter matches any text.
+pub fn overlaps(first: &str, second: &str) -> bool {
+    let mut pairs = first.split('/').zip(second.split('/'));
+    first.split('/').count() == second.split('/').count()
+        && pairs.all(|(own, other)| own == other || is_parameter(own) || is_parameter(other))
+}
+
+/// Whether `first` gets the requests that match both routes. Routers prefer the first literal.
+pub fn takes_precedence(first: &str, second: &str) -> bool {
+    let mut pairs = first.split('/').zip(second.split('/'));
+    let deciding = pairs.find(|(own, other)| is_parameter(own) != is_parameter(other));
+    deciding.is_some_and(|(_, other)| is_parameter(other))
+}
+
+fn is_parameter(segment: &str) -> bool {
+    segment.contains('{')
+}

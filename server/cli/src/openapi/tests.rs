@@ -169,6 +169,32 @@ fn an_open_operation_cannot_take_a_protected_one_s_route() {
 }
 
 #[test]
+fn an_open_route_cannot_take_a_protected_operation_s_requests() {
+    let attempt = |open: &str, protected: &str| {
+        let protected_get = json!({"get": {"security": [{"oauth": []}]}});
+        let paths = json!({open: {"get": {}}, protected: protected_get});
+        run(document(paths), &options())
+    };
+    for (open, protected) in [
+        ("/h/{id}", "/h/secret:export"),
+        ("/h/a/{name}", "/h/{id}/b:export"),
+        ("/h", "/h#admin"),
+        ("/f/{name}.png/size", "/f/{name}/{part}"),
+    ] {
+        let error = attempt(open, protected).expect_err("refused");
+        assert!(error.contains("lacks its security"), "{error}");
+    }
+    for (open, protected) in [
+        ("/h/{id}/a", "/h/secret:export"),
+        ("/h/open", "/h/secret:export"),
+        ("/f/{name}.png", "/f/secret"),
+        ("/f/{name}/size", "/f/{name}/{part}"),
+    ] {
+        assert!(attempt(open, protected).is_ok(), "{open} {protected}");
+    }
+}
+
+#[test]
 fn what_cannot_be_read_is_named() {
     for (root, cause) in [
         (json!({"swagger": "2.0"}), "Swagger 2"),
