@@ -47,6 +47,9 @@ pub struct Team {
     pub serving_publication: Option<u64>,
     /// The version that has the endpoints to which a rollback returns.
     pub roll_back_to: Option<u64>,
+    /// The lowest `base` that an edit may name. It rises when the team gains a prefix.
+    #[serde(default)]
+    pub min_base: u64,
 }
 
 /// A fleet's teams, sorted by name.

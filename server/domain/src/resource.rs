@@ -87,10 +87,7 @@ impl ClusterState {
                 let newest = self.fleet(fleet).map(|record| record.newest);
                 encode(&(self.serving_version(fleet), newest, teams))
             }
-            ResourceKey::TeamEndpoints(fleet, name) => {
-                let newest = self.publications_of(fleet, name).next();
-                encode(&newest.map(|publication| publication.id))
-            }
+            ResourceKey::TeamEndpoints(fleet, name) => encode(&self.team_base(fleet, name)),
             ResourceKey::License => encode(&self.license()?.token),
         };
         Some(Digest(Sha256::digest(encoded).into()))

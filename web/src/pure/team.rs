@@ -24,9 +24,9 @@ pub fn own_document(draft: &Value, grant: &TeamGrant) -> Value {
     document
 }
 
-/// The team's publication in the version that a draft started from, or 0. `publications` is newest first.
+/// The base of a draft that started from this version. `publications` is newest first.
 #[must_use]
-pub fn base_in(publications: &[Publication], version: u64) -> u64 {
+pub fn base_in(team: &Team, publications: &[Publication], version: u64) -> u64 {
     let mut served = publications.iter().filter(|publication| {
         matches!(
             publication.status,
@@ -34,7 +34,12 @@ pub fn base_in(publications: &[Publication], version: u64) -> u64 {
         )
     });
     let found = served.find(|publication| publication.version.is_some_and(|own| own <= version));
-    found.map_or(0, |publication| publication.id)
+    let id = found.map(|publication| publication.id);
+    if id != team.serving_publication {
+        return id.unwrap_or_default();
+    }
+    // The draft holds a whole version, and so also the endpoints that the team has adopted.
+    id.unwrap_or_default().max(team.min_base)
 }
 
 /// Whether only teams have published after `source`. `versions` is newest first.
@@ -116,9 +121,16 @@ mod tests {
             publication(5, "failed", 4),
             publication(2, "served", 3),
         ];
-        assert_eq!(
-            [2, 6, 7].map(|version| base_in(&publications, version)),
-            [0, 2, 9]
-        );
+        let mut team = Team {
+            name: "a".into(),
+            grant: TeamGrant::default(),
+            serving_publication: Some(9),
+            roll_back_to: None,
+            min_base: 0,
+        };
+        let bases = |team: &Team| [2, 6, 7].map(|version| base_in(team, &publications, version));
+        assert_eq!(bases(&team), [0, 2, 9]);
+        team.min_base = 10;
+        assert_eq!(bases(&team), [0, 2, 10]);
     }
 }

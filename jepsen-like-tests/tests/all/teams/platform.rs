@@ -96,3 +96,27 @@ async fn the_platform_s_specs_and_routes_under_a_team_s_prefix_surprise_nobody()
     assert_contains(&misspelt, &["no fleet has a team"]);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_edit_from_before_a_new_prefix_cannot_remove_what_the_team_adopts() -> Result<()> {
+    let fleet = start_fleet(1).await?;
+    let orders = TestTeam::add(&fleet, "orders").await?;
+    let own = endpoint("/orders/a", "/orders/1");
+    let adopted = endpoint("/shop", "/users/1");
+    let mut platform = fleet.document("shop");
+    platform["endpoints"][2] = adopted.clone();
+    fleet.publish(&platform, "--wait", 0).await?;
+    let grant = json!({"prefixes": ["/orders", "/shop"], "hosts": [fleet.backend.url()]});
+    let path = "/v1/fleets/default/teams/orders";
+    fleet.group.put(path, &grant).await?;
+
+    let edit = [own.clone()];
+    let stale = orders.publish(&fleet, &edit, "--base 0", 1).await?;
+    assert_contains(&stale, &["has gained a prefix"]);
+    let export = format!("config export {}", orders.flags());
+    assert_contains(&fleet.run(&export, 0).await?, &["/shop", "--base 1`"]);
+    orders
+        .publish(&fleet, &[own, adopted], "--base 1 --wait", 0)
+        .await?;
+    assert_statuses(&fleet, &[("/orders/a", 200), ("/shop", 200)]).await
+}

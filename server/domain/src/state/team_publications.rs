@@ -172,7 +172,6 @@ impl ApplyTransaction<'_> {
             author: version.publication.author.clone(),
             message: version.publication.message.clone(),
             is_rollback: true,
-            is_reversible: false,
             version: Some(number),
             ..self.new_publication(fleet, team, rollback.digest)
         };
@@ -209,7 +208,6 @@ impl ApplyTransaction<'_> {
             expected: Vec::new(),
             attended: false,
             is_rollback: false,
-            is_reversible: true,
             submitted_ms: self.now,
             status: TeamPublicationStatus::Queued,
             status_since_ms: self.now,

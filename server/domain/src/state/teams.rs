@@ -124,6 +124,21 @@ impl ClusterState {
             .find(|publication| publication.status.is_pending())
     }
 
+    /// The id that the team took when it last gained a prefix, or 0. Earlier publications know
+    /// nothing of that prefix, so their rollback or an edit of them would remove what it adopted.
+    pub fn last_adoption(&self, fleet: &FleetName, team: &str) -> u64 {
+        let queue = self.team_queues.get(fleet);
+        let id = queue.and_then(|queue| queue.adoptions.get(team));
+        id.copied().unwrap_or_default()
+    }
+
+    /// The id of the team's newest publication or adoption, which an edit names as its base.
+    pub fn team_base(&self, fleet: &FleetName, team: &str) -> u64 {
+        let newest = self.publications_of(fleet, team).next();
+        let published = newest.map_or(0, |publication| publication.id);
+        published.max(self.last_adoption(fleet, team))
+    }
+
     /// The teams that would lose a publication if the fleet returned to this version.
     pub fn teams_reverted_by(&self, fleet: &FleetName, number: u64) -> Vec<&str> {
         let target = self.version_teams.get(&(fleet.clone(), number));
@@ -144,8 +159,9 @@ impl ClusterState {
         });
         // A publication that repeats the serving endpoints leaves the way back open.
         let mut first = current;
+        let adoption = self.last_adoption(fleet, team);
         for publication in served.take_while(|publication| publication.digest == current.digest) {
-            if !publication.is_reversible {
+            if publication.is_rollback || publication.id < adoption {
                 return None;
             }
             first = publication;
@@ -346,7 +362,7 @@ impl ApplyTransaction<'_> {
         {
             self.ensure_nothing_pending(fleet, name)?;
             if !team.prefixes.iter().all(|prefix| before.owns(prefix)) {
-                self.make_irreversible(fleet, name);
+                self.record_adoption(fleet, name);
             }
             if !before.prefixes.iter().all(|prefix| team.owns(prefix)) {
                 self.record_release(fleet);
@@ -360,13 +376,10 @@ impl ApplyTransaction<'_> {
         Ok(CommandOutput::Done)
     }
 
-    /// Earlier publications know nothing of a new prefix, so a rollback would revert what it adopts.
-    fn make_irreversible(&mut self, fleet: &FleetName, name: &str) {
-        for publication in Vec::from_iter(self.state.publications_of(fleet, name).cloned()) {
-            let mut publication = Arc::unwrap_or_clone(publication);
-            publication.is_reversible = false;
-            self.store_publication(fleet, publication);
-        }
+    fn record_adoption(&mut self, fleet: &FleetName, name: &str) {
+        let queue = self.team_queue_mut(fleet);
+        queue.last_id += 1;
+        queue.adoptions.insert(name.into(), queue.last_id);
     }
 
     /// A pending publication replaces everything under the prefixes that its team had.
@@ -395,6 +408,7 @@ impl ApplyTransaction<'_> {
         self.state.require_team(fleet, name)?;
         self.ensure_nothing_pending(fleet, name)?;
         self.record_release(fleet);
+        self.team_queue_mut(fleet).adoptions.remove(name);
         let publications = Vec::from_iter(self.state.publications_of(fleet, name).cloned());
         for publication in publications {
             self.remove_publication(fleet, publication.id);

@@ -9,7 +9,7 @@ use crate::{Digest, ExpectedFinding, Identity, Millis};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TeamPublication {
-    /// Publications are numbered from 1 in each fleet.
+    /// Publications are numbered from 1 in each fleet. An adoption takes a number too.
     pub id: u64,
     pub team: String,
     /// The digest of the endpoints.
@@ -25,8 +25,6 @@ pub struct TeamPublication {
     /// Whether a person submitted it, so that a freeze does not hold it.
     pub attended: bool,
     pub is_rollback: bool,
-    /// False once the team has gained a prefix, because the version before has others' endpoints there.
-    pub is_reversible: bool,
     pub submitted_ms: Millis,
     pub status: TeamPublicationStatus,
     pub status_since_ms: Millis,

@@ -3,6 +3,7 @@
 //! `apply` derives each publication's status from the rollouts. The leader only does what needs a
 //! document or a clock, which [`ClusterState::next_queue_step`] asks of it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -25,6 +26,8 @@ pub(crate) struct TeamQueue {
     pub interrupted: Option<u64>,
     /// The newest version at the last time that a team lost a prefix.
     pub released_at: u64,
+    /// The id that each team took when it last gained a prefix.
+    pub adoptions: BTreeMap<String, u64>,
 }
 
 /// The rollout of the publications whose status is `RollingOut`.

@@ -64,7 +64,7 @@ async fn review(form: FormState, owner: &Team) -> Result<ConfirmPrompt, RequestE
     let diff: ConfigurationDiff =
         api::parse(&api::write(Method::POST, &diff_url, Some(&document), &[]).await?)?;
     let list: PublicationList = api::get(&list_url).await?;
-    let base = team::base_in(&list.publications, source).to_string();
+    let base = team::base_in(owner, &list.publications, source).to_string();
     let removes = (diff.endpoints_removed > 0).to_string();
     let url = route::build_url(
         &publish_path,

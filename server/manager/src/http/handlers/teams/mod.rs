@@ -133,6 +133,7 @@ fn to_api_team(state: &ClusterState, fleet: &FleetName, name: &str, team: &Team)
             .serving_publication(fleet, name)
             .map(|publication| publication.id),
         roll_back_to: state.team_rollback_target(fleet, name),
+        min_base: state.last_adoption(fleet, name),
     }
 }
 
@@ -297,10 +298,7 @@ fn newest_endpoints(
     let violations = composer.violations(team, &endpoints, &serving)?;
     Ok(api::TeamEndpoints {
         document: endpoints.to_document(),
-        base: state
-            .publications_of(fleet, team)
-            .next()
-            .map_or(0, |newest| newest.id),
+        base: state.team_base(fleet, team),
         pending: pending.map(|publication| publication.id),
         violations: violations
             .into_iter()

@@ -264,8 +264,16 @@ impl TeamRequest<'_> {
             );
             return Err(ApiError::new(StatusCode::CONFLICT, "drops-changes", detail));
         }
+        let adoption = state.last_adoption(&self.fleet, self.team);
+        if base < adoption {
+            let detail = format!(
+                "team {} has gained a prefix since the endpoints that you started from: export them again, merge your edit, and name the new base",
+                self.team
+            );
+            return Err(ApiError::new(StatusCode::CONFLICT, "drops-changes", detail));
+        }
         let mut own = state.publications_of(&self.fleet, self.team);
-        if base > 0 && !own.any(|publication| publication.id == base) {
+        if base != adoption && !own.any(|publication| publication.id == base) {
             return Err(bad_team(format!(
                 "team {} has no publication {base}: its base is the number that `config export --team` prints, not a version",
                 self.team
