@@ -11,6 +11,7 @@ mod tests;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
+use krakend_document::ConfigFormat;
 use krakend_log::print_stderr;
 use serde_json::{Value, json};
 
@@ -90,15 +91,16 @@ fn read_mapping(flag: &str) -> anyhow::Result<(String, SchemeMapping)> {
     ))
 }
 
+fn parse_value(text: &str) -> anyhow::Result<Value> {
+    if !text.trim_start().starts_with('{') {
+        return Ok(ConfigFormat::Yaml.parse(text)?);
+    }
+    // Only YAML's value refuses a repeated key, such as a second `security`.
+    serde_json::from_str::<serde_yaml_ng::Value>(text)?;
+    Ok(serde_json::from_str(text)?)
+}
+
 fn read_value(path: &Path) -> anyhow::Result<Value> {
-    let parse = || -> anyhow::Result<Value> {
-        let text = krakend_settings::decode(&read_file(path)?)?;
-        if text.trim_start().starts_with('{') {
-            return Ok(serde_json::from_str(&text)?);
-        }
-        let mut yaml: serde_yaml_ng::Value = serde_yaml_ng::from_str(&text)?;
-        yaml.apply_merge()?;
-        Ok(serde_json::to_value(yaml)?)
-    };
+    let parse = || parse_value(&krakend_settings::decode(&read_file(path)?)?);
     parse().with_context(|| format!("reading {}", path.display()))
 }

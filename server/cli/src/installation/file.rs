@@ -4,6 +4,7 @@ use std::{fs::DirBuilder, os::unix::fs::DirBuilderExt as _, path::Path};
 
 use anyhow::{Context as _, bail, ensure};
 use krakend_api as api;
+use krakend_document::ConfigFormat;
 use serde_json::Value;
 
 use crate::{input::read_file, output::write_to};
@@ -37,8 +38,10 @@ fn parse(text: &str) -> anyhow::Result<api::Installation> {
     let mut merged = untyped.clone();
     merged.apply_merge()?;
     if merged != untyped {
+        // `apply_merge` misses a merge within a merged mapping.
+        let resolved = ConfigFormat::Yaml.parse(text)?;
         return Ok(serde_yaml_ng::from_str(&serde_yaml_ng::to_string(
-            &merged,
+            &resolved,
         )?)?);
     }
     // The original text gives errors their line numbers.
@@ -133,8 +136,7 @@ mod tests {
 
     #[test]
     fn a_fleet_can_take_over_the_keys_of_another() {
-        let text =
-            "fleets:\n  a: &common {policy: {canary: 1}}\n  b: {<<: *common, gateway: embedded}\n";
+        let text = "fleets:\n  a: &common {policy: {canary: 1}}\n  c: &own {<<: *common, gateway: embedded}\n  b: {<<: *own}\n";
         let fleets = load_text(text).expect("a file").fleets;
         assert!(fleets["b"].policy.is_some() && fleets["b"].policy == fleets["a"].policy);
     }

@@ -47,6 +47,10 @@ impl ApiDocument {
         let paths = self.0["paths"].as_object().into_iter().flatten();
         for (path, item) in paths.filter(|(path, _)| !path.starts_with("x-")) {
             let path_item = self.resolve(item).with_context(|| path.clone())?;
+            ensure!(
+                path_item.get("security").is_none(),
+                "{path} has `security`, which OpenAPI ignores on a path: move it to the operations"
+            );
             for method in METHODS {
                 if let Some(definition) = path_item.get(method) {
                     operations.push(Operation {

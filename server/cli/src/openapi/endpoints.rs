@@ -103,7 +103,7 @@ pub fn import(
     }
     let unchecked = by_route
         .values()
-        .filter(|endpoint| endpoint.security.extra_config.is_empty());
+        .filter(|endpoint| endpoint.security.checks().next().is_none());
     Ok(ImportedEndpoints {
         unchecked: unchecked.count(),
         endpoints: by_route
@@ -211,7 +211,7 @@ impl Endpoint {
     /// Requires the checks of another operation, whose requests this endpoint gets.
     fn ensure_checks(&self, operation: &str, security: &EndpointSecurity) -> anyhow::Result<()> {
         let own = &self.security.extra_config;
-        let mut checks = security.extra_config.iter();
+        let mut checks = security.checks();
         ensure!(
             checks.all(|(name, options)| own.get(name) == Some(options)),
             "the route of {} would get requests for {operation}, but lacks its security: change one path, or give both the same security",
@@ -253,17 +253,12 @@ impl Endpoint {
         }
         endpoint["backend"] =
             json!([{ "host": [self.host], "url_pattern": self.url_pattern, "encoding": "no-op" }]);
-        // An extension adds namespaces, and cannot replace a check of credentials.
-        let mut extra_config = match self.settings.shift_remove("extra_config") {
-            Some(Value::Object(namespaces)) => namespaces,
-            _ => Map::new(),
-        };
-        extra_config.extend(self.security.extra_config);
+        self.settings.shift_remove("extra_config");
         for (key, value) in self.settings {
             endpoint[key] = value;
         }
-        if !extra_config.is_empty() {
-            endpoint["extra_config"] = extra_config.into();
+        if !self.security.extra_config.is_empty() {
+            endpoint["extra_config"] = self.security.extra_config.into();
         }
         endpoint
     }

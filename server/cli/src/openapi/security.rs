@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{bail, ensure};
-use krakend_document::short_namespace;
+use krakend_document::{NamespaceEffect, short_namespace};
 use serde_json::{Map, Value};
 
 use super::document::{ApiDocument, Operation};
@@ -22,14 +22,24 @@ impl SchemeMapping {
             value = inner.take();
         }
         match value {
-            Value::Object(namespaces) if namespaces.keys().any(|name| name.contains('/')) => {
+            Value::Object(namespaces) if namespaces.keys().any(|name| is_check(name)) => {
                 Ok(Self::ExtraConfig(namespaces))
             }
             _ => {
-                bail!("expected an endpoint's extra_config, such as {{\"auth/validator\": {{…}}}}")
+                bail!(
+                    "expected an endpoint's extra_config that checks credentials, such as {{\"auth/validator\": {{…}}}}"
+                )
             }
         }
     }
+}
+
+/// Whether a namespace can reject a client for its credentials.
+fn is_check(name: &str) -> bool {
+    matches!(
+        NamespaceEffect::of(name),
+        NamespaceEffect::Access | NamespaceEffect::Guard | NamespaceEffect::Rule
+    )
 }
 
 /// One way to be admitted: each scheme with the scopes that it needs.
@@ -46,10 +56,17 @@ pub fn requirements<'d>(
     }
     let list = security
         .as_array()
-        .and_then(|list| list.iter().map(Value::as_object).collect());
+        .and_then(|list| list.iter().map(as_requirement).collect());
     list.ok_or_else(|| {
-        anyhow::anyhow!("`security` must be a list of schemes, each with its scopes")
+        anyhow::anyhow!("`security` must be a list of schemes, each with a list of scopes")
     })
+}
+
+fn as_requirement(value: &Value) -> Option<&Requirement> {
+    let is_scope_list = |scopes: &Value| scopes.is_array() || scopes.is_null();
+    value
+        .as_object()
+        .filter(|schemes| schemes.values().all(is_scope_list))
 }
 
 /// Fails with all the schemes that have no mapping, so that one run names them.
@@ -112,7 +129,41 @@ impl EndpointSecurity {
             security.is_stricter = !first.is_empty() && checks.iter().any(|other| other != first);
             security.extra_config = first.clone();
         }
+        match &operation.definition["x-krakend-extra_config"] {
+            Value::Null => {}
+            Value::Object(namespaces) => security.add_namespaces(namespaces)?,
+            _ => bail!("x-krakend-extra_config must be an object"),
+        }
         Ok(security)
+    }
+
+    /// The namespaces that can reject a client for its credentials.
+    pub fn checks(&self) -> impl Iterator<Item = (&String, &Value)> {
+        self.extra_config.iter().filter(|(name, _)| is_check(name))
+    }
+
+    /// An operation can add options to a scheme's namespace, but cannot change one.
+    fn add_namespaces(&mut self, namespaces: &Map<String, Value>) -> anyhow::Result<()> {
+        for (name, added) in namespaces {
+            let mut known = self.extra_config.iter_mut();
+            let same = known.find(|(own, _)| short_namespace(own) == short_namespace(name));
+            let Some((_, options)) = same else {
+                self.extra_config.insert(name.clone(), added.clone());
+                continue;
+            };
+            let (Some(options), Some(added)) = (options.as_object_mut(), added.as_object()) else {
+                bail!(
+                    "x-krakend-extra_config would replace {name} of a security scheme: remove one"
+                );
+            };
+            for (option, value) in added {
+                ensure!(
+                    options.entry(option).or_insert_with(|| value.clone()) == value,
+                    "x-krakend-extra_config changes {option:?} in {name}, which its security scheme sets: remove one"
+                );
+            }
+        }
+        Ok(())
     }
 
     fn add_credential(&mut self, scheme: &Value) {

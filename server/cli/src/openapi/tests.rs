@@ -3,6 +3,7 @@ use serde_json::{Value, json};
 use super::{
     document::ApiDocument,
     endpoints::{ImportOptions, ImportedEndpoints, import},
+    parse_value,
     security::SchemeMapping,
 };
 
@@ -108,7 +109,8 @@ fn a_scheme_without_a_mapping_is_an_error_wherever_it_is_named() {
             .expect_err("refused")
             .contains("must be a list")
     );
-    for mapping in [json!({}), json!({"alg": "RS256"}), Value::Null] {
+    let limit = json!({"qos/ratelimit/router": {"max_rate": 5}});
+    for mapping in [json!({}), json!({"alg": "RS256"}), limit, Value::Null] {
         assert!(SchemeMapping::from_extra_config(mapping).is_err());
     }
 }
@@ -117,12 +119,13 @@ fn a_scheme_without_a_mapping_is_an_error_wherever_it_is_named() {
 fn a_token_needs_the_operation_s_scopes_and_no_extension_removes_its_check() {
     let result = imported(json!({"/a": {"get": {
         "security": [{"oauth": ["read", "list"]}, {"key": []}],
-        "x-krakend-extra_config": {"auth/validator": {}, "qos/ratelimit/router": {"max_rate": 5}},
+        "x-krakend-extra_config": {"auth/validator": {"roles": ["admin"]}, "qos/ratelimit/router": {"max_rate": 5}},
     }}}));
     let mut expected = validator()["auth/validator"].clone();
     expected["scopes"] = json!(["read", "list"]);
     expected["scopes_matcher"] = json!("all");
     expected["scopes_key"] = json!("scope");
+    expected["roles"] = json!(["admin"]);
     let extra_config = &result.endpoints[0]["extra_config"];
     assert_eq!(extra_config["auth/validator"], expected);
     assert_eq!(extra_config["qos/ratelimit/router"]["max_rate"], 5);
@@ -204,6 +207,21 @@ fn what_cannot_be_read_is_named() {
             "back to itself",
         ),
         (
+            document(json!({"/a": {"security": [{"oauth": []}], "get": {}}})),
+            "move it to the operations",
+        ),
+        (
+            document(json!({"/a": {"get": {"security": [{"oauth": "admin"}]}}})),
+            "a list of scopes",
+        ),
+        (
+            document(json!({"/a": {"get": {
+                "security": [{"oauth": []}],
+                "x-krakend-extra_config": {"auth/validator": {"alg": "HS256"}},
+            }}})),
+            "changes \"alg\"",
+        ),
+        (
             json!({"openapi": 3.1, "paths": {"/a": {"get": {}}}}),
             "pass --host",
         ),
@@ -211,4 +229,14 @@ fn what_cannot_be_read_is_named() {
         let error = run(root, &options()).expect_err("refused");
         assert!(error.contains(cause), "{error}");
     }
+}
+
+#[test]
+fn parsing_loses_no_security() {
+    let nested = "a: &a {security: [{b: []}]}\nb: &b {<<: *a, tags: []}\nget: {<<: [*b]}\n";
+    let parsed = parse_value(nested).expect("YAML");
+    assert_eq!(parsed["get"]["security"], json!([{"b": []}]));
+    let repeated = r#"{"get": {"security": [{"b": []}], "security": []}}"#;
+    let error = parse_value(repeated).expect_err("refused");
+    assert!(error.to_string().contains("security"), "{error}");
 }
