@@ -5,6 +5,7 @@
 //! that means harm.
 
 mod composition;
+mod dead_ends;
 mod declarations;
 mod definition;
 mod endpoints;
@@ -16,6 +17,7 @@ mod tests;
 mod unique_keys;
 
 pub use composition::{Composition, CompositionError, TEAM_SPECS_DIR};
+pub use dead_ends::{DeadEnd, dead_ends};
 pub use declarations::{DeclarationError, scope_declarations};
 pub use definition::{TeamDefinitionError, is_team_name, normalize_team};
 pub use endpoints::TeamEndpoints;
