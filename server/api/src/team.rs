@@ -47,9 +47,6 @@ pub struct Team {
     pub serving_publication: Option<u64>,
     /// The version that has the endpoints to which a rollback returns.
     pub roll_back_to: Option<u64>,
-    /// The lowest `base` that an edit may name. It rises when the team gains a prefix.
-    #[serde(default)]
-    pub min_base: u64,
 }
 
 /// A fleet's teams, sorted by name.
@@ -68,8 +65,8 @@ pub struct TeamEndpoints {
     /// A document that the team can publish. Only the team's publishers and operators see its secrets.
     #[cfg_attr(feature = "openapi", schema(value_type = Object))]
     pub document: Value,
-    /// Pass as `base` when you publish an edit.
-    pub base: u64,
+    /// A digest of the endpoints. Pass it as `base` when you publish an edit.
+    pub base: String,
     /// The pending publication that the endpoints come from.
     pub pending: Option<u64>,
     /// What the team must change before it can publish them, such as a host outside its grant.

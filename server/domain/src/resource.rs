@@ -87,7 +87,13 @@ impl ClusterState {
                 let newest = self.fleet(fleet).map(|record| record.newest);
                 encode(&(self.serving_version(fleet), newest, teams))
             }
-            ResourceKey::TeamEndpoints(fleet, name) => encode(&self.team_base(fleet, name)),
+            ResourceKey::TeamEndpoints(fleet, name) => {
+                let newest = self.newest_publication(fleet, name);
+                encode(&(
+                    newest.map(|publication| publication.id),
+                    self.team(fleet, name),
+                ))
+            }
             ResourceKey::License => encode(&self.license()?.token),
         };
         Some(Digest(Sha256::digest(encoded).into()))

@@ -1,6 +1,6 @@
 //! Teams in the dashboard: their part of a draft, and the texts of their grants and publications.
 
-use krakend_api::{Publication, PublicationStatus, Team, TeamGrant, VersionSummary};
+use krakend_api::{PublicationStatus, Team, TeamGrant, VersionSummary};
 use serde_json::{Value, json};
 
 use super::json_edit::member;
@@ -22,24 +22,6 @@ pub fn own_document(draft: &Value, grant: &TeamGrant) -> Value {
         document["@bundle"] = json!({ "variables": variables });
     }
     document
-}
-
-/// The base of a draft that started from this version. `publications` is newest first.
-#[must_use]
-pub fn base_in(team: &Team, publications: &[Publication], version: u64) -> u64 {
-    let mut served = publications.iter().filter(|publication| {
-        matches!(
-            publication.status,
-            PublicationStatus::Served | PublicationStatus::RollingOut
-        )
-    });
-    let found = served.find(|publication| publication.version.is_some_and(|own| own <= version));
-    let id = found.map(|publication| publication.id);
-    if id != team.serving_publication {
-        return id.unwrap_or_default();
-    }
-    // The draft holds a whole version, and so also the endpoints that the team has adopted.
-    id.unwrap_or_default().max(team.min_base)
 }
 
 /// Whether only teams have published after `source`. `versions` is newest first.
@@ -105,32 +87,5 @@ mod tests {
         });
         let expected = json!({"endpoints": [{"endpoint": "/orders/{id}"}], "@bundle": {"variables": {"A": "1"}}});
         assert_eq!(own_document(&draft, &grant), expected);
-    }
-
-    #[test]
-    fn a_draft_s_base_is_the_publication_in_its_version() {
-        let publication = |id: u64, status: &str, version: u64| -> Publication {
-            let fields = json!({
-                "id": id, "team": "a", "digest": "", "author": "", "message": "", "is_rollback": false,
-                "submitted_at": "", "status": status, "status_since": "", "description": "", "version": version,
-            });
-            serde_json::from_value(fields).expect("a publication")
-        };
-        let publications = [
-            publication(9, "served", 7),
-            publication(5, "failed", 4),
-            publication(2, "served", 3),
-        ];
-        let mut team = Team {
-            name: "a".into(),
-            grant: TeamGrant::default(),
-            serving_publication: Some(9),
-            roll_back_to: None,
-            min_base: 0,
-        };
-        let bases = |team: &Team| [2, 6, 7].map(|version| base_in(team, &publications, version));
-        assert_eq!(bases(&team), [0, 2, 9]);
-        team.min_base = 10;
-        assert_eq!(bases(&team), [0, 2, 10]);
     }
 }

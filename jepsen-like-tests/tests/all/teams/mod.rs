@@ -8,7 +8,7 @@ mod trials;
 
 use std::path::PathBuf;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::http::HttpRequest;
 use serde_json::{Value, json};
 
@@ -61,6 +61,14 @@ impl TestTeam {
         let text = format!("{:#}", json!({"endpoints": endpoints}));
         std::fs::write(self.dir.join("krakend.json"), text)?;
         Ok(format!("{} {}", self.dir.display(), self.flags()))
+    }
+
+    /// The flag that names the team's newest endpoints as the base of an edit.
+    pub async fn base_flag(&self, fleet: &TestFleet) -> Result<String> {
+        let export = format!("config export {}", self.flags());
+        let output = fleet.run(&export, 0).await?;
+        let start = output.find("--base ").context("no base")?;
+        Ok(output[start..].split('`').next().unwrap_or_default().into())
     }
 
     pub async fn publish(

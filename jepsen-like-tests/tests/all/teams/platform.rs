@@ -98,25 +98,39 @@ async fn the_platform_s_specs_and_routes_under_a_team_s_prefix_surprise_nobody()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_edit_from_before_a_new_prefix_cannot_remove_what_the_team_adopts() -> Result<()> {
+async fn a_base_notices_every_change_of_the_team_s_endpoints() -> Result<()> {
     let fleet = start_fleet(1).await?;
     let orders = TestTeam::add(&fleet, "orders").await?;
-    let own = endpoint("/orders/a", "/orders/1");
+    let edit = [endpoint("/orders/edit", "/orders/1")];
+    let assert_stale = async |base: &str| {
+        let output = orders.publish(&fleet, &edit, base, 1).await?;
+        assert_contains(&output, &["export them again"]);
+        anyhow::Ok(())
+    };
     let adopted = endpoint("/shop", "/users/1");
     let mut platform = fleet.document("shop");
     platform["endpoints"][2] = adopted.clone();
     fleet.publish(&platform, "--wait", 0).await?;
+    let before_adoption = orders.base_flag(&fleet).await?;
     let grant = json!({"prefixes": ["/orders", "/shop"], "hosts": [fleet.backend.url()]});
     let path = "/v1/fleets/default/teams/orders";
     fleet.group.put(path, &grant).await?;
+    assert_stale(&before_adoption).await?;
 
-    let edit = [own.clone()];
-    let stale = orders.publish(&fleet, &edit, "--base 0", 1).await?;
-    assert_contains(&stale, &["has gained a prefix"]);
-    let export = format!("config export {}", orders.flags());
-    assert_contains(&fleet.run(&export, 0).await?, &["/shop", "--base 1`"]);
-    orders
-        .publish(&fleet, &[own, adopted], "--base 1 --wait", 0)
-        .await?;
-    assert_statuses(&fleet, &[("/orders/a", 200), ("/shop", 200)]).await
+    // The base of a pending publication stays valid when that serves.
+    fleet.run("fleets policy --verify 0s --approval", 0).await?;
+    let own = endpoint("/orders/a", "/orders/1");
+    orders.publish(&fleet, &[own, adopted], "", 0).await?;
+    let pending = orders.base_flag(&fleet).await?;
+    fleet.run("queue approve 1", 0).await?;
+    fleet.run("queue wait 1", 0).await?;
+    assert_eq!(orders.base_flag(&fleet).await?, pending);
+
+    let output = fleet.run("config rollback 2 --wait", 0).await?;
+    assert_contains(&output, &["which are told: orders"]);
+    assert_stale(&pending).await?;
+    let before_rollback = orders.base_flag(&fleet).await?;
+    let output = fleet.run("config rollback 1 --wait", 0).await?;
+    assert_contains(&output, &["so tell them: orders"]);
+    assert_stale(&before_rollback).await
 }

@@ -128,15 +128,15 @@ async fn each_author_changes_only_its_own_part() -> Result<()> {
     );
 
     let first = [endpoint("/orders/first", "/orders/1")];
+    let empty_base = orders.base_flag(&fleet).await?;
     orders.publish(&fleet, &first, "--wait", 0).await?;
     let second = [endpoint("/orders/second", "/orders/2")];
-    let stale = orders.publish(&fleet, &second, "--base 0", 1).await?;
+    let stale = orders.publish(&fleet, &second, &empty_base, 1).await?;
     assert_contains(&stale, &["publication 1 of team orders"]);
     let unknown = orders.publish(&fleet, &second, "--base 2", 1).await?;
-    assert_contains(&unknown, &["has no publication 2"]);
-    orders
-        .publish(&fleet, &second, "--base 1 --wait", 0)
-        .await?;
+    assert_contains(&unknown, &["not a version"]);
+    let flags = format!("{} --wait", orders.base_flag(&fleet).await?);
+    orders.publish(&fleet, &second, &flags, 0).await?;
     users
         .publish(
             &fleet,

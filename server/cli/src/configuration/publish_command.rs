@@ -13,7 +13,7 @@ use super::{
     source::{ConfigSourceArgs, ConfigWithFiles},
 };
 use crate::{
-    api_path::{fleet_path, node_path},
+    api_path::{fleet_path, node_path, percent_encode},
     client::{ApiClient, ApiRequest},
     node_lookup,
     output::{EXIT_SUPERSEDED, EXIT_USAGE, ExitCodeError, OutputFormat},
@@ -38,10 +38,10 @@ pub struct PublishArgs {
     /// [default: the newest]
     #[arg(long, value_name = "VERSION")]
     parent: Option<String>,
-    /// Version that your edit started from; publishing fails only if the edit would drop a later change. With --team, the number
+    /// Version that your edit started from; publishing fails only if the edit would drop a later change. With --team, the digest
     /// that `config export --team` prints
-    #[arg(long, value_name = "VERSION", value_parser = super::parse_version)]
-    base: Option<u64>,
+    #[arg(long, value_name = "VERSION")]
+    base: Option<String>,
     /// Replace only this team's endpoints, through the fleet's queue; the file has nothing but `endpoints`
     #[arg(long, conflicts_with_all = ["parent", "if_empty", "allow_warnings"])]
     team: Option<String>,
@@ -157,7 +157,10 @@ impl PublishArgs {
                 .then(|| ALLOW_WARNINGS.to_owned()),
         );
         parameters.extend(condition.query_parameter());
-        if let Some(base) = self.base {
+        if let Some(base) = &self.base {
+            let base = super::parse_version(base).map_err(|cause| {
+                ExitCodeError::with_code(EXIT_USAGE, format!("--base {base}: {cause}"))
+            })?;
             // A manager that does not know `base` would ignore it. This path is as new as it.
             client
                 .get::<api::TeamList>(&fleet_path(fleet, "/teams?limit=1"))
@@ -253,7 +256,9 @@ impl PublishArgs {
                 .if_changed
                 .then(|| "if_changed=true".to_owned()),
         );
-        parameters.extend(self.base.map(|base| format!("base={base}")));
+        if let Some(base) = &self.base {
+            parameters.push(format!("base={}", percent_encode(base)));
+        }
         let receipt = team
             .publish(source.document, &self.message, &parameters)
             .await?;

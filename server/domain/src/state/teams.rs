@@ -124,19 +124,14 @@ impl ClusterState {
             .find(|publication| publication.status.is_pending())
     }
 
-    /// The id that the team took when it last gained a prefix, or 0. Earlier publications know
-    /// nothing of that prefix, so their rollback or an edit of them would remove what it adopted.
-    pub fn last_adoption(&self, fleet: &FleetName, team: &str) -> u64 {
-        let queue = self.team_queues.get(fleet);
-        let id = queue.and_then(|queue| queue.adoptions.get(team));
-        id.copied().unwrap_or_default()
-    }
-
-    /// The id of the team's newest publication or adoption, which an edit names as its base.
-    pub fn team_base(&self, fleet: &FleetName, team: &str) -> u64 {
-        let newest = self.publications_of(fleet, team).next();
-        let published = newest.map_or(0, |publication| publication.id);
-        published.max(self.last_adoption(fleet, team))
+    /// The publication from which the team's next edit starts.
+    pub fn newest_publication<'s>(
+        &'s self,
+        fleet: &FleetName,
+        team: &'s str,
+    ) -> Option<&'s Arc<TeamPublication>> {
+        self.pending_publication(fleet, team)
+            .or_else(|| self.serving_publication(fleet, team))
     }
 
     /// The teams that would lose a publication if the fleet returned to this version.
@@ -159,9 +154,9 @@ impl ClusterState {
         });
         // A publication that repeats the serving endpoints leaves the way back open.
         let mut first = current;
-        let adoption = self.last_adoption(fleet, team);
+        let adoption = self.team_queues.get(fleet)?.adoptions.get(team);
         for publication in served.take_while(|publication| publication.digest == current.digest) {
-            if publication.is_rollback || publication.id < adoption {
+            if publication.is_rollback || Some(&publication.id) <= adoption {
                 return None;
             }
             first = publication;
@@ -376,9 +371,9 @@ impl ApplyTransaction<'_> {
         Ok(CommandOutput::Done)
     }
 
+    /// Earlier publications know nothing of a new prefix, so their rollback would revert what it adopts.
     fn record_adoption(&mut self, fleet: &FleetName, name: &str) {
         let queue = self.team_queue_mut(fleet);
-        queue.last_id += 1;
         queue.adoptions.insert(name.into(), queue.last_id);
     }
 

@@ -9,7 +9,7 @@ use crate::{Digest, ExpectedFinding, Identity, Millis};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TeamPublication {
-    /// Publications are numbered from 1 in each fleet. An adoption takes a number too.
+    /// Publications are numbered from 1 in each fleet.
     pub id: u64,
     pub team: String,
     /// The digest of the endpoints.

@@ -26,7 +26,7 @@ pub(crate) struct TeamQueue {
     pub interrupted: Option<u64>,
     /// The newest version at the last time that a team lost a prefix.
     pub released_at: u64,
-    /// The id that each team took when it last gained a prefix.
+    /// For each team, the fleet's last id at the time that the team last gained a prefix.
     pub adoptions: BTreeMap<String, u64>,
 }
 

@@ -72,6 +72,30 @@ impl FleetComposer {
             .team_of_path(&self.fleet, target.split('?').next()?)
     }
 
+    /// The endpoints that an edit starts from: those of the team's pending publication, if it has one.
+    pub fn newest_endpoints(&self, team: &str) -> Result<TeamEndpoints, ComposeError> {
+        match self.state.pending_publication(&self.fleet, team) {
+            Some(publication) => Ok(pending_endpoints(publication)?),
+            None => self.endpoints_in(self.serving_version(), team),
+        }
+    }
+
+    pub fn endpoints_in(&self, number: u64, team: &str) -> Result<TeamEndpoints, ComposeError> {
+        let composition = self.split_version(number)?;
+        Ok(composition.team(team).cloned().unwrap_or_default())
+    }
+
+    /// The teams whose serving endpoints differ from those in this version.
+    pub fn teams_differing_in(&self, number: u64) -> Result<Vec<String>, ComposeError> {
+        let serving = self.serving()?;
+        let other = self.split_version(number)?;
+        let differing = serving.teams().iter().filter(|(name, served)| {
+            let endpoints = other.team(name);
+            !endpoints.is_some_and(|endpoints| endpoints.has_same_endpoints(served))
+        });
+        Ok(differing.map(|(name, _)| name.clone()).collect())
+    }
+
     /// This version, with the serving endpoints of the teams that have rolled back since.
     pub fn resumed(&self, number: u64) -> Result<Bytes, ComposeError> {
         let serving = self.serving()?;

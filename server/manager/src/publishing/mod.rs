@@ -37,7 +37,7 @@ pub use context::{AdmissionContext, PublishContext};
 pub use edit::{Edit, admit_edit};
 pub use error::{AdmissionError, PublishError};
 pub use history::DroppedChanges;
-pub use team_draft::{TeamDraft, endpoints_digest, violation_report};
+pub use team_draft::{TeamDraft, endpoints_base, endpoints_digest, violation_report};
 pub use validation::{require_fleet, validate_document};
 
 /// A document that has not been checked yet, and its author's options.

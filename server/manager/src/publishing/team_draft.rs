@@ -1,15 +1,17 @@
 //! Checks the endpoints that a team submits, before they enter the queue.
 
 use bytes::Bytes;
+use krakend_document::endpoint_key;
 use krakend_domain::{Digest, TeamContent, UploadChunk};
 use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
-use krakend_teams::{TeamEndpoints, Violation, read_submitted};
+use krakend_teams::{Composition, TeamEndpoints, Violation, dead_ends, read_submitted};
 
 use super::{
     AdmissionContext, AdmissionError, PublishError,
     admission::admit,
     composition::{self, ComposeError, FleetComposer, split_endpoint_pointer},
     validate_document,
+    validation::runs_krakend,
 };
 use crate::{
     document::{self, DocumentError},
@@ -25,6 +27,7 @@ pub struct TeamDraft {
     with_platform: Bytes,
     /// Whether the fleet already serves the same endpoints.
     pub is_served: bool,
+    routing_warnings: ConfigReport,
     submitted: Bytes,
 }
 
@@ -59,6 +62,10 @@ impl TeamDraft {
         let is_served = composition
             .team(team)
             .is_some_and(|served| served.has_same_endpoints(&endpoints));
+        let mut routing_warnings = ConfigReport::default();
+        if runs_krakend(&composer.state, &composer.fleet) {
+            routing_warnings = dead_end_report(&endpoints, &composition).located_in(&submitted);
+        }
         let alone = composition
             .with_only(team, endpoints.clone())
             .into_document();
@@ -68,6 +75,7 @@ impl TeamDraft {
             alone: alone.into(),
             with_platform: with_platform.into_document().into(),
             is_served,
+            routing_warnings,
             submitted,
         })
     }
@@ -80,10 +88,12 @@ impl TeamDraft {
     ) -> Result<ConfigReport, PublishError<C::Error>> {
         let checked = validate_document(context, &composer.fleet, &self.alone).await;
         let (warnings, _) = composition::relocate(checked, &self.alone, &self.submitted).await?;
-        Ok(warnings.filter_map(|finding| {
+        let mut warnings = warnings.filter_map(|finding| {
             split_endpoint_pointer(&finding.pointer)?;
             Some(finding)
-        }))
+        });
+        warnings.prepend(self.routing_warnings.clone());
+        Ok(warnings)
     }
 
     /// Runs the batch's checks without the other teams' endpoints, which would make a burst of
@@ -120,10 +130,36 @@ impl TeamDraft {
     }
 }
 
+/// The order of the endpoints does not count, because it does not change what they do.
 pub fn endpoints_digest(endpoints: &TeamEndpoints) -> Result<Digest, DocumentError> {
+    let mut sorted = endpoints.clone();
+    sorted.endpoints.sort_by_cached_key(endpoint_key);
     document::canonical_digest(
-        &serde_json::to_value(endpoints).map_err(DocumentError::Canonicalization)?,
+        &serde_json::to_value(sorted).map_err(DocumentError::Canonicalization)?,
     )
+}
+
+/// Names the endpoints that an edit starts from. It depends on nothing but their content, so it
+/// notices every cause of a change: a publication, a rollback, a new prefix or a restore.
+pub fn endpoints_base(endpoints: &TeamEndpoints) -> Result<String, DocumentError> {
+    let without_manifest = TeamEndpoints {
+        endpoints: endpoints.endpoints.clone(),
+        ..TeamEndpoints::default()
+    };
+    Ok(format!("{:.12}", endpoints_digest(&without_manifest)?))
+}
+
+fn dead_end_report(endpoints: &TeamEndpoints, serving: &Composition) -> ConfigReport {
+    let found = dead_ends(&endpoints.endpoints, serving.platform_endpoints());
+    let findings = found.into_iter().map(|dead_end| {
+        let message = format!(
+            "with this route, KrakenD redirects some requests for the platform's {} to themselves: ask the platform whether clients use that route under your prefix",
+            dead_end.hidden
+        );
+        let pointer = format!("/endpoints/{}/endpoint", dead_end.endpoint);
+        Finding::new(FindingSeverity::Warning, "hidden-route", pointer, message)
+    });
+    ConfigReport::from_findings(findings.collect())
 }
 
 /// A document with thousands of endpoints can repeat one mistake in each.

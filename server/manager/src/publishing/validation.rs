@@ -26,6 +26,13 @@ enum ValidationTarget {
     Either,
 }
 
+pub(super) fn runs_krakend(state: &ClusterState, fleet: &FleetName) -> bool {
+    matches!(
+        ValidationTarget::for_fleet(state, fleet),
+        ValidationTarget::Krakend | ValidationTarget::Both
+    )
+}
+
 impl ValidationTarget {
     fn for_fleet(state: &ClusterState, fleet: &FleetName) -> Self {
         let nodes = state.nodes_of(fleet);

@@ -25,10 +25,10 @@ use crate::{
     document::raw_document,
     http::{
         ApiContext, auth::caller::ApiCaller, middleware::deadline::request_deadline,
-        openapi::common, problem::ApiError, read::linearizable,
+        openapi::common, problem::ApiError, read::linearizable, server::workers::run_blocking,
     },
     propose::Precondition,
-    publishing::{self, ValidatedPublication, validate_document},
+    publishing::{self, FleetComposer, ValidatedPublication, validate_document},
 };
 
 /// Query parameters for rolling back.
@@ -129,17 +129,10 @@ async fn prepare_rollback(
             clock::now_ms(),
         );
     }
-    let reverted = state.teams_reverted_by(fleet, old.number).join(", ");
-    if !reverted.is_empty() {
-        let message =
-            format!("this also reverts the endpoints of these teams, which are told: {reverted}");
-        let finding = Finding::new(
-            FindingSeverity::Warning,
-            "reverts-teams",
-            String::new(),
-            message,
-        );
-        warnings.prepend(ConfigReport::from_finding(finding));
+    if state.has_teams(fleet) {
+        let composer = FleetComposer::new(&state, fleet);
+        let number = old.number;
+        warnings.prepend(run_blocking(move || team_warnings(&composer, number)).await?);
     }
     let publication = VersionPublication {
         fleet: fleet.clone(),
@@ -192,4 +185,34 @@ fn expected_parent(
     } else {
         Ok(Some(body))
     }
+}
+
+/// Names the teams whose endpoints change if the fleet returns to this version.
+fn team_warnings(composer: &FleetComposer, number: u64) -> ConfigReport {
+    let notified = composer.state.teams_reverted_by(&composer.fleet, number);
+    // A version that cannot be split must not prevent its rollback.
+    let mut adopters = composer.teams_differing_in(number).unwrap_or_default();
+    adopters.retain(|team| !notified.contains(&team.as_str()));
+    let mut messages = Vec::new();
+    if !notified.is_empty() {
+        messages.push(format!(
+            "this also reverts the endpoints of these teams, which are told: {}",
+            notified.join(", ")
+        ));
+    }
+    if !adopters.is_empty() {
+        messages.push(format!(
+            "this also changes endpoints that these teams have adopted, and they get no incident, so tell them: {}",
+            adopters.join(", ")
+        ));
+    }
+    let findings = messages.into_iter().map(|message| {
+        Finding::new(
+            FindingSeverity::Warning,
+            "reverts-teams",
+            String::new(),
+            message,
+        )
+    });
+    ConfigReport::from_findings(findings.collect())
 }

@@ -8,7 +8,7 @@ use crate::pages::teams::team_path;
 use crate::pure::{draft_review, route, team};
 use crate::ui::button::{ActionButton, confirm};
 use gloo_net::http::Method;
-use krakend_api::{ConfigurationDiff, PublicationList, Role, Team};
+use krakend_api::{ConfigurationDiff, Role, Team, TeamEndpoints};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 
@@ -58,13 +58,14 @@ async fn review(form: FormState, owner: &Team) -> Result<ConfirmPrompt, RequestE
     let document = untrack(|| form.team_document(owner));
     let source = untrack(|| form.draft.source_version()).unwrap_or_default();
     let publish_path = team_path(store, name, "/publications");
-    let [diff_url, list_url] = ["diff", "publications"].map(|resource| {
-        route::build_url(&untrack(|| store.fleet_path(resource)), &[("team", name)])
-    });
+    let diff_url = route::build_url(&untrack(|| store.fleet_path("diff")), &[("team", name)]);
+    let source_url = route::build_url(
+        &team_path(store, name, "/endpoints"),
+        &[("version", &source.to_string())],
+    );
     let diff: ConfigurationDiff =
         api::parse(&api::write(Method::POST, &diff_url, Some(&document), &[]).await?)?;
-    let list: PublicationList = api::get(&list_url).await?;
-    let base = team::base_in(owner, &list.publications, source).to_string();
+    let TeamEndpoints { base, .. } = api::get(&source_url).await?;
     let removes = (diff.endpoints_removed > 0).to_string();
     let url = route::build_url(
         &publish_path,

@@ -36,7 +36,7 @@ use crate::{
         read::{ReadOptions, json_response, read_state},
         server::workers::run_blocking,
     },
-    publishing::{ComposeError, FleetComposer, pending_endpoints, require_fleet},
+    publishing::{ComposeError, FleetComposer, endpoints_base, require_fleet},
 };
 
 const TOPICS: [WatchTopic; 2] = [WatchTopic::Fleets, WatchTopic::Versions];
@@ -133,7 +133,6 @@ fn to_api_team(state: &ClusterState, fleet: &FleetName, name: &str, team: &Team)
             .serving_publication(fleet, name)
             .map(|publication| publication.id),
         roll_back_to: state.team_rollback_target(fleet, name),
-        min_base: state.last_adoption(fleet, name),
     }
 }
 
@@ -257,25 +256,37 @@ pub async fn remove(
     Ok(written.no_content())
 }
 
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct EndpointsQuery {
+    /// The endpoints in this version, instead of the newest
+    #[param(minimum = 1)]
+    version: Option<u64>,
+}
+
 /// Get a team's endpoints, to edit them
 #[utoipa::path(
     get,
     path = "/v1/fleets/{fleet}/teams/{team}/endpoints",
     operation_id = "get_team_endpoints",
-    params(TeamPath, common::Read),
-    responses((status = 200, body = api::TeamEndpoints), (status = 409), (status = 500)),
+    params(TeamPath, EndpointsQuery, common::Read),
+    responses((status = 200, body = api::TeamEndpoints), (status = 409), (status = 410), (status = 500)),
 )]
 pub async fn endpoints(
     State(api): State<Arc<ApiContext>>,
     caller: ApiCaller,
     Path(path): Path<TeamPath>,
+    Query(EndpointsQuery { version }): Query<EndpointsQuery>,
     read: ReadOptions,
 ) -> Result<Response, ApiError> {
     let fleet = parse_fleet_name(&path.fleet)?;
     let view = read_state(&api, &read, &TOPICS).await?;
+    if let Some(number) = version {
+        super::difference::version(&view.state, &fleet, number)?;
+    }
     let shows_secrets = caller.may_inspect_team(&fleet, &path.team);
     let composer = FleetComposer::new(&view.state, &fleet);
-    let mut body = run_blocking(move || newest_endpoints(&composer, &path.team)).await??;
+    let mut body = run_blocking(move || to_api_endpoints(&composer, &path.team, version)).await??;
     if !shows_secrets {
         redact_json(&mut body.document, &mut |_| placeholder(None));
     }
@@ -283,22 +294,25 @@ pub async fn endpoints(
     Ok((audit_marker, json_response(&view, body)).into_response())
 }
 
-fn newest_endpoints(
+fn to_api_endpoints(
     composer: &FleetComposer,
     team: &str,
+    version: Option<u64>,
 ) -> Result<api::TeamEndpoints, ComposeError> {
     let FleetComposer { state, fleet } = composer;
     state.require_team(fleet, team)?;
     let serving = composer.serving()?;
-    let pending = state.pending_publication(fleet, team);
-    let endpoints = match pending {
-        Some(publication) => pending_endpoints(publication)?,
-        None => serving.team(team).cloned().unwrap_or_default(),
+    let (endpoints, pending) = match version {
+        Some(number) => (composer.endpoints_in(number, team)?, None),
+        None => (
+            composer.newest_endpoints(team)?,
+            state.pending_publication(fleet, team),
+        ),
     };
     let violations = composer.violations(team, &endpoints, &serving)?;
     Ok(api::TeamEndpoints {
         document: endpoints.to_document(),
-        base: state.team_base(fleet, team),
+        base: endpoints_base(&endpoints)?,
         pending: pending.map(|publication| publication.id),
         violations: violations
             .into_iter()

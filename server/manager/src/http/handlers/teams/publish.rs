@@ -41,8 +41,8 @@ use crate::{
     },
     propose::{CommittedWrite, Precondition},
     publishing::{
-        FleetComposer, PublishError, TeamDraft, endpoints_digest, repeat_if_stale,
-        validate_document, violation_report,
+        ComposeError, FleetComposer, PublishError, TeamDraft, endpoints_base, endpoints_digest,
+        repeat_if_stale, validate_document, violation_report,
     },
 };
 
@@ -58,8 +58,8 @@ pub struct MessageQuery {
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct SubmissionQuery {
-    /// The `base` of the endpoints that you have edited. If the team has published since, the response is 409
-    base: Option<u64>,
+    /// The `base` of the endpoints that you have edited. If they have changed since, the response is 409
+    base: Option<String>,
     /// Expected findings, separated by commas. They apply only to the team's endpoints
     expect: Option<String>,
     /// Confirms that endpoints are removed on purpose. An enforced policy ignores it
@@ -198,10 +198,10 @@ impl TeamRequest<'_> {
         if let Some(outcome) = self.unchanged(state, query, &draft, digest) {
             return Ok((outcome, ConfigReport::default()));
         }
-        let precondition = query
-            .base
-            .map(|base| self.require_base(state, base))
-            .transpose()?;
+        let precondition = match &query.base {
+            Some(base) => Some(self.require_base(composer, base).await?),
+            None => None,
+        };
         let context = HttpPublishContext::new(self.api, self.caller, self.headers);
         let warnings = draft.admit(&context, composer).await?;
         // Clients confirm removals also when there are none, so an enforced policy ignores that.
@@ -252,32 +252,34 @@ impl TeamRequest<'_> {
         None
     }
 
-    /// A later publication that has failed or was cancelled leaves the edit's base as it was.
-    fn require_base(&self, state: &ClusterState, base: u64) -> Result<Precondition, ApiError> {
-        let pending = state.pending_publication(&self.fleet, self.team);
-        let newest = pending.or_else(|| state.serving_publication(&self.fleet, self.team));
-        if let Some(later) = newest.filter(|publication| publication.id > base) {
+    async fn require_base(
+        &self,
+        composer: &FleetComposer,
+        base: &str,
+    ) -> Result<Precondition, ApiError> {
+        let state = &composer.state;
+        let reader = composer.clone();
+        let team = self.team.to_owned();
+        let read_base = move || -> Result<_, ComposeError> {
+            Ok(endpoints_base(&reader.newest_endpoints(&team)?)?)
+        };
+        let current = run_blocking(read_base).await??;
+        if base.len() != current.len() {
+            return Err(bad_team(
+                "a team's base is the digest that `config export --team` prints, not a version",
+            ));
+        }
+        if base != current {
+            let newest = match state.newest_publication(&self.fleet, self.team) {
+                Some(newest) => {
+                    format!(" (the newest is {} by {})", newest.subject(), newest.author)
+                }
+                None => String::new(),
+            };
             let detail = format!(
-                "{} by {} came after the endpoints that you started from: export them again, merge your edit, and name the new base",
-                later.subject(),
-                later.author
+                "a publication, a rollback or another prefix has changed the endpoints that you started from{newest}: export them again, merge your edit, and name the new base"
             );
             return Err(ApiError::new(StatusCode::CONFLICT, "drops-changes", detail));
-        }
-        let adoption = state.last_adoption(&self.fleet, self.team);
-        if base < adoption {
-            let detail = format!(
-                "team {} has gained a prefix since the endpoints that you started from: export them again, merge your edit, and name the new base",
-                self.team
-            );
-            return Err(ApiError::new(StatusCode::CONFLICT, "drops-changes", detail));
-        }
-        let mut own = state.publications_of(&self.fleet, self.team);
-        if base != adoption && !own.any(|publication| publication.id == base) {
-            return Err(bad_team(format!(
-                "team {} has no publication {base}: its base is the number that `config export --team` prints, not a version",
-                self.team
-            )));
         }
         let resource = ResourceKey::TeamEndpoints(self.fleet.clone(), self.team.into());
         Ok(Precondition {
@@ -300,11 +302,7 @@ impl TeamRequest<'_> {
         // An operator may also restore adopted endpoints that are outside the grant.
         let checks_grant = self.caller.is_team_member();
         let compose = move || -> Result<_, PublishError<ApiError>> {
-            let previous = composer
-                .split_version(target)?
-                .team(&team)
-                .cloned()
-                .unwrap_or_default();
+            let previous = composer.endpoints_in(target, &team)?;
             let mut composition = composer.serving()?;
             let violations = composer.violations(&team, &previous, &composition)?;
             if checks_grant && !violations.is_empty() {
