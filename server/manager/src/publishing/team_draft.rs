@@ -191,3 +191,23 @@ impl<E> From<ComposeError> for PublishError<E> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_order_of_endpoints_does_not_change_their_digest() {
+        let digest = |paths: [&str; 2]| {
+            let endpoints = TeamEndpoints {
+                endpoints: paths.map(|path| json!({ "endpoint": path })).into(),
+                ..TeamEndpoints::default()
+            };
+            endpoints_digest(&endpoints).expect("a digest")
+        };
+        assert_eq!(digest(["/a", "/b"]), digest(["/b", "/a"]));
+        assert_ne!(digest(["/a", "/b"]), digest(["/a", "/c"]));
+    }
+}
