@@ -85,6 +85,7 @@ pub(super) fn parse_error(words: &[String], is_inline: bool) -> Option<String> {
     let is_acceptable = match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => true,
         ErrorKind::MissingRequiredArgument
+        | ErrorKind::MissingSubcommand
         | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => is_inline,
         ErrorKind::ValueValidation => words.iter().any(is_placeholder),
         ErrorKind::InvalidValue => {
