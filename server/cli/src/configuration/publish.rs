@@ -225,7 +225,7 @@ pub async fn print_report(
     })
 }
 
-/// What a published version changes in the one that it replaces.
+/// The diff between a published version and the version that it replaces.
 #[derive(Default)]
 pub struct VersionChanges {
     diff: Option<api::ConfigurationDiff>,
