@@ -16,6 +16,12 @@ const DOCUMENT: &str = r#"{
   ]
 }"#;
 
+/// Holds back the page's probes of other managers. Each function in `heldProbes` completes one.
+const HOLD_PROBES: &str = "const send = window.fetch; window.heldProbes = [];
+    window.fetch = request => request.url?.endsWith('/livez')
+        ? new Promise(resolve => heldProbes.push(() => resolve(new Response())))
+        : send(request)";
+
 async fn wait_for_connection_state(browser: &Browser, expected: &str) -> Result<()> {
     let script = "return document.querySelector('[data-testid=\"live\"]')?.dataset.state ?? 'none'";
     until(&format!("the page is {expected}"), TIMEOUT, || async {
@@ -216,11 +222,21 @@ async fn a_draft_moves_to_another_manager_with_one_click() -> Result<()> {
     ensure!(draft == DOCUMENT, "{draft}");
     {
         let page = DashboardPage::new(&browser, &group, 0);
+        browser.run_script(HOLD_PROBES).await?;
+        page.wait_until("a probe is in flight", "return heldProbes.length > 0")
+            .await?;
         page.click("elsewhere").await?;
         page.wait_for_text("toast", "Your draft has moved").await?;
         let is_gone = "return !JSON.stringify(localStorage).includes('draft:')";
         page.wait_until("the old address has no copy", is_gone)
             .await?;
+        // A probe that began before the move must not take the old tab to a manager that lacks the draft.
+        let complete_probes = "heldProbes.splice(0).forEach(complete => complete())";
+        browser.run_script(complete_probes).await?;
+        let has_settled = "return window.heldProbes?.length !== 0";
+        page.wait_until("the page probes again or has left", has_settled)
+            .await?;
+        ensure!(host(&browser).await? == first, "the old tab has left");
         browser.switch_to_tab(1).await?;
         ensure!(host(&browser).await? != first);
         page.click("nav-c").await?;

@@ -49,11 +49,6 @@ pub fn probe_next_manager(store: AppStore, attempt: u64) {
     else {
         return;
     };
-    if super::draft_transfer::has_moved_drafts()
-        && store.failover_target.with_untracked(Option::is_some)
-    {
-        return;
-    }
     let silent_ms = store.now_ms() - last_message_ms;
     let request_failed = store.status.with_untracked(|s| s.failure.is_some());
     if silent_ms < failover::FAILOVER_DELAY_MS
@@ -83,6 +78,11 @@ pub fn probe_next_manager(store: AppStore, attempt: u64) {
             EventStreamState::Reconnecting { .. }
         );
         if !is_up || !is_disconnected {
+            return;
+        }
+        // Check this after the probe, because the drafts can move while it is in flight.
+        let has_target = store.failover_target.with_untracked(Option::is_some);
+        if has_target && super::draft_transfer::has_moved_drafts() {
             return;
         }
         if direct && !has_unsaved_input(store) {
