@@ -167,7 +167,7 @@ pub enum CommandError {
     DefaultFleet,
     #[error("{} has a newer lease: the goodbye belongs to an earlier session", .0.to_prefixed_string())]
     LeaseReplaced(NodeId),
-    #[error("{by} froze fleet {fleet}{}: wait for `krakend-cluster-manager fleets unfreeze`, or use `--now --reason TEXT` if it cannot wait", if .reason.is_empty() { String::new() } else { format!(" ({})", .reason) })]
+    #[error("{by} froze fleet {fleet}{}: wait for `krakend-cluster-manager fleets unfreeze`, or use `--now --reason TEXT` if it cannot wait", parenthesized(.reason))]
     Frozen {
         fleet: FleetName,
         by: String,
@@ -234,6 +234,13 @@ pub enum CommandError {
     /// Holds the description of the earlier publication.
     #[error("these endpoints were published before, and {0}; correct them, or pass `--retry`")]
     FailedTeamContent(String),
+    /// Unlike [`Self::Frozen`], this offers no `--now`, because a team cannot skip the queue.
+    #[error("{by} froze fleet {fleet}{}: publish again after the freeze", parenthesized(.reason))]
+    FrozenForTeams {
+        fleet: FleetName,
+        by: String,
+        reason: String,
+    },
 }
 
 impl CommandError {
@@ -242,6 +249,13 @@ impl CommandError {
     pub fn is_stale_composition(&self) -> bool {
         matches!(self, Self::StaleResource(ResourceKey::Composition(_)))
     }
+}
+
+fn parenthesized(reason: &str) -> String {
+    if reason.is_empty() {
+        return String::new();
+    }
+    format!(" ({reason})")
 }
 
 fn stale_parent(newest: Option<&(u64, Digest)>) -> String {

@@ -46,11 +46,15 @@ impl ApplyTransaction<'_> {
     ) -> Result<CommandOutput, CommandError> {
         let team = &submission.team;
         self.state.require_team(fleet, team)?;
-        let options = RolloutOptions {
-            attended: submission.attended,
-            ..RolloutOptions::default()
-        };
-        self.state.ensure_unfrozen(fleet, &options)?;
+        if let Some(freeze) = self.state.freeze(fleet)
+            && !submission.attended
+        {
+            return Err(CommandError::FrozenForTeams {
+                fleet: fleet.clone(),
+                by: freeze.by.clone(),
+                reason: freeze.reason.clone(),
+            });
+        }
         self.state.ensure_files(fleet, &submission.content.files)?;
         if self.is_enforced() && !submission.expected.is_empty() {
             return Err(CommandError::PolicyEnforced {

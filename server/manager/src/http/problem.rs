@@ -148,7 +148,9 @@ impl From<CommandError> for ApiError {
             CommandError::LastAdminToken => (StatusCode::CONFLICT, "last-admin-token"),
             CommandError::ClockHeld => (StatusCode::CONFLICT, "clock-held"),
             CommandError::TooMany { .. } => (StatusCode::CONFLICT, "too-many"),
-            CommandError::Frozen { .. } => (StatusCode::CONFLICT, "frozen"),
+            CommandError::Frozen { .. } | CommandError::FrozenForTeams { .. } => {
+                (StatusCode::CONFLICT, "frozen")
+            }
             CommandError::FailedContent { .. } | CommandError::FailedTeamContent(_) => {
                 (StatusCode::CONFLICT, "failed-content")
             }

@@ -396,7 +396,12 @@ fn a_freeze_holds_what_pipelines_have_queued() {
     });
     world.run_queue(20, &[]);
     assert_eq!(world.status(1), Queued);
-    assert!(world.apply(submit_command(submission("b", 1))).is_err());
+    let rejection = world.apply(submit_command(submission("b", 1)));
+    let message = rejection.expect_err("the fleet is frozen").to_string();
+    assert!(
+        message.ends_with("(sale): publish again after the freeze"),
+        "{message}"
+    );
 }
 
 #[test]
