@@ -222,7 +222,7 @@ fn progress_line(rollout: &api::Rollout) -> String {
         rollout.waiting_for_seat.len(),
     ) {
         _ if progress.total > 0 => line,
-        (0, 0) => line,
+        (0, 0) => format!("{line}: waiting for a node to come up"),
         (0, _) => {
             format!("{line}: its nodes have no seat, and need a larger licence to get new versions")
         }
@@ -296,6 +296,10 @@ mod tests {
         let timeout = Duration::from_secs(30);
         let error = verdict(&rollout(0, 0), timeout).expect_err("nobody has it");
         assert!(!is_decided(&rollout(0, 0)));
+        assert_eq!(
+            progress_line(&rollout(0, 0)),
+            "v5 on 0 of 0 nodes: waiting for a node to come up"
+        );
         assert!(
             error.to_string().contains("no node of fleet shop"),
             "{error}"
