@@ -10,6 +10,7 @@ mod audit;
 mod audit_chain;
 mod backup;
 mod budget;
+mod change;
 mod clock;
 mod command;
 mod event;
@@ -61,6 +62,10 @@ pub use backup::{BackupReport, BackupStatus, FailedBackup, SavedBackup};
 pub use budget::{
     BUDGET_LEVEL, Bottleneck, BudgetObservation, ManagerCapacity, ManagerResource, PROCESS_BYTES,
     StateBudget, VoterCapacity, plan_budget,
+};
+pub use change::{
+    ChangeContent, ChangeEffect, ChangeId, ChangeKind, ChangeReceipt, ChangeRequest, Commit,
+    ContentDigests, Owner, Repetition,
 };
 pub use clock::{
     ClockAdvance, ClockHold, ClockRecord, ClockVerdict, MAX_JUMP_MS, MAX_OFFSET_MS, advance_time,

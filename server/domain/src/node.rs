@@ -31,7 +31,7 @@ impl GatewayKind {
         }
     }
 
-    pub(crate) fn other(self) -> Self {
+    pub fn other(self) -> Self {
         match self {
             Self::Krakend => Self::Embedded,
             Self::Embedded => Self::Krakend,

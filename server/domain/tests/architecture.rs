@@ -31,7 +31,7 @@ fn sources(folder: &str) -> Vec<(PathBuf, String)> {
 }
 
 /// The folders of the crates in each layer, lowest first.
-const LAYERS: [&[&str]; 5] = [
+const LAYERS: [&[&str]; 6] = [
     &[
         "server/domain",
         "server/api",
@@ -66,11 +66,13 @@ const LAYERS: [&[&str]; 5] = [
         "server/teams",
         "jepsen-like-tests/scenario",
     ],
+    &["server/publishing"],
     &[
         "server/manager",
         "server/ctl",
         "server/raft/tests",
         "server/tools/bench",
+        "server/tools/change-sim",
         "server/tools/incident-bench",
         "server/tools/fuzz",
         "web",

@@ -1,30 +1,8 @@
-//! Reads the certificates among a version's bundled files. They age with the version, so that a rollback can bring back an expired
-//! one.
+//! Bundled certificates age with their version, so a rollback can bring back an expired one.
 
-use krakend_alerting::{describe_validity, version_before};
-use krakend_bundle::for_each_file;
-use krakend_domain::{CertificateValidity, ClusterState, Digest, FleetName, Millis};
-use krakend_gateway::ConfigReport;
-use serde_json::Value;
-
-use crate::document::parse_manifest;
-
-/// A larger file is not read. Even a long chain of certificates has only a few kilobytes.
-const MAX_CERTIFICATE_FILE_BYTES: usize = 64 << 10;
-
-fn read_validity(
-    state: &ClusterState,
-    fleet: &FleetName,
-    file: &Digest,
-) -> Option<CertificateValidity> {
-    let body = &state.file(fleet, file)?.body;
-    let pem = zstd::bulk::decompress(body, MAX_CERTIFICATE_FILE_BYTES).ok()?;
-    let validity = krakend_gateway::CertificateValidity::from_pem(&pem)?;
-    Some(CertificateValidity {
-        not_before_ms: validity.not_before_ms,
-        not_after_ms: validity.not_after_ms,
-    })
-}
+use krakend_alerting::version_before;
+use krakend_domain::{ClusterState, FleetName, Millis};
+use krakend_publishing::certificates::read_validity;
 
 /// Like [`version_before`], but `None` if that version has an overdue certificate that the serving one has replaced.
 pub fn safe_version_before(
@@ -45,50 +23,12 @@ pub fn safe_version_before(
         .then_some(target)
 }
 
-pub fn warn_of_invalid_certificates(
-    report: &mut ConfigReport,
-    state: &ClusterState,
-    fleet: &FleetName,
-    document: &[u8],
-    now: Millis,
-) {
-    for message in certificate_warnings(state, fleet, document, now) {
-        report.warn_about_document("invalid-certificate", message);
-    }
-}
-
-/// A warning for each stored certificate that the document's gateways would present, and that is not valid now.
-pub fn certificate_warnings(
-    state: &ClusterState,
-    fleet: &FleetName,
-    document: &[u8],
-    now: Millis,
-) -> Vec<String> {
-    let Ok(Some(manifest)) = parse_manifest(document) else {
-        return Vec::new();
-    };
-    let mut root: Value = serde_json::from_slice(document).unwrap_or_default();
-    let mut paths = std::collections::BTreeSet::new();
-    for_each_file(&mut root, &mut |path, key| {
-        if matches!(key, "public_key" | "certificate") {
-            paths.insert(path.clone());
-        }
-    });
-    let presented = manifest.files.iter().filter(|it| paths.contains(it.0));
-    let warnings = presented.filter_map(|(path, file)| {
-        let validity = read_validity(state, fleet, &file.sha256.parse().ok()?).filter(|it| !it.is_valid_at(now))?;
-        Some(format!(
-            "the bundled certificate {path} {}, so every peer that verifies it fails; publish a valid one",
-            describe_validity(&validity, now)
-        ))
-    });
-    warnings.collect()
-}
-
 #[cfg(test)]
 mod tests {
     use krakend_bundle::FileRef;
-    use krakend_domain::{Command, GatewayKind, VersionPublication};
+    use krakend_domain::{Command, Digest, GatewayKind, VersionPublication};
+    use krakend_gateway::ConfigReport;
+    use krakend_publishing::certificates::warn_of_invalid_certificates;
     use serde_json::json;
 
     use super::*;

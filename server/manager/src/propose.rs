@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use krakend_domain::{
-    ClusterState, Command, CommandOutput, Digest, FleetName, ResourceKey, UploadChunk,
-};
+use krakend_domain::{Command, CommandOutput, UploadChunk};
 use krakend_raft::{AppliedProposal, GroupHandle, ProposeError};
 use uuid::Uuid;
+
+pub use krakend_publishing::Precondition;
 
 pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -30,28 +30,9 @@ pub struct CommittedWrite {
     pub replayed: bool,
 }
 
-/// The revision that a write needs a resource to have. `None` means that it must not exist.
-pub struct Precondition {
-    pub resource: ResourceKey,
-    pub revision: Option<Digest>,
-}
-
-impl Precondition {
-    /// Holds while the fleet has the teams and the serving version that it has in `state`.
-    pub fn same_composition(state: &ClusterState, fleet: &FleetName) -> Self {
-        let resource = ResourceKey::Composition(fleet.clone());
-        Self {
-            revision: state.revision(&resource),
-            resource,
-        }
-    }
-
-    pub fn wrap(self, command: Command) -> Command {
-        Command::Conditional {
-            resource: self.resource,
-            revision: self.revision,
-            command: Box::new(command),
-        }
+impl AsRef<CommandOutput> for CommittedWrite {
+    fn as_ref(&self) -> &CommandOutput {
+        &self.output
     }
 }
 

@@ -6,31 +6,23 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::Context as _;
 use bytes::Bytes;
-use krakend_domain::{
-    Command, ComposedVersion, FleetName, QueueStep, TeamCommand, TeamPublication, UploadChunk,
-    VersionPublication, WatchTopic,
-};
-use krakend_raft::{GroupHandle, ReadError, StateView};
+use krakend_domain::{ClusterState, Command, FleetName, Millis, WatchTopic};
+use krakend_gateway::KrakendCheckResult;
+use krakend_raft::ProposeError;
 use uuid::Uuid;
 
 use crate::{
-    clock, document,
+    clock,
     memory::GENERAL_QUEUE,
-    nodes::NodeServiceContext,
-    propose::{PROPOSE_TIMEOUT, Precondition, propose, upload_chunks},
-    publishing::{
-        AdmissionContext, ComposeError, FleetComposer, PublishError, admit, check_size,
-        pending_endpoints,
-    },
+    nodes::{self, NodeServiceContext},
+    propose::{CommittedWrite, PROPOSE_TIMEOUT, Precondition, propose, upload_chunks},
+    publishing::{AdmissionContext, FleetComposer, PublishContext, PublishError, advance_queue},
 };
 
 /// Deadlines and nodes that return change no fleet, so they are polled for.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-const MAX_AUTHOR_CHARS: usize = 100;
-const MAX_MESSAGE_CHARS: usize = 500;
 
 /// Runs until the manager stops.
 pub async fn drive_team_queues(context: Arc<NodeServiceContext>) -> anyhow::Result<()> {
@@ -49,11 +41,8 @@ pub async fn drive_team_queues(context: Arc<NodeServiceContext>) -> anyhow::Resu
             let Some(step) = view.state.next_queue_step(&fleet.name, now) else {
                 continue;
             };
-            let runner = QueueRunner {
-                context: &context,
-                composer: FleetComposer::new(&view.state, &fleet.name),
-            };
-            if let Err(error) = runner.run(step).await {
+            let composer = FleetComposer::new(&view.state, &fleet.name);
+            if let Err(error) = advance_queue(&LeaderContext(&context), &composer, step).await {
                 tracing::info!("the teams' queue of fleet {} waits: {error:#}", fleet.name);
                 has_failed = true;
             }
@@ -67,204 +56,90 @@ pub async fn drive_team_queues(context: Arc<NodeServiceContext>) -> anyhow::Resu
     }
 }
 
-struct QueueRunner<'a> {
-    context: &'a NodeServiceContext,
-    composer: FleetComposer,
+/// Publishes in the leader's own name.
+struct LeaderContext<'a>(&'a NodeServiceContext);
+
+type LeaderError = PublishError<anyhow::Error>;
+
+fn context_error(error: impl Into<anyhow::Error>) -> LeaderError {
+    PublishError::Context(error.into())
 }
 
-enum ComposedBatch {
-    Document(Bytes),
-    /// The grant has become narrower since this publication was submitted.
-    OutsideGrant {
-        id: u64,
-        reason: String,
-    },
-}
+impl AdmissionContext for LeaderContext<'_> {
+    type Error = anyhow::Error;
 
-struct VersionCredit {
-    author: String,
-    message: String,
-}
-
-impl VersionCredit {
-    fn of_batch(members: &[Arc<TeamPublication>]) -> Self {
-        let teams = Vec::from_iter(members.iter().map(|member| member.team.as_str())).join(", ");
-        let noun = if members.len() == 1 { "team" } else { "teams" };
-        let messages = members.iter().map(|member| match member.message.as_str() {
-            "" => format!("{} by {}", member.team, member.author),
-            message => format!("{} by {}: {message}", member.team, member.author),
-        });
-        Self {
-            author: shorten(&format!("{noun} {teams}"), MAX_AUTHOR_CHARS),
-            message: shorten(&Vec::from_iter(messages).join("; "), MAX_MESSAGE_CHARS),
-        }
-    }
-}
-
-impl QueueRunner<'_> {
-    async fn run(&self, step: QueueStep) -> anyhow::Result<()> {
-        let command = match step {
-            QueueStep::Expire { rollout } => TeamCommand::ExpireBatch { rollout },
-            QueueStep::Compose(members) => self.batch_command(members).await?,
-            QueueStep::Resume { version } => self.resume_command(version).await?,
-        };
-        let upload = match &command {
-            TeamCommand::StartBatch { version, .. } | TeamCommand::Resume(version) => {
-                version.upload
-            }
-            _ => None,
-        };
-        let FleetComposer { state, fleet } = &self.composer;
-        let command = Precondition::same_composition(state, fleet).wrap(command.in_fleet(fleet));
-        let proposed = propose(&self.context.group, command).await;
-        if let (Err(_), Some(upload)) = (&proposed, upload) {
-            propose(&self.context.group, Command::DropUpload { upload }).await?;
-        }
-        proposed?;
-        Ok(())
+    fn inspect<T>(&self, read: impl FnOnce(&ClusterState) -> T) -> T {
+        self.0.group.inspect(read)
     }
 
-    async fn batch_command(
+    async fn latest_state(&self) -> Result<ClusterState, LeaderError> {
+        let view = self.0.group.linearizable(Instant::now() + PROPOSE_TIMEOUT);
+        Ok(view.await.map_err(context_error)?.state)
+    }
+
+    async fn run<T: Send + 'static>(
         &self,
-        members: Vec<Arc<TeamPublication>>,
-    ) -> anyhow::Result<TeamCommand> {
-        let ids = members.iter().map(|member| member.id).collect();
-        let composer = self.composer.clone();
-        let parts = members.clone();
-        let document = match GENERAL_QUEUE
-            .run(move || compose(&composer, &parts))
-            .await?
-        {
-            Ok(ComposedBatch::Document(document)) => document,
-            Ok(ComposedBatch::OutsideGrant { id, reason }) => {
-                return Ok(TeamCommand::RejectBatch {
-                    ids: vec![id],
-                    reason,
-                });
-            }
-            Err(error) => {
-                let reason = error.to_string();
-                return Ok(TeamCommand::RejectBatch { ids, reason });
-            }
-        };
-        let admitted = async {
-            check_size(self, &document)?;
-            admit(self, &self.composer.fleet, &document, false).await
-        };
-        let reason = match admitted.await {
-            Ok((_, digest)) => {
-                let credit = VersionCredit::of_batch(&members);
-                let version = self.version(credit, &document, digest).await?;
-                return Ok(TeamCommand::StartBatch { ids, version });
-            }
-            // Positions in the composed document would mean nothing to a team.
-            Err(PublishError::Invalid(report)) => {
-                Vec::from_iter(report.errors().map(|finding| finding.message.as_str())).join("; ")
-            }
-            Err(PublishError::Admission(error)) => error.to_string(),
-            Err(transient) => return Err(transient.into()),
-        };
-        Ok(TeamCommand::RejectBatch { ids, reason })
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, LeaderError> {
+        GENERAL_QUEUE.run(job).await.map_err(context_error)
     }
 
-    /// Both parts have been admitted before. If they conflict, the nodes refuse the version, which
-    /// tells the platform as any failed rollout does.
-    async fn resume_command(&self, number: u64) -> anyhow::Result<TeamCommand> {
-        let composer = self.composer.clone();
-        let interrupted = composer.state.version(&composer.fleet, number);
-        let interrupted = interrupted.context("the interrupted version is gone")?;
-        let credit = VersionCredit {
-            author: interrupted.author.clone(),
-            message: interrupted.message.clone(),
-        };
-        let compose = move || -> anyhow::Result<_> {
-            let document = composer.resumed(number)?;
-            let digest = document::canonical_digest(&serde_json::from_slice(&document)?)?;
-            Ok((document, digest))
-        };
-        let (document, digest) = GENERAL_QUEUE.run(compose).await??;
-        let version = self.version(credit, &document, digest).await?;
-        Ok(TeamCommand::Resume(version))
-    }
-
-    async fn version(
+    async fn check_with_krakend(
         &self,
-        credit: VersionCredit,
+        fleet: &FleetName,
         document: &[u8],
-        digest: krakend_domain::Digest,
-    ) -> anyhow::Result<ComposedVersion> {
-        let mut body = Bytes::from(document::compress(document)?);
-        let mut upload = None;
-        if body.len() > UploadChunk::MAX_BYTES {
-            let id = Uuid::new_v4();
-            for chunk in upload_chunks(id, std::mem::take(&mut body)) {
-                propose(&self.context.group, chunk).await?;
-            }
-            upload = Some(id);
+    ) -> Result<KrakendCheckResult, String> {
+        nodes::check_with_krakend(self.0, fleet, document).await
+    }
+
+    fn has_room_for(&self, document: &[u8]) -> bool {
+        self.0.has_room_for(document)
+    }
+
+    fn now_ms(&self) -> Millis {
+        clock::now_ms()
+    }
+}
+
+impl PublishContext for LeaderContext<'_> {
+    type Write = CommittedWrite;
+
+    async fn previous_result(&self) -> Result<Option<CommittedWrite>, LeaderError> {
+        Ok(None)
+    }
+
+    async fn upload(&self, body: Bytes) -> Result<Uuid, LeaderError> {
+        let upload = Uuid::new_v4();
+        for chunk in upload_chunks(upload, body) {
+            self.propose(None, chunk).await?;
         }
-        Ok(ComposedVersion {
-            publication: VersionPublication {
-                fleet: self.composer.fleet.clone(),
-                parent: None,
-                digest,
-                body,
-                size_bytes: document.len() as u64,
-                author: credit.author,
-                message: credit.message,
-            },
-            upload,
-            files: document::file_digests(document)?,
-        })
+        Ok(upload)
     }
-}
 
-fn compose(
-    composer: &FleetComposer,
-    members: &[Arc<TeamPublication>],
-) -> Result<ComposedBatch, ComposeError> {
-    let mut composition = composer.serving()?;
-    for member in members {
-        let endpoints = pending_endpoints(member)?;
-        let violations = composer.violations(&member.team, &endpoints, &composition)?;
-        if let Some(violation) = violations.into_iter().next() {
-            return Ok(ComposedBatch::OutsideGrant {
-                id: member.id,
-                reason: violation.message,
-            });
+    fn discard_upload(&self, upload: Option<Uuid>) {
+        let Some(upload) = upload else { return };
+        let group = self.0.group.clone();
+        // If this fails, the chunks expire later.
+        tokio::spawn(async move { propose(&group, Command::DropUpload { upload }).await });
+    }
+
+    async fn propose(
+        &self,
+        precondition: Option<Precondition>,
+        command: Command,
+    ) -> Result<CommittedWrite, LeaderError> {
+        let command = match precondition {
+            Some(precondition) => precondition.wrap(command),
+            None => command,
+        };
+        match propose(&self.0.group, command).await {
+            Ok(proposed) => Ok(CommittedWrite {
+                index: proposed.index,
+                output: proposed.applied,
+                replayed: false,
+            }),
+            Err(ProposeError::Rejected { rejected, .. }) => Err(rejected.into()),
+            Err(error) => Err(context_error(error)),
         }
-        composition.replace(&member.team, endpoints);
-    }
-    Ok(ComposedBatch::Document(composition.into_document().into()))
-}
-
-fn shorten(text: &str, max_chars: usize) -> String {
-    if text.chars().count() <= max_chars {
-        return text.into();
-    }
-    text.chars().take(max_chars - 1).chain(['…']).collect()
-}
-
-impl AdmissionContext for QueueRunner<'_> {
-    type Error = ReadError;
-
-    fn group(&self) -> &GroupHandle {
-        &self.context.group
-    }
-
-    fn nodes(&self) -> &NodeServiceContext {
-        self.context
-    }
-
-    /// A batch has only publications that are approved.
-    fn reason_to_spare_nodes(&self, _: &FleetName) -> Option<&'static str> {
-        None
-    }
-
-    async fn latest_view(&self) -> Result<StateView, PublishError<ReadError>> {
-        let view = self
-            .context
-            .group
-            .linearizable(Instant::now() + PROPOSE_TIMEOUT);
-        view.await.map_err(PublishError::Context)
     }
 }

@@ -96,6 +96,14 @@ type CheckUnavailableReason = String;
 
 type RelayedCheckResponse = Result<(String, Option<String>), CheckUnavailableReason>;
 
+impl NodeServiceContext {
+    /// Whether the settings and the memory allow a document of this size.
+    pub fn has_room_for(&self, document: &[u8]) -> bool {
+        document.len() <= self.settings.max_document_bytes
+            && crate::memory::required_for_document(document) <= self.settings.memory_limit_bytes
+    }
+}
+
 /// Checks the document with KrakenD on the fleet's nodes. Works on any manager.
 pub async fn check_with_krakend(
     context: &NodeServiceContext,

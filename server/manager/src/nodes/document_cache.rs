@@ -13,7 +13,8 @@ use parking_lot::Mutex;
 use sha2::Digest as _;
 use tokio::sync::OnceCell;
 
-use super::{MAX_DOCUMENT_BYTES, required_capabilities};
+use super::MAX_DOCUMENT_BYTES;
+use crate::publishing::required_capabilities;
 
 const MAX_ENTRIES: usize = 8;
 const IDLE_TTL: Duration = Duration::from_secs(10);

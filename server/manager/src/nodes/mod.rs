@@ -67,7 +67,6 @@ pub use access_reports::{access_command, expire_confirmations};
 pub use access_status::{AccessQuery, handle_relayed_query as handle_access_query, query_access};
 pub use candidates::{check_with_krakend, handle_relayed_check as handle_candidate_check};
 pub use orders::{PrepareError, prepare, unenforced_features};
-pub use profiles::required_capabilities;
 pub use rejections::RejectionReporter;
 pub use request_search::{
     FleetSearch, FleetSearchResult, SampleOrigin, handle_relayed_search as handle_request_search,

@@ -37,7 +37,7 @@ use crate::{
         upload, write,
     },
     nodes::call_node,
-    publishing::{AdmissionContext as _, require_fleet},
+    publishing::require_fleet,
 };
 
 /// A template must fit into one message of a node session, which is limited to 4 MiB.

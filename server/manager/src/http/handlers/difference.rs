@@ -19,7 +19,6 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::configuration::{self, HttpPublishContext, check_document_size, parse_fleet_name};
 use crate::{
-    bundled_certificates::certificate_warnings,
     clock,
     diff::{self, NormalizedDocument},
     document::raw_document,
@@ -32,7 +31,10 @@ use crate::{
         read::{ReadOptions, freshness_headers, json_response, linearizable, read_state},
         server::workers::run_blocking,
     },
-    publishing::{FleetComposer, TeamDraft, require_fleet, validate_document},
+    publishing::{
+        FleetComposer, TeamDraft, certificates::certificate_warnings, require_fleet,
+        validate_document,
+    },
     settings::ManagerConfig,
 };
 
@@ -150,7 +152,7 @@ pub async fn diff_document(
     let composer = FleetComposer::new(&view.state, &fleet);
     let mut team_part = None;
     if let Some(team) = query.team.clone() {
-        let draft = TeamDraft::read::<ApiError>(&composer, &team, &body).await?;
+        let draft = TeamDraft::read(&context, &composer, &team, &body).await?;
         draft.validate(&context, &composer).await?;
         team_part = Some((team, draft.endpoints));
     } else {

@@ -5,30 +5,21 @@ use std::sync::Arc;
 use axum::{
     body::Bytes,
     extract::{Path, Query, State},
-    http::{HeaderMap, StatusCode},
+    http::HeaderMap,
     response::Response,
 };
 use krakend_api as api;
-use krakend_domain::{Digest, FleetName, JudgeOptions, RolloutOptions, VersionPublication};
-use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
+use krakend_domain::{ChangeKind, ChangeRequest, Digest};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::{
     configuration::{self, HttpPublishContext, parse_fleet_name},
-    difference::version,
     tokens::parse_json,
 };
 use crate::{
-    bundled_certificates::warn_of_invalid_certificates,
-    clock,
-    document::raw_document,
-    http::{
-        ApiContext, auth::caller::ApiCaller, middleware::deadline::request_deadline,
-        openapi::common, problem::ApiError, read::linearizable, server::workers::run_blocking,
-    },
-    propose::Precondition,
-    publishing::{self, FleetComposer, ValidatedPublication, validate_document},
+    http::{ApiContext, auth::caller::ApiCaller, openapi::common, problem::ApiError},
+    publishing,
 };
 
 /// Query parameters for rolling back.
@@ -73,96 +64,12 @@ pub async fn rollback(
         .with_action("rollback")
         .with_override(query.override_reason.as_deref())?;
     let context = HttpPublishContext::new(&api, &caller, &headers).with_writer(&fingerprint);
-    let attempt = || async {
-        match prepare_rollback(&api, &fleet, &headers, &caller, &params).await {
-            Ok(mut prepared) => {
-                prepared.submission.rollout_options.attended = caller.is_attended(query.attended);
-                publishing::submit(&context, prepared.submission, prepared.warnings).await
-            }
-            Err(error) => publishing::replay_or_fail(&context, error.into()).await,
-        }
-    };
-    let result = publishing::repeat_if_stale(attempt).await;
+    let mut request = ChangeRequest::new(ChangeKind::Restore(params.to), &caller.name);
+    request.message.clone_from(&params.message);
+    request.options.attended = caller.is_attended(query.attended);
+    let parent = expected_parent(&headers, &params)?;
+    let result = publishing::restore(&context, &fleet, &request, parent).await;
     configuration::publication_response(&api, fleet, result).await
-}
-
-struct PreparedRollback {
-    submission: ValidatedPublication,
-    warnings: ConfigReport,
-}
-
-async fn prepare_rollback(
-    api: &ApiContext,
-    fleet: &FleetName,
-    headers: &HeaderMap,
-    caller: &ApiCaller,
-    params: &api::RollbackRequest,
-) -> Result<PreparedRollback, ApiError> {
-    let state = linearizable(api, request_deadline(headers)?).await?.state;
-    let old = version(&state, fleet, params.to)?;
-    let newest = state.newest_version(fleet).map(AsRef::as_ref);
-    let parent = expected_parent(headers, params)?.or(newest.map(|it| it.digest));
-    if newest.is_some_and(|it| it.number == old.number) {
-        return Err(ApiError::new(
-            StatusCode::CONFLICT,
-            "already-newest",
-            format!(
-                "version {} is the newest of fleet {fleet}: there is nothing to roll back",
-                old.number
-            ),
-        ));
-    }
-    // Validate the old version again, because the fleet's gateways may have changed or the checks become stricter. The exception
-    // is the version that a staged rollout started from: rolling back to it is always allowed.
-    let (mut warnings, digest) = if state.rollback_target(fleet) == Some(old.number) {
-        (ConfigReport::default(), old.digest)
-    } else {
-        let context = HttpPublishContext::new(api, caller, headers);
-        validate_document(&context, fleet, &raw_document(old)?).await?
-    };
-    if state.files_of(fleet, old.number).is_some() {
-        warn_of_invalid_certificates(
-            &mut warnings,
-            &state,
-            fleet,
-            &raw_document(old)?,
-            clock::now_ms(),
-        );
-    }
-    if state.has_teams(fleet) {
-        let composer = FleetComposer::new(&state, fleet);
-        let number = old.number;
-        warnings.prepend(run_blocking(move || team_warnings(&composer, number)).await?);
-    }
-    let publication = VersionPublication {
-        fleet: fleet.clone(),
-        parent,
-        digest,
-        body: old.body.clone(),
-        size_bytes: old.size_bytes,
-        author: caller.name.clone(),
-        message: match params.message.as_str() {
-            "" => format!("Roll back to v{}", params.to),
-            message => message.into(),
-        },
-    };
-    let submission = ValidatedPublication {
-        publication,
-        rollout_options: RolloutOptions {
-            rollback_to: Some(params.to),
-            ..RolloutOptions::default()
-        },
-        judge_options: JudgeOptions::default(),
-        files: state.files_of(fleet, params.to).map(<[_]>::to_vec),
-        precondition: state
-            .has_teams(fleet)
-            .then(|| Precondition::same_composition(&state, fleet)),
-        even_if_unchanged: false,
-    };
-    Ok(PreparedRollback {
-        submission,
-        warnings,
-    })
 }
 
 /// The version that the caller believes to be the newest. It comes from `If-Match`, as in any publication, or from the body.
@@ -185,34 +92,4 @@ fn expected_parent(
     } else {
         Ok(Some(body))
     }
-}
-
-/// Names the teams whose endpoints change if the fleet returns to this version.
-fn team_warnings(composer: &FleetComposer, number: u64) -> ConfigReport {
-    let notified = composer.state.teams_reverted_by(&composer.fleet, number);
-    // A version that cannot be split must not prevent its rollback.
-    let mut adopters = composer.teams_differing_in(number).unwrap_or_default();
-    adopters.retain(|team| !notified.contains(&team.as_str()));
-    let mut messages = Vec::new();
-    if !notified.is_empty() {
-        messages.push(format!(
-            "this also reverts the endpoints of these teams, which are told: {}",
-            notified.join(", ")
-        ));
-    }
-    if !adopters.is_empty() {
-        messages.push(format!(
-            "this also changes endpoints that these teams have adopted, and they get no incident, so tell them: {}",
-            adopters.join(", ")
-        ));
-    }
-    let findings = messages.into_iter().map(|message| {
-        Finding::new(
-            FindingSeverity::Warning,
-            "reverts-teams",
-            String::new(),
-            message,
-        )
-    });
-    ConfigReport::from_findings(findings.collect())
 }

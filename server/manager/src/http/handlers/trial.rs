@@ -156,7 +156,7 @@ async fn compose(
     draft: Bytes,
 ) -> Result<Bytes, ApiError> {
     if let Some(team) = team {
-        let draft = TeamDraft::read::<ApiError>(&composer, team, &draft).await?;
+        let draft = TeamDraft::read(context, &composer, team, &draft).await?;
         draft.validate(context, &composer).await?;
         return Ok(draft.alone);
     }

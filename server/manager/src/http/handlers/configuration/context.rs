@@ -2,11 +2,12 @@
 
 use axum::http::HeaderMap;
 use bytes::Bytes;
-use krakend_domain::{Command, FleetName};
-use krakend_raft::{GroupHandle, StateView};
+use krakend_domain::{ClusterState, Command, FleetName, Millis};
+use krakend_gateway::KrakendCheckResult;
 use uuid::Uuid;
 
 use crate::{
+    clock,
     http::{
         ApiContext,
         auth::{caller::ApiCaller, permission::Permission},
@@ -16,7 +17,8 @@ use crate::{
         upload,
         write::{self, WriteError},
     },
-    nodes::NodeServiceContext,
+    memory::GENERAL_QUEUE,
+    nodes,
     propose::{CommittedWrite, Precondition},
     publishing::{AdmissionContext, PublishContext, PublishError},
 };
@@ -60,15 +62,45 @@ impl<'a> HttpPublishContext<'a> {
 impl<W> AdmissionContext for HttpPublishContext<'_, W> {
     type Error = ApiError;
 
-    fn group(&self) -> &GroupHandle {
-        &self.api.group
+    fn inspect<T>(&self, read: impl FnOnce(&ClusterState) -> T) -> T {
+        self.api.group.inspect(read)
     }
 
-    fn nodes(&self) -> &NodeServiceContext {
-        &self.api.nodes
+    async fn latest_state(&self) -> Result<ClusterState, PublishError<ApiError>> {
+        let view = linearizable(self.api, request_deadline(self.headers)?).await?;
+        Ok(view.state)
     }
 
-    fn reason_to_spare_nodes(&self, fleet: &FleetName) -> Option<&'static str> {
+    async fn run<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, PublishError<ApiError>> {
+        Ok(GENERAL_QUEUE.run(job).await.map_err(ApiError::from)?)
+    }
+
+    async fn check_with_krakend(
+        &self,
+        fleet: &FleetName,
+        document: &[u8],
+    ) -> Result<KrakendCheckResult, String> {
+        match self.reason_to_spare_nodes(fleet) {
+            Some(reason) => Err(reason.into()),
+            None => nodes::check_with_krakend(&self.api.nodes, fleet, document).await,
+        }
+    }
+
+    fn has_room_for(&self, document: &[u8]) -> bool {
+        self.api.nodes.has_room_for(document)
+    }
+
+    fn now_ms(&self) -> Millis {
+        clock::now_ms()
+    }
+}
+
+impl<W> HttpPublishContext<'_, W> {
+    /// Why the caller's document must not run on a node of the fleet, if it must not.
+    pub fn reason_to_spare_nodes(&self, fleet: &FleetName) -> Option<&'static str> {
         if !self.caller.may(Permission::Publish) {
             return Some("this token may run nothing on a node");
         }
@@ -80,13 +112,11 @@ impl<W> AdmissionContext for HttpPublishContext<'_, W> {
         }
         None
     }
-
-    async fn latest_view(&self) -> Result<StateView, PublishError<ApiError>> {
-        Ok(linearizable(self.api, request_deadline(self.headers)?).await?)
-    }
 }
 
 impl PublishContext for HttpPublishContext<'_, WriteIdentity<'_>> {
+    type Write = CommittedWrite;
+
     async fn previous_result(&self) -> Result<Option<CommittedWrite>, PublishError<ApiError>> {
         let result =
             write::previous_result(self.api, self.caller, self.headers, self.writer.fingerprint)

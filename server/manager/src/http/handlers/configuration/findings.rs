@@ -6,12 +6,11 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
-use krakend_domain::{CommandError, Digest, ExpectedFinding, FleetName};
 use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use crate::http::{ApiContext, problem::ApiError};
+use crate::http::problem::ApiError;
 
 /// Query parameters for checking a configuration.
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -25,33 +24,6 @@ pub struct ConfigCheckQuery {
     pub expect: Option<String>,
     /// The body has only this team's endpoints
     pub team: Option<String>,
-}
-
-/// Warns if this content has already failed a rollout. It is not an error, because the publication may come with options that
-/// allow the content.
-pub fn warn_of_failed_content(
-    api: &ApiContext,
-    fleet: &FleetName,
-    digest: Digest,
-    expected: &[ExpectedFinding],
-    report: &mut ConfigReport,
-) {
-    let rejection = api
-        .group
-        .inspect(|state| state.rejection_of_failed_content(fleet, digest, expected));
-    if let Some(rejection) = rejection {
-        report.prepend(failed_content_warning(&rejection));
-    }
-}
-
-pub fn failed_content_warning(rejection: &CommandError) -> ConfigReport {
-    let message = format!("publishing it with the same options will be refused: {rejection}");
-    ConfigReport::from_finding(Finding::new(
-        FindingSeverity::Warning,
-        "failed-content",
-        String::new(),
-        message,
-    ))
 }
 
 /// Converts a report to its API form: each individual finding, and a summary by kind.

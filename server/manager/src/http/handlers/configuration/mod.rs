@@ -14,8 +14,9 @@ use axum::{
     response::Response,
 };
 use krakend_api as api;
-use krakend_domain::{CommandError, FleetName, VersionRecord, WatchTopic};
-use krakend_gateway::ConfigReport;
+use krakend_domain::{
+    ChangeKind, ChangeRequest, FleetName, Owner, Repetition, VersionRecord, WatchTopic,
+};
 use krakend_raft::StateView;
 use krakend_redact::{placeholder, redact_json};
 use serde::Deserialize;
@@ -41,9 +42,7 @@ use crate::{
         to_api,
     },
     memory,
-    publishing::{
-        self, AdmissionContext as _, Edit, FleetComposer, PublishRequest, TeamDraft, require_fleet,
-    },
+    publishing::{self, Draft, DraftBase, require_fleet},
     settings::ManagerConfig,
 };
 use precondition::parse_precondition;
@@ -257,46 +256,23 @@ pub async fn check(
     let expected = super::staged::judge::parse_expectations(query.expect.as_deref())?;
     let context = HttpPublishContext::new(&api, &caller, &headers);
     caller.require_team(&fleet, query.team.as_deref())?;
-    if let Some(team) = &query.team {
-        let report = check_team(&context, &fleet, team, &body).await?;
-        return Ok(findings::check_response(&report, &query));
-    }
-    let edit = Edit {
+    let mut request =
+        ChangeRequest::new(ChangeKind::Publish(query.team.clone().into()), &caller.name);
+    request.judge.expected = expected;
+    let draft = Draft {
         fleet: fleet.clone(),
         body,
+        request,
         parent: api
             .group
             .inspect(|state| Some(state.newest_version(&fleet)?.digest)),
-        base: admission.base,
+        base: admission.base.map(DraftBase::Version),
         allow_warnings: admission.allow_warnings,
     };
-    let admitted = match publishing::admit_edit(&context, &edit).await {
-        Ok(admitted) => admitted,
-        Err(error) => return Err(response::explain(&api, fleet, error).await),
-    };
-    let mut report = admitted.warnings;
-    findings::warn_of_failed_content(&api, &fleet, admitted.digest, &expected, &mut report);
-    Ok(findings::check_response(&report, &query))
-}
-
-async fn check_team(
-    context: &HttpPublishContext<'_>,
-    fleet: &FleetName,
-    team: &str,
-    body: &Bytes,
-) -> Result<ConfigReport, ApiError> {
-    let composer = FleetComposer::new(&context.latest_view().await?.state, fleet);
-    let draft = TeamDraft::read::<ApiError>(&composer, team, body).await?;
-    let mut report = draft.admit(context, &composer).await?;
-    if let Some(earlier) = composer
-        .state
-        .barring_publication(fleet, team, draft.digest()?)
-    {
-        report.prepend(findings::failed_content_warning(
-            &CommandError::FailedTeamContent(earlier.describe()),
-        ));
+    match publishing::check(&context, &draft).await {
+        Ok(report) => Ok(findings::check_response(&report, &query)),
+        Err(error) => Err(response::explain(&api, fleet, error).await),
     }
-    Ok(report)
 }
 
 /// Publish the next version
@@ -365,21 +341,25 @@ pub async fn publish(
     ];
     let fingerprint = &fingerprint[..if options_fingerprint.is_empty() { 5 } else { 6 }];
     let context = HttpPublishContext::new(&api, &caller, &headers).with_writer(fingerprint);
-    let request = PublishRequest {
-        edit: Edit {
-            fleet: fleet.clone(),
-            body: body.clone(),
-            parent,
-            base: admission.base,
-            allow_warnings: admission.allow_warnings,
+    let draft = Draft {
+        fleet: fleet.clone(),
+        body: body.clone(),
+        request: ChangeRequest {
+            message: query.message.clone(),
+            options: rollout_options,
+            judge: judge_options,
+            repetition: if query.even_if_unchanged {
+                Repetition::Always
+            } else {
+                Repetition::UnlessPresent
+            },
+            ..ChangeRequest::new(ChangeKind::Publish(Owner::Platform), &caller.name)
         },
-        author: caller.name.clone(),
-        message: query.message.clone(),
-        rollout_options,
-        judge_options,
-        even_if_unchanged: query.even_if_unchanged,
+        parent,
+        base: admission.base.map(DraftBase::Version),
+        allow_warnings: admission.allow_warnings,
     };
-    let result = publishing::publish(&context, request).await;
+    let result = publishing::publish(&context, &draft).await;
     publication_response(&api, fleet, result).await
 }
 

@@ -6,7 +6,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
-use krakend_domain::{ClusterState, CommandError, CommandOutput, Digest, FleetName, VersionRecord};
+use krakend_domain::{ChangeEffect, ClusterState, CommandError, Digest, FleetName, VersionRecord};
 
 use super::findings;
 use crate::{
@@ -17,9 +17,7 @@ use crate::{
         to_api,
     },
     propose::CommittedWrite,
-    publishing::{
-        AdmissionError, ComposeError, DroppedChanges, PublishError, PublishOutcome, PublishReceipt,
-    },
+    publishing::{AdmissionError, ComposeError, DroppedChanges, PublishError, Receipt},
 };
 
 /// Maximum number of changes listed in a 409 response.
@@ -29,10 +27,10 @@ const MAX_CHANGES: usize = 200;
 pub async fn publication_response(
     api: &ApiContext,
     fleet: FleetName,
-    result: Result<PublishReceipt, PublishError<ApiError>>,
+    result: Result<Receipt<CommittedWrite>, PublishError<ApiError>>,
 ) -> Result<Response, ApiError> {
     match result {
-        Ok(receipt) => success_response(&fleet, receipt),
+        Ok(receipt) => success_response(api, &fleet, receipt),
         Err(error) => Err(explain(api, fleet, error).await),
     }
 }
@@ -68,13 +66,24 @@ impl From<PublishError<Self>> for ApiError {
         match error {
             PublishError::Admission(error) => {
                 let (status, kind) = match error {
-                    AdmissionError::FeatureLevel { .. } => (StatusCode::CONFLICT, "feature-level"),
+                    AdmissionError::FeatureLevel { .. } | AdmissionError::ChangeLevel(_) => {
+                        (StatusCode::CONFLICT, "feature-level")
+                    }
                     AdmissionError::MissingCapability { .. }
                     | AdmissionError::IgnoredByKrakend { .. }
                     | AdmissionError::CommunityEdition { .. } => {
                         (StatusCode::CONFLICT, "not-supported")
                     }
-                    AdmissionError::UnknownBase(_) => (StatusCode::NOT_FOUND, "not-found"),
+                    AdmissionError::UnknownBase(_) | AdmissionError::UnknownVersion { .. } => {
+                        (StatusCode::NOT_FOUND, "not-found")
+                    }
+                    AdmissionError::AlreadyNewest { .. } => {
+                        (StatusCode::CONFLICT, "already-newest")
+                    }
+                    AdmissionError::StaleBase(_) => (StatusCode::CONFLICT, "drops-changes"),
+                    AdmissionError::MalformedBase | AdmissionError::Declaration(_) => {
+                        (StatusCode::UNPROCESSABLE_ENTITY, "bad-team")
+                    }
                     AdmissionError::NotComposable(_) => (StatusCode::CONFLICT, "team-state"),
                     AdmissionError::ComposedTooLarge(_) | AdmissionError::TeamTooLarge(_) => {
                         (StatusCode::PAYLOAD_TOO_LARGE, "document-too-large")
@@ -93,7 +102,6 @@ impl From<PublishError<Self>> for ApiError {
                 Self::new(StatusCode::CONFLICT, "drops-changes", dropped.to_string())
             }
             PublishError::Document(error) => error.into(),
-            PublishError::Task(error) => error.into(),
             PublishError::Context(error) => error,
         }
     }
@@ -101,64 +109,41 @@ impl From<PublishError<Self>> for ApiError {
 
 /// Unchanged content gets the status and body of a normal publication, because pipelines publish every commit, and clients that
 /// are unaware of this case should see a success.
-fn success_response(fleet: &FleetName, receipt: PublishReceipt) -> Result<Response, ApiError> {
-    let warnings = findings::to_api_report(&receipt.warnings);
-    match receipt.outcome {
-        PublishOutcome::Committed(written) => published_response(fleet, &written, warnings),
-        PublishOutcome::Unchanged {
-            number,
-            digest,
-            index,
-            rollout,
-        } => {
-            let body = api::Published {
-                number,
-                digest: digest.to_string(),
-                index,
-                warnings: warnings.findings,
-                summary: warnings.summary,
-                unchanged: true,
-                rollout,
-            };
-            let mut response = created_response(fleet, &digest, body);
-            response
-                .headers_mut()
-                .insert("x-cluster-index", index.into());
-            Ok(response)
-        }
-    }
-}
-
-fn published_response(
+fn success_response(
+    api: &ApiContext,
     fleet: &FleetName,
-    written: &CommittedWrite,
-    warnings: api::Checked,
+    receipt: Receipt<CommittedWrite>,
 ) -> Result<Response, ApiError> {
-    let (number, digest, rollout) = match written.output {
-        CommandOutput::Published { number, digest, .. } => (number, digest, None),
-        CommandOutput::RollingOut {
-            number,
-            digest,
-            rollout,
-        } => (number, digest, Some(rollout)),
-        _ => {
-            return Err(ApiError::new(
-                StatusCode::INTERNAL_SERVER_ERROR,
-                "unexpected",
-                "unexpected result of a publication",
-            ));
-        }
+    let Some((number, digest)) = receipt.change.version else {
+        let detail = "unexpected result of a publication";
+        return Err(ApiError::new(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "unexpected",
+            detail,
+        ));
     };
+    let index = match &receipt.write {
+        Some(write) => write.index,
+        None => api.group.stale().applied_index,
+    };
+    let warnings = findings::to_api_report(&receipt.warnings);
     let body = api::Published {
         number,
         digest: digest.to_string(),
-        index: written.index,
+        index,
         warnings: warnings.findings,
         summary: warnings.summary,
-        unchanged: false,
-        rollout,
+        unchanged: receipt.change.effect != ChangeEffect::Created,
+        rollout: receipt.change.rollout,
     };
-    Ok(written.with_headers(created_response(fleet, &digest, body)))
+    let mut response = created_response(fleet, &digest, body);
+    response
+        .headers_mut()
+        .insert("x-cluster-index", index.into());
+    Ok(match receipt.write {
+        Some(write) => write.with_headers(response),
+        None => response,
+    })
 }
 
 fn created_response(fleet: &FleetName, digest: &Digest, body: api::Published) -> Response {

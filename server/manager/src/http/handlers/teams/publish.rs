@@ -11,17 +11,13 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    ClusterState, CommandError, CommandOutput, ComposedVersion, Digest, FleetName, ResourceKey,
-    TeamCommand, TeamPublication, TeamRollback, TeamSubmission, UploadChunk, VersionPublication,
+    ChangeEffect, ChangeId, ChangeKind, ChangeRequest, ClusterState, FleetName, Owner, Repetition,
 };
-use krakend_gateway::ConfigReport;
-use krakend_teams::scope_declarations;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use super::{TeamPath, bad_team, queue::find_publication};
+use super::{TeamPath, queue::find_publication};
 use crate::{
-    document,
     http::{
         ApiContext,
         auth::caller::ApiCaller,
@@ -36,14 +32,9 @@ use crate::{
         openapi::common,
         problem::ApiError,
         read::linearizable,
-        server::workers::run_blocking,
-        upload, write,
     },
-    propose::{CommittedWrite, Precondition},
-    publishing::{
-        ComposeError, FleetComposer, PublishError, TeamDraft, endpoints_base, endpoints_digest,
-        repeat_if_stale, validate_document, violation_report,
-    },
+    propose::CommittedWrite,
+    publishing::{self, Draft, DraftBase, Receipt},
 };
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -76,23 +67,6 @@ pub struct SubmissionQuery {
     override_reason: Option<String>,
 }
 
-/// One team's request in one fleet.
-struct TeamRequest<'a> {
-    api: &'a ApiContext,
-    caller: &'a ApiCaller,
-    headers: &'a HeaderMap,
-    fleet: FleetName,
-    team: &'a str,
-    message: &'a str,
-    fingerprint: &'a [&'a [u8]],
-}
-
-enum TeamOutcome {
-    Written(CommittedWrite),
-    /// The fleet has this content already, from this publication or by adoption.
-    Unchanged(Option<u64>),
-}
-
 /// Queue a replacement of a team's endpoints
 ///
 /// The body is `{"endpoints": [...]}`. Anything outside the team's grant gets 422. Follow the publication to see its outcome.
@@ -115,25 +89,41 @@ pub async fn publish(
 ) -> Result<Response, ApiError> {
     let caller = caller.with_override(query.override_reason.as_deref())?;
     check_document_size(&api, &body)?;
+    let fleet = parse_fleet_name(&path.fleet)?;
+    caller.require_team(&fleet, Some(&path.team))?;
+    check_message_length(&message)?;
     let expected = query.expect.as_deref().unwrap_or_default();
-    let request = TeamRequest {
-        api: &api,
-        caller: &caller,
-        headers: &headers,
-        fleet: parse_fleet_name(&path.fleet)?,
-        team: &path.team,
-        message: &message,
-        fingerprint: &[
-            caller.origin.request.as_bytes(),
-            message.as_bytes(),
-            expected.as_bytes(),
-            &body,
-        ],
+    let fingerprint = [
+        caller.origin.request.as_bytes(),
+        message.as_bytes(),
+        expected.as_bytes(),
+        &body,
+    ];
+    let mut request = ChangeRequest::new(ChangeKind::Publish(Owner::Team(path.team)), &caller.name);
+    request.message.clone_from(&message);
+    request.judge.expected = parse_expectations(query.expect.as_deref())?;
+    request.options.attended = caller.is_attended(query.attended);
+    // Clients confirm removals also when there are none, so an enforced policy ignores that.
+    let is_enforced = api
+        .group
+        .inspect(|state| state.enforcement(&fleet).is_some())
+        && caller.override_reason.is_none();
+    request.options.removals_confirmed = query.confirm_removals == Some(true) && !is_enforced;
+    request.is_retry = query.retry == Some(true);
+    if query.if_changed == Some(true) {
+        request.repetition = Repetition::IfChanged;
+    }
+    let draft = Draft {
+        fleet: fleet.clone(),
+        body: body.clone(),
+        request,
+        parent: None,
+        base: query.base.clone().map(DraftBase::Endpoints),
+        allow_warnings: false,
     };
-    request.authorize()?;
-    let composer = request.latest_composer().await?;
-    let result = request.submit(&composer, &query, &body).await;
-    request.respond(result).await
+    let context = HttpPublishContext::new(&api, &caller, &headers).with_writer(&fingerprint);
+    let receipt = publishing::publish(&context, &draft).await?;
+    respond(&api, &headers, &fleet, receipt).await
 }
 
 /// Give all nodes a team's previous endpoints at once
@@ -153,282 +143,60 @@ pub async fn roll_back(
     Query(MessageQuery { message }): Query<MessageQuery>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    let request = TeamRequest {
-        api: &api,
-        caller: &caller,
-        headers: &headers,
-        fleet: parse_fleet_name(&path.fleet)?,
-        team: &path.team,
-        message: &message,
-        fingerprint: &[caller.origin.request.as_bytes(), message.as_bytes()],
-    };
-    request.authorize()?;
-    let result = match repeat_if_stale(|| request.roll_back()).await {
-        Ok(written) => Ok((TeamOutcome::Written(written), ConfigReport::default())),
-        Err(error) => Err(error.into()),
-    };
-    request.respond(result).await
+    let fleet = parse_fleet_name(&path.fleet)?;
+    caller.require_team(&fleet, Some(&path.team))?;
+    check_message_length(&message)?;
+    let fingerprint = [caller.origin.request.as_bytes(), message.as_bytes()];
+    let context = HttpPublishContext::new(&api, &caller, &headers).with_writer(&fingerprint);
+    let mut request =
+        ChangeRequest::new(ChangeKind::Undo(Owner::Team(path.team), None), &caller.name);
+    request.message.clone_from(&message);
+    let receipt = publishing::undo(&context, &fleet, &request, caller.is_team_member()).await?;
+    respond(&api, &headers, &fleet, receipt).await
 }
 
-impl TeamRequest<'_> {
-    fn authorize(&self) -> Result<(), ApiError> {
-        self.caller.require_team(&self.fleet, Some(self.team))?;
-        check_message_length(self.message)
-    }
+async fn respond(
+    api: &ApiContext,
+    headers: &HeaderMap,
+    fleet: &FleetName,
+    receipt: Receipt<CommittedWrite>,
+) -> Result<Response, ApiError> {
+    let state = state_after(api, headers, receipt.write.as_ref()).await?;
+    let warnings = to_api_report(&receipt.warnings);
+    let body = api::PublicationReceipt {
+        publication: match receipt.change.change {
+            Some(ChangeId::Team(id)) => Some(find_publication(&state, fleet, id)?),
+            _ => None,
+        },
+        unchanged: receipt.change.effect == ChangeEffect::Unchanged,
+        warnings: warnings.findings,
+        summary: warnings.summary,
+    };
+    let response = (StatusCode::CREATED, Json(body)).into_response();
+    Ok(match receipt.write {
+        Some(write) => write.with_headers(response),
+        None => response,
+    })
+}
 
-    async fn latest_composer(&self) -> Result<FleetComposer, ApiError> {
-        Ok(FleetComposer::new(&self.latest_state().await?, &self.fleet))
+/// If the read after a write fails, the error must not suggest that nothing was written.
+async fn state_after(
+    api: &ApiContext,
+    headers: &HeaderMap,
+    write: Option<&CommittedWrite>,
+) -> Result<ClusterState, ApiError> {
+    let local = api.group.stale();
+    if write.is_none_or(|write| local.applied_index >= write.index) {
+        return Ok(local.state);
     }
-
-    async fn latest_state(&self) -> Result<ClusterState, ApiError> {
-        Ok(linearizable(self.api, request_deadline(self.headers)?)
-            .await?
-            .state)
-    }
-
-    async fn submit(
-        &self,
-        composer: &FleetComposer,
-        query: &SubmissionQuery,
-        body: &Bytes,
-    ) -> Result<(TeamOutcome, ConfigReport), ApiError> {
-        let state = &composer.state;
-        let draft = TeamDraft::read::<ApiError>(composer, self.team, body).await?;
-        let digest = draft.digest()?;
-        if let Some(outcome) = self.unchanged(state, query, &draft, digest) {
-            return Ok((outcome, ConfigReport::default()));
-        }
-        let precondition = match &query.base {
-            Some(base) => Some(self.require_base(composer, base).await?),
-            None => None,
-        };
-        let context = HttpPublishContext::new(self.api, self.caller, self.headers);
-        let warnings = draft.admit(&context, composer).await?;
-        // Clients confirm removals also when there are none, so an enforced policy ignores that.
-        let is_enforced =
-            state.enforcement(&self.fleet).is_some() && self.caller.override_reason.is_none();
-        let expected = scope_declarations(
-            state.require_team(&self.fleet, self.team)?,
-            parse_expectations(query.expect.as_deref())?,
-            query.confirm_removals == Some(true) && !is_enforced,
+    let latest = linearizable(api, request_deadline(headers)?).await;
+    latest.map(|view| view.state).map_err(|error| {
+        let detail = format!(
+            "the change is stored, but cannot be read yet: {}",
+            error.0.detail
         );
-        let submission = TeamSubmission {
-            team: self.team.into(),
-            digest,
-            content: draft.content::<ApiError>()?,
-            author: self.caller.name.clone(),
-            message: self.message.into(),
-            expected: expected.map_err(|error| bad_team(error.to_string()))?,
-            attended: self.caller.is_attended(query.attended),
-            is_retry: query.retry == Some(true),
-        };
-        let written = self
-            .propose(precondition, TeamCommand::Submit(submission))
-            .await?;
-        Ok((TeamOutcome::Written(written), warnings))
-    }
-
-    /// Pipelines publish every commit, and most change no endpoint.
-    fn unchanged(
-        &self,
-        state: &ClusterState,
-        query: &SubmissionQuery,
-        draft: &TeamDraft,
-        digest: Digest,
-    ) -> Option<TeamOutcome> {
-        let id_of = |publication: &Arc<TeamPublication>| publication.id;
-        let mut publications = state.publications_of(&self.fleet, self.team);
-        if let Some(last) = publications.find(|publication| !publication.is_rollback)
-            && last.digest == digest
-            && (last.status.is_pending()
-                || (query.if_changed == Some(true) && query.retry != Some(true)))
-        {
-            return Some(TeamOutcome::Unchanged(Some(last.id)));
-        }
-        if draft.is_served && state.pending_publication(&self.fleet, self.team).is_none() {
-            let serving = state.serving_publication(&self.fleet, self.team);
-            return Some(TeamOutcome::Unchanged(serving.map(id_of)));
-        }
-        None
-    }
-
-    async fn require_base(
-        &self,
-        composer: &FleetComposer,
-        base: &str,
-    ) -> Result<Precondition, ApiError> {
-        let state = &composer.state;
-        let reader = composer.clone();
-        let team = self.team.to_owned();
-        let read_base = move || -> Result<_, ComposeError> {
-            Ok(endpoints_base(&reader.newest_endpoints(&team)?)?)
-        };
-        let current = run_blocking(read_base).await??;
-        if base.len() != current.len() {
-            return Err(bad_team(
-                "a team's base is the digest that `config export --team` prints, not a version",
-            ));
-        }
-        if base != current {
-            let newest = match state.newest_publication(&self.fleet, self.team) {
-                Some(newest) => {
-                    format!(" (the newest is {} by {})", newest.subject(), newest.author)
-                }
-                None => String::new(),
-            };
-            let detail = format!(
-                "a publication, a rollback or another prefix has changed the endpoints that you started from{newest}: export them again, merge your edit, and name the new base"
-            );
-            return Err(ApiError::new(StatusCode::CONFLICT, "drops-changes", detail));
-        }
-        let resource = ResourceKey::TeamEndpoints(self.fleet.clone(), self.team.into());
-        Ok(Precondition {
-            revision: state.revision(&resource),
-            resource,
-        })
-    }
-
-    async fn roll_back(&self) -> Result<CommittedWrite, PublishError<ApiError>> {
-        let composer = self.latest_composer().await?;
-        let team = self.team.to_owned();
-        composer.state.require_team(&self.fleet, &team)?;
-        let Some(target) = composer.state.team_rollback_target(&self.fleet, &team) else {
-            return Err(CommandError::TeamState(format!(
-                "team {team} has nothing to roll back since its last rollback or its newest prefix: publish the endpoints that you want, or stop a pending publication with `queue cancel`"
-            ))
-            .into());
-        };
-        let precondition = Precondition::same_composition(&composer.state, &self.fleet);
-        // An operator may also restore adopted endpoints that are outside the grant.
-        let checks_grant = self.caller.is_team_member();
-        let compose = move || -> Result<_, PublishError<ApiError>> {
-            let previous = composer.endpoints_in(target, &team)?;
-            let mut composition = composer.serving()?;
-            let violations = composer.violations(&team, &previous, &composition)?;
-            if checks_grant && !violations.is_empty() {
-                return Err(PublishError::Invalid(violation_report(violations)));
-            }
-            let digest = endpoints_digest(&previous)?;
-            composition.replace(&team, previous);
-            Ok((digest, composition.into_document()))
-        };
-        let (digest, document) = run_blocking(compose).await??;
-        let version = self.rollback_version(target, &document).await?;
-        let upload = version.upload;
-        let command = TeamCommand::RollBack(TeamRollback {
-            team: self.team.into(),
-            digest,
-            version,
-        });
-        let written = self.propose(Some(precondition), command).await;
-        upload::discard(self.api, upload);
-        Ok(written?)
-    }
-
-    async fn rollback_version(
-        &self,
-        target: u64,
-        document: &[u8],
-    ) -> Result<ComposedVersion, ApiError> {
-        let context = HttpPublishContext::new(self.api, self.caller, self.headers);
-        let (_, digest) = validate_document(&context, &self.fleet, document).await?;
-        let mut body = Bytes::from(document::compress(document)?);
-        let mut upload = None;
-        if body.len() > UploadChunk::MAX_BYTES {
-            upload = Some(upload::upload_chunks(self.api, std::mem::take(&mut body)).await?);
-        }
-        Ok(ComposedVersion {
-            publication: VersionPublication {
-                fleet: self.fleet.clone(),
-                parent: None,
-                digest,
-                body,
-                size_bytes: document.len() as u64,
-                author: self.caller.name.clone(),
-                message: match self.message {
-                    "" => format!("Roll team {} back to its endpoints in v{target}", self.team),
-                    message => message.into(),
-                },
-            },
-            upload,
-            files: document::file_digests(document)?,
-        })
-    }
-
-    async fn propose(
-        &self,
-        precondition: Option<Precondition>,
-        command: TeamCommand,
-    ) -> Result<CommittedWrite, write::WriteError> {
-        let command = command.in_fleet(&self.fleet);
-        write::submit_if(
-            self.api,
-            self.caller,
-            self.headers,
-            self.fingerprint,
-            precondition,
-            command,
-        )
-        .await
-    }
-
-    async fn respond(
-        &self,
-        result: Result<(TeamOutcome, ConfigReport), ApiError>,
-    ) -> Result<Response, ApiError> {
-        // The first attempt of a retried request may have changed what the checks see.
-        let earlier = match &result {
-            Ok((TeamOutcome::Written(_), _)) => None,
-            _ => {
-                write::previous_result(self.api, self.caller, self.headers, self.fingerprint).await
-            }
-        };
-        let (outcome, warnings) = match earlier {
-            Some(replayed) => (TeamOutcome::Written(replayed?), ConfigReport::default()),
-            None => result?,
-        };
-        let id = match &outcome {
-            TeamOutcome::Written(CommittedWrite {
-                output: CommandOutput::TeamPublication { id },
-                ..
-            }) => Some(*id),
-            TeamOutcome::Written(_) => None,
-            TeamOutcome::Unchanged(id) => *id,
-        };
-        let state = self.state_after(&outcome).await?;
-        let warnings = to_api_report(&warnings);
-        let body = api::PublicationReceipt {
-            publication: id
-                .map(|id| find_publication(&state, &self.fleet, id))
-                .transpose()?,
-            unchanged: matches!(outcome, TeamOutcome::Unchanged(_)),
-            warnings: warnings.findings,
-            summary: warnings.summary,
-        };
-        let response = (StatusCode::CREATED, Json(body)).into_response();
-        Ok(match outcome {
-            TeamOutcome::Written(written) => written.with_headers(response),
-            TeamOutcome::Unchanged(_) => response,
-        })
-    }
-
-    /// If the read after a write fails, the error must not suggest that nothing was written.
-    async fn state_after(&self, outcome: &TeamOutcome) -> Result<ClusterState, ApiError> {
-        let local = self.api.group.stale();
-        let TeamOutcome::Written(written) = outcome else {
-            return Ok(local.state);
-        };
-        if local.applied_index >= written.index {
-            return Ok(local.state);
-        }
-        self.latest_state().await.map_err(|error| {
-            let detail = format!(
-                "the publication is stored, but cannot be read yet: {}",
-                error.0.detail
-            );
-            let mut error = ApiError::new(StatusCode::GATEWAY_TIMEOUT, "indeterminate", detail);
-            error.0.indeterminate = true;
-            error
-        })
-    }
+        let mut error = ApiError::new(StatusCode::GATEWAY_TIMEOUT, "indeterminate", detail);
+        error.0.indeterminate = true;
+        error
+    })
 }

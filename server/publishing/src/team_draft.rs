@@ -10,13 +10,11 @@ use super::{
     AdmissionContext, AdmissionError, PublishError,
     admission::admit,
     composition::{self, ComposeError, FleetComposer, split_endpoint_pointer},
-    refuse_ignored_features, validate_document,
+    ignored_features::refuse_ignored_features,
+    validate_document,
     validation::runs_krakend,
 };
-use crate::{
-    document::{self, DocumentError},
-    memory::GENERAL_QUEUE,
-};
+use crate::document::{self, DocumentError};
 
 /// A team's endpoints that are within its grant.
 pub struct TeamDraft {
@@ -33,15 +31,16 @@ pub struct TeamDraft {
 }
 
 impl TeamDraft {
-    pub async fn read<E: Send + 'static>(
+    pub async fn read<C: AdmissionContext>(
+        context: &C,
         composer: &FleetComposer,
         team: &str,
         submitted: &Bytes,
-    ) -> Result<Self, PublishError<E>> {
+    ) -> Result<Self, PublishError<C::Error>> {
         let composer = composer.clone();
         let team = team.to_owned();
         let submitted = submitted.clone();
-        GENERAL_QUEUE
+        context
             .run(move || Self::compose(&composer, &team, submitted))
             .await?
     }
@@ -94,7 +93,8 @@ impl TeamDraft {
             Ok(()) => validate_document(context, fleet, &self.alone).await,
             Err(error) => Err(error),
         };
-        let (warnings, _) = composition::relocate(checked, &self.alone, &self.submitted).await?;
+        let (warnings, _) =
+            composition::relocate(context, checked, &self.alone, &self.submitted).await?;
         let mut warnings = warnings.filter_map(|finding| {
             split_endpoint_pointer(&finding.pointer)?;
             Some(finding)
@@ -112,7 +112,8 @@ impl TeamDraft {
     ) -> Result<ConfigReport, PublishError<C::Error>> {
         let warnings = self.validate(context, composer).await?;
         if let Err(error) = admit(context, &composer.fleet, &self.with_platform, false).await {
-            composition::relocate(Err(error), &self.with_platform, &self.submitted).await?;
+            composition::relocate(context, Err(error), &self.with_platform, &self.submitted)
+                .await?;
         }
         Ok(warnings)
     }

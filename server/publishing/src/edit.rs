@@ -2,7 +2,7 @@
 //! endpoints from the serving version.
 
 use bytes::Bytes;
-use krakend_domain::{ClusterState, Digest, FleetName};
+use krakend_domain::{ClusterState, Digest};
 use krakend_gateway::ConfigReport;
 
 use super::{
@@ -10,19 +10,10 @@ use super::{
     admission::admit,
     composition::{self, FleetComposer},
     history::FleetHistory,
-    refuse_ignored_features, validate_document,
+    ignored_features::refuse_ignored_features,
+    validate_document,
 };
-use crate::{diff::DocumentDigests, memory::GENERAL_QUEUE};
-
-pub struct Edit {
-    pub fleet: FleetName,
-    pub body: Bytes,
-    /// The version that the author takes for the newest, or `None` for a fleet's first version.
-    pub parent: Option<Digest>,
-    /// The number of the version that the author started from.
-    pub base: Option<u64>,
-    pub allow_warnings: bool,
-}
+use crate::{Draft, DraftBase, diff::DocumentDigests};
 
 pub struct AdmittedEdit {
     /// The document to publish.
@@ -35,13 +26,13 @@ pub struct AdmittedEdit {
 
 pub async fn admit_edit<C: AdmissionContext>(
     context: &C,
-    edit: &Edit,
+    edit: &Draft,
 ) -> Result<AdmittedEdit, PublishError<C::Error>> {
     let fleet = &edit.fleet;
     Box::pin(refuse_ignored_features(context, fleet, None, &edit.body)).await?;
     // A manager that has the parent also knows every team that has published. So most publications
     // need not pay for a linearizable read.
-    let is_local_enough = context.group().inspect(|state| {
+    let is_local_enough = context.inspect(|state| {
         let newest = state.newest_version(fleet).map(|newest| newest.digest);
         let history = FleetHistory { state, fleet };
         newest == edit.parent && !state.has_teams(fleet) && !history.has_cause_for_warnings()
@@ -55,7 +46,7 @@ pub async fn admit_edit<C: AdmissionContext>(
 
 async fn admit_alone<C: AdmissionContext>(
     context: &C,
-    edit: &Edit,
+    edit: &Draft,
 ) -> Result<AdmittedEdit, PublishError<C::Error>> {
     let (warnings, digest) = admit(context, &edit.fleet, &edit.body, edit.allow_warnings).await?;
     Ok(AdmittedEdit {
@@ -68,16 +59,19 @@ async fn admit_alone<C: AdmissionContext>(
 
 async fn admit_with_history<C: AdmissionContext>(
     context: &C,
-    edit: &Edit,
+    edit: &Draft,
 ) -> Result<AdmittedEdit, PublishError<C::Error>> {
-    let state = context.latest_view().await?.state;
+    let state = context.latest_state().await?;
     let mut admitted = if state.has_teams(&edit.fleet) {
         admit_composed(context, edit, &state).await?
     } else {
         admit_alone(context, edit).await?
     };
     let fleet = edit.fleet.clone();
-    let base = edit.base;
+    let base = match edit.base {
+        Some(DraftBase::Version(number)) => Some(number),
+        _ => None,
+    };
     let body = admitted.body.clone();
     let digest = admitted.digest;
     let compare = move || -> Result<_, PublishError<C::Error>> {
@@ -99,7 +93,7 @@ async fn admit_with_history<C: AdmissionContext>(
         }
         Ok(history.warnings(&digests, digest))
     };
-    let warnings = GENERAL_QUEUE.run(compare).await??;
+    let warnings = context.run(compare).await??;
     admitted
         .warnings
         .prepend(ConfigReport::from_findings(warnings));
@@ -108,14 +102,14 @@ async fn admit_with_history<C: AdmissionContext>(
 
 async fn admit_composed<C: AdmissionContext>(
     context: &C,
-    edit: &Edit,
+    edit: &Draft,
     state: &ClusterState,
 ) -> Result<AdmittedEdit, PublishError<C::Error>> {
     // Composing parses the text, so its syntax errors must be found before.
     validate_document(context, &edit.fleet, &edit.body).await?;
     let composer = FleetComposer::new(state, &edit.fleet);
     let own = edit.body.clone();
-    let composed = GENERAL_QUEUE
+    let composed = context
         .run(move || composer.with_teams(&own, composer.serving_version()))
         .await??;
     composition::check_size(context, &composed.document)?;
@@ -127,7 +121,7 @@ async fn admit_composed<C: AdmissionContext>(
     )
     .await;
     let (mut warnings, digest) =
-        composition::relocate(admitted, &composed.document, &edit.body).await?;
+        composition::relocate(context, admitted, &composed.document, &edit.body).await?;
     warnings.prepend(composed.warnings);
     Ok(AdmittedEdit {
         body: composed.document,

@@ -6,7 +6,6 @@ use krakend_domain::{ClusterState, FleetName, GatewayKind, NodeRecord};
 use krakend_gateway::{ConfigReport, IgnoredFeature, ServingEdition, ignored_features};
 
 use super::{AdmissionContext, PublishError, admission::running_nodes};
-use crate::memory::GENERAL_QUEUE;
 
 pub fn serving_edition(state: &ClusterState, fleet: &FleetName) -> ServingEdition {
     let mut nodes = running_nodes(state, fleet).peekable();
@@ -34,14 +33,14 @@ pub async fn refuse_ignored_features<C: AdmissionContext>(
             let features = own_features(&state, &fleet, team.as_deref(), &document);
             ConfigReport::from_ignored_features(features, &document)
         };
-        GENERAL_QUEUE.run(find).await
+        context.run(find).await
     };
-    let local_state = context.group().inspect(ClusterState::clone);
+    let local_state = context.inspect(ClusterState::clone);
     if !check(local_state).await?.has_errors() {
         return Ok(());
     }
     // The local state may lack a team, or the nodes' edition.
-    let report = check(Box::pin(context.latest_view()).await?.state).await?;
+    let report = check(Box::pin(context.latest_state()).await?).await?;
     if report.has_errors() {
         return Err(PublishError::Invalid(report));
     }

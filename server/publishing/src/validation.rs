@@ -7,11 +7,7 @@ use krakend_gateway::{CheckStrictness, ConfigReport, Finding, FindingSeverity};
 use serde_json::Value;
 
 use super::{AdmissionContext, PublishError};
-use crate::{
-    document::{LARGE_DOCUMENT_BYTES, canonical_digest, parse_manifest},
-    memory::GENERAL_QUEUE,
-    nodes,
-};
+use crate::document::{LARGE_DOCUMENT_BYTES, canonical_digest, parse_manifest};
 
 /// Which gateway's validation rules apply to a fleet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +22,7 @@ enum ValidationTarget {
     Either,
 }
 
-pub(super) fn runs_krakend(state: &ClusterState, fleet: &FleetName) -> bool {
+pub fn runs_krakend(state: &ClusterState, fleet: &FleetName) -> bool {
     matches!(
         ValidationTarget::for_fleet(state, fleet),
         ValidationTarget::Krakend | ValidationTarget::Both
@@ -131,10 +127,7 @@ async fn validate_with_rules<C: AdmissionContext>(
     let manifest = parse_manifest(body)?;
     let is_plain = manifest.is_none();
     let is_template = manifest.as_ref().is_some_and(|it| !it.sources.is_empty());
-    let nodes_render = !is_template
-        && context
-            .group()
-            .inspect(|state| all_have_fc_enable(state, fleet));
+    let nodes_render = !is_template && context.inspect(|state| all_have_fc_enable(state, fleet));
     let check = move |body: &[u8]| {
         let has_references = manifest.as_ref().is_some_and(|it| it.variables.is_some());
         let is_placeholder = |text: &str| {
@@ -150,7 +143,7 @@ async fn validate_with_rules<C: AdmissionContext>(
     let (mut report, digest) = match body.len() {
         LARGE_DOCUMENT_BYTES.. => {
             let body = Bytes::copy_from_slice(body);
-            GENERAL_QUEUE.run(move || check(&body)).await?
+            context.run(move || check(&body)).await?
         }
         _ => check(body),
     };
@@ -173,10 +166,7 @@ async fn run_krakend_check<C: AdmissionContext>(
     body: &[u8],
     report: ConfigReport,
 ) -> Result<ConfigReport, PublishError<C::Error>> {
-    if let Some(reason) = context.reason_to_spare_nodes(fleet) {
-        return Ok(report.warn_krakend_check_skipped(reason));
-    }
-    let check_result = match nodes::check_with_krakend(context.nodes(), fleet, body).await {
+    let check_result = match context.check_with_krakend(fleet, body).await {
         Ok(check_result) => check_result,
         Err(reason) => return Ok(report.warn_krakend_check_skipped(&reason)),
     };
@@ -185,9 +175,9 @@ async fn run_krakend_check<C: AdmissionContext>(
     }
     // Merging searches the large document for the text of KrakenD's error, so it runs on the blocking pool.
     let body = Bytes::copy_from_slice(body);
-    Ok(GENERAL_QUEUE
+    context
         .run(move || report.merge_krakend_check(&body, &check_result))
-        .await?)
+        .await
 }
 
 pub fn require_fleet(state: &ClusterState, fleet: &FleetName) -> Result<(), CommandError> {
@@ -208,7 +198,7 @@ pub async fn validate_document<C: AdmissionContext>(
     let rules = |state: &ClusterState| {
         require_fleet(state, fleet).map(|()| ValidationTarget::for_fleet(state, fleet))
     };
-    let local_rules = context.group().inspect(rules).ok();
+    let local_rules = context.inspect(rules).ok();
     let validated = match local_rules {
         Some(rules) => Some(Box::pin(validate_with_rules(context, fleet, rules, body)).await),
         None => None,
@@ -216,8 +206,8 @@ pub async fn validate_document<C: AdmissionContext>(
     if let Some(Ok(validated)) = validated {
         return Ok(validated);
     }
-    let latest = Box::pin(context.latest_view());
-    let rules = rules(&latest.await?.state)?;
+    let latest = Box::pin(context.latest_state());
+    let rules = rules(&latest.await?)?;
     match validated {
         // The rules are the same in the latest state, so the rejection stands.
         Some(rejection) if local_rules == Some(rules) => rejection,
@@ -227,10 +217,56 @@ pub async fn validate_document<C: AdmissionContext>(
 
 #[cfg(test)]
 mod tests {
-    use krakend_domain::Command;
+    use krakend_domain::{Command, LogEntry, NodeId, NodeRegistration, TokenRecord, TokenRole};
+    use uuid::Uuid;
 
     use super::*;
-    use crate::test_support::{NODE, TestGroup};
+
+    const NODE: NodeId = NodeId(Uuid::from_u128(3));
+
+    struct TestGroup {
+        state: ClusterState,
+    }
+
+    impl TestGroup {
+        fn bootstrapped(gateway: GatewayKind) -> Self {
+            let mut group = Self {
+                state: ClusterState::default(),
+            };
+            group.apply(Command::Bootstrap {
+                group_id: Uuid::from_u128(1),
+                first_token: TokenRecord {
+                    id: Uuid::nil(),
+                    name: "admin".into(),
+                    role: TokenRole::Admin,
+                    sha256: Digest::default(),
+                    created_by: "bootstrap".into(),
+                    expires_ms: None,
+                },
+            });
+            group.apply(Command::RegisterNode(NodeRegistration {
+                node_id: NODE,
+                store_id: Uuid::nil(),
+                fleet: FleetName::default_fleet(),
+                name: "gateway".into(),
+                gateway_address: String::new(),
+                gossip_address: String::new(),
+                gateway,
+                gateway_version: String::new(),
+                version: String::new(),
+                lease_until_ms: u64::MAX,
+            }));
+            group
+        }
+
+        fn apply(&mut self, command: Command) {
+            let entry = LogEntry {
+                time_ms: 1_800_000_000_000,
+                command,
+            };
+            self.state.apply(1, &entry).result.expect("applied");
+        }
+    }
 
     const PLUGIN: &[u8] = br#"{"version": 3, "endpoints": [{"endpoint": "/a", "backend": [{"host": ["http://b"], "url_pattern": "/"}]}],
         "extra_config": {"plugin/http-server": {"name": ["own"]}}}"#;

@@ -2,7 +2,6 @@
 
 use krakend_domain::{CommandError, Digest, FleetName, PROFILE_LEVEL, UploadChunk};
 use krakend_gateway::ConfigReport;
-use tokio::task::JoinError;
 
 use super::history::DroppedChanges;
 use crate::document::DocumentError;
@@ -27,9 +26,6 @@ pub enum PublishError<E> {
     Rejected(#[from] CommandError),
     #[error(transparent)]
     Document(#[from] DocumentError),
-    /// Work on the blocking pool panicked, or the manager is shutting down.
-    #[error(transparent)]
-    Task(#[from] JoinError),
     /// A read, a write or the authorization failed. The outcome of a write may be indeterminate.
     #[error("{0}")]
     Context(E),
@@ -42,6 +38,8 @@ pub enum AdmissionError {
         "the version uses {feature}, which needs feature level {PROFILE_LEVEL}; the group is at {level}: upgrade all managers, then run `feature-level raise`"
     )]
     FeatureLevel { feature: &'static str, level: u32 },
+    #[error("{0} needs feature level 14: upgrade all managers, then run `feature-level raise`")]
+    ChangeLevel(&'static str),
     #[error(
         "the version uses {feature}, which krakend-node on {nodes} does not have: upgrade it there"
     )]
@@ -71,6 +69,19 @@ pub enum AdmissionError {
     EditedPreview,
     #[error("the fleet has no version {0} that your edit could have started from")]
     UnknownBase(u64),
+    #[error("a team's base is the digest that `config export --team` prints, not a version")]
+    MalformedBase,
+    /// Holds a note on the newest change, if there is one.
+    #[error(
+        "a publication, a rollback or another prefix has changed the endpoints that you started from{0}: export them again, merge your edit, and name the new base"
+    )]
+    StaleBase(String),
+    #[error(transparent)]
+    Declaration(#[from] krakend_teams::DeclarationError),
+    #[error("fleet {fleet} has no version {number}")]
+    UnknownVersion { fleet: FleetName, number: u64 },
+    #[error("version {number} is the newest of fleet {fleet}: there is nothing to roll back")]
+    AlreadyNewest { fleet: FleetName, number: u64 },
     #[error("{0}")]
     NotComposable(String),
     #[error(

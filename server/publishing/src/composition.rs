@@ -13,12 +13,7 @@ use krakend_teams::{
 use serde_json::Value;
 
 use super::{AdmissionContext, AdmissionError, PublishError};
-use crate::{
-    document::{DocumentError, MAX_UNPACKED_BYTES, raw_document},
-    memory::{self, GENERAL_QUEUE},
-};
-
-const MAX_COMPOSITION_ATTEMPTS: u32 = 10;
+use crate::document::{DocumentError, MAX_UNPACKED_BYTES, raw_document};
 
 /// Its methods parse whole documents, so they belong on the blocking pool.
 #[derive(Clone)]
@@ -218,25 +213,6 @@ impl FleetComposer {
     }
 }
 
-/// Repeats a write that depends on the fleet's composition, if a team's batch began or completed
-/// while it was being checked.
-pub async fn repeat_if_stale<T, E, Attempt>(
-    attempt: impl Fn() -> Attempt,
-) -> Result<T, PublishError<E>>
-where
-    Attempt: Future<Output = Result<T, PublishError<E>>>,
-{
-    let mut attempts_left = MAX_COMPOSITION_ATTEMPTS;
-    loop {
-        attempts_left -= 1;
-        match attempt().await {
-            Err(PublishError::Rejected(rejection))
-                if rejection.is_stale_composition() && attempts_left > 0 => {}
-            result => return result,
-        }
-    }
-}
-
 /// The endpoints of a publication that is pending.
 pub fn pending_endpoints(publication: &TeamPublication) -> Result<TeamEndpoints, DocumentError> {
     let text = zstd::bulk::decompress(&publication.content.body, MAX_UNPACKED_BYTES);
@@ -246,28 +222,26 @@ pub fn pending_endpoints(publication: &TeamPublication) -> Result<TeamEndpoints,
 
 /// A request's limits apply to its own body, which is only a part of a composed document.
 pub fn check_size<C: AdmissionContext>(context: &C, document: &[u8]) -> Result<(), AdmissionError> {
-    let settings = &context.nodes().settings;
-    if document.len() > settings.max_document_bytes
-        || memory::required_for_document(document) > settings.memory_limit_bytes
-    {
+    if !context.has_room_for(document) {
         return Err(AdmissionError::ComposedTooLarge(document.len()));
     }
     Ok(())
 }
 
 /// Moves the findings of a composed document's check to the text that its author wrote.
-pub async fn relocate<E>(
-    checked: Result<(ConfigReport, Digest), PublishError<E>>,
+pub async fn relocate<C: AdmissionContext>(
+    context: &C,
+    checked: Result<(ConfigReport, Digest), PublishError<C::Error>>,
     composed: &Bytes,
     own: &Bytes,
-) -> Result<(ConfigReport, Digest), PublishError<E>> {
+) -> Result<(ConfigReport, Digest), PublishError<C::Error>> {
     let relocated = async |report: ConfigReport| {
         if report.findings.is_empty() {
             return Ok(report);
         }
         let composed = composed.clone();
         let own = own.clone();
-        GENERAL_QUEUE
+        context
             .run(move || relocate_report(report, &composed, &own))
             .await
     };

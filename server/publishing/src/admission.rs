@@ -20,11 +20,9 @@ use super::{
     validate_document,
 };
 use crate::{
-    bundled_certificates::warn_of_invalid_certificates,
-    clock,
+    certificates::warn_of_invalid_certificates,
     document::{parse_manifest, raw_document},
-    memory::GENERAL_QUEUE,
-    nodes::required_capabilities,
+    required_capabilities,
 };
 
 /// An error message names at most this many nodes.
@@ -44,28 +42,29 @@ pub async fn admit<C: AdmissionContext>(
     Box::pin(require_embedded_gateway(context, fleet, body)).await?;
     Box::pin(require_enforcement(context, fleet, body)).await?;
     let (mut report, digest) = validate_document(context, fleet, body).await?;
-    require_unedited_preview(body).await?;
+    require_unedited_preview(context, body).await?;
     if !allow_warnings && report.warnings().any(|it| it.drops_protection) {
-        let state = Box::pin(context.latest_view()).await?.state;
+        let state = Box::pin(context.latest_state()).await?;
         let fleet = fleet.clone();
-        let served = GENERAL_QUEUE
+        let served = context
             .run(move || served_ineffective_protections(&state, &fleet))
             .await?;
         require_protection(&report, &served)?;
     }
     if may_have_wildcards(body) {
-        let state = Box::pin(context.latest_view()).await?.state;
+        let state = Box::pin(context.latest_state()).await?;
         let (fleet, body) = (fleet.clone(), body.clone());
-        report = GENERAL_QUEUE
+        report = context
             .run(move || with_removed_routes(report, &state, &fleet, &body))
             .await?;
     }
     if parse_manifest(body)?.is_some_and(|it| !it.files.is_empty()) {
-        let state = Box::pin(context.latest_view()).await?.state;
+        let state = Box::pin(context.latest_state()).await?;
         let (fleet, body) = (fleet.clone(), body.clone());
-        report = GENERAL_QUEUE
+        let now = context.now_ms();
+        report = context
             .run(move || {
-                warn_of_invalid_certificates(&mut report, &state, &fleet, &body, clock::now_ms());
+                warn_of_invalid_certificates(&mut report, &state, &fleet, &body, now);
                 report
             })
             .await?;
@@ -101,23 +100,19 @@ async fn require_capabilities<C: AdmissionContext>(
     body: &Bytes,
 ) -> Result<(), PublishError<C::Error>> {
     let local_error = |required: &BTreeSet<NodeCapability>| {
-        context
-            .group()
-            .inspect(|state| missing_capability_error(state, fleet, required))
+        context.inspect(|state| missing_capability_error(state, fleet, required))
     };
     // A fully upgraded fleet has every capability, so the document need not be parsed.
     if local_error(&NodeCapability::ALL.into()).is_none() {
         return Ok(());
     }
     let body = body.clone();
-    let required = GENERAL_QUEUE
-        .run(move || required_capabilities(&body))
-        .await?;
+    let required = context.run(move || required_capabilities(&body)).await?;
     if local_error(&required).is_none() {
         return Ok(());
     }
     // Check the latest state before rejecting, because the local state may be stale.
-    let state = context.latest_view().await?.state;
+    let state = context.latest_state().await?;
     missing_capability_error(&state, fleet, &required).map_or(Ok(()), |error| Err(error.into()))
 }
 
@@ -149,7 +144,7 @@ fn missing_capability_error(
     })
 }
 
-pub(super) fn list_names(mut names: Vec<&str>) -> String {
+pub fn list_names(mut names: Vec<&str>) -> String {
     names.sort_unstable();
     let more = match names.len().saturating_sub(MAX_LISTED_NODES) {
         0 => String::new(),
@@ -161,13 +156,16 @@ pub(super) fn list_names(mut names: Vec<&str>) -> String {
 
 /// Rejects a document that is an edited preview of a template. Nodes render the template's sources, so the edit would have no
 /// effect.
-async fn require_unedited_preview<E>(body: &Bytes) -> Result<(), PublishError<E>> {
+async fn require_unedited_preview<C: AdmissionContext>(
+    context: &C,
+    body: &Bytes,
+) -> Result<(), PublishError<C::Error>> {
     let Some(rendering) = parse_manifest(body)?.and_then(|it| it.render) else {
         return Ok(());
     };
     let body = body.clone();
-    let digest = GENERAL_QUEUE
-        .run(move || preview_digest(&serde_json::from_slice(&body).unwrap_or_default()));
+    let digest =
+        context.run(move || preview_digest(&serde_json::from_slice(&body).unwrap_or_default()));
     if digest.await? == rendering.preview_sha256 {
         return Ok(());
     }

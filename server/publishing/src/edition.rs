@@ -7,11 +7,10 @@ use super::{
     AdmissionContext, AdmissionError, PublishError,
     admission::{list_names, running_nodes},
 };
-use crate::memory::GENERAL_QUEUE;
-use crate::nodes::{required_capabilities, unenforced_features};
+use crate::{document::raw_document, required_capabilities};
 
 /// Refuses the embedded gateway's own protections for a fleet with a KrakenD of any edition.
-pub(super) async fn require_embedded_gateway<C: AdmissionContext>(
+pub async fn require_embedded_gateway<C: AdmissionContext>(
     context: &C,
     fleet: &FleetName,
     body: &Bytes,
@@ -21,13 +20,11 @@ pub(super) async fn require_embedded_gateway<C: AdmissionContext>(
         let names: Vec<_> = nodes.map(|node| node.name.as_str()).collect();
         (!names.is_empty()).then(|| list_names(names))
     };
-    if context.group().inspect(krakend_nodes).is_none() {
+    if context.inspect(krakend_nodes).is_none() {
         return Ok(());
     }
     let body = body.clone();
-    let features = GENERAL_QUEUE
-        .run(move || required_capabilities(&body))
-        .await?;
+    let features = context.run(move || required_capabilities(&body)).await?;
     let Some(feature) = features
         .into_iter()
         .find(|feature| feature.is_ignored_by_krakend())
@@ -35,7 +32,7 @@ pub(super) async fn require_embedded_gateway<C: AdmissionContext>(
         return Ok(());
     };
     let feature = feature.description();
-    match krakend_nodes(&context.latest_view().await?.state) {
+    match krakend_nodes(&context.latest_state().await?) {
         Some(nodes) => Err(AdmissionError::IgnoredByKrakend {
             fleet: fleet.clone(),
             feature,
@@ -58,29 +55,26 @@ fn community_nodes<'s>(
 }
 
 /// A fleet that has served such a feature on KrakenD CE since an earlier release may keep it.
-pub(super) async fn require_enforcement<C: AdmissionContext>(
+pub async fn require_enforcement<C: AdmissionContext>(
     context: &C,
     fleet: &FleetName,
     body: &Bytes,
 ) -> Result<(), PublishError<C::Error>> {
-    if context
-        .group()
-        .inspect(|state| community_nodes(state, fleet).next().is_none())
-    {
+    if context.inspect(|state| community_nodes(state, fleet).next().is_none()) {
         return Ok(());
     }
     let body = body.clone();
-    let mut features = GENERAL_QUEUE
-        .run(move || required_capabilities(&body))
-        .await?;
+    let mut features = context.run(move || required_capabilities(&body)).await?;
     features.retain(|it| it.is_ignored_by_community_edition());
     if features.is_empty() {
         return Ok(());
     }
-    let state = context.latest_view().await?.state;
+    let state = context.latest_state().await?;
     let serving = state.version(fleet, state.serving_version(fleet));
     if let Some(serving) = serving.filter(|_| state.allows_community_edition(fleet)) {
-        features = &features - &unenforced_features(context.nodes(), serving).await;
+        let serving = serving.clone();
+        let read = move || required_capabilities(&raw_document(&serving).unwrap_or_default());
+        features = &features - &context.run(read).await?;
     }
     let nodes: Vec<_> = community_nodes(&state, fleet)
         .map(|it| it.name.as_str())

@@ -1,0 +1,194 @@
+//! What a caller asks for, and what it gets back. Append variants at the end: the position is the
+//! wire format and the stored format.
+
+use std::{fmt, str::FromStr};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    ComposedVersion, Digest, GatewayKind, JudgeOptions, RolloutOptions, RolloutReason, TeamContent,
+};
+
+/// A team owns the endpoints under its prefixes, and the platform owns the rest of a document.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Owner {
+    Platform,
+    Team(String),
+}
+
+/// Teams' changes are numbered from 1 in each fleet, as `7`, and the platform's apart, as `p7`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ChangeId {
+    Platform(u64),
+    Team(u64),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ChangeKind {
+    /// Replaces the owner's part.
+    Publish(Owner),
+    /// Takes back the owner's last change, or the named one if that serves.
+    Undo(Owner, Option<ChangeId>),
+    /// Returns the whole fleet to this version.
+    Restore(u64),
+    Gateway(GatewayKind),
+    Restart,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangeRequest {
+    pub kind: ChangeKind,
+    pub digests: ContentDigests,
+    pub author: String,
+    pub message: String,
+    pub commit: Option<Commit>,
+    pub options: RolloutOptions,
+    /// The declarations, and thresholds that differ from the fleet's.
+    pub judge: JudgeOptions,
+    /// The findings of an earlier attempt that do not stop this one.
+    pub accepted: Vec<RolloutReason>,
+    /// Whether barred content may be tried again.
+    pub is_retry: bool,
+    pub repetition: Repetition,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ContentDigests {
+    /// The owner's part, which other owners' changes leave as it is.
+    pub part: Digest,
+    /// The document as submitted, which does not depend on the teams' prefixes either.
+    pub input: Digest,
+    /// The input without the values of its variables, so the same in every fleet.
+    pub source: Option<Digest>,
+    /// The digest under which a lower feature level has recorded the same content.
+    pub legacy: Option<Digest>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Commit {
+    pub id: String,
+    /// The owner's last commit that the caller has compared it with, or an empty string if there
+    /// was none. The change is refused if another job has come in between.
+    pub after: Option<String>,
+}
+
+/// What becomes of content that has been submitted before.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Repetition {
+    /// Nothing happens if it serves or is pending.
+    #[default]
+    UnlessPresent,
+    /// Nothing happens either if it was the author's last input, whatever became of that.
+    IfChanged,
+    Always,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum ChangeContent {
+    None,
+    /// The leader composes a version from them when their turn comes.
+    Endpoints {
+        content: TeamContent,
+        is_served: bool,
+    },
+    Document(Box<ComposedVersion>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangeReceipt {
+    pub effect: ChangeEffect,
+    /// The new change, or the earlier one that the request repeats or withdraws.
+    pub change: Option<ChangeId>,
+    /// The number and the digest of the version that has the content.
+    pub version: Option<(u64, Digest)>,
+    pub rollout: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ChangeEffect {
+    Created,
+    /// The owner's pending changes have ended, and its serving part stays.
+    Withdrawn,
+    Unchanged,
+}
+
+impl Owner {
+    pub fn team(&self) -> Option<&str> {
+        match self {
+            Self::Platform => None,
+            Self::Team(name) => Some(name),
+        }
+    }
+}
+
+impl ChangeKind {
+    pub fn owner(&self) -> &Owner {
+        match self {
+            Self::Publish(owner) | Self::Undo(owner, _) => owner,
+            Self::Restore(_) | Self::Gateway(_) | Self::Restart => &Owner::Platform,
+        }
+    }
+}
+
+impl ChangeRequest {
+    pub fn new(kind: ChangeKind, author: &str) -> Self {
+        Self {
+            kind,
+            digests: ContentDigests::default(),
+            author: author.into(),
+            message: String::new(),
+            commit: None,
+            options: RolloutOptions::default(),
+            judge: JudgeOptions::default(),
+            accepted: Vec::new(),
+            is_retry: false,
+            repetition: Repetition::default(),
+        }
+    }
+}
+
+impl ContentDigests {
+    /// The digests of content that is known only as a whole.
+    pub fn of_whole(digest: Digest) -> Self {
+        Self {
+            part: digest,
+            input: digest,
+            ..Self::default()
+        }
+    }
+}
+
+impl From<Option<String>> for Owner {
+    fn from(team: Option<String>) -> Self {
+        team.map_or(Self::Platform, Self::Team)
+    }
+}
+
+impl fmt::Display for Owner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Platform => f.write_str("the platform"),
+            Self::Team(name) => write!(f, "team {name}"),
+        }
+    }
+}
+
+impl fmt::Display for ChangeId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Platform(number) => write!(f, "p{number}"),
+            Self::Team(number) => write!(f, "{number}"),
+        }
+    }
+}
+
+impl FromStr for ChangeId {
+    type Err = std::num::ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text.strip_prefix(['p', 'P']) {
+            Some(number) => number.parse().map(Self::Platform),
+            None => text.parse().map(Self::Team),
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! Turns what a caller submits into a change of a fleet: checks the document, composes it with the
+//! other owners' parts, and proposes it.
+//!
+//! The group is reached only through [`AdmissionContext`] and [`PublishContext`], so the same code runs in a
+//! manager and in the simulation of changes.
+
+#![expect(
+    async_fn_in_trait,
+    reason = "each caller names its context, so a future is `Send` if that context's are"
+)]
+
+mod admission;
+mod capabilities;
+pub mod certificates;
+mod composition;
+mod context;
+pub mod diff;
+pub mod document;
+mod edit;
+mod edition;
+mod error;
+mod history;
+mod ignored_features;
+mod legacy;
+mod publication;
+mod queue;
+mod rollback;
+mod submission;
+mod team_draft;
+mod validation;
+
+pub use admission::running_nodes;
+pub use capabilities::required_capabilities;
+pub use composition::{ComposeError, FleetComposer, pending_endpoints};
+pub use context::{AdmissionContext, Precondition, PublishContext};
+pub use error::{AdmissionError, PublishError};
+pub use history::DroppedChanges;
+pub use ignored_features::serving_edition;
+pub use publication::{Draft, DraftBase, check, publish};
+pub use queue::advance_queue;
+pub use rollback::{restore, undo};
+pub use submission::Receipt;
+pub use team_draft::{TeamDraft, endpoints_base};
+pub use validation::{require_fleet, validate_document};
