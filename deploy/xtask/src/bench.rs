@@ -117,7 +117,7 @@ pub fn run(args: &BenchArgs) -> Result<()> {
 }
 
 /// Runs a benchmark that uses virtual time, for which the `release` profile is enough.
-fn exec_simulation(package: &str, arguments: &[String]) -> Result<()> {
+pub(crate) fn exec_simulation(package: &str, arguments: &[String]) -> Result<()> {
     let mut cargo = run::cargo_command();
     cargo.args(["run", "--locked", "--release", "--package"]);
     let error = cargo.args([package, "--"]).args(arguments).exec();

@@ -1,0 +1,133 @@
+//! What a user can see: the content on the nodes, and the status of each acknowledged request.
+
+use krakend_domain::{
+    ChangeId, ChangeReceipt, ClusterState, Rollout, RolloutPhase, RolloutReason,
+    TeamPublicationStatus, VersionStatus,
+};
+
+use crate::content::View;
+use crate::fleet::{SimulatedFleet, active_nodes, fleet};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Status {
+    AwaitsApproval,
+    Waits {
+        has_reason: bool,
+    },
+    RollsOut {
+        is_paused: bool,
+    },
+    Served,
+    Failed,
+    /// It was replaced, cancelled, rejected or reverted.
+    Ended,
+    /// It is no longer retained.
+    Unknown,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Observation {
+    /// What a new node gets.
+    pub serving: View,
+    /// What each node is ordered to serve.
+    pub ordered: Vec<View>,
+    pub newest_version: u64,
+    /// In the order of the receipts.
+    pub statuses: Vec<Status>,
+}
+
+impl Status {
+    pub fn is_pending(self) -> bool {
+        matches!(
+            self,
+            Self::AwaitsApproval | Self::Waits { .. } | Self::RollsOut { .. }
+        )
+    }
+
+    pub fn is_rolling_out(self) -> bool {
+        matches!(self, Self::RollsOut { .. })
+    }
+}
+
+pub fn observe(
+    simulated: &mut SimulatedFleet,
+    receipts: impl Iterator<Item = ChangeReceipt>,
+) -> Observation {
+    let state = simulated.group.state();
+    let serving = state.serving_version(&fleet());
+    let nodes = active_nodes(state);
+    let ordered = Vec::from_iter(nodes.iter().map(|node| state.order(node).version));
+    Observation {
+        statuses: receipts.map(|receipt| status(state, receipt)).collect(),
+        newest_version: state.fleet(&fleet()).map_or(0, |record| record.newest),
+        serving: simulated.view(serving),
+        ordered: ordered
+            .into_iter()
+            .map(|number| simulated.view(number))
+            .collect(),
+    }
+}
+
+fn status(state: &ClusterState, receipt: ChangeReceipt) -> Status {
+    if let Some(ChangeId::Team(id)) = receipt.change {
+        let Ok(publication) = state.team_publication(&fleet(), id) else {
+            return Status::Unknown;
+        };
+        return match publication.status {
+            TeamPublicationStatus::AwaitingApproval => Status::AwaitsApproval,
+            TeamPublicationStatus::Queued => Status::Waits {
+                has_reason: state.queue_blocker(&fleet()).is_some(),
+            },
+            TeamPublicationStatus::RollingOut => Status::RollsOut {
+                is_paused: state
+                    .latest_rollout(&fleet())
+                    .is_some_and(|rollout| is_paused(rollout)),
+            },
+            TeamPublicationStatus::Served => Status::Served,
+            TeamPublicationStatus::Failed { .. } => Status::Failed,
+            _ => Status::Ended,
+        };
+    }
+    let version_status = receipt
+        .version
+        .map(|(number, _)| state.version_status(&fleet(), number));
+    let served = match version_status {
+        Some(VersionStatus::Refused) => Status::Failed,
+        Some(VersionStatus::RolledBack) => Status::Ended,
+        _ => Status::Served,
+    };
+    let Some(id) = receipt.rollout else {
+        return served;
+    };
+    let Some(rollout) = state.rollout(&fleet(), id) else {
+        return Status::Unknown;
+    };
+    match rollout.phase {
+        _ if state.awaits_review(rollout) => Status::AwaitsApproval,
+        RolloutPhase::Complete => served,
+        RolloutPhase::Superseded => Status::Ended,
+        RolloutPhase::RollingBack | RolloutPhase::RolledBack => match rollout.reason {
+            Some(RolloutReason::Aborted { .. }) => Status::Ended,
+            _ => Status::Failed,
+        },
+        _ => Status::RollsOut {
+            is_paused: is_paused(rollout),
+        },
+    }
+}
+
+/// The rollout that has, or last had, the request's change.
+pub fn rollout_of(state: &ClusterState, receipt: ChangeReceipt) -> Option<u64> {
+    let Some(ChangeId::Team(id)) = receipt.change else {
+        return receipt.rollout;
+    };
+    let publication = state.team_publication(&fleet(), id).ok()?;
+    if publication.status == TeamPublicationStatus::Queued {
+        return None;
+    }
+    Some(state.rollout_of(&fleet(), publication.version?)?.id)
+}
+
+fn is_paused(rollout: &Rollout) -> bool {
+    rollout.is_paused() || rollout.phase == RolloutPhase::Halted
+}
